@@ -1,4 +1,4 @@
-//! `highwater acl explain`: the broker's own decision, made here from its rules and settings.
+//! `highwater acl explain`: runs the broker's authorizer locally, with the broker's ACLs and settings.
 
 use super::{AclArgs, document, rules};
 use highwater_command_support::Output;
@@ -36,7 +36,7 @@ async fn authorizer(cluster: &Client) -> Result<Authorizer, CliError> {
 }
 
 pub(super) fn run(AclArgs { selection, connect }: &AclArgs, output: Output) -> Result<(), CliError> {
-    let rights = selection.rights()?;
+    let permissions = selection.permissions()?;
     let host: Option<IpAddr> = match &selection.hosts[..] {
         _ if selection.prefix => return Err(CliError::usage("explain takes whole names, without --prefix")),
         [] => None,
@@ -51,7 +51,7 @@ pub(super) fn run(AclArgs { selection, connect }: &AclArgs, output: Output) -> R
     rules.iter().for_each(|acl| acls.set(acl, true));
     let (mut decisions, mut human) = (Vec::new(), String::new());
     for (principal, &(operation, resource)) in
-        selection.users.iter().flat_map(|user| rights.iter().map(move |right| (user, right)))
+        selection.users.iter().flat_map(|user| permissions.iter().map(move |pair| (user, pair)))
     {
         let decision = authorizer.decide(
             &acls,
@@ -75,7 +75,7 @@ pub(super) fn run(AclArgs { selection, connect }: &AclArgs, output: Output) -> R
         }));
     }
     for acl in
-        rules.iter().filter(|acl| host.is_none() && acl.host != WILDCARD && selection.finds(acl, false))
+        rules.iter().filter(|acl| host.is_none() && acl.host != WILDCARD && selection.matches(acl, false))
     {
         human += &format!("with --host, this rule may count, too: {acl}\n");
     }

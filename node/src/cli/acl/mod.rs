@@ -1,4 +1,4 @@
-//! `highwater acl`: who may do what.
+//! `highwater acl`: adds, lists, removes and explains ACLs.
 
 mod explain;
 mod selection;
@@ -76,7 +76,7 @@ pub(super) struct RemoveArgs {
     rules: AclArgs,
 }
 
-/// Runs one of them.
+/// Runs an `acl` subcommand.
 pub(super) fn run(command: &AclCommand, output: Output) -> Result<(), CliError> {
     match command {
         AclCommand::Allow(args) => add(args, Permission::Allow, output),
@@ -116,13 +116,13 @@ fn add(
     const WHAT: &str = "a rule cannot be added";
     let mode = dry_run.mode();
     let acls = &args.selection.rules(permission)?;
-    if let Some((acl, doubt)) = acls.iter().find_map(|acl| Some((acl, acl.warning()?))) {
-        let advice = if doubt.starts_with('*') {
+    if let Some((acl, warning)) = acls.iter().find_map(|acl| Some((acl, acl.warning()?))) {
+        let advice = if warning.starts_with('*') {
             "; for beginnings of names, leave it out and use --prefix"
         } else {
             ""
         };
-        return Err(CliError::usage(format!("this rule would not apply: {acl}\n  {doubt}{advice}")));
+        return Err(CliError::usage(format!("this rule would not apply: {acl}\n  {warning}{advice}")));
     }
     let request = CreateAclsRequest { creations: acls.iter().map(Acl::to_creation).collect() };
     // The controller would add the valid ACLs of a request, and refuse the others.
@@ -137,8 +137,8 @@ fn add(
         if mode.is_dry_run() {
             return permissions::check_alter_cluster(&cluster).await.map(|()| existing);
         }
-        let answer = cluster.send_to_controller(&request).await;
-        let results = answer.map_err(|error| CliError::call(WHAT, &error))?.results.into_iter();
+        let response = cluster.send_to_controller(&request).await;
+        let results = response.map_err(|error| CliError::call(WHAT, &error))?.results.into_iter();
         let results =
             results.map(|result| CliError::unless_ok(WHAT, result.error_code, result.error_message));
         check_results("added", acls, results).map(|()| existing)
@@ -162,7 +162,7 @@ fn add(
 
 fn list(args: &AclArgs, output: Output) -> Result<(), CliError> {
     let mut rules = args.connect.run(|cluster| async move { rules(&cluster).await })?;
-    rules.retain(|acl| args.selection.finds(acl, false));
+    rules.retain(|acl| args.selection.matches(acl, false));
     let mut table = table(["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN", "HOST"]);
     table.add_rows(rules.iter().map(|acl| {
         [
@@ -189,7 +189,7 @@ fn remove(
     let removed = args.connect.run(|cluster| async move {
         let mut found = rules(&cluster).await?;
         found.retain(|acl| {
-            args.selection.finds(acl, true)
+            args.selection.matches(acl, true)
                 && permission.as_ref().is_none_or(|word| word == acl.permission.name())
         });
         if dry_run.is_set() {
@@ -197,9 +197,9 @@ fn remove(
         } else {
             let request =
                 DeleteAclsRequest { filters: found.iter().map(AclFilter::delete_exactly).collect() };
-            let answer =
+            let response =
                 cluster.send_to_controller(&request).await.map_err(|error| CliError::call(WHAT, &error))?;
-            let results = answer.filter_results.into_iter();
+            let results = response.filter_results.into_iter();
             let results =
                 results.map(|result| CliError::unless_ok(WHAT, result.error_code, result.error_message));
             check_results("removed", &found, results)?;

@@ -1,4 +1,4 @@
-//! The flags that say who may do what to what.
+//! The flags that select the principals, operations and resources of ACLs.
 
 use clap::Args;
 use highwater_core::security::{
@@ -43,14 +43,15 @@ fn parse_user(text: &str) -> Result<String, String> {
     }
 }
 
-/// Takes Kafka's `DescribeConfigs` and rpk's `describe_configs`, too.
+/// Also accepts Kafka's spelling `DescribeConfigs` and rpk's `describe_configs`.
 fn parse_operation(text: &str) -> Result<Operation, String> {
-    let letters = |word: &str| word.trim().to_lowercase().replace(['-', '_'], "");
-    let found = Operation::ALL.iter().copied().find(|operation| letters(operation.name()) == letters(text));
-    found.ok_or_else(|| format!("the operations are {}", words(Operation::ALL.iter())))
+    let normalize = |word: &str| word.trim().to_lowercase().replace(['-', '_'], "");
+    let found =
+        Operation::ALL.iter().copied().find(|operation| normalize(operation.name()) == normalize(text));
+    found.ok_or_else(|| format!("the operations are {}", format_operations(Operation::ALL.iter())))
 }
 
-fn words<'a>(operations: impl Iterator<Item = &'a Operation>) -> String {
+fn format_operations<'a>(operations: impl Iterator<Item = &'a Operation>) -> String {
     Vec::from_iter(operations.map(|operation| operation.name())).join(", ")
 }
 
@@ -78,8 +79,8 @@ impl Selection {
         self.users.is_empty() && self.resources().is_empty()
     }
 
-    /// Each operation with each resource that has it. An operation or a resource that finds no partner is a mistake.
-    pub(super) fn rights(&self) -> Result<Vec<(Operation, Resource<'_>)>, CliError> {
+    /// Pairs each operation with each resource that supports it. Fails if an operation or a resource is in no pair.
+    pub(super) fn permissions(&self) -> Result<Vec<(Operation, Resource<'_>)>, CliError> {
         let resources = self.resources();
         if self.users.is_empty() || self.operations.is_empty() || resources.is_empty() {
             return Err(CliError::usage(
@@ -89,15 +90,16 @@ impl Selection {
         let pairs = resources
             .iter()
             .flat_map(|resource| self.operations.iter().map(|operation| (*operation, *resource)));
-        let (rights, odd): (Vec<_>, Vec<_>) =
+        let (permissions, unsupported): (Vec<_>, Vec<_>) =
             pairs.partition(|(operation, resource)| resource.0.supports(*operation));
-        match odd.iter().find(|(operation, resource)| {
-            rights.iter().all(|right| right.0 != *operation)
-                || rights.iter().all(|right| right.1 != *resource)
+        match unsupported.iter().find(|(operation, resource)| {
+            permissions.iter().all(|pair| pair.0 != *operation)
+                || permissions.iter().all(|pair| pair.1 != *resource)
         }) {
-            None => Ok(rights),
+            None => Ok(permissions),
             Some((operation, resource)) => {
-                let known = words(Operation::ALL.iter().filter(|known| resource.0.supports(**known)));
+                let known =
+                    format_operations(Operation::ALL.iter().filter(|known| resource.0.supports(**known)));
                 Err(CliError::usage(format!(
                     "{resource} has no operation {}; it has {known}",
                     operation.name()
@@ -110,7 +112,7 @@ impl Selection {
     pub(super) fn rules(&self, permission: Permission) -> Result<Vec<Acl>, CliError> {
         let hosts = if self.hosts.is_empty() { &[WILDCARD.to_owned()][..] } else { &self.hosts };
         let mut rules = Vec::new();
-        for (operation, Resource(resource_type, name)) in self.rights()? {
+        for (operation, Resource(resource_type, name)) in self.permissions()? {
             for (principal, host) in
                 self.users.iter().flat_map(|user| hosts.iter().map(|host| (user.clone(), host.clone())))
             {
@@ -130,10 +132,10 @@ impl Selection {
         Ok(rules)
     }
 
-    /// Whether a rule has what the flags name. If not `is_exact`, it may also cover it by a wildcard or a prefix.
-    pub(super) fn finds(&self, acl: &Acl, is_exact: bool) -> bool {
-        fn any<T>(wanted: &[T], fits: impl Fn(&T) -> bool) -> bool {
-            wanted.is_empty() || wanted.iter().any(fits)
+    /// Whether `acl` matches the flags. Unless `is_exact` is set, a wildcard or a prefix also matches.
+    pub(super) fn matches(&self, acl: &Acl, is_exact: bool) -> bool {
+        fn any<T>(filter: &[T], fits: impl Fn(&T) -> bool) -> bool {
+            filter.is_empty() || filter.iter().any(fits)
         }
         let has_name = |name: &str| {
             if is_exact {

@@ -1,7 +1,7 @@
 //! `highwater backup list`: shows the branches of the backups in a store.
 
 use crate::cli::restore::source::StoreArgs;
-use crate::cli::restore::telling;
+use crate::cli::restore::with_progress;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::{ConnectArgs, block_on};
@@ -67,7 +67,7 @@ async fn print_branches(
     RestoreStore { url, store, .. }: RestoreStore,
     output: Output,
 ) -> Result<(), CliError> {
-    let branches = telling(|| format!("listing the backups in {url}"), read_branches(&*store)).await;
+    let branches = with_progress(|| format!("listing the backups in {url}"), read_branches(&*store)).await;
     let branches =
         branches.map_err(|error| CliError::new(format!("the backups in {url} cannot be listed: {error}")))?;
     if branches.is_empty() {

@@ -1,4 +1,4 @@
-//! `highwater backup`: what the object store has of a running cluster. The active controller does the work.
+//! `highwater backup`: manages a running cluster's backups in the object store. The active controller does the work.
 
 mod list;
 mod now;
@@ -7,7 +7,7 @@ mod rescue;
 mod status;
 
 pub(super) use now::try_back_up;
-pub(super) use rescue::what_the_store_has;
+pub(super) use rescue::describe_saved_records;
 pub(super) use status::status;
 
 use super::restore::target;
@@ -50,7 +50,7 @@ pub(super) fn run(command: &BackupCommand, output: Output) -> Result<(), CliErro
     }
 }
 
-async fn ask(
+async fn send_command(
     client: &Client,
     command: &BackupControlRequest,
     failure: &str,
@@ -59,7 +59,8 @@ async fn ask(
         restoration: command.encode(),
         validate_only: *command == BackupControlRequest::Status,
     };
-    BackupControlReply::decode(&target::ask(client, &request, failure).await?.survey).ok_or_else(unreadable)
+    BackupControlReply::decode(&target::send_request(client, &request, failure).await?.survey)
+        .ok_or_else(unreadable)
 }
 
 fn unreadable() -> CliError {

@@ -1,9 +1,9 @@
-//! `highwater backup now`: ends with 0 only if a backup has every record that was committed when it began.
+//! `highwater backup now`: exits with 0 only if a backup has every record that was committed when the command started.
 
 use super::status::{Report, logs, status};
-use super::{ask, unreadable};
-use crate::cli::restore::target::LOOK_INTERVAL;
-use crate::cli::restore::telling;
+use super::{send_command, unreadable};
+use crate::cli::restore::target::POLL_INTERVAL;
+use crate::cli::restore::with_progress;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
@@ -20,8 +20,8 @@ use serde::Serialize;
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
-/// How many backups the command orders. One falls short if a leader changes meanwhile.
-const ORDERS_MAX: usize = 3;
+/// The number of incomplete backups after which the command fails. A leader change can leave a backup incomplete.
+const INCOMPLETE_BACKUPS_MAX: usize = 3;
 
 /// How long the command waits before it repeats a backup that open transactions or damaged records have blocked.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -60,20 +60,20 @@ if args.dry_run {
 return preview(args, &client, output).await;
 }
         let reason = RefCell::new("the active controller has not answered yet".to_owned());
-        let work = telling(|| reason.borrow().clone(), back_up(args, &client, &reason));
+        let work = with_progress(|| reason.borrow().clone(), back_up(args, &client, &reason));
         let Ok(done) = tokio::time::timeout(args.timeout, work).await else {
             return Err(CliError::new(format!(
                 "the backup is not complete: {}\n  the uploads go on; the nodes' logs name any faults, and --timeout waits longer",
                 reason.borrow()
             )));
         };
-        let (report, kept) = done?;
+        let (report, not_reuploaded) = done?;
         output.print(&report, Report::text)?;
         report.check_all_are_uploaded()?;
         if !args.skip_lost {
             check_nothing_is_lost(&report)?;
         }
-        check_uploaded_anew(&kept)
+        check_reuploaded(&not_reuploaded)
     })
 }
 
@@ -122,43 +122,43 @@ async fn preview(args: &NowArgs, client: &Client, output: Output) -> Result<(), 
     if args.skip_lost { Ok(()) } else { check_nothing_is_lost(&preview.status) }
 }
 
-/// Returns the backup, and the partitions that `--anew` has left as they were.
+/// Returns the report on the backup, and the partitions that `--anew` has not uploaded again.
 async fn back_up(
     args: &NowArgs,
     client: &Client,
     reason: &RefCell<String>,
 ) -> Result<(Report, Vec<String>), CliError> {
     let before = status(client, &args.topics).await?;
-    let wanted = logs(client, &before).await;
-    let (mut is_anew, mut kept, mut short_orders) = (args.anew, Vec::new(), 0);
+    let target_ranges = logs(client, &before).await;
+    let (mut reupload_all, mut not_reuploaded, mut incomplete_backups) = (args.anew, Vec::new(), 0);
     loop {
-        let order = BackupRequest {
+        let request = BackupRequest {
             id: u64::from_le_bytes(random()?),
             topics: args.topics.clone(),
             audit: true,
-            reupload_all: std::mem::take(&mut is_anew),
+            reupload_all: std::mem::take(&mut reupload_all),
             abandon_lost: args.force,
         };
-        let gaps = carry_out(client, order, reason).await?;
+        let gaps = run_backup(client, request, reason).await?;
         check_missing(&gaps.missing)?;
-        kept.extend(partitions_with(&gaps, UploadShortfall::DiskLacksRecords));
+        not_reuploaded.extend(partitions_with(&gaps, UploadShortfall::DiskLacksRecords));
         let mut after = status(client, &args.topics).await?;
         after.topics.retain(|topic| before.topics.iter().any(|known| known.name == topic.name));
         // Another controller may have sent the status, and would not know of the gaps yet.
         after.lost_ranges.clone_from(&gaps.lost_ranges);
-        let report = Report::of(&after, &wanted);
+        let report = Report::of(&after, &target_ranges);
         let short = report.topics.iter().filter(|row| row.is_uploaded && row.unsaved_records != Some(0));
         let lacking = Vec::from_iter(short.map(|row| row.topic.clone()));
         if lacking.is_empty() {
-            return Ok((report, kept));
+            return Ok((report, not_reuploaded));
         }
         if let Some(obstacle) = describe_obstacle(&gaps) {
             reason.replace(obstacle);
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         }
-        short_orders += 1;
-        if short_orders == ORDERS_MAX {
+        incomplete_backups += 1;
+        if incomplete_backups == INCOMPLETE_BACKUPS_MAX {
             return Err(CliError::new(format!(
                 "the backup may lack records of {}\n  `highwater topic describe` shows their leaders, and `highwater backup status` shows faults of the store",
                 format_name_list(&lacking)
@@ -176,7 +176,7 @@ pub(in crate::cli) async fn try_back_up(client: &Client, topic: &str) -> bool {
         ..BackupRequest::default()
     };
     let reason = RefCell::new(format!("the cluster uploads the latest records of {topic}"));
-    let backup = telling(|| reason.borrow().clone(), carry_out(client, request, &reason));
+    let backup = with_progress(|| reason.borrow().clone(), run_backup(client, request, &reason));
     matches!(tokio::time::timeout(SINGLE_BACKUP_TIMEOUT, backup).await, Ok(Ok(gaps)) if gaps.shortfalls.is_empty())
 }
 
@@ -200,7 +200,7 @@ fn describe_obstacle(gaps: &BackupGaps) -> Option<String> {
 }
 
 fn partitions_with(gaps: &BackupGaps, shortfall: UploadShortfall) -> Vec<String> {
-    gaps.shortfalls.iter().filter(|(_, why)| *why == shortfall).map(|(name, _)| name.clone()).collect()
+    gaps.shortfalls.iter().filter(|(_, cause)| *cause == shortfall).map(|(name, _)| name.clone()).collect()
 }
 
 fn check_nothing_is_lost(report: &Report) -> Result<(), CliError> {
@@ -220,32 +220,32 @@ fn check_nothing_is_lost(report: &Report) -> Result<(), CliError> {
     )))
 }
 
-fn check_uploaded_anew(kept: &[String]) -> Result<(), CliError> {
-    if kept.is_empty() {
+fn check_reuploaded(not_reuploaded: &[String]) -> Result<(), CliError> {
+    if not_reuploaded.is_empty() {
         return Ok(());
     }
     Err(CliError::new(format!(
         "the backup is current, but these partitions keep their objects, because their disks lack records of them: {}\n  \
          `highwater restore URL --dry-run` checks those objects",
-        format_name_list(kept)
+        format_name_list(not_reuploaded)
     )))
 }
 
-async fn carry_out(
+async fn run_backup(
     client: &Client,
-    order: BackupRequest,
+    request: BackupRequest,
     reason: &RefCell<String>,
 ) -> Result<BackupGaps, CliError> {
-    let (command, begun) = (BackupControlRequest::BackUp(order), Instant::now());
+    let (command, started_at) = (BackupControlRequest::BackUp(request), Instant::now());
     loop {
-        match ask(client, &command, "nothing is backed up").await? {
-            // Most orders are done at once. Until this one is slow, the reason for repeating it says more.
-            BackupControlReply::InProgress(_) if begun.elapsed() < RETRY_PAUSE => {}
-            BackupControlReply::InProgress(why) => drop(reason.replace(why)),
+        match send_command(client, &command, "nothing is backed up").await? {
+            // Most requests complete at once. Until this one is slow, keep displaying the reason for the retry.
+            BackupControlReply::InProgress(_) if started_at.elapsed() < RETRY_PAUSE => {}
+            BackupControlReply::InProgress(cause) => drop(reason.replace(cause)),
             BackupControlReply::BackedUp(gaps) => return Ok(gaps),
             BackupControlReply::Status(_) | BackupControlReply::Owner(_) => return Err(unreadable()),
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -254,7 +254,7 @@ fn check_missing(missing: &[MissingObject]) -> Result<(), CliError> {
         return Ok(());
     }
     let lines: String = missing.iter().map(|it| format!("\n  {}: {}", it.partition, it.object)).collect();
-    let way_out = if missing.iter().any(|it| it.is_manifest) {
+    let remedy = if missing.iter().any(|it| it.is_manifest) {
         "--force gives their records up"
     } else {
         "a tiered topic still refers to them after a restore with --skip-damaged\n  \
@@ -264,6 +264,6 @@ fn check_missing(missing: &[MissingObject]) -> Result<(), CliError> {
          `highwater restore URL --dry-run` shows the offsets"
     };
     Err(CliError::new(format!(
-        "the store has lost objects whose records no disk has:{lines}\n  put them back; {way_out}"
+        "the store has lost objects whose records no disk has:{lines}\n  put them back; {remedy}"
     )))
 }

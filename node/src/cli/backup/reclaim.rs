@@ -1,8 +1,8 @@
 //! `highwater backup reclaim`: gives a store back to a cluster that has stopped writing there.
 
-use super::{ask, status, unreadable};
-use crate::cli::restore::target::LOOK_INTERVAL;
-use crate::cli::restore::telling;
+use super::{send_command, status, unreadable};
+use crate::cli::restore::target::POLL_INTERVAL;
+use crate::cli::restore::with_progress;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
@@ -13,8 +13,8 @@ use highwater_operations::client::Client;
 use highwater_tier::control::{BackupControlReply, BackupControlRequest, OwnershipReport};
 use std::time::{Duration, Instant};
 
-/// The nodes notice a new claim within this time.
-const NOTICE_MAX: Duration = Duration::from_secs(60);
+/// The nodes notice a new ownership marker within this time.
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Flags of `highwater backup reclaim`.
 #[derive(Debug, Args)]
@@ -41,8 +41,8 @@ pub(super) fn run(args: &ReclaimArgs, output: Output) -> Result<(), CliError> {
                  `highwater restore URL` brings them into this cluster; another highwater.tiering.url gives it a store of its own",
             ));
         }
-        let takes = args.execute && !found.is_owned;
-        if takes {
+        let should_reclaim = args.execute && !found.is_owned;
+        if should_reclaim {
             if let Some(node) = found.foreign_lease_holder.filter(|_| !args.force) {
                 return Err(CliError::new(format!(
                     "nothing is changed, because node {node} of another cluster still renews the lease on the store\n  \
@@ -58,7 +58,7 @@ pub(super) fn run(args: &ReclaimArgs, output: Output) -> Result<(), CliError> {
                     "nothing is changed, because the store has just got another owner: run the command again",
                 ));
             }
-            wait_until_it_writes(&client).await?;
+            wait_until_writable(&client).await?;
         }
         let document = serde_json::json!({
             "generation": found.marker.as_ref().map(|(generation, _)| generation),
@@ -66,31 +66,31 @@ pub(super) fn run(args: &ReclaimArgs, output: Output) -> Result<(), CliError> {
             "is_ours": found.is_owned,
             "held_by_node": found.foreign_lease_holder.map(|node| node.0),
             "topics_ahead": found.topics_ahead,
-            "was_reclaimed": takes,
+            "was_reclaimed": should_reclaim,
         });
-        output.print(&document, |_| describe(&found, takes))
+        output.print(&document, |_| describe(&found, should_reclaim))
     })
 }
 
-/// The next command of a script relies on it.
-async fn wait_until_it_writes(client: &Client) -> Result<(), CliError> {
-    let begun = Instant::now();
+/// Waits until the cluster can write to the store, because the next command of a script relies on that.
+async fn wait_until_writable(client: &Client) -> Result<(), CliError> {
+    let started_at = Instant::now();
     let waiting = async {
         loop {
             let status = status(client, &[]).await?;
             if status.may_write && status.fault.is_none() {
                 return Ok(());
             }
-            if begun.elapsed() > NOTICE_MAX {
-                let why = status.fault.unwrap_or("the controller does not hold the lease yet".to_owned());
+            if started_at.elapsed() > RECLAIM_TIMEOUT {
+                let reason = status.fault.unwrap_or("the controller does not hold the lease yet".to_owned());
                 return Err(CliError::new(format!(
-                    "the store is reclaimed, but the cluster cannot use it: {why}"
+                    "the store is reclaimed, but the cluster cannot use it: {reason}"
                 )));
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    telling(|| "the cluster has not taken the lease on the store yet".to_owned(), waiting).await
+    with_progress(|| "the cluster has not taken the lease on the store yet".to_owned(), waiting).await
 }
 
 async fn ownership(
@@ -98,7 +98,7 @@ async fn ownership(
     expected_generation: Option<u32>,
     execute: bool,
 ) -> Result<OwnershipReport, CliError> {
-    match ask(
+    match send_command(
         client,
         &BackupControlRequest::Reclaim { expected_generation, execute },
         "the store is not reclaimed",
@@ -110,7 +110,7 @@ async fn ownership(
     }
 }
 
-/// What only the store may have.
+/// Describes the records that may exist only in the store, if there are any.
 fn loss(found: &OwnershipReport) -> Option<String> {
     let written_at = found.newest_backup_at.filter(|_| !found.topics_ahead.is_empty())?;
     Some(format!(

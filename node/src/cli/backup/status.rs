@@ -1,6 +1,6 @@
 //! `highwater backup status`: compares the newest backup with the ends of the logs.
 
-use super::{ask, unreadable};
+use super::{send_command, unreadable};
 use crate::cli::restore::{format_lost_ranges, now};
 use clap::Args;
 use highwater_command_support::Output;
@@ -25,8 +25,8 @@ use std::time::Duration;
 /// How long an upload that has just become due may take.
 const UPLOAD_GRACE: Duration = Duration::from_secs(3);
 
-/// Leaders that have not told their offsets after this time are asked topic by topic.
-const LEADERS_MAX: Duration = Duration::from_secs(5);
+/// The timeout of a query for the leaders' offsets. After the first one, the command queries each topic separately.
+const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Flags of `highwater backup status`.
 #[derive(Debug, Args)]
@@ -44,8 +44,8 @@ pub(in crate::cli) struct StatusArgs {
     connect: ConnectArgs,
 }
 
-/// The offsets that each partition has. One without a leader is not among them.
-pub(super) type Logs = SortedMap<Place, Range<i64>>;
+/// The offset range of each partition that has a leader.
+pub(super) type OffsetRanges = SortedMap<Place, Range<i64>>;
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -70,7 +70,8 @@ pub(super) struct TopicRow {
     pub(super) is_uploaded: bool,
     /// The offsets that a restore would lack. Unknown while a partition has no leader, or has lost an object.
     pub(super) unsaved_records: Option<u64>,
-    /// The longest time since the last upload of a partition that lacks some. Unknown if one was never uploaded.
+    /// The longest time since the last upload of a partition with unsaved records. Unknown if such a partition was
+    /// never uploaded.
     unsaved_for_ms: Option<i64>,
 }
 
@@ -79,8 +80,8 @@ pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
         let status = status(&client, &args.topics).await?;
         let logs = logs(&client, &status).await;
         let mut report = Report::of(&status, &logs);
-        if args.max_age.is_some_and(|most| !report.older_than(most).is_empty()) {
-            // The first record after a quiet time goes to the store at once, and has not waited since the last upload.
+        if args.max_age.is_some_and(|limit| !report.older_than(limit).is_empty()) {
+            // The first record after an idle period is uploaded at once, so the last upload's age overstates its wait.
             tokio::time::sleep(UPLOAD_GRACE).await;
             report = Report::of(&self::status(&client, &args.topics).await?, &logs);
             report.topics.retain(|row| status.topics.iter().any(|known| known.name == row.topic));
@@ -90,10 +91,10 @@ pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-/// The status, with only the named topics if there are any.
+/// Fetches the backup status of the topics in `names`, or of all topics if `names` is empty.
 pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<BackupOverview, CliError> {
     let BackupControlReply::Status(mut status) =
-        ask(client, &BackupControlRequest::Status, "the backups cannot be listed").await?
+        send_command(client, &BackupControlRequest::Status, "the backups cannot be listed").await?
     else {
         return Err(unreadable());
     };
@@ -104,41 +105,44 @@ pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<
     Ok(status)
 }
 
-fn places(topic: &TopicBackupStatus) -> impl Iterator<Item = Place> {
+fn partition_names(topic: &TopicBackupStatus) -> impl Iterator<Item = Place> {
     topic.backup_ends.iter().zip(0..).map(|(_, index)| Place::new(&topic.name, index))
 }
 
-/// Asks the leaders of these topics. One that does not answer leaves only its own topics unknown.
-pub(super) async fn logs(client: &Client, status: &BackupOverview) -> Logs {
-    let ask = async |topics| tokio::time::timeout(LEADERS_MAX, logs_of(client, topics)).await.ok()?.ok();
-    if let Some(logs) = ask(&status.topics[..]).await {
+/// Fetches the offset ranges from the leaders. An unresponsive leader leaves only its own topics unknown.
+pub(super) async fn logs(client: &Client, status: &BackupOverview) -> OffsetRanges {
+    let query =
+        async |topics| tokio::time::timeout(LIST_OFFSETS_TIMEOUT, logs_of(client, topics)).await.ok()?.ok();
+    if let Some(logs) = query(&status.topics[..]).await {
         return logs;
     }
     let mut found = Vec::new();
     for topic in status.topics.chunks(1) {
-        found.extend(ask(topic).await.into_iter().flatten());
+        found.extend(query(topic).await.into_iter().flatten());
     }
     found.into_iter().collect()
 }
 
-async fn logs_of(client: &Client, topics: &[TopicBackupStatus]) -> Result<Logs, CliError> {
-    let all = Vec::from_iter(topics.iter().flat_map(places));
+async fn logs_of(client: &Client, topics: &[TopicBackupStatus]) -> Result<OffsetRanges, CliError> {
+    let all = Vec::from_iter(topics.iter().flat_map(partition_names));
     let ends = offsets::ends(client, &all.iter().collect()).await?;
-    let ends = SortedMap::from_iter(ends.into_iter().filter_map(|(place, end)| Some((place, end?))));
+    let ends = SortedMap::from_iter(ends.into_iter().filter_map(|(partition, end)| Some((partition, end?))));
     let starts = offsets::list(client, &Vec::from_iter(ends.keys().cloned()), EARLIEST).await?;
-    let range = |(place, end): (Place, i64)| {
-        let start = *starts.get(&place)?;
-        Some((place, start..end))
+    let range = |(partition, end): (Place, i64)| {
+        let start = *starts.get(&partition)?;
+        Some((partition, start..end))
     };
     Ok(ends.into_iter().filter_map(range).collect())
 }
 
 impl TopicRow {
-    fn of(topic: &TopicBackupStatus, status: &BackupOverview, logs: &Logs, now: Timestamp) -> Self {
+    fn of(topic: &TopicBackupStatus, status: &BackupOverview, logs: &OffsetRanges, now: Timestamp) -> Self {
         let (mut records, mut waited) = (Some(0), Some(0));
-        for ((place, saved), uploaded) in places(topic).zip(&topic.backup_ends).zip(&topic.uploaded_ends) {
-            let is_whole = || status.missing.iter().all(|it| it.partition != place.to_string());
-            let Some(log) = logs.get(&place).filter(|_| is_whole()) else {
+        for ((partition, saved), uploaded) in
+            partition_names(topic).zip(&topic.backup_ends).zip(&topic.uploaded_ends)
+        {
+            let is_intact = || status.missing.iter().all(|it| it.partition != partition.to_string());
+            let Some(log) = logs.get(&partition).filter(|_| is_intact()) else {
                 (records, waited) = (None, None);
                 break;
             };
@@ -165,7 +169,7 @@ fn span(ms: Option<i64>) -> String {
 }
 
 impl Report {
-    pub(super) fn of(status: &BackupOverview, logs: &Logs) -> Self {
+    pub(super) fn of(status: &BackupOverview, logs: &OffsetRanges) -> Self {
         let (now, newest) = (now(), status.backups.last());
         Self {
             url: status.url.clone(),
@@ -228,9 +232,9 @@ impl Report {
         )))
     }
 
-    /// What has waited for longer than this.
-    fn older_than(&self, most: Duration) -> Vec<String> {
-        let exceeds = |ms: u64| Duration::from_millis(ms) > most;
+    /// Names the topics, and the metadata, whose unsaved changes are older than `limit` or of unknown age.
+    fn older_than(&self, limit: Duration) -> Vec<String> {
+        let exceeds = |ms: u64| Duration::from_millis(ms) > limit;
         let late =
             self.topics.iter().filter(|row| row.unsaved_for_ms.is_none_or(|ms| exceeds(ms.unsigned_abs())));
         let mut late = Vec::from_iter(late.map(|row| row.topic.clone()));
@@ -248,11 +252,12 @@ impl Report {
         }
     }
 
-    /// What is unknown exceeds each limit.
+    /// Fails if the backup is unhealthy or exceeds a limit in `args`. An unknown value exceeds every limit.
     fn check(&self, args: &StatusArgs) -> Result<(), CliError> {
         self.check_store()?;
-        let fail =
-            |why: String| Err(CliError::new(format!("{why}\n  `highwater backup now` backs up at once")));
+        let fail = |reason: String| {
+            Err(CliError::new(format!("{reason}\n  `highwater backup now` backs up at once")))
+        };
         if self.backups == 0 {
             return fail("there is no backup".to_owned());
         }
@@ -266,12 +271,12 @@ impl Report {
         }
         self.check_all_are_uploaded()?;
         let lost: Option<u64> = self.topics.iter().map(|row| row.unsaved_records).sum();
-        if let Some(most) = args.max_records.filter(|most| lost.is_none_or(|lost| lost > *most)) {
+        if let Some(limit) = args.max_records.filter(|limit| lost.is_none_or(|lost| lost > *limit)) {
             let lost =
                 lost.map_or("an unknown number of records".to_owned(), |n| count(n, "record", "records"));
-            return fail(format!("a restore would lose {lost}, and --max-records is {most}"));
+            return fail(format!("a restore would lose {lost}, and --max-records is {limit}"));
         }
-        let late = args.max_age.map(|most| self.older_than(most)).unwrap_or_default();
+        let late = args.max_age.map(|limit| self.older_than(limit)).unwrap_or_default();
         if late.is_empty() {
             return Ok(());
         }

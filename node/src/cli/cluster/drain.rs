@@ -85,21 +85,21 @@ pub(in crate::cli) struct DecommissionArgs {
 struct Drained {
     node: i32,
     drained: bool,
-    /// Partitions that it still leads, or leads again.
+    /// The number of partitions that the node leads after the command.
     leads: usize,
 }
 
 #[derive(Serialize)]
 struct Decommissioned {
     node: i32,
-    /// Partitions that moved away, or would.
+    /// The number of partitions that moved off the node, or would move in a dry run.
     partitions: usize,
     dry_run: bool,
     /// Whether the cluster has forgotten the node.
     unregistered: bool,
 }
 
-/// Takes the leaders away.
+/// Marks the node as drained, and waits until other replicas lead its partitions.
 pub(super) fn run_drain(args: &DrainArgs, output: Output) -> Result<(), CliError> {
     let node = args.node.id;
     let mode = args.dry_run.mode();
@@ -153,7 +153,7 @@ async fn check_configurable(client: &Client, node: i32) -> Result<(), CliError> 
     responses.into_iter().try_for_each(|response| accept(&what, response.error_code, response.error_message))
 }
 
-/// Gives them back.
+/// Clears the drained mark, and elects the preferred leaders.
 pub(super) fn run_undrain(args: &UndrainArgs, output: Output) -> Result<(), CliError> {
     let node = args.node.id;
     let mode = args.dry_run.mode();
@@ -169,7 +169,7 @@ pub(super) fn run_undrain(args: &UndrainArgs, output: Output) -> Result<(), CliE
         set_drained(&client, node, false).await?;
         let incomplete = |error| after_applying(error, [format!("node {node} is no longer drained")]);
         alter_membership(&client, node, MembershipAction::CancelDecommission).await.map_err(incomplete)?;
-        // The cluster would do so by itself a little later.
+        // The controller would elect the preferred leaders by itself, but later.
         leaders::elect(&client, None).await.map_err(incomplete)?;
         Ok(Drained { node, drained: false, leads: leads(&client, node).await? })
     })?;
@@ -180,7 +180,7 @@ pub(super) fn run_undrain(args: &UndrainArgs, output: Output) -> Result<(), CliE
     })
 }
 
-/// Moves everything away and forgets the node.
+/// Moves all replicas off the node, and unregisters the node once it has stopped.
 pub(super) fn run_decommission(args: &DecommissionArgs, output: Output) -> Result<(), CliError> {
     let node = args.node.id;
     let done = args.connect.run(|client| async move { decommission(&client, args).await })?;
@@ -205,7 +205,7 @@ async fn plan_evacuation(
 ) -> Result<Vec<Move>, CliError> {
     let others = state::brokers(client).await?.brokers.into_iter();
     let others = others.filter(|broker| !broker.is_fenced && broker.broker_id != node);
-    let brokers: spread::Places = others.map(|broker| (broker.broker_id, broker.rack)).collect();
+    let brokers: spread::BrokerRacks = others.map(|broker| (broker.broker_id, broker.rack)).collect();
     let drained = Vec::from_iter(state::drained(client, &Vec::from_iter(brokers.keys().copied())).await);
     let mut targets = brokers.clone();
     targets.retain(|id, _| !drained.contains(id));
@@ -214,7 +214,7 @@ async fn plan_evacuation(
     let evacuated: Vec<_> =
         all.iter().filter(|partition| assigned.contains(&partition.place())).cloned().collect();
     let moves = spread::evacuate(all, &evacuated, &brokers, &drained).map_err(reassign::too_few)?;
-    Ok(placement.with_under_way(moves, &evacuated))
+    Ok(placement.with_ongoing(moves, &evacuated))
 }
 
 async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decommissioned, CliError> {
@@ -252,8 +252,8 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
             "moving {} away from node {node}",
             count(moves.len() as u64, "partition", "partitions")
         ));
-        let pace = reassign::Pace { throttle: args.throttle, no_wait: false };
-        reassign::carry_out(client, pace, &placement, &moves, &Vec::from_iter(assigned))
+        let options = reassign::MoveOptions { throttle: args.throttle, no_wait: false };
+        reassign::execute(client, options, &placement, &moves, &Vec::from_iter(assigned))
             .await
             .map_err(incomplete)?;
     }
@@ -276,7 +276,7 @@ async fn retire(client: &Client, node: i32, quorum: Option<&Quorum>) -> Result<(
     hidden::check_none_on(client, node).await?;
     if quorum.is_some() {
         await_handover(client, node).await?;
-        voters::take_vote(client, node).await.inspect_err(|_| {
+        voters::remove_vote(client, node).await.inspect_err(|_| {
             note(format!(
                 "node {node} gets no new replicas unless you run `highwater cluster undrain {node}`"
             ));
@@ -314,7 +314,7 @@ async fn decommission_controller(
     await_handover(client, node).await?;
     // The removal of the vote may cause an election, after which the leader knows no nodes at first.
     let is_running = follows_quorum(describe_quorum(client).await?.as_ref(), node);
-    voters::take_vote(client, node).await?;
+    voters::remove_vote(client, node).await?;
     if had_vote {
         report_voters(client).await?;
     }
@@ -328,7 +328,7 @@ async fn decommission_controller(
 
 /// Returns `None` for a Kafka cluster with ZooKeeper, which has no quorum.
 async fn describe_quorum(client: &Client) -> Result<Option<Quorum>, CliError> {
-    match client.retry(|| quorum::ask(client)).await {
+    match client.retry(|| quorum::query(client)).await {
         Ok(quorum) => Ok(Some(quorum)),
         Err(ClientError::UnsupportedApi(_)) => Ok(None),
         Err(error) => Err(CliError::call("the voters are unknown; repeat this command", &error)),
@@ -377,11 +377,11 @@ async fn unregister(client: &Client, node: i32) -> Result<(), CliError> {
     let what = format!("node {node} is not forgotten");
     let failed = |error| CliError::call(&what, &error);
     let request = UnregisterBrokerRequest { broker_id: node };
-    let answer = client.send_to_controller(&request).await.map_err(failed)?;
-    accept(&what, answer.error_code, answer.error_message)
+    let response = client.send_to_controller(&request).await.map_err(failed)?;
+    accept(&what, response.error_code, response.error_message)
 }
 
-/// Whether a registered broker is fenced; an error for one that nobody knows.
+/// Returns whether the broker is fenced. Fails if it is not registered.
 async fn check_known(client: &Client, node: i32) -> Result<bool, CliError> {
     let brokers = state::brokers(client).await?.brokers;
     let known = brokers.iter().find(|broker| broker.broker_id == node);
@@ -403,8 +403,8 @@ async fn leads(client: &Client, node: i32) -> Result<usize, CliError> {
     Ok(visible + hidden::on_node(client, node).await?.leaders)
 }
 
-/// Waits until it leads nothing that another replica in sync could lead.
-async fn hand_over(client: &Client, node: i32, at_most: Duration) -> bool {
+/// Waits until `node` leads no partition that has another in-sync replica. Returns `false` on timeout.
+async fn hand_over(client: &Client, node: i32, time_limit: Duration) -> bool {
     let left = || async {
         let partitions = state::partitions(client).await?;
         let movable =
@@ -416,5 +416,5 @@ async fn hand_over(client: &Client, node: i32, at_most: Duration) -> bool {
         }
         Ok(pending)
     };
-    until_none_left(client, "leaders handed over", at_most, left).await
+    until_none_left(client, "leaders handed over", time_limit, left).await
 }

@@ -1,4 +1,4 @@
-//! What every broker says for itself, and who says nothing.
+//! Sends a query to every broker, and records which brokers do not respond.
 
 use super::state;
 use highwater_core::ids::BrokerId;
@@ -7,46 +7,46 @@ use highwater_operations::client::Client;
 use std::future::Future;
 use std::time::Duration;
 
-/// After which time a broker counts as one that does not answer.
-const ANSWER_AFTER_MAX: Duration = Duration::from_secs(3);
+/// The time after which a broker counts as unresponsive.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The answers of brokers.
+/// The brokers' responses to one query.
 #[derive(Debug)]
 pub(in crate::cli) struct Heard<T> {
     pub(in crate::cli) answers: Vec<(BrokerId, T)>,
-    /// Registered brokers that did not answer: they may be stopped.
+    /// The registered brokers whose query failed. They may be stopped.
     pub(in crate::cli) unheard: Vec<i32>,
 }
 
-/// Asks every registered broker, one after the other. Fails if none answers.
+/// Queries every registered broker in turn. Fails if no query succeeds.
 pub(in crate::cli) async fn each_broker<T, F>(
     client: &Client,
-    ask: impl Fn(BrokerId) -> F,
+    query: impl Fn(BrokerId) -> F,
 ) -> Result<Heard<T>, CliError>
 where
     F: Future<Output = Result<T, CliError>>,
 {
-    let mut heard = Heard { answers: Vec::new(), unheard: Vec::new() };
+    let mut collected = Heard { answers: Vec::new(), unheard: Vec::new() };
     let mut failed = None;
     for broker in state::brokers(client).await?.brokers {
         let id = BrokerId(broker.broker_id);
-        let answer = match broker.is_fenced {
+        let response = match broker.is_fenced {
             true => Err(CliError::new(format!("broker {id} does not run"))),
-            false => match tokio::time::timeout(ANSWER_AFTER_MAX, ask(id)).await {
-                Ok(answer) => answer,
+            false => match tokio::time::timeout(RESPONSE_TIMEOUT, query(id)).await {
+                Ok(response) => response,
                 Err(_) => Err(CliError::new(format!("broker {id} does not answer"))),
             },
         };
-        match answer {
-            Ok(answer) => heard.answers.push((id, answer)),
+        match response {
+            Ok(response) => collected.answers.push((id, response)),
             Err(error) => {
-                heard.unheard.push(id.0);
+                collected.unheard.push(id.0);
                 failed.get_or_insert(error);
             }
         }
     }
     match failed {
-        Some(error) if heard.answers.is_empty() => Err(error),
-        _ => Ok(heard),
+        Some(error) if collected.answers.is_empty() => Err(error),
+        _ => Ok(collected),
     }
 }

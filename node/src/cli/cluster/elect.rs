@@ -1,10 +1,10 @@
-//! `highwater cluster elect`: another leader for a partition (KIP-183), also one that misses records (KIP-460).
+//! `highwater cluster elect`: preferred (KIP-183) and unclean (KIP-460) leader elections.
 
 mod preview;
 
 use super::losses;
-use super::state::{self, LOOK_INTERVAL, Partition, accept};
-use crate::cli::backup::what_the_store_has;
+use super::state::{self, POLL_INTERVAL, Partition, accept};
+use crate::cli::backup::describe_saved_records;
 use clap::{ArgGroup, Args, ValueEnum};
 use highwater_client::ClientError;
 use highwater_command_support::Output;
@@ -30,8 +30,8 @@ use tokio::time::{Instant, sleep};
 /// How long the controller may take for an election.
 const ELECTION_MS_MAX: i32 = 30_000;
 
-/// How long a new leader may take until brokers tell of it.
-const TOLD_AFTER_MAX: Duration = Duration::from_secs(5);
+/// How long a new leader may take to appear in the brokers' metadata.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Flags of `highwater cluster elect`.
 #[derive(Debug, Args)]
@@ -87,7 +87,7 @@ pub(super) enum Kind {
 #[derive(Serialize)]
 struct Elections {
     election: Kind,
-    /// False if this only shows what would happen.
+    /// False in a dry run.
     executed: bool,
     partitions: Vec<Election>,
     /// What the loss means, and which commands come next.
@@ -99,9 +99,9 @@ struct Elections {
 struct Election {
     topic: String,
     partition: i32,
-    /// Who leads now; `null` if nobody does.
+    /// The current leader; `null` if there is none.
     leader: Option<i32>,
-    /// Those that were in sync last, and had every acknowledged record.
+    /// The replicas that were last in sync, and had every acknowledged record.
     complete: Vec<i32>,
     /// Replicas that run, and could lead.
     candidates: Vec<i32>,
@@ -111,12 +111,12 @@ struct Election {
     /// The end of each replica's log. Only a dry run sets it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     log_ends: Vec<preview::ReplicaEnd>,
-    /// Why it is as it was.
+    /// The reason why the leader has not changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
 }
 
-/// Elects.
+/// Runs or previews the elections.
 pub(super) fn run(args: &ElectArgs, output: Output) -> Result<(), CliError> {
     let scopes = args.scopes()?;
     let is_unclean = args.unclean || args.election_type == Some(Kind::Unclean);
@@ -161,7 +161,7 @@ pub(super) fn run(args: &ElectArgs, output: Output) -> Result<(), CliError> {
 }
 
 impl ElectArgs {
-    /// What is meant; none for all partitions.
+    /// Returns the selected topics and partitions. An empty list selects all partitions.
     fn scopes(&self) -> Result<Vec<Scope>, CliError> {
         let mut scopes = self.partitions.clone();
         match (self.partition, scopes.as_mut_slice()) {
@@ -173,8 +173,8 @@ impl ElectArgs {
     }
 }
 
-/// The partitions that are meant.
-async fn wanted(client: &Client, scopes: &[Scope]) -> Result<Vec<Partition>, CliError> {
+/// Returns the partitions that `scopes` select. Fails if a named topic or partition does not exist.
+async fn selected_partitions(client: &Client, scopes: &[Scope]) -> Result<Vec<Partition>, CliError> {
     let mut partitions = state::partitions(client).await?;
     for Scope { topic, partitions: indexes } in scopes {
         let has = |index: Option<&i32>| {
@@ -196,7 +196,7 @@ async fn wanted(client: &Client, scopes: &[Scope]) -> Result<Vec<Partition>, Cli
 }
 
 async fn preferred(client: &Client, scopes: &[Scope], mode: ChangeMode) -> Result<Elections, CliError> {
-    let partitions = wanted(client, scopes).await?;
+    let partitions = selected_partitions(client, scopes).await?;
     let elsewhere = partitions.into_iter().filter(|p| p.leader != p.replicas.first().copied());
     if mode == ChangeMode::Apply {
         return elect(client, Kind::Preferred, elsewhere.collect()).await;
@@ -224,7 +224,7 @@ pub(super) fn predict_preferred(partition: &Partition, drained: &[i32]) -> Resul
 }
 
 async fn unclean(client: &Client, scopes: &[Scope], mode: ChangeMode) -> Result<Elections, CliError> {
-    let mut partitions = wanted(client, scopes).await?;
+    let mut partitions = selected_partitions(client, scopes).await?;
     partitions.retain(|partition| partition.leader.is_none());
     let running = running(client).await?;
     let mut advice = advice(&partitions, &running);
@@ -232,16 +232,16 @@ async fn unclean(client: &Client, scopes: &[Scope], mode: ChangeMode) -> Result<
     if scopes.is_empty() && !super::hidden::by_node(client).await.is_ok_and(|counts| counts.is_empty()) {
         note("--all skips the topics that you may not describe, whose partitions may have no leader");
     }
-    let places = Vec::from_iter(partitions.iter().map(|p| Place::new(&p.topic, p.index)));
-    advice.extend(what_the_store_has(client, &places).await);
+    let names = Vec::from_iter(partitions.iter().map(|p| Place::new(&p.topic, p.index)));
+    advice.extend(describe_saved_records(client, &names).await);
     if mode.is_dry_run() {
-        tell_complete(client, &mut partitions).await?;
+        add_eligible_replicas(client, &mut partitions).await?;
         let mut partitions: Vec<_> =
             partitions.into_iter().map(|partition| Election::of(partition, &running)).collect();
         advice.extend(preview::add_log_ends(client, &mut partitions).await?);
         return Ok(Elections { election: Kind::Unclean, executed: false, partitions, advice });
     }
-    // The controller refuses the same where a request names no topic.
+    // The controller also refuses to elect in the schemas topic if a request names no topic.
     let (unnamed, named): (Vec<_>, Vec<_>) =
         partitions.into_iter().partition(|partition| scopes.is_empty() && partition.topic == SCHEMAS_TOPIC);
     let mut elections = elect(client, Kind::Unclean, named).await?;
@@ -255,7 +255,7 @@ async fn unclean(client: &Client, scopes: &[Scope], mode: ChangeMode) -> Result<
     Ok(Elections { advice, ..elections })
 }
 
-/// What the operator must know of these partitions, which have no leader.
+/// Returns advice for the operator on these leaderless partitions.
 fn advice(partitions: &[Partition], running: &SortedSet<i32>) -> Vec<String> {
     let mut advice = Vec::new();
     for of_topic in partitions.chunk_by(|a, b| a.topic == b.topic) {
@@ -264,16 +264,16 @@ fn advice(partitions: &[Partition], running: &SortedSet<i32>) -> Vec<String> {
         let stranded: Vec<&Partition> = of_topic.iter().filter(is_stranded).collect();
         if let Some(factor) = stranded.iter().map(|partition| partition.replicas.len()).max() {
             let indexes: Vec<i32> = stranded.iter().map(|partition| partition.index).collect();
-            advice.push(losses::way_to_running_brokers(topic, &indexes, factor.min(running.len())));
+            advice.push(losses::recovery_advice(topic, &indexes, factor.min(running.len())));
         }
         advice.extend(losses::consequence(topic));
     }
     advice
 }
 
-/// Counts those as in sync that may lead without being it (KIP-966): where nobody runs of those in sync, only these are
-/// known.
-async fn tell_complete(client: &Client, partitions: &mut [Partition]) -> Result<(), CliError> {
+/// Adds the eligible leader replicas (KIP-966) to each ISR. If no in-sync replica runs, they are the only replicas
+/// known to be complete.
+async fn add_eligible_replicas(client: &Client, partitions: &mut [Partition]) -> Result<(), CliError> {
     let names: SortedSet<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
     let topic = |name: &&str| DescribeTopicPartitionsRequestTopicRequest { name: (*name).to_owned() };
     let topics: Vec<_> = names.iter().map(topic).collect();
@@ -281,17 +281,19 @@ async fn tell_complete(client: &Client, partitions: &mut [Partition]) -> Result<
     let mut cursor = None;
     while !topics.is_empty() {
         let request = DescribeTopicPartitionsRequest { topics: topics.clone(), cursor, ..Default::default() };
-        let answer = match client.send(&request).await {
-            // An older cluster has nobody but those in sync.
+        let response = match client.send(&request).await {
+            // An older cluster tracks only the ISR.
             Err(ClientError::UnsupportedApi(_)) => return Ok(()),
-            answer => answer.map_err(|error| CliError::call("the partitions cannot be described", &error))?,
+            response => {
+                response.map_err(|error| CliError::call("the partitions cannot be described", &error))?
+            }
         };
-        for topic in answer.topics {
+        for topic in response.topics {
             let name = topic.name.unwrap_or_default();
             let partitions = topic.partitions.into_iter();
             eligible.extend(partitions.map(|p| ((name.clone(), p.partition_index), complete(p))));
         }
-        cursor = answer.next_cursor;
+        cursor = response.next_cursor;
         if cursor.is_none() {
             break;
         }
@@ -313,65 +315,69 @@ fn complete(partition: DescribeTopicPartitionsResponsePartition) -> Vec<i32> {
     }
 }
 
-/// Has the controller elect, and waits until brokers tell who leads.
+/// Requests the elections, and waits until the brokers report the new leaders.
 async fn elect(client: &Client, election: Kind, partitions: Vec<Partition>) -> Result<Elections, CliError> {
     let mut topics: SortedMap<&str, Vec<i32>> = SortedMap::new();
     for partition in &partitions {
         topics.entry(&partition.topic).or_default().push(partition.index);
     }
-    let results = if topics.is_empty() { Vec::new() } else { ask(client, election, Some(topics)).await? };
+    let results = if topics.is_empty() {
+        Vec::new()
+    } else {
+        request_elections(client, election, Some(topics)).await?
+    };
     let failures: SortedMap<Place, String> = results
         .into_iter()
         .filter(|(_, result)| result.is_err())
-        .map(|(place, result)| (place, result.expect_err("all others were left out").to_string()))
+        .map(|(name, result)| (name, result.expect_err("all others were left out").to_string()))
         .collect();
     let running = running(client).await?;
-    let asked = partitions.iter().map(|p| Place::new(&p.topic, p.index));
-    let elected: SortedSet<Place> = asked.filter(|place| !failures.contains_key(place)).collect();
+    let requested = partitions.iter().map(|p| Place::new(&p.topic, p.index));
+    let elected: SortedSet<Place> = requested.filter(|name| !failures.contains_key(name)).collect();
     let leaders = leaders(client, &partitions, &elected).await?;
     let partition = |before: Partition| {
-        let place = Place::new(&before.topic, before.index);
-        let leader = leaders.get(&place).copied().flatten();
-        let error = failures.get(&place).cloned();
+        let name = Place::new(&before.topic, before.index);
+        let leader = leaders.get(&name).copied().flatten();
+        let error = failures.get(&name).cloned();
         Election { leader, error, ..Election::of(before, &running) }
     };
     let partitions = partitions.into_iter().map(partition).collect();
     Ok(Elections { election, executed: true, partitions, advice: Vec::new() })
 }
 
-/// Who leads these partitions, once those that were elected have another leader than before.
+/// Returns each partition's leader once all `elected` partitions have a new one, or after a timeout.
 async fn leaders(
     client: &Client,
     before: &[Partition],
     elected: &SortedSet<Place>,
 ) -> Result<SortedMap<Place, Option<i32>>, CliError> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
         let now = state::partitions(client).await?;
         let now = now.into_iter().map(|p| (Place::new(&p.topic, p.index), p.leader));
         let now: SortedMap<Place, Option<i32>> = now.collect();
-        let is_told = |before: &Partition| {
-            let place = Place::new(&before.topic, before.index);
-            !elected.contains(&place) || now.get(&place).is_some_and(|leader| *leader != before.leader)
+        let is_propagated = |before: &Partition| {
+            let name = Place::new(&before.topic, before.index);
+            !elected.contains(&name) || now.get(&name).is_some_and(|leader| *leader != before.leader)
         };
-        if before.iter().all(is_told) || begun.elapsed() > TOLD_AFTER_MAX {
+        if before.iter().all(is_propagated) || started_at.elapsed() > PROPAGATION_TIMEOUT {
             return Ok(now);
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The brokers that run.
+/// Returns the ids of the unfenced brokers.
 async fn running(client: &Client) -> Result<SortedSet<i32>, CliError> {
     let brokers = state::brokers(client).await?.brokers;
     Ok(brokers.into_iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id).collect())
 }
 
-/// What became of a partition, or why nothing did.
+/// The outcome of one partition's election.
 type ElectionResult = (Place, Result<(), CliError>);
 
-/// Asks the controller for elections in these partitions, or in all. Partitions that need none are left out.
-pub(super) async fn ask(
+/// Requests elections in `topics`, or in all partitions for `None`. The result omits partitions that need no election.
+pub(super) async fn request_elections(
     client: &Client,
     kind: Kind,
     topics: Option<SortedMap<&str, Vec<i32>>>,
@@ -387,18 +393,18 @@ pub(super) async fn ask(
         timeout_ms: ELECTION_MS_MAX,
     };
     let failed = |error| CliError::call(what, &error);
-    let answer = client.send_to_controller(&request).await.map_err(failed)?;
-    accept(what, answer.error_code, None)?;
+    let response = client.send_to_controller(&request).await.map_err(failed)?;
+    accept(what, response.error_code, None)?;
     let mut outcomes = Vec::new();
-    for topic in answer.replica_election_results {
+    for topic in response.replica_election_results {
         for partition in topic.partition_result {
-            let place = Place::new(&topic.topic, partition.partition_id);
+            let name = Place::new(&topic.topic, partition.partition_id);
             let outcome = match partition.error_code {
                 ErrorCode::None => Ok(()),
                 ErrorCode::ElectionNotNeeded => continue,
-                code => Err(CliError::refused(format!("{place} stays"), code, partition.error_message)),
+                code => Err(CliError::refused(format!("{name} stays"), code, partition.error_message)),
             };
-            outcomes.push((place, outcome));
+            outcomes.push((name, outcome));
         }
     }
     Ok(outcomes)

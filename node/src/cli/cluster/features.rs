@@ -1,4 +1,5 @@
-//! `highwater cluster features`: what the nodes of a cluster may say and write since all of them know it (KIP-584).
+//! `highwater cluster features`: the feature levels (KIP-584), which enable requests and formats once all nodes support
+//! them.
 
 use super::each::{Heard, each_broker};
 use super::state::accept;
@@ -18,11 +19,11 @@ use highwater_protocol::messages::{
 };
 use serde::Serialize;
 
-/// How long the controller may take.
+/// How long the controller may take to update the levels.
 const UPDATE_MS_MAX: i32 = 30_000;
 
-/// What a level of a feature brings: (feature, level, what). Of Kafka's other features, its manual tells.
-const BROUGHT: &[(&str, i16, &str)] = &[
+/// What each level enables, as (feature, level, description). Kafka's manual describes its other features.
+const LEVEL_DESCRIPTIONS: &[(&str, i16, &str)] = &[
     (FORMAT_FEATURE, 1, "brokers report a failed log, and another replica leads"),
     (FORMAT_FEATURE, 2, "settings of client metrics (KIP-714) are kept"),
     (FORMAT_FEATURE, 3, "ACLs, SCRAM users and delegation tokens"),
@@ -91,18 +92,18 @@ fn parse_level(text: &str) -> Result<(String, i16), String> {
 #[derive(Debug, Serialize)]
 struct Features {
     features: Vec<Feature>,
-    /// Nodes that did not say what they know.
+    /// The nodes that did not report their supported levels.
     unheard: Vec<i32>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Feature {
     feature: String,
-    /// The level in use; 0 if the feature is not.
+    /// The finalized level; 0 if the feature is disabled.
     level: i16,
-    /// The levels that every node knows; `null` if they have none in common.
+    /// The range of levels that every node supports; `null` if they have none in common.
     known: Option<(i16, i16)>,
-    /// What single levels bring, as far as this release can say.
+    /// The descriptions that this release has of the feature's levels.
     levels: Vec<Level>,
 }
 
@@ -115,13 +116,13 @@ struct Level {
 #[derive(Debug, Serialize)]
 struct Updated {
     dry_run: bool,
-    changes: Vec<Updating>,
-    /// Levels that `upgrade` left out because some node does not know them, as FEATURE=LEVEL.
+    changes: Vec<LevelChange>,
+    /// The levels that `upgrade` skipped because some node does not support them, as FEATURE=LEVEL.
     held_back: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
-struct Updating {
+struct LevelChange {
     feature: String,
     before: i16,
     level: i16,
@@ -134,7 +135,7 @@ pub(super) fn run(args: &FeaturesArgs, output: Output) -> Result<(), CliError> {
             let features = args.connect.run(|client| async move { features(&client).await })?;
             output.print(&features, human)?;
             if !output.is_json() {
-                tell(&features);
+                print_notes(&features);
             }
             return Ok(());
         }
@@ -155,7 +156,7 @@ pub(super) fn run(args: &FeaturesArgs, output: Output) -> Result<(), CliError> {
         let before = |name: &str| present.features.iter().find(|f| f.feature == name).map_or(0, |f| f.level);
         let changes = levels.into_iter().map(|(feature, level)| {
             let before = before(&feature);
-            Updating { feature, before, level }
+            LevelChange { feature, before, level }
         });
         let changes = changes.filter(|c| c.before != c.level).collect();
         let held_back = if args.levels.is_empty() { held_back(&present) } else { Vec::new() };
@@ -164,51 +165,52 @@ pub(super) fn run(args: &FeaturesArgs, output: Output) -> Result<(), CliError> {
     output.print(&updated, changed)
 }
 
-/// Kafka's numbers.
+/// Kafka's values for the upgrade type in `UpdateFeatures`.
 mod upgrade_type {
     pub(super) const UPGRADE: i8 = 1;
     pub(super) const SAFE_DOWNGRADE: i8 = 2;
     pub(super) const UNSAFE_DOWNGRADE: i8 = 3;
 }
 
-/// Asks every broker what it knows, and what is in use.
+/// Queries every broker for its supported and finalized levels.
 async fn features(client: &Client) -> Result<Features, CliError> {
     let what = "the cluster does not tell its features";
     let request = &ApiVersionsRequest {
         client_software_name: "highwater-cli".to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
     };
-    let ask = |id| async move {
-        let answer = client.send_to(id, request).await.map_err(|error| CliError::call(what, &error))?;
-        accept(what, answer.error_code, None)?;
-        Ok(answer)
+    let query = |id| async move {
+        let response = client.send_to(id, request).await.map_err(|error| CliError::call(what, &error))?;
+        accept(what, response.error_code, None)?;
+        Ok(response)
     };
-    let Heard { answers, unheard } = each_broker(client, ask).await?;
-    let answers: Vec<_> = answers.into_iter().map(|(_, answer)| answer).collect();
-    Ok(Features { features: together(&answers), unheard })
+    let Heard { answers, unheard } = each_broker(client, query).await?;
+    let answers: Vec<_> = answers.into_iter().map(|(_, response)| response).collect();
+    Ok(Features { features: merge_features(&answers), unheard })
 }
 
-/// What all of them know, and the newest that one of them has heard to be in use.
-fn together(heard: &[ApiVersionsResponse]) -> Vec<Feature> {
+/// Intersects the brokers' supported ranges, and takes the finalized levels from the response with the highest epoch.
+fn merge_features(responses: &[ApiVersionsResponse]) -> Vec<Feature> {
     let mut features: SortedMap<&str, Feature> = SortedMap::new();
-    let newest = heard.iter().max_by_key(|answer| answer.finalized_features_epoch);
-    let finalized = newest.map(|answer| &answer.finalized_features);
+    let newest = responses.iter().max_by_key(|response| response.finalized_features_epoch);
+    let finalized = newest.map(|response| &response.finalized_features);
     let level = |name: &str| {
         let found = finalized.into_iter().flatten().find(|feature| feature.name == name);
         found.map_or(0, |feature| feature.max_version_level)
     };
-    let named =
-        heard.iter().flat_map(|answer| answer.supported_features.iter().map(|feature| &*feature.name));
+    let named = responses
+        .iter()
+        .flat_map(|response| response.supported_features.iter().map(|feature| &*feature.name));
     for name in named.chain(finalized.into_iter().flatten().map(|feature| &*feature.name)) {
-        let of = |answer: &ApiVersionsResponse| {
-            let feature = answer.supported_features.iter().find(|feature| feature.name == name)?;
+        let of = |response: &ApiVersionsResponse| {
+            let feature = response.supported_features.iter().find(|feature| feature.name == name)?;
             Some((feature.min_version, feature.max_version))
         };
-        let known = heard.iter().map(of).reduce(|a, b| {
+        let known = responses.iter().map(of).reduce(|a, b| {
             let ((min, max), (least, most)) = (a?, b?);
             Some((min.max(least), max.min(most))).filter(|(min, max)| min <= max)
         });
-        let levels = BROUGHT.iter().filter(|(feature, ..)| *feature == name);
+        let levels = LEVEL_DESCRIPTIONS.iter().filter(|(feature, ..)| *feature == name);
         features.entry(name).or_insert_with(|| Feature {
             feature: name.to_owned(),
             level: level(name),
@@ -219,7 +221,7 @@ fn together(heard: &[ApiVersionsResponse]) -> Vec<Feature> {
     features.into_values().collect()
 }
 
-/// The newest levels that all nodes know, of the features that have an older one.
+/// Returns the highest level that all nodes support, for each feature that is below that level.
 fn newest(present: &Features) -> Result<Vec<(String, i16)>, CliError> {
     if let Some(id) = present.unheard.first() {
         return Err(CliError::new(format!(
@@ -234,14 +236,15 @@ fn newest(present: &Features) -> Result<Vec<(String, i16)>, CliError> {
     Ok(behind.collect())
 }
 
-/// The levels of this release that some node does not know. Another kind of cluster has other levels to come.
+/// Returns the levels of this release that some node does not support. Returns none for another product, whose levels
+/// differ.
 fn held_back(present: &Features) -> Vec<String> {
     let of = |name: &str| present.features.iter().find(|feature| feature.feature == name);
     if of(FORMAT_FEATURE).is_none() {
         return Vec::new();
     }
     let newest = |name: &str| of(name).and_then(|feature| feature.known).map_or(0, |(_, newest)| newest);
-    let unknown = BROUGHT.iter().filter(|(name, level, _)| *level > newest(name));
+    let unknown = LEVEL_DESCRIPTIONS.iter().filter(|(name, level, _)| *level > newest(name));
     unknown.map(|(name, level, _)| format!("{name}={level}")).collect()
 }
 
@@ -263,13 +266,13 @@ async fn update(
     let feature_updates = levels.iter().map(update).collect();
     let request = UpdateFeaturesRequest { timeout_ms: UPDATE_MS_MAX, feature_updates, validate_only };
     let what = "no level was changed";
-    let answer = client.send_to_controller(&request).await.map_err(|error| CliError::call(what, &error))?;
+    let response = client.send_to_controller(&request).await.map_err(|error| CliError::call(what, &error))?;
     // Older versions have an error for each feature, newer ones one for all.
-    let refused = answer.results.into_iter().find(|result| result.error_code != ErrorCode::None);
+    let refused = response.results.into_iter().find(|result| result.error_code != ErrorCode::None);
     if let Some(refused) = refused {
         return Err(CliError::refused(what, refused.error_code, refused.error_message));
     }
-    accept(what, answer.error_code, answer.error_message)
+    accept(what, response.error_code, response.error_message)
 }
 
 fn human(features: &Features) -> String {
@@ -281,18 +284,22 @@ fn human(features: &Features) -> String {
     }
     let levels =
         features.features.iter().flat_map(|feature| feature.levels.iter().map(move |of| (feature, of)));
-    let mut brought = self::table(["LEVEL", "IN USE", "WHAT IT BRINGS"]);
+    let mut descriptions = self::table(["LEVEL", "IN USE", "WHAT IT BRINGS"]);
     for (feature, Level { level, brings }) in levels {
         let in_use = if feature.level >= *level { "yes" } else { "no" };
-        brought.add_row([format!("{}={level}", feature.feature), in_use.to_owned(), (*brings).to_owned()]);
+        descriptions.add_row([
+            format!("{}={level}", feature.feature),
+            in_use.to_owned(),
+            (*brings).to_owned(),
+        ]);
     }
-    match brought.is_empty() {
+    match descriptions.is_empty() {
         true => text(&table),
-        false => format!("{}\n{}", text(&table), text(&brought)),
+        false => format!("{}\n{}", text(&table), text(&descriptions)),
     }
 }
 
-fn tell(features: &Features) {
+fn print_notes(features: &Features) {
     for id in &features.unheard {
         note(format!("node {id} does not say which levels it knows"));
     }
@@ -302,7 +309,7 @@ fn tell(features: &Features) {
 }
 
 fn changed(updated: &Updated) -> String {
-    let line = |Updating { feature, before, level }: &Updating| match updated.dry_run {
+    let line = |LevelChange { feature, before, level }: &LevelChange| match updated.dry_run {
         true => format!("{feature} could go from level {before} to {level}\n"),
         false => format!("{feature} went from level {before} to {level}\n"),
     };
@@ -322,7 +329,7 @@ mod tests {
     use super::*;
     use highwater_protocol::messages::{FinalizedFeatureKey, SupportedFeatureKey};
 
-    fn answer(epoch: i64, level: i16, known: (i16, i16)) -> ApiVersionsResponse {
+    fn response(epoch: i64, level: i16, known: (i16, i16)) -> ApiVersionsResponse {
         let name = FORMAT_FEATURE.to_owned();
         ApiVersionsResponse {
             supported_features: vec![SupportedFeatureKey {
@@ -341,9 +348,9 @@ mod tests {
     }
 
     #[test]
-    fn levels_go_as_far_as_the_oldest_node_knows() {
-        let of = |heard: &[ApiVersionsResponse]| {
-            let features = Features { features: together(heard), unheard: Vec::new() };
+    fn the_oldest_node_limits_the_levels() {
+        let of = |responses: &[ApiVersionsResponse]| {
+            let features = Features { features: merge_features(responses), unheard: Vec::new() };
             (
                 features.features[0].level,
                 features.features[0].known,
@@ -351,18 +358,18 @@ mod tests {
             )
         };
         let all = vec![(FORMAT_FEATURE.to_owned(), 2)];
-        assert_eq!(of(&[answer(7, 1, (1, 2)), answer(9, 1, (1, 2))]), (1, Some((1, 2)), all));
-        assert_eq!(of(&[answer(7, 1, (1, 2)), answer(9, 1, (0, 1))]), (1, Some((1, 1)), vec![]));
-        assert_eq!(of(&[answer(7, 1, (1, 2)), answer(9, 2, (1, 2))]).0, 2, "the newest word holds");
-        assert_eq!(of(&[answer(7, 1, (2, 2)), answer(9, 1, (0, 1))]).1, None);
+        assert_eq!(of(&[response(7, 1, (1, 2)), response(9, 1, (1, 2))]), (1, Some((1, 2)), all));
+        assert_eq!(of(&[response(7, 1, (1, 2)), response(9, 1, (0, 1))]), (1, Some((1, 1)), vec![]));
+        assert_eq!(of(&[response(7, 1, (1, 2)), response(9, 2, (1, 2))]).0, 2, "the newest word holds");
+        assert_eq!(of(&[response(7, 1, (2, 2)), response(9, 1, (0, 1))]).1, None);
         let silent = ApiVersionsResponse { finalized_features_epoch: 1, ..Default::default() };
-        assert_eq!(of(&[answer(7, 1, (1, 2)), silent]).1, None, "it knows nothing of the feature");
+        assert_eq!(of(&[response(7, 1, (1, 2)), silent]).1, None, "it knows nothing of the feature");
     }
 
     #[test]
     fn an_upgrade_names_the_levels_that_an_older_node_holds_back() {
-        let said = |heard: &[ApiVersionsResponse]| {
-            let present = Features { features: together(heard), unheard: Vec::new() };
+        let output_for = |responses: &[ApiVersionsResponse]| {
+            let present = Features { features: merge_features(responses), unheard: Vec::new() };
             changed(&Updated { dry_run: false, changes: Vec::new(), held_back: held_back(&present) })
         };
         let supported_features =
@@ -373,22 +380,25 @@ mod tests {
             other.supported_features.retain(|feature| feature.name != name);
             other
         };
-        assert_eq!(said(std::slice::from_ref(&new)), "every level is as it should be\n");
-        let mixed = said(&[new.clone(), without(GROUP_VERSION)]);
+        assert_eq!(output_for(std::slice::from_ref(&new)), "every level is as it should be\n");
+        let mixed = output_for(&[new.clone(), without(GROUP_VERSION)]);
         assert!(
             mixed.starts_with("not raised, because a node runs an older release: group.version=1\n"),
             "{mixed}"
         );
         let mut kafka = without(FORMAT_FEATURE);
         kafka.supported_features.retain(|feature| feature.name != STREAMS_VERSION);
-        assert_eq!(said(&[kafka]), "every level is as it should be\n");
+        assert_eq!(output_for(&[kafka]), "every level is as it should be\n");
     }
 
-    /// Whoever adds a level says what it brings.
+    /// A new metadata level needs an entry in `LEVEL_DESCRIPTIONS`.
     #[test]
-    fn every_level_of_ours_is_explained() {
+    fn every_metadata_level_has_a_description() {
         for level in 1..=highwater_core::metadata::FORMAT_NEWEST {
-            assert!(BROUGHT.iter().any(|(name, of, _)| (*name, *of) == (FORMAT_FEATURE, level)), "{level}");
+            assert!(
+                LEVEL_DESCRIPTIONS.iter().any(|(name, of, _)| (*name, *of) == (FORMAT_FEATURE, level)),
+                "{level}"
+            );
         }
     }
 }

@@ -50,31 +50,31 @@ pub(in crate::cli) struct RebalanceArgs {
 
 #[derive(Serialize)]
 struct Leaders {
-    brokers: Vec<Share>,
-    /// Partitions that nobody leads.
+    brokers: Vec<LeaderCounts>,
+    /// The number of partitions without a leader.
     leaderless: usize,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-struct Share {
+struct LeaderCounts {
     id: i32,
     leads: usize,
-    /// Partitions of which it is the first replica: it should lead those.
+    /// The number of partitions whose preferred leader is this broker.
     preferred: usize,
-    /// Those of them that another leads.
+    /// How many of the `preferred` partitions this broker does not lead.
     elsewhere: usize,
 }
 
 #[derive(Serialize)]
 pub(super) struct Rebalanced {
-    /// Partitions that another broker leads now.
+    /// The number of partitions whose leader has changed.
     moved: usize,
-    /// Partitions of which another replica comes first now.
+    /// The number of partitions whose preferred leader has changed.
     reordered: usize,
     failures: Vec<String>,
 }
 
-/// Shows who leads how much.
+/// Shows how many partitions each broker leads.
 pub(super) fn run(args: &LeadersArgs, output: Output) -> Result<(), CliError> {
     let leaders = args.connect.run(|client| async move {
         let brokers = state::brokers(&client).await?;
@@ -85,9 +85,10 @@ pub(super) fn run(args: &LeadersArgs, output: Output) -> Result<(), CliError> {
 }
 
 fn leaders(ids: impl Iterator<Item = i32>, partitions: &[Partition]) -> Leaders {
-    let mut shares: SortedMap<i32, Share> = ids.map(|id| (id, Share { id, ..Share::default() })).collect();
-    let mut share = |id: i32, change: &dyn Fn(&mut Share)| {
-        change(shares.entry(id).or_insert(Share { id, ..Share::default() }));
+    let mut shares: SortedMap<i32, LeaderCounts> =
+        ids.map(|id| (id, LeaderCounts { id, ..LeaderCounts::default() })).collect();
+    let mut share = |id: i32, change: &dyn Fn(&mut LeaderCounts)| {
+        change(shares.entry(id).or_insert(LeaderCounts { id, ..LeaderCounts::default() }));
     };
     for partition in partitions {
         if let Some(leader) = partition.leader {
@@ -109,8 +110,8 @@ fn human(leaders: &Leaders) -> String {
     let mut table = table(["NODE", "LEADS", "PREFERRED", "LED ELSEWHERE"]);
     align_right(&mut table, &[0, 1, 2, 3]);
     for share in &leaders.brokers {
-        let figures = [share.leads, share.preferred, share.elsewhere].map(|n| n.to_string());
-        table.add_row([vec![share.id.to_string()], figures.to_vec()].concat());
+        let counts = [share.leads, share.preferred, share.elsewhere].map(|n| n.to_string());
+        table.add_row([vec![share.id.to_string()], counts.to_vec()].concat());
     }
     let mut out = text(&table);
     if leaders.leaderless > 0 {
@@ -129,7 +130,7 @@ pub(super) fn run_rebalance(args: &RebalanceArgs, output: Output) -> Result<(), 
             return preview(&client, &moves).await;
         }
         if !args.keep_order {
-            moving::carry_out(&client, &moves).await?;
+            moving::execute(&client, &moves).await?;
         }
         let applied = (!moves.is_empty()).then_some("the new order of the replicas");
         let elected = elect(&client, None).await.map_err(|error| after_applying(error, applied))?;
@@ -174,7 +175,7 @@ async fn plan_reordering(client: &Client) -> Result<Vec<Move>, CliError> {
     let placement = Placement::read(client).await?;
     let partitions = &placement.partitions;
     let usable = reassign::usable(client).await?;
-    // Another order would take the place of the move that is under way.
+    // Reordering the replicas of a moving partition would replace its reassignment.
     let may_lead = |partition: &Partition, id: &i32| {
         usable.contains_key(id) && partition.isr.contains(id) && !placement.is_moving(&partition.place())
     };
@@ -204,13 +205,13 @@ async fn plan_reordering(client: &Client) -> Result<Vec<Move>, CliError> {
     Ok(moves)
 }
 
-/// Lets the first replicas lead, of these partitions or of all.
+/// Elects the preferred leaders of the given partitions, or of all partitions for `None`.
 pub(super) async fn elect(client: &Client, of: Option<&[Move]>) -> Result<Rebalanced, CliError> {
     let mut topics: SortedMap<&str, Vec<i32>> = SortedMap::new();
     for moved in of.unwrap_or_default() {
         topics.entry(&moved.topic).or_default().push(moved.index);
     }
-    let outcomes = elect::ask(client, elect::Kind::Preferred, of.map(|_| topics)).await?;
+    let outcomes = elect::request_elections(client, elect::Kind::Preferred, of.map(|_| topics)).await?;
     let (moved, failed): (Vec<_>, Vec<_>) = outcomes.into_iter().partition(|(_, outcome)| outcome.is_ok());
     let failures = failed.into_iter().filter_map(|(_, outcome)| Some(outcome.err()?.to_string()));
     Ok(Rebalanced { moved: moved.len(), reordered: 0, failures: failures.collect() })
@@ -221,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_counted_for_those_who_lead_nothing_too() {
+    fn brokers_without_leaderships_are_counted() {
         let partition = |index, leader, replicas: &[i32]| Partition {
             topic: "t".to_owned(),
             index,

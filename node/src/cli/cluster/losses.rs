@@ -1,4 +1,4 @@
-//! What an unclean election costs beyond records, and which command comes next.
+//! Advice on the consequences of an unclean election beyond lost records, and on the commands to run next.
 
 use super::partitions::ids;
 use highwater_core::coordinator::internal_topics::{
@@ -29,8 +29,8 @@ pub(super) fn consequence(topic: &str) -> Option<String> {
     Some(format!("{topic}: {consequence}"))
 }
 
-/// The way for partitions of a topic of which no replica runs. `factor` replicas fit on the brokers that do.
-pub(super) fn way_to_running_brokers(topic: &str, partitions: &[i32], factor: usize) -> String {
+/// Explains how to recover partitions that have no running replica. `factor` replicas fit on the running brokers.
+pub(super) fn recovery_advice(topic: &str, partitions: &[i32], factor: usize) -> String {
     let named: String = partitions.iter().map(|index| format!(" --partition {index}")).collect();
     let scope = format!("{topic}:{}", ids(partitions));
     format!(

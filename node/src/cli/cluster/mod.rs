@@ -1,7 +1,8 @@
-//! `highwater cluster`: who is in a cluster, what is amiss, and moving things about. All by Kafka's own requests, so
-//! that it works on any Kafka-compatible cluster; only draining is ours.
+//! `highwater cluster`: shows a cluster's members and problems, and moves leaders and replicas. The commands use
+//! Kafka's requests where those exist, so that they work on any Kafka-compatible cluster. Some, such as draining, need
+//! Highwater.
 //!
-//! Every command may be interrupted and typed again: it reads from the cluster what is done already, and does the rest.
+//! Every command can be interrupted and repeated: it reads its progress from the cluster, and does the remaining steps.
 
 mod disks;
 mod drain;
@@ -93,7 +94,7 @@ pub(in crate::cli) struct NodeArg {
     id: i32,
 }
 
-/// Runs one of them.
+/// Runs a `cluster` subcommand.
 pub(super) fn run(command: &ClusterCommand, output: Output) -> Result<(), CliError> {
     match command {
         ClusterCommand::Nodes(args) => nodes::run(args, output),

@@ -1,10 +1,10 @@
-//! The moves that are under way, and where replicas will be after them.
+//! Ongoing reassignments, and the placement of replicas after them.
 //!
-//! A partition that moves has its old and its new replicas. A plan that took these for its replicas would keep them all, and
-//! so raise the replication factor for good. Every plan therefore starts from a [`Placement`].
+//! During a reassignment, a partition lists both its old and its new replicas. A plan based on that list would keep
+//! them all, and so raise the replication factor permanently. Every plan therefore starts from a [`Placement`].
 
 use super::partitions::ids;
-use super::spread::{Move, Places};
+use super::spread::{BrokerRacks, Move};
 use super::state::{self, Partition, accept, until_none_left};
 use highwater_command_support::output::note;
 use highwater_command_support::waiting::format_name_list;
@@ -23,21 +23,21 @@ use std::time::Duration;
 
 const TIMEOUT_MS: i32 = 60_000;
 
-/// How long moves are waited for.
+/// How long a command waits for its moves.
 const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// A partition whose replicas move.
+/// The ongoing reassignment of one partition.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Moving {
+pub(super) struct OngoingMove {
     pub(super) topic: String,
     pub(super) partition: i32,
-    /// The old ones and the new ones.
+    /// Both the old and the new replicas.
     pub(super) replicas: Vec<i32>,
     pub(super) adding: Vec<i32>,
     pub(super) removing: Vec<i32>,
 }
 
-impl Moving {
+impl OngoingMove {
     pub(super) fn place(&self) -> Place {
         Place::new(&self.topic, self.partition)
     }
@@ -50,7 +50,7 @@ impl Moving {
         self.replicas.iter().copied().filter(|id| !self.removing.contains(id)).collect()
     }
 
-    fn lack(&self) -> String {
+    fn describe_problem(&self) -> String {
         match self.adding.as_slice() {
             [] => format!("{} has not left its old replicas", self.place()),
             new => format!("{} is not yet in sync on {}", self.place(), ids(new)),
@@ -58,24 +58,24 @@ impl Moving {
     }
 }
 
-/// Where all replicas are, and where they go.
+/// The current and the target replicas of all partitions.
 pub(super) struct Placement {
     /// All partitions in the order of their names, each with the replicas that it has once its move is over.
     pub(super) partitions: Vec<Partition>,
-    moving: SortedMap<Place, Moving>,
+    moving: SortedMap<Place, OngoingMove>,
 }
 
 impl Placement {
-    /// Asks the controller.
+    /// Reads the placement from the controller.
     pub(super) async fn read(client: &Client) -> Result<Self, CliError> {
-        // The partitions may show a move that ends just after they were read, or one that began just before.
-        let mut moving = under_way(client).await?;
+        // List the reassignments twice, because one may start just before the partitions are read, or end just after.
+        let mut moving = list_ongoing(client).await?;
         let partitions = state::partitions_of_controller(client).await?;
-        moving.extend(under_way(client).await?);
+        moving.extend(list_ongoing(client).await?);
         Ok(Self::new(partitions, moving))
     }
 
-    fn new(mut partitions: Vec<Partition>, moving: Vec<Moving>) -> Self {
+    fn new(mut partitions: Vec<Partition>, moving: Vec<OngoingMove>) -> Self {
         let moving: SortedMap<_, _> = moving.into_iter().map(|moving| (moving.place(), moving)).collect();
         for partition in &mut partitions {
             if let Some(moving) = moving.get(&partition.place()) {
@@ -114,24 +114,25 @@ impl Placement {
         }
     }
 
-    /// Where a move goes to a broker that is not among `places`, a replica that was to leave stays instead: it needs no copy.
-    pub(super) fn keep_within(&mut self, places: &Places, is_chosen: impl Fn(&Partition) -> bool) {
+    /// Replaces each target of an ongoing move that is not in `broker_racks` with a replica that the move would remove,
+    /// because that replica needs no copying.
+    pub(super) fn keep_within(&mut self, broker_racks: &BrokerRacks, is_chosen: impl Fn(&Partition) -> bool) {
         for partition in self.partitions.iter_mut().filter(|partition| is_chosen(partition)) {
             let Some(moving) = self.moving.get(&partition.place()) else { continue };
-            let staying = moving.removing.iter().filter(|id| places.contains_key(id));
-            let unwanted = partition.replicas.iter_mut().filter(|id| !places.contains_key(id));
+            let staying = moving.removing.iter().filter(|id| broker_racks.contains_key(id));
+            let unwanted = partition.replicas.iter_mut().filter(|id| !broker_racks.contains_key(id));
             for (replica, stays) in unwanted.zip(staying) {
                 *replica = *stays;
             }
         }
     }
 
-    /// The planned moves, and those of `chosen` that are under way and that the plan leaves as they are. A command that is
-    /// typed again waits for these, too.
-    pub(super) fn with_under_way(&self, mut moves: Vec<Move>, chosen: &[Partition]) -> Vec<Move> {
+    /// Adds to `moves` the ongoing reassignments of `chosen` that the plan does not replace, so that a repeated command
+    /// waits for them too.
+    pub(super) fn with_ongoing(&self, mut moves: Vec<Move>, chosen: &[Partition]) -> Vec<Move> {
         let planned: SortedSet<Place> = moves.iter().map(Move::place).collect();
-        let going_on = chosen.iter().filter(|p| self.is_moving(&p.place()) && !planned.contains(&p.place()));
-        moves.extend(going_on.map(|p| Move {
+        let ongoing = chosen.iter().filter(|p| self.is_moving(&p.place()) && !planned.contains(&p.place()));
+        moves.extend(ongoing.map(|p| Move {
             topic: p.topic.clone(),
             index: p.index,
             replicas: p.replicas.clone(),
@@ -141,16 +142,16 @@ impl Placement {
     }
 }
 
-/// Asks the controller which partitions move.
-pub(super) async fn under_way(client: &Client) -> Result<Vec<Moving>, CliError> {
+/// Fetches the ongoing reassignments from the controller.
+pub(super) async fn list_ongoing(client: &Client) -> Result<Vec<OngoingMove>, CliError> {
     let what = "moves cannot be listed";
     let request = ListPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics: None };
-    let answer =
-        state::ask_controller(client, &request).await.map_err(|error| CliError::call(what, &error))?;
-    accept(what, answer.error_code, answer.error_message)?;
+    let response =
+        state::query_controller(client, &request).await.map_err(|error| CliError::call(what, &error))?;
+    accept(what, response.error_code, response.error_message)?;
     let mut moves = Vec::new();
-    for topic in answer.topics {
-        moves.extend(topic.partitions.into_iter().map(|partition| Moving {
+    for topic in response.topics {
+        moves.extend(topic.partitions.into_iter().map(|partition| OngoingMove {
             topic: topic.name.clone(),
             partition: partition.partition_index,
             replicas: partition.replicas,
@@ -161,8 +162,8 @@ pub(super) async fn under_way(client: &Client) -> Result<Vec<Moving>, CliError> 
     Ok(moves)
 }
 
-/// Asks for the moves. What is refused is told; the rest moves.
-pub(super) async fn carry_out(client: &Client, moves: &[Move]) -> Result<(), CliError> {
+/// Submits the moves. The error names those that the controller refuses; the others proceed.
+pub(super) async fn execute(client: &Client, moves: &[Move]) -> Result<(), CliError> {
     let targets = moves.iter().map(|a| (a.topic.as_str(), a.index, Some(a.replicas.clone())));
     alter(client, targets).await
 }
@@ -199,8 +200,8 @@ pub(super) async fn check_no_empty_leader(
     Ok(())
 }
 
-/// Undoes moves. One that has just ended stays as it is.
-pub(super) async fn cancel(client: &Client, moves: &[Moving]) -> Result<(), CliError> {
+/// Cancels reassignments. One that has just completed is not reverted.
+pub(super) async fn cancel(client: &Client, moves: &[OngoingMove]) -> Result<(), CliError> {
     alter(client, moves.iter().map(|moving| (moving.topic.as_str(), moving.partition, None))).await
 }
 
@@ -225,12 +226,12 @@ async fn alter<'a>(
     };
     let what = "nothing was reassigned";
     let failed = |error| CliError::call(what, &error);
-    let answer = client.send_to_controller(&request).await.map_err(failed)?;
-    accept(what, answer.error_code, answer.error_message)?;
+    let response = client.send_to_controller(&request).await.map_err(failed)?;
+    accept(what, response.error_code, response.error_message)?;
     let is_refusal = |code| !matches!(code, ErrorCode::None | ErrorCode::NoReassignmentInProgress);
-    let total: usize = answer.responses.iter().map(|topic| topic.partitions.len()).sum();
+    let total: usize = response.responses.iter().map(|topic| topic.partitions.len()).sum();
     let mut refused = Vec::new();
-    for topic in answer.responses {
+    for topic in response.responses {
         for partition in topic.partitions.into_iter().filter(|p| is_refusal(p.error_code)) {
             let what = format!("{}-{} stays", topic.name, partition.partition_index);
             refused.push(CliError::refused(what, partition.error_code, partition.error_message));
@@ -240,21 +241,21 @@ async fn alter<'a>(
     CliError::combine(refused).map_err(|error| after_applying(error, applied))
 }
 
-/// Waits until the moves are over; false, with a word about it, if they are not within a day.
+/// Waits until the moves end. After a day, prints a note and returns `false`.
 pub(super) async fn wait(client: &Client, moves: &[Move]) -> bool {
-    let ours: SortedSet<Place> = moves.iter().map(Move::place).collect();
+    let own_partitions: SortedSet<Place> = moves.iter().map(Move::place).collect();
     let left = || async {
-        let under_way = under_way(client).await?;
+        let ongoing = list_ongoing(client).await?;
         let brokers = state::brokers(client).await?.brokers;
         let is_down = |id: &&i32| !brokers.iter().any(|broker| broker.broker_id == **id && !broker.is_fenced);
-        let describe = |moving: &Moving| match moving.adding.iter().find(is_down) {
+        let describe = |moving: &OngoingMove| match moving.adding.iter().find(is_down) {
             Some(target) => format!(
                 "{} moves to node {target}, which is down (start it, or repeat this command to choose another)",
                 moving.place()
             ),
-            None => moving.lack(),
+            None => moving.describe_problem(),
         };
-        Ok(under_way.iter().filter(|moving| ours.contains(&moving.place())).map(describe).collect())
+        Ok(ongoing.iter().filter(|moving| own_partitions.contains(&moving.place())).map(describe).collect())
     };
     let done = until_none_left(client, "partitions moved", WAIT_MAX, left).await;
     if !done {
@@ -263,20 +264,20 @@ pub(super) async fn wait(client: &Client, moves: &[Move]) -> bool {
     done
 }
 
-/// Fails if moves have ended elsewhere than they were to: another command has cancelled or replaced them.
+/// Fails if a partition lacks a planned replica, which means that another command has cancelled or replaced its move.
 pub(super) async fn check_arrived(client: &Client, moves: &[Move]) -> Result<(), CliError> {
     let now = Placement::new(state::partitions_of_controller(client).await?, Vec::new());
-    // A topic that was deleted meanwhile misses nothing.
-    let is_astray = |planned: &&Move| {
+    // A topic that was deleted during the move is not an error.
+    let is_diverted = |planned: &&Move| {
         let replicas = now.target(&planned.topic, planned.index);
         replicas.is_some_and(|replicas| planned.replicas.iter().any(|id| !replicas.contains(id)))
     };
-    let astray: Vec<String> = moves.iter().filter(is_astray).map(|a| a.place().to_string()).collect();
-    if astray.is_empty() {
+    let diverted: Vec<String> = moves.iter().filter(is_diverted).map(|a| a.place().to_string()).collect();
+    if diverted.is_empty() {
         return Ok(());
     }
-    let astray = format_name_list(&astray);
-    Err(CliError::new(format!("another command has cancelled or replaced the move of {astray}")))
+    let diverted = format_name_list(&diverted);
+    Err(CliError::new(format!("another command has cancelled or replaced the move of {diverted}")))
 }
 
 #[cfg(test)]
@@ -285,18 +286,19 @@ mod tests {
     use super::*;
     use highwater_core::healing::assignment::AssignmentGoal;
 
-    /// What `--to` plans for a partition with one replica that is on its way from broker 1 to broker 2.
+    /// Returns the plan of `--to` for a partition whose only replica is moving from broker 1 to broker 2.
     fn planned(to: &[i32]) -> Vec<Vec<i32>> {
         let topic = "t".to_owned();
         let partition =
             Partition { topic: topic.clone(), index: 0, leader: Some(1), replicas: vec![2, 1], isr: vec![1] };
-        let moving = Moving { topic, partition: 0, replicas: vec![2, 1], adding: vec![2], removing: vec![1] };
+        let moving =
+            OngoingMove { topic, partition: 0, replicas: vec![2, 1], adding: vec![2], removing: vec![1] };
         let mut placement = Placement::new(vec![partition], vec![moving]);
-        let places = to.iter().map(|id| (*id, None)).collect();
-        placement.keep_within(&places, |_| true);
+        let broker_racks = to.iter().map(|id| (*id, None)).collect();
+        placement.keep_within(&broker_racks, |_| true);
         let all = &placement.partitions;
-        let moves =
-            placement.with_under_way(spread(all, all, &places, None, AssignmentGoal::Spread).unwrap(), all);
+        let moves = placement
+            .with_ongoing(spread(all, all, &broker_racks, None, AssignmentGoal::Spread).unwrap(), all);
         assert!(moves.iter().all(|planned| placement.origin(planned) == [1]));
         moves.into_iter().map(|planned| planned.replicas).collect()
     }

@@ -27,7 +27,7 @@ struct Nodes {
     cluster_id: String,
     /// The active controller; `null` while there is none.
     controller: Option<i32>,
-    /// For how long no controller was heard from; `null` if one was heard from just now.
+    /// The time since the last contact with a controller; `null` if the metadata are current.
     stale_seconds: Option<f64>,
     nodes: Vec<Node>,
     /// A sentence for each voter that the quorum cannot count on now.
@@ -41,19 +41,19 @@ struct Node {
     id: i32,
     address: String,
     rack: Option<String>,
-    /// `active`, `fenced` or `drained`; `silent` if the controller has not heard of it for two seconds, and `unknown` if nobody has
-    /// heard of a controller.
+    /// `active`, `fenced` or `drained`; `silent` if the node has not contacted the controller for two seconds, and
+    /// `unknown` if the metadata are stale.
     state: &'static str,
-    /// What it is in the quorum: `leader`, `voter`, `observer`, or `null` if it is not known there.
+    /// The node's quorum role: `leader`, `voter`, `observer`, or `null` if the quorum does not know the node.
     quorum: Option<Role>,
-    /// `null` if that is unknown.
+    /// The number of partitions that the node leads; `null` if unknown.
     leads: Option<usize>,
     replicas: usize,
-    /// Its replicas that are not in sync; `null` if that is unknown.
+    /// The number of the node's out-of-sync replicas; `null` if unknown.
     behind: Option<usize>,
-    /// The release that it runs; `null` if it does not answer, or is older than 0.1.5.
+    /// The node's release; `null` if the node does not respond, or is older than 0.1.5.
     release: Option<String>,
-    /// Why it cannot use the object store, if it says so.
+    /// The object store fault that the node reports, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     store_trouble: Option<String>,
 }
@@ -62,7 +62,7 @@ struct Node {
 pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
     let nodes = args.connect.run(|client| async move {
         let brokers = state::brokers(&client).await?;
-        let seen = state::fresh_look(&client).await?;
+        let seen = state::fresh_snapshot(&client).await?;
         let (partitions, stale) = (&seen.partitions, seen.stale);
         let active = brokers.brokers.iter().filter(|broker| !broker.is_fenced);
         let active: Vec<_> = active.map(|broker| broker.broker_id).collect();
@@ -76,15 +76,15 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
             tokio::join!(state::drained(&client, &active), tiers::activities(&client, &active), health);
         // The broker has already removed the topics that this user may not describe.
         let health = health.summary(|_| true);
-        // An older cluster need not have a quorum to tell of.
+        // An older cluster may have no quorum.
         let quorum = match stale {
-            None => quorum::ask_soon(&client).await.ok(),
+            None => quorum::query_with_timeout(&client).await.ok(),
             Some(_) => None,
         };
         let node = |broker: &highwater_protocol::messages::DescribeClusterBroker| {
             let id = broker.broker_id;
             let count = |is: &dyn Fn(&Partition) -> bool| partitions.iter().filter(|p| is(p)).count();
-            let told = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+            let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
             Node {
                 id,
                 address: format!("{}:{}", broker.host, broker.port),
@@ -100,13 +100,13 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
                 leads: stale.is_none().then(|| count(&|p| p.leader == Some(id))),
                 replicas: count(&|p| p.replicas.contains(&id)),
                 behind: stale.is_none().then(|| count(&|p| p.missing().contains(&id))),
-                release: activities.get(&id).and_then(|it| told(&it.release)),
-                store_trouble: activities.get(&id).and_then(|it| told(&it.store_trouble)),
+                release: activities.get(&id).and_then(|it| non_empty(&it.release)),
+                store_trouble: activities.get(&id).and_then(|it| non_empty(&it.store_trouble)),
             }
         };
         let nodes = brokers.brokers.iter().map(node).collect();
         let missing_votes = quorum.as_ref().map(quorum::Quorum::missing_votes).unwrap_or_default();
-        // Brokers are told of one of them where the controller is none.
+        // Prefer the quorum's leader: `DescribeCluster` names a broker instead of a dedicated controller.
         let controller = quorum.map_or(brokers.controller, |quorum| quorum.leader);
         let controller = controller.filter(|_| stale.is_none());
         let stale_seconds = stale.map(|age| age.as_secs_f64());
@@ -134,9 +134,9 @@ fn human(nodes: &Nodes) -> String {
             node.rack.clone().unwrap_or_else(|| "-".to_owned()),
             node.state.to_owned(),
             node.quorum.map_or("-", Role::name).to_owned(),
-            figure(node.leads),
+            format_count(node.leads),
             node.replicas.to_string(),
-            figure(node.behind),
+            format_count(node.behind),
             node.release.clone().unwrap_or_else(|| "unknown".to_owned()),
         ]);
     }
@@ -147,8 +147,8 @@ fn human(nodes: &Nodes) -> String {
     let controller = nodes.controller.map_or_else(none, |id| format!("node {id}"));
     let mut out = format!("cluster {}, active controller: {controller}\n{}", nodes.cluster_id, text(&table));
     for node in &nodes.nodes {
-        if let Some(trouble) = &node.store_trouble {
-            out.push_str(&format!("node {}: {}\n", node.id, plain(trouble)));
+        if let Some(fault) = &node.store_trouble {
+            out.push_str(&format!("node {}: {}\n", node.id, plain(fault)));
         }
     }
     for missing in &nodes.missing_votes {
@@ -157,6 +157,6 @@ fn human(nodes: &Nodes) -> String {
     out + &nodes.health.to_string()
 }
 
-fn figure(known: Option<usize>) -> String {
-    known.map_or_else(|| "unknown".to_owned(), |figure| figure.to_string())
+fn format_count(known: Option<usize>) -> String {
+    known.map_or_else(|| "unknown".to_owned(), |count| count.to_string())
 }

@@ -1,7 +1,7 @@
 //! `highwater cluster under-replicated`
 
-use super::internal::{self, REMEDY, Short};
-use super::state::{self, Look, Partition, until_none_left};
+use super::internal::{self, REMEDY, ReplicaShortfall};
+use super::state::{self, MetadataSnapshot, Partition, until_none_left};
 use super::{disks, hidden, moving, quorum, reassign, throttle};
 use clap::Args;
 use highwater_client::ClientError;
@@ -38,52 +38,52 @@ pub(in crate::cli) struct UnderReplicatedArgs {
 
 #[derive(Serialize)]
 struct UnderReplicated {
-    partitions: Vec<Lacking>,
-    /// Internal topics that are whole, and have fewer replicas than they should since the cluster has grown.
-    below_target: Vec<Short>,
+    partitions: Vec<PartitionRow>,
+    /// The internal topics that need more replicas because the cluster has grown, even if they are in sync.
+    below_target: Vec<ReplicaShortfall>,
 }
 
 #[derive(Serialize)]
-struct Lacking {
+struct PartitionRow {
     topic: String,
     partition: i32,
-    /// `null` if nobody leads it: it can be neither written nor read.
+    /// `null` if the partition has no leader, and so can be neither written nor read.
     leader: Option<i32>,
     replicas: Vec<i32>,
     isr: Vec<i32>,
 }
 
-/// What can be said of the replicas now.
+/// The under-replicated partitions, if they can be determined.
 enum Verdict {
     Known(Vec<Partition>),
-    /// Nobody can tell, for this reason.
+    /// The replicas' state is unknown, for this reason.
     Unknown(String),
 }
 
-/// Shows what is not whole, after waiting if that is wanted.
+/// Shows the under-replicated partitions. With `--wait`, first waits for them to recover.
 pub(super) fn run(args: &UnderReplicatedArgs, output: Output) -> Result<(), CliError> {
-    let begun = Instant::now();
-    let patience = Duration::from_secs(args.wait.unwrap_or(0));
-    let found = args.connect.run_within(patience, |client| async move {
+    let started_at = Instant::now();
+    let time_limit = Duration::from_secs(args.wait.unwrap_or(0));
+    let found = args.connect.run_within(time_limit, |client| async move {
         if args.wait.is_some() {
-            quorum::await_signs_of_life(&client).await;
+            quorum::await_liveness(&client).await;
         }
-        // One look at which all was whole is the answer: the next one may find a replica that has just dropped out.
-        let is_whole =
-            args.wait.is_some() && until_whole(&client, patience.saturating_sub(begun.elapsed())).await;
-        let lacking = if is_whole { Vec::new() } else { lacking(&client).await? };
-        if let Err(ClientError::Kafka(ErrorCode::ClusterAuthorizationFailed, _)) = quorum::ask_soon(&client).await {
+        // One poll that finds all replicas in sync is final. Another might find a replica that has just left the ISR.
+        let is_fully_replicated =
+            args.wait.is_some() && wait_until_replicated(&client, time_limit.saturating_sub(started_at.elapsed())).await;
+        let under_replicated = if is_fully_replicated { Vec::new() } else { under_replicated(&client).await? };
+        if let Err(ClientError::Kafka(ErrorCode::ClusterAuthorizationFailed, _)) = quorum::query_with_timeout(&client).await {
             note("this covers only the topics that you may describe: the others and the voters need `describe` on the cluster");
         }
-        note_moves_and_throttles(&client, &lacking).await;
+        note_moves_and_throttles(&client, &under_replicated).await;
         let below_target = match below_target(&client).await {
-            Err(error) if is_whole => {
+            Err(error) if is_fully_replicated => {
                 note(error.context("whether internal topics have enough replicas is unknown"));
                 Vec::new()
             }
             short => short?,
         };
-        Ok(UnderReplicated { partitions: lacking.into_iter().map(Lacking::of).collect(), below_target })
+        Ok(UnderReplicated { partitions: under_replicated.into_iter().map(PartitionRow::of).collect(), below_target })
     })?;
     output.print(&found, human)?;
     match found.partitions.len() {
@@ -105,7 +105,7 @@ pub(super) async fn note_moves_and_throttles(client: &Client, partitions: &[Part
         return;
     }
     let (moves, throttled) = tokio::join!(
-        timeout(HINT_TIMEOUT, moving::under_way(client)),
+        timeout(HINT_TIMEOUT, moving::list_ongoing(client)),
         timeout(HINT_TIMEOUT, throttle::listed(client, ids))
     );
     if matches!(moves, Ok(Ok(moves)) if !moves.is_empty()) {
@@ -121,37 +121,39 @@ pub(super) async fn note_moves_and_throttles(client: &Client, partitions: &[Part
     }
 }
 
-async fn until_whole(client: &Client, at_most: Duration) -> bool {
+async fn wait_until_replicated(client: &Client, time_limit: Duration) -> bool {
     let left = || async {
-        Ok(match verdict(client, state::look(client).await?).await? {
-            Verdict::Known(lacking) => lacking.iter().map(Partition::lack).collect(),
-            Verdict::Unknown(why) => vec![why],
+        Ok(match verdict(client, state::snapshot(client).await?).await? {
+            Verdict::Known(under_replicated) => {
+                under_replicated.iter().map(Partition::describe_problem).collect()
+            }
+            Verdict::Unknown(reason) => vec![reason],
         })
     };
-    until_none_left(client, "partitions whole", at_most, left).await
+    until_none_left(client, "partitions whole", time_limit, left).await
 }
 
-async fn lacking(client: &Client) -> Result<Vec<Partition>, CliError> {
-    match verdict(client, state::fresh_look(client).await?).await? {
-        Verdict::Known(lacking) => Ok(lacking),
-        Verdict::Unknown(why) => Err(state::unknown(client, "which replicas are in sync", &why).await),
+async fn under_replicated(client: &Client) -> Result<Vec<Partition>, CliError> {
+    match verdict(client, state::fresh_snapshot(client).await?).await? {
+        Verdict::Known(under_replicated) => Ok(under_replicated),
+        Verdict::Unknown(reason) => Err(state::unknown(client, "which replicas are in sync", &reason).await),
     }
 }
 
-async fn below_target(client: &Client) -> Result<Vec<Short>, CliError> {
-    let (all, places) = (state::partitions(client).await?, reassign::usable(client).await?);
-    Ok(internal::short(client, &all, &places).await)
+async fn below_target(client: &Client) -> Result<Vec<ReplicaShortfall>, CliError> {
+    let (all, broker_racks) = (state::partitions(client).await?, reassign::usable(client).await?);
+    Ok(internal::short(client, &all, &broker_racks).await)
 }
 
-/// The partitions that are not whole, that of the metadata log among them.
+/// Returns the under-replicated partitions, including the metadata log.
 ///
-/// What a broker has from its controller may be old, and the controller takes some seconds to fence a broker that died. So whoever
-/// asks wants three witnesses: metadata of this moment, a controller that answers, and every node that it has heard just now.
-async fn verdict(client: &Client, seen: Look) -> Result<Verdict, CliError> {
+/// A broker's metadata may be stale, and the controller takes some seconds to fence a dead broker. A healthy result
+/// therefore needs current metadata, a response from the controller, and a recent fetch by every node.
+async fn verdict(client: &Client, seen: MetadataSnapshot) -> Result<Verdict, CliError> {
     if let Some(age) = seen.stale {
-        return Ok(Verdict::Unknown(state::old(age)));
+        return Ok(Verdict::Unknown(state::describe_staleness(age)));
     }
-    let quorum = match quorum::ask_soon(client).await {
+    let quorum = match quorum::query_with_timeout(client).await {
         Ok(quorum) => Some(quorum),
         // Such a user would see no missing replica however many nodes are down.
         Err(ClientError::Kafka(ErrorCode::ClusterAuthorizationFailed, _)) if seen.partitions.is_empty() => {
@@ -160,7 +162,7 @@ async fn verdict(client: &Client, seen: Look) -> Result<Verdict, CliError> {
                     .to_owned(),
             ));
         }
-        // A cluster without a quorum of its own, or one that does not tell everybody.
+        // The cluster has no metadata quorum, or this user may not describe it.
         Err(
             ClientError::UnsupportedApi(_) | ClientError::Kafka(ErrorCode::ClusterAuthorizationFailed, _),
         ) => None,
@@ -180,7 +182,7 @@ async fn verdict(client: &Client, seen: Look) -> Result<Verdict, CliError> {
         }
         partitions.push(quorum.as_partition());
     }
-    partitions.retain(|partition| !partition.is_whole());
+    partitions.retain(|partition| !partition.is_fully_replicated());
     if partitions.is_empty() {
         for (node, replicas) in hidden::by_node(client).await? {
             if replicas.out_of_sync > 0 || quorum.as_ref().is_some_and(|quorum| quorum.is_silent(node.0)) {
@@ -193,7 +195,7 @@ async fn verdict(client: &Client, seen: Look) -> Result<Verdict, CliError> {
     Ok(Verdict::Known(partitions))
 }
 
-/// The only broker of a cluster stays the leader of a log that has failed, so it is asked itself.
+/// Marks failed logs as offline. A cluster's only broker remains their leader, so this queries its disks directly.
 async fn note_failed_logs(client: &Client, partitions: &mut [Partition]) {
     let Some(only) = partitions.first().and_then(|partition| partition.replicas.first().copied()) else {
         return;
@@ -208,7 +210,7 @@ async fn note_failed_logs(client: &Client, partitions: &mut [Partition]) {
     }
 }
 
-impl Lacking {
+impl PartitionRow {
     fn of(partition: Partition) -> Self {
         let Partition { topic, index, leader, replicas, isr } = partition;
         Self { topic, partition: index, leader, replicas, isr }
@@ -219,28 +221,28 @@ const LEADERLESS_REMEDY: &str = "where nobody leads, start a node that had all r
     elect --all --unclean` shows what can be done\n";
 
 fn human(found: &UnderReplicated) -> String {
-    let short: String = found.below_target.iter().map(|short| format!("{}\n", short.told())).collect();
+    let short: String = found.below_target.iter().map(|short| format!("{}\n", short.describe())).collect();
     let short = if short.is_empty() { short } else { format!("{short}{REMEDY}\n") };
     if found.partitions.is_empty() {
         return format!("every partition is led, and every replica in sync\n{short}");
     }
     let mut table = table(["TOPIC", "PARTITION", "LEADER", "REPLICAS", "IN SYNC"]);
     align_right(&mut table, &[1, 2]);
-    for lacking in &found.partitions {
+    for row in &found.partitions {
         table.add_row([
-            lacking.topic.clone(),
-            lacking.partition.to_string(),
-            lacking.leader.map_or_else(|| "none".to_owned(), |id| id.to_string()),
-            ids(&lacking.replicas),
-            ids(&lacking.isr),
+            row.topic.clone(),
+            row.partition.to_string(),
+            row.leader.map_or_else(|| "none".to_owned(), |id| id.to_string()),
+            ids(&row.replicas),
+            ids(&row.isr),
         ]);
     }
-    let is_any_leaderless = found.partitions.iter().any(|lacking| lacking.leader.is_none());
+    let is_any_leaderless = found.partitions.iter().any(|row| row.leader.is_none());
     let leaderless = if is_any_leaderless { LEADERLESS_REMEDY } else { "" };
     text(&table) + leaderless + &short
 }
 
-/// `1,2,3`
+/// Formats node ids as `1,2,3`.
 pub(super) fn ids(ids: &[i32]) -> String {
     ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }

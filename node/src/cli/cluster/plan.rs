@@ -8,7 +8,7 @@ use highwater_operations::CliError;
 use serde::Deserialize;
 use std::path::Path;
 
-/// About as much as a plan for every partition that a cluster can have.
+/// The approximate size of a plan for the largest number of partitions that a cluster can have.
 const PLAN_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Debug, Deserialize)]
@@ -26,34 +26,36 @@ struct Partition {
     log_dirs: Vec<String>,
 }
 
-/// Reads the moves that a file asks for.
+/// Reads the moves from a plan file.
 pub(super) fn read(path: &Path) -> Result<Vec<Move>, CliError> {
     let text = text::read_file(path, PLAN_BYTES_MAX, EncodingFallback::Reject);
-    let moves = text.and_then(|text| moves(find(&text)?));
-    moves.map_err(|why| CliError::usage(format!("{}: {why}", path.display())))
+    let moves = text.map_err(CliError::usage).and_then(|text| moves(find(&text)?));
+    moves.map_err(|reason| CliError::usage(format!("{}: {reason}", path.display())))
 }
 
-/// The plan in what a tool printed. `--generate` prints how it is before how it shall be.
-fn find(text: &str) -> Result<Plan, String> {
+/// Finds the plan in the tool's output. `--generate` prints the current assignment before the proposed one.
+fn find(text: &str) -> Result<Plan, CliError> {
     let mut found: Vec<(bool, Plan)> = Vec::new();
     let mut rest = text;
     while let Some(at) = document(rest) {
         let is_proposal = rest[..at].contains("Proposed");
         let mut documents = serde_json::Deserializer::from_str(&rest[at..]).into_iter::<Plan>();
         let plan = documents.next().expect("there is an opening brace");
-        found.push((is_proposal, plan.map_err(|error| error.to_string())?));
+        found.push((is_proposal, plan.map_err(CliError::usage)?));
         rest = &rest[at + documents.byte_offset()..];
     }
     let count = found.len();
     let chosen = found.into_iter().rfind(|(is_proposal, _)| *is_proposal || count == 1);
     match chosen {
         Some((_, plan)) => Ok(plan),
-        None if count == 0 => Err("there is no plan in it: a plan is JSON and begins with {".to_owned()),
-        None => Err(format!("there are {count} plans in it; leave the one that is meant")),
+        None if count == 0 => {
+            Err(CliError::usage("there is no plan in it: a plan is JSON and begins with {".to_owned()))
+        }
+        None => Err(CliError::usage(format!("there are {count} plans in it; leave the one that is meant"))),
     }
 }
 
-/// Where the next line begins with a brace.
+/// Returns the position of the first opening brace that begins a line.
 fn document(text: &str) -> Option<usize> {
     let braces = text.match_indices('{').map(|(at, _)| at);
     let mut first =
@@ -61,21 +63,23 @@ fn document(text: &str) -> Option<usize> {
     first.next()
 }
 
-fn moves(plan: Plan) -> Result<Vec<Move>, String> {
+fn moves(plan: Plan) -> Result<Vec<Move>, CliError> {
     if let Some(version) = plan.version.filter(|version| *version != 1) {
-        return Err(format!("version {version} of plans is not known, only 1"));
+        return Err(CliError::usage(format!("version {version} of plans is not known, only 1")));
     }
     if plan.partitions.is_empty() {
-        return Err("the plan has no partitions".to_owned());
+        return Err(CliError::usage("the plan has no partitions".to_owned()));
     }
     let mut seen = SortedSet::new();
     for Partition { topic, partition, replicas, .. } in &plan.partitions {
         let distinct: SortedSet<_> = replicas.iter().collect();
         if replicas.is_empty() || distinct.len() < replicas.len() {
-            return Err(format!("{topic}-{partition} needs replicas on different brokers, not {replicas:?}"));
+            return Err(CliError::usage(format!(
+                "{topic}-{partition} needs replicas on different brokers, not {replicas:?}"
+            )));
         }
         if !seen.insert((topic, partition)) {
-            return Err(format!("the plan has {topic}-{partition} twice"));
+            return Err(CliError::usage(format!("the plan has {topic}-{partition} twice")));
         }
     }
     if plan.partitions.iter().flat_map(|partition| &partition.log_dirs).any(|dir| dir != "any") {
@@ -90,7 +94,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Vec<(i32, Vec<i32>)>, String> {
-        let moves = moves(find(text)?)?;
+        let moves = find(text).and_then(moves).map_err(|error| error.to_string())?;
         Ok(moves.into_iter().map(|a| (a.index, a.replicas)).collect())
     }
 
@@ -118,8 +122,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_plan_is_refused() {
-        for (text, why) in [
+    fn invalid_plans_are_refused() {
+        for (text, reason) in [
             ("", "there is no plan"),
             ("{}", "missing field `partitions`"),
             (r#"{"partitions":[]}"#, "no partitions"),
@@ -133,7 +137,7 @@ mod tests {
             ),
         ] {
             let error = read(text).expect_err(text);
-            assert!(error.contains(why), "{text}: {error}");
+            assert!(error.contains(reason), "{text}: {error}");
         }
     }
 }

@@ -26,15 +26,15 @@ pub(in crate::cli) struct QuorumArgs {
     connect: ConnectArgs,
 }
 
-/// What a node is in the quorum.
+/// A node's role in the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Role {
     /// The active controller.
     Leader,
-    /// It votes.
+    /// A follower that votes.
     Voter,
-    /// It follows.
+    /// A node that replicates the metadata log without a vote.
     Observer,
 }
 
@@ -51,12 +51,12 @@ impl Role {
 /// The quorum as its leader sees it.
 #[derive(Debug, Serialize)]
 pub(super) struct Quorum {
-    /// `null` while there is none.
+    /// `null` while the quorum has no leader.
     pub(super) leader: Option<i32>,
     epoch: i32,
     high_watermark: i64,
     pub(super) members: Vec<Member>,
-    /// Where members talk to each other, as far as the leader knows.
+    /// The members' peer listeners, as far as the leader knows them.
     #[serde(skip)]
     pub(super) addresses: Vec<(i32, Vec<highwater_protocol::messages::Listener>)>,
 }
@@ -70,33 +70,33 @@ pub(super) struct Member {
     pub(super) role: Role,
     log_end_offset: i64,
     lag: i64,
-    /// When it last had all that the leader had, in milliseconds since the epoch; `null` if that is not known.
+    /// When the member was last caught up with the leader, in milliseconds since the Unix epoch; `null` if unknown.
     caught_up_ms: Option<i64>,
-    /// For how long the leader has heard nothing of it; `null` if it never has, or does not tell.
+    /// The time since the member's last fetch; `null` if it has never fetched, or the leader does not report the time.
     silent_ms: Option<i64>,
     #[serde(skip)]
     health: Health,
 }
 
-/// Whether a member takes part, as far as its leader tells.
+/// A member's replication state, according to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Health {
-    Well,
-    /// It asks for metadata, and has not had all of them for some time.
+    Healthy,
+    /// The member fetches, but has not been caught up for some time.
     Behind,
-    /// It asks for none.
+    /// The member does not fetch.
     Silent,
 }
 
-const NOT_TOLD: &str = "the quorum cannot be described";
+const DESCRIBE_FAILED: &str = "the quorum cannot be described";
 
-/// How long a controller may take to tell of the quorum.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// How long a controller may take to describe the quorum.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// After which silence a node is taken for dead. Every node asks the leader for metadata several times a second.
+/// A node counts as dead after this time without a fetch. Every node fetches from the leader several times a second.
 const SILENT_MS_MAX: i64 = 2000;
 
-/// How long a voter may not have had all metadata. One that has just started has much to read.
+/// How long a voter may lag before it counts as behind. A voter that has just started has much to read.
 const BEHIND_MS_MAX: i64 = 10_000;
 
 fn as_text<S: serde::Serializer>(id: &Uuid, serializer: S) -> Result<S::Ok, S::Error> {
@@ -104,21 +104,21 @@ fn as_text<S: serde::Serializer>(id: &Uuid, serializer: S) -> Result<S::Ok, S::E
 }
 
 impl Member {
-    /// Whether the leader has heard from it within this time.
-    pub(super) fn was_heard_within(&self, time: Duration) -> bool {
+    /// Whether the member has fetched from the leader within `time`.
+    pub(super) fn has_fetched_within(&self, time: Duration) -> bool {
         self.silent_ms.is_some_and(|ms| u128::from(ms.unsigned_abs()) < time.as_millis())
     }
 }
 
 impl Quorum {
-    /// What a node is. One that comes with a new disk is twice in it, and is what the disk is that was heard last.
+    /// Returns a node's role. A node with a new disk is listed twice, and has the role of the disk that fetched last.
     pub(super) fn role(&self, id: i32) -> Option<Role> {
         let disks = self.members.iter().filter(|member| member.id == id);
         disks.min_by_key(|member| member.silent_ms.unwrap_or(i64::MAX)).map(|member| member.role)
     }
 
-    /// The voters that do not take part, if those that do would be no majority without `node`.
-    pub(super) fn absent_beside(&self, node: i32) -> Vec<i32> {
+    /// Returns the unavailable voters other than `node`, if the available ones would be no majority after its removal.
+    pub(super) fn voters_blocking_removal(&self, node: i32) -> Vec<i32> {
         let others =
             || self.members.iter().filter(|member| member.role != Role::Observer && member.id != node);
         let is_absent =
@@ -144,9 +144,10 @@ impl Quorum {
         self.members.iter().filter(|member| member.role != Role::Observer).filter_map(missing).collect()
     }
 
-    /// Whether a node that follows the quorum has stopped to do so. One that nobody tells of may be of another kind.
+    /// Whether a member has stopped fetching. An unlisted node is not silent, because it may be of a kind that does not
+    /// follow the quorum.
     pub(super) fn is_silent(&self, id: i32) -> bool {
-        // A node with a new disk is twice in it.
+        // A node with a new disk is listed twice.
         let mut disks = self.members.iter().filter(|member| member.id == id).peekable();
         disks.peek().is_some() && disks.all(|member| member.health == Health::Silent)
     }
@@ -159,12 +160,12 @@ impl Quorum {
     /// Whether every node that does not count as silent has fetched from the leader within `time`.
     fn are_nodes_confirmed_within(&self, time: Duration) -> bool {
         let is_unconfirmed = |member: &Member| {
-            member.health != Health::Silent && member.silent_ms.is_some() && !member.was_heard_within(time)
+            member.health != Health::Silent && member.silent_ms.is_some() && !member.has_fetched_within(time)
         };
         !self.members.iter().filter(|member| member.role != Role::Leader).any(is_unconfirmed)
     }
 
-    /// The disk with which a node follows the quorum without a vote. Disks that it had before may still be told of.
+    /// Returns the active observer entry of a node. The leader may still list the node's former disks.
     pub(super) fn observer(&self, id: i32) -> Option<&Member> {
         let disks = self.members.iter().filter(|member| member.id == id && member.role == Role::Observer);
         disks.filter(|member| member.health != Health::Silent).min_by_key(|member| member.silent_ms)
@@ -173,9 +174,9 @@ impl Quorum {
     /// The metadata log, as a partition whose replicas are the voters.
     pub(super) fn as_partition(&self) -> Partition {
         let voters = || self.members.iter().filter(|member| member.role != Role::Observer);
-        // A lost disk was well a moment ago.
+        // Check the role too, because a disk that was just lost still appears healthy.
         let is_in_sync =
-            |voter: &&Member| voter.health == Health::Well && self.role(voter.id) == Some(voter.role);
+            |voter: &&Member| voter.health == Health::Healthy && self.role(voter.id) == Some(voter.role);
         Partition {
             topic: METADATA_TOPIC.to_owned(),
             index: 0,
@@ -186,31 +187,32 @@ impl Quorum {
     }
 }
 
-/// Asks for the quorum of the metadata log.
+/// Fetches the state of the metadata quorum.
 pub(super) async fn describe(client: &Client) -> Result<Quorum, CliError> {
-    ask(client).await.map_err(|error| CliError::call(NOT_TOLD, &error))
+    query(client).await.map_err(|error| CliError::call(DESCRIBE_FAILED, &error))
 }
 
-/// The same, with the client's error.
-pub(super) async fn ask(client: &Client) -> Result<Quorum, ClientError> {
+/// Like [`describe`], but returns the client's error.
+pub(super) async fn query(client: &Client) -> Result<Quorum, ClientError> {
     let QuorumDescription { partition, addresses } = highwater_operations::quorum::describe(client).await?;
     Ok(quorum(&partition, addresses))
 }
 
-/// The same, but soon: while there is no controller, a broker of an earlier release keeps the question for half a minute.
-pub(super) async fn ask_soon(client: &Client) -> Result<Quorum, ClientError> {
-    timeout(ANSWER_MAX, ask(client)).await.unwrap_or(Err(ClientError::TimedOut))
+/// Like [`query`], with a short timeout. Without a controller, a broker of an earlier release holds the request for
+/// half a minute.
+pub(super) async fn query_with_timeout(client: &Client) -> Result<Quorum, ClientError> {
+    timeout(RESPONSE_TIMEOUT, query(client)).await.unwrap_or(Err(ClientError::TimedOut))
 }
 
 /// Waits until a node that failed before this call can no longer pass for a running one: either every node has
 /// fetched from the controller since the call, or a failed node has been absent long enough to count as silent.
-pub(super) async fn await_signs_of_life(client: &Client) {
+pub(super) async fn await_liveness(client: &Client) {
     const POLL_INTERVAL: Duration = Duration::from_millis(100);
     let started_at = Instant::now();
     let confirmation = async {
         loop {
             let waited = started_at.elapsed();
-            match ask(client).await {
+            match query(client).await {
                 Ok(quorum) if quorum.are_nodes_confirmed_within(waited) => return,
                 // This client never learns which nodes are silent, so waiting would change nothing.
                 Err(
@@ -233,13 +235,13 @@ fn quorum(
     let observers = partition.observers.iter().map(|state| (state, Role::Observer));
     let leader = partition.current_voters.iter().find(|state| state.replica_id == partition.leader_id);
     let end = leader.map_or(partition.high_watermark, |state| state.log_end_offset);
-    // Times are those of the leader, who fetches from itself all the time.
+    // All timestamps come from the leader's clock, and the leader's own fetch time is always the current time.
     let now = leader.map(|leader| leader.last_fetch_timestamp).filter(|ms| *ms >= 0);
     let since = |at: i64| now.filter(|_| at >= 0).map(|now| (now - at).max(0));
-    // Whoever was never heard has been silent since this leader was elected at least.
+    // A member that has never fetched has been silent at least since this leader's election.
     let health = |fetched: Option<i64>, caught_up: Option<i64>| match (now, fetched, caught_up) {
-        (None, ..) => Health::Well,
-        (_, Some(..=SILENT_MS_MAX), Some(..=BEHIND_MS_MAX)) => Health::Well,
+        (None, ..) => Health::Healthy,
+        (_, Some(..=SILENT_MS_MAX), Some(..=BEHIND_MS_MAX)) => Health::Healthy,
         (_, Some(..=SILENT_MS_MAX), _) => Health::Behind,
         _ => Health::Silent,
     };
@@ -269,11 +271,11 @@ fn quorum(
 /// Shows the quorum.
 pub(super) fn run(args: &QuorumArgs, output: Output) -> Result<(), CliError> {
     let quorum = args.connect.run(|client| async move {
-        match ask_soon(&client).await {
+        match query_with_timeout(&client).await {
             Err(ClientError::TimedOut) => {
                 Err(state::unknown(&client, "how the quorum is", "no controller answers").await)
             }
-            told => told.map_err(|error| CliError::call(NOT_TOLD, &error)),
+            result => result.map_err(|error| CliError::call(DESCRIBE_FAILED, &error)),
         }
     })?;
     output.print(&quorum, human)
@@ -306,8 +308,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_held_against_the_leader() {
-        // When each of them last fetched, and last had everything.
+    fn members_are_compared_with_the_leader() {
+        // `fetched` and `caught_up` are the times at which the member last fetched and was last caught up.
         let state = |replica_id, log_end_offset, fetched, caught_up| DescribeQuorumResponseReplicaState {
             replica_id,
             log_end_offset,
@@ -335,7 +337,7 @@ mod tests {
         let log = described.as_partition();
         assert_eq!((log.leader, &*log.replicas, &*log.isr), (Some(2), &[1, 2][..], &[2][..]));
 
-        // The disk of node 1 is a new one, for the second time, and a voter has just started.
+        // Node 1 has had its disk replaced twice, and voter 3 has just started.
         let older_disk = DescribeQuorumResponseReplicaState {
             replica_directory_id: Uuid([1; 16]),
             ..state(1, 50, 10_000, 10_000)
@@ -352,13 +354,13 @@ mod tests {
         let described = quorum(&partition, Vec::new());
         assert!(!described.is_silent(1));
         assert_eq!(described.role(1), Some(Role::Observer));
-        assert_eq!(described.absent_beside(3), [1], "node 2 alone would be no majority");
-        assert!(described.absent_beside(1).is_empty());
+        assert_eq!(described.voters_blocking_removal(3), [1], "node 2 alone would be no majority");
+        assert!(described.voters_blocking_removal(1).is_empty());
         assert!(described.missing_votes()[0].starts_with("node 1 has a new disk and no vote yet"));
         assert_eq!(described.observer(1).map(|member| member.directory_id), Some(Uuid::default()));
         assert_eq!(described.as_partition().isr, [2]);
 
-        // Releases before Kafka 3.3 do not tell.
+        // Releases before Kafka 3.3 do not report the timestamps.
         let older = |state: &DescribeQuorumResponseReplicaState| DescribeQuorumResponseReplicaState {
             last_fetch_timestamp: -1,
             last_caught_up_timestamp: -1,
@@ -367,6 +369,6 @@ mod tests {
         let current_voters = partition.current_voters.iter().map(older).collect();
         let described =
             quorum(&DescribeQuorumResponsePartitionData { current_voters, ..partition }, Vec::new());
-        assert!(described.as_partition().is_whole(), "what is not known is no fault");
+        assert!(described.as_partition().is_fully_replicated(), "what is not known is no fault");
     }
 }

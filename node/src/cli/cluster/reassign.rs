@@ -1,8 +1,8 @@
-//! `highwater cluster reassign`: replicas to other brokers (KIP-455).
+//! `highwater cluster reassign`: moves replicas to other brokers (KIP-455).
 
-use super::moving::{self, Moving, Placement};
+use super::moving::{self, OngoingMove, Placement};
 use super::partitions::ids;
-use super::spread::{Move, Places, spread};
+use super::spread::{BrokerRacks, Move, spread};
 use super::state::{self, Partition};
 use super::throttle::{self, Rates};
 use super::{internal, leaders, plan};
@@ -76,9 +76,9 @@ pub(in crate::cli) struct ReassignArgs {
 
 #[derive(Serialize)]
 struct Moves {
-    moves: Vec<ShownMove>,
+    moves: Vec<MoveRow>,
     dry_run: bool,
-    /// Whether every replica has arrived.
+    /// Whether all moves have completed.
     done: bool,
 }
 
@@ -88,46 +88,46 @@ struct Unthrottled {
 }
 
 #[derive(Serialize)]
-pub(super) struct ShownMove {
+pub(super) struct MoveRow {
     topic: String,
     partition: i32,
     pub(super) from: Vec<i32>,
     pub(super) to: Vec<i32>,
 }
 
-impl ShownMove {
+impl MoveRow {
     pub(super) fn of(planned: &Move, placement: &Placement) -> Self {
         let from = placement.origin(planned);
         Self { topic: planned.topic.clone(), partition: planned.index, from, to: planned.replicas.clone() }
     }
 }
 
-/// How moves are carried out.
+/// The options for executing moves.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pace {
-    /// The most bytes per second on each broker.
+pub(super) struct MoveOptions {
+    /// The rate limit of each broker, in bytes per second.
     pub(super) throttle: Option<u64>,
     pub(super) no_wait: bool,
 }
 
 #[derive(Serialize)]
-struct UnderWay {
-    moves: Vec<Moving>,
+struct OngoingMoves {
+    moves: Vec<OngoingMove>,
 }
 
-/// Moves, shows or cancels.
+/// Starts, lists, cancels or unthrottles reassignments.
 pub(super) fn run(args: &ReassignArgs, output: Output) -> Result<(), CliError> {
     if args.list {
         let found = args.connect.run(|client| async move {
             state::check_fresh(&client, "which replicas move").await?;
-            Ok(UnderWay { moves: moving::under_way(&client).await? })
+            Ok(OngoingMoves { moves: moving::list_ongoing(&client).await? })
         })?;
-        return output.print(&found, human_under_way);
+        return output.print(&found, format_ongoing);
     }
     if args.cancel {
         let cancelled = args.connect.run(|client| async move { cancel(&client, args).await })?;
         let verb = if args.dry_run.is_set() { "would be cancelled" } else { "cancelled" };
-        return output.print_change(args.dry_run.mode(), &UnderWay { moves: cancelled }, |cancelled| {
+        return output.print_change(args.dry_run.mode(), &OngoingMoves { moves: cancelled }, |cancelled| {
             format!("{} {verb}\n", count(cancelled.moves.len() as u64, "move", "moves"))
         });
     }
@@ -139,16 +139,16 @@ pub(super) fn run(args: &ReassignArgs, output: Output) -> Result<(), CliError> {
 }
 
 impl ReassignArgs {
-    /// Whether the topics and partitions that were named include this one. No names stand for all.
-    fn names(&self, topic: &str, index: i32) -> bool {
+    /// Whether the arguments select this partition. An empty list of topics or partitions selects all.
+    fn selects(&self, topic: &str, index: i32) -> bool {
         (self.topics.is_empty() || self.topics.iter().any(|name| name == topic))
             && (self.partition.is_empty() || self.partition.contains(&index))
     }
 
-    /// The partitions that were named.
+    /// Returns the partitions that the arguments select.
     async fn named(&self, client: &Client) -> Result<Vec<Place>, CliError> {
         let all = state::partitions(client).await?;
-        Ok(all.iter().filter(|p| self.names(&p.topic, p.index)).map(Partition::place).collect())
+        Ok(all.iter().filter(|p| self.selects(&p.topic, p.index)).map(Partition::place).collect())
     }
 }
 
@@ -164,29 +164,29 @@ async fn reassign(client: &Client, args: &ReassignArgs) -> Result<Moves, CliErro
         None if args.internal => internal::plan(client, &placement).await?,
         None => plan_moves(client, args, &mut placement).await?,
     };
-    let shown = moves.iter().map(|planned| ShownMove::of(planned, &placement)).collect();
-    let pace = Pace { throttle: args.throttle, no_wait: args.no_wait };
+    let shown = moves.iter().map(|planned| MoveRow::of(planned, &placement)).collect();
+    let options = MoveOptions { throttle: args.throttle, no_wait: args.no_wait };
     if args.dry_run.is_set() {
         moving::check_no_empty_leader(client, &placement, &moves).await?;
         if !moves.is_empty() {
             permissions::check_alter_cluster(client).await?;
         }
     }
-    let done = !args.dry_run.is_set() && carry_out(client, pace, &placement, &moves, &named).await?;
+    let done = !args.dry_run.is_set() && execute(client, options, &placement, &moves, &named).await?;
     Ok(Moves { moves: shown, dry_run: args.dry_run.is_set(), done })
 }
 
-/// Whether replicas have moved, and all have arrived. `named` are the partitions that the command is about: an earlier run may
-/// have left a throttle on those that need not move any more.
-pub(super) async fn carry_out(
+/// Executes `moves`, and returns whether there were any and all have completed. `named` holds all selected partitions,
+/// because an earlier run may have left a throttle on those that no longer need to move.
+pub(super) async fn execute(
     client: &Client,
-    pace: Pace,
+    options: MoveOptions,
     placement: &Placement,
     moves: &[Move],
     named: &[Place],
 ) -> Result<bool, CliError> {
     moving::check_no_empty_leader(client, placement, moves).await?;
-    let rates = match pace.throttle {
+    let rates = match options.throttle {
         Some(bytes_per_second) if !moves.is_empty() => {
             permissions::check_alter_cluster(client).await?;
             let moves: Vec<_> = moves.iter().map(|planned| (placement.origin(planned), planned)).collect();
@@ -194,35 +194,35 @@ pub(super) async fn carry_out(
         }
         _ => Rates::default(),
     };
-    let begun = moving::carry_out(client, moves).await;
-    let is_begun = begun.is_ok() && !moves.is_empty();
-    if is_begun {
-        tell_of_leaderless(placement, moves);
+    let submission = moving::execute(client, moves).await;
+    let has_started = submission.is_ok() && !moves.is_empty();
+    if has_started {
+        warn_about_leaderless(placement, moves);
     }
-    if is_begun && (pace.no_wait || !moving::wait(client, moves).await) {
-        if pace.throttle.is_some() {
+    if has_started && (options.no_wait || !moving::wait(client, moves).await) {
+        if options.throttle.is_some() {
             note("the throttle stays in force; `highwater cluster reassign --unthrottle` lifts it");
         }
         return Ok(false);
     }
-    // Without --throttle, a throttle is this command's only if it has taken over a move that was under way.
+    // Without --throttle, this command owns a throttle only if it has taken over an ongoing reassignment.
     let has_taken_over = named.iter().any(|place| placement.is_moving(place));
-    if pace.throttle.is_some() {
+    if options.throttle.is_some() {
         throttle::lift(client, named, &rates).await?;
     } else if has_taken_over {
         lift_if_any(client, named).await;
     }
-    begun?;
-    if is_begun {
+    submission?;
+    if has_started {
         moving::check_arrived(client, moves).await?;
-        // The cluster would do so by itself a little later.
+        // The controller would elect the preferred leaders by itself, but later.
         leaders::elect(client, Some(moves)).await?;
     }
-    Ok(is_begun)
+    Ok(has_started)
 }
 
-/// A move of a partition without a leader has nobody to copy from, and would be waited for in vain.
-fn tell_of_leaderless(placement: &Placement, moves: &[Move]) {
+/// Warns about moves of leaderless partitions, which have no source to copy from and so make no progress.
+fn warn_about_leaderless(placement: &Placement, moves: &[Move]) {
     let leaderless = placement.leaderless();
     if let Some(Move { topic, .. }) = moves.iter().find(|planned| leaderless.contains(&planned.place())) {
         note(format!(
@@ -232,16 +232,17 @@ fn tell_of_leaderless(placement: &Placement, moves: &[Move]) {
     }
 }
 
-/// Lifts what an earlier command may have left. Whoever may move replicas need not have the right to read settings.
+/// Removes any throttle that an earlier command has left. A failure is only a note, because a user who may move
+/// replicas may lack the permission to read settings.
 pub(super) async fn lift_if_any(client: &Client, partitions: &[Place]) {
     if let Err(error) = throttle::lift(client, partitions, &Rates::default()).await {
         note(error.context("if these moves were throttled"));
     }
 }
 
-async fn cancel(client: &Client, args: &ReassignArgs) -> Result<Vec<Moving>, CliError> {
-    let mut moves = moving::under_way(client).await?;
-    moves.retain(|moving| args.names(&moving.topic, moving.partition));
+async fn cancel(client: &Client, args: &ReassignArgs) -> Result<Vec<OngoingMove>, CliError> {
+    let mut moves = moving::list_ongoing(client).await?;
+    moves.retain(|moving| args.selects(&moving.topic, moving.partition));
     if args.dry_run.is_set() {
         if !moves.is_empty() {
             permissions::check_alter_cluster(client).await?;
@@ -249,7 +250,7 @@ async fn cancel(client: &Client, args: &ReassignArgs) -> Result<Vec<Moving>, Cli
         return Ok(moves);
     }
     let cancelled = moving::cancel(client, &moves).await;
-    // Also where nothing moves: an earlier run may have ended between these two steps.
+    // Include partitions that are not moving: an earlier run may have been interrupted between these two steps.
     lift_if_any(client, &args.named(client).await?).await;
     cancelled.map(|()| moves)
 }
@@ -267,7 +268,7 @@ fn unthrottle(args: &ReassignArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-/// The moves, and all partitions that were named.
+/// Returns the planned moves, and all selected partitions.
 async fn plan_moves(
     client: &Client,
     args: &ReassignArgs,
@@ -278,18 +279,18 @@ async fn plan_moves(
     }
     let mut to = usable(client).await?;
     if !args.to.is_empty() {
-        // Who is named may be down, or nobody: the controller will say.
+        // A named broker may be down or unknown. The controller validates that.
         to = args.to.iter().map(|id| (*id, to.remove(id).flatten())).collect();
     }
-    let is_chosen = |partition: &Partition| args.names(&partition.topic, partition.index);
+    let is_chosen = |partition: &Partition| args.selects(&partition.topic, partition.index);
     placement.keep_within(&to, is_chosen);
     let chosen: Vec<_> = placement.partitions.iter().filter(|p| is_chosen(p)).cloned().collect();
     let moves = spread_over(&placement.partitions, &chosen, &to, args.replication_factor)?;
-    Ok((placement.with_under_way(moves, &chosen), chosen.iter().map(Partition::place).collect()))
+    Ok((placement.with_ongoing(moves, &chosen), chosen.iter().map(Partition::place).collect()))
 }
 
 /// The brokers that may get replicas: those that are active and not drained.
-pub(super) async fn usable(client: &Client) -> Result<Places, CliError> {
+pub(super) async fn usable(client: &Client) -> Result<BrokerRacks, CliError> {
     let brokers = state::brokers(client).await?.brokers;
     let active: Vec<_> = brokers.iter().filter(|b| !b.is_fenced).map(|b| b.broker_id).collect();
     let drained = state::drained(client, &active).await;
@@ -298,17 +299,17 @@ pub(super) async fn usable(client: &Client) -> Result<Places, CliError> {
     Ok(usable.map(|broker| (broker.broker_id, broker.rack)).collect())
 }
 
-/// [`spread`], with its refusal in words.
+/// Calls [`spread`], and converts its error.
 pub(super) fn spread_over(
     all: &[Partition],
     chosen: &[Partition],
-    to: &Places,
+    to: &BrokerRacks,
     factor: Option<usize>,
 ) -> Result<Vec<Move>, CliError> {
     spread(all, chosen, to, factor, AssignmentGoal::Spread).map_err(too_few)
 }
 
-/// Why there is no plan, in words.
+/// Returns the error for a plan that needs more brokers.
 pub(super) fn too_few(few: TooFewBrokers) -> CliError {
     CliError::new(format!(
         "{} cannot be on {}: add, start or undrain brokers, or lower the replication factor first",
@@ -317,10 +318,10 @@ pub(super) fn too_few(few: TooFewBrokers) -> CliError {
     ))
 }
 
-/// Refuses a plan for partitions or brokers that are not there, before anything moves.
+/// Refuses a plan with unknown partitions or brokers, before anything moves.
 async fn check(client: &Client, path: &Path, moves: &[Move], placement: &Placement) -> Result<(), CliError> {
     let brokers = state::brokers(client).await?.brokers;
-    let wrong = |why: String| Err(CliError::usage(format!("{}: {why}", path.display())));
+    let wrong = |reason: String| Err(CliError::usage(format!("{}: {reason}", path.display())));
     for Move { topic, index, replicas } in moves {
         if placement.target(topic, *index).is_none() {
             return wrong(format!("there is no partition {index} of topic '{topic}'"));
@@ -336,7 +337,7 @@ fn human(moves: &Moves) -> String {
     if moves.moves.is_empty() {
         return "everything is where it should be\n".to_owned();
     }
-    // Whole plans name partitions that stay, too.
+    // A plan file may also list partitions that do not move.
     let moving = moves.moves.iter().filter(|shown| shown.from != shown.to).count();
     let many = count(moving as u64, "partition", "partitions");
     let end = match (moves.dry_run, moves.done) {
@@ -347,7 +348,7 @@ fn human(moves: &Moves) -> String {
     moves_table(&moves.moves) + &end
 }
 
-pub(super) fn moves_table(moves: &[ShownMove]) -> String {
+pub(super) fn moves_table(moves: &[MoveRow]) -> String {
     let mut table = table(["TOPIC", "PARTITION", "FROM", "TO"]);
     align_right(&mut table, &[1]);
     for shown in moves {
@@ -356,7 +357,7 @@ pub(super) fn moves_table(moves: &[ShownMove]) -> String {
     text(&table)
 }
 
-fn human_under_way(found: &UnderWay) -> String {
+fn format_ongoing(found: &OngoingMoves) -> String {
     if found.moves.is_empty() {
         return "nothing is on the move\n".to_owned();
     }

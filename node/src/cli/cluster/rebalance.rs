@@ -1,9 +1,9 @@
-//! `highwater cluster rebalance-replicas`: the replicas of all topics, spread over the brokers that are there.
+//! `highwater cluster rebalance-replicas`: spreads the replicas of all topics over the available brokers.
 
-use super::disks::{self, Unfit};
+use super::disks::{self, Unavailability};
 use super::moving::Placement;
-use super::reassign::{self, Pace, ShownMove};
-use super::spread::{self, Places};
+use super::reassign::{self, MoveOptions, MoveRow};
+use super::spread::{self, BrokerRacks};
 use super::state::{self, Partition};
 use super::{internal, leaders};
 use clap::Args;
@@ -46,31 +46,31 @@ pub(in crate::cli) struct RebalanceReplicasArgs {
 
 #[derive(Serialize)]
 struct Rebalanced {
-    moves: Vec<ShownMove>,
-    /// How many replicas have to be copied for them.
+    moves: Vec<MoveRow>,
+    /// The number of replicas that the moves copy.
     copies: usize,
-    nodes: Vec<Share>,
-    /// Partitions that stay as they are, because nobody leads them.
+    nodes: Vec<ReplicaCounts>,
+    /// The partitions that the plan skips because they have no leader.
     leaderless: Vec<String>,
-    /// Partitions that stay as they are, because they have more replicas than there are brokers for them.
+    /// The partitions that the plan skips because they have more replicas than there are eligible brokers.
     unplaced: Vec<String>,
     /// The reason for the first of `unplaced`.
     #[serde(skip)]
     shortage: Option<TooFewBrokers>,
-    /// False if this only shows the plan.
+    /// False in a dry run.
     executed: bool,
-    /// Whether everything is where the plan wants it.
+    /// Whether all moves have completed, and no partition was skipped.
     done: bool,
 }
 
-/// What a node holds before and after the moves.
+/// A node's replica counts before and after the moves.
 #[derive(Serialize)]
-struct Share {
+struct ReplicaCounts {
     id: i32,
     state: NodeState,
     replicas_before: usize,
     replicas_after: usize,
-    /// Of how many partitions it is the first replica then.
+    /// The number of partitions whose preferred leader the node is after the moves.
     preferred_after: usize,
 }
 
@@ -79,15 +79,15 @@ struct Share {
 enum NodeState {
     Active,
     Drained,
-    /// Its disk has no room.
+    /// The node's disk is full.
     Full,
-    /// It is registered, and may come back.
+    /// The node is registered, and may return.
     Down,
-    /// It has replicas, and is not registered.
+    /// The node has replicas, but is not registered.
     Gone,
 }
 
-/// Plans, and moves if that is asked for.
+/// Plans the moves, and runs them with `--execute`.
 pub(super) fn run(args: &RebalanceReplicasArgs, output: Output) -> Result<(), CliError> {
     let rebalanced = args.connect.run(|client| async move { rebalance(&client, args).await })?;
     output.print_change(args.execute.mode(), &rebalanced, human)?;
@@ -95,40 +95,40 @@ pub(super) fn run(args: &RebalanceReplicasArgs, output: Output) -> Result<(), Cl
     if rebalanced.leaderless.is_empty() {
         return placed;
     }
-    let why = format!(
+    let reason = format!(
         "without a leader nothing can be copied of {}: start a node that had all records, or see `highwater cluster elect \
          --all --unclean`",
         format_name_list(&rebalanced.leaderless)
     );
     if args.execute.is_set() && placed.is_ok() {
-        return Err(CliError::new(why));
+        return Err(CliError::new(reason));
     }
-    note(why);
+    note(reason);
     placed
 }
 
 async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Rebalanced, CliError> {
     state::check_fresh(client, "where replicas are").await?;
-    let (places, states) = nodes(client).await?;
+    let (broker_racks, states) = nodes(client).await?;
     let mut placement = Placement::read(client).await?;
-    placement.keep_within(&places, |partition| partition.leader.is_some());
+    placement.keep_within(&broker_racks, |partition| partition.leader.is_some());
     let all = &placement.partitions;
     let (chosen, leaderless): (Vec<_>, Vec<_>) = all.iter().cloned().partition(|p| p.leader.is_some());
-    let frozen: Vec<i32> = places.keys().copied().filter(|id| states[id] != NodeState::Active).collect();
-    let plan = spread::rebalance(all, &chosen, &places, &frozen);
+    let frozen: Vec<i32> =
+        broker_racks.keys().copied().filter(|id| states[id] != NodeState::Active).collect();
+    let plan = spread::rebalance(all, &chosen, &broker_racks, &frozen);
     let shortage = plan.unplaced.first().map(|(_, shortage)| *shortage);
     let unplaced = plan.unplaced.iter().map(|(partition, _)| partition.to_string()).collect();
-    let moves = placement.with_under_way(plan.moves, &chosen);
-    let shown: Vec<ShownMove> = moves.iter().map(|planned| ShownMove::of(planned, &placement)).collect();
+    let moves = placement.with_ongoing(plan.moves, &chosen);
+    let rows: Vec<MoveRow> = moves.iter().map(|planned| MoveRow::of(planned, &placement)).collect();
 
-    let targets: SortedMap<_, _> = moves.iter().map(|planned| planned.place()).zip(&shown).collect();
+    let targets: SortedMap<_, _> = moves.iter().map(|planned| planned.place()).zip(&rows).collect();
     let before_and_after = all.iter().map(|partition| match targets.get(&partition.place()) {
         Some(moved) => (&moved.from[..], &moved.to[..]),
         None => (&partition.replicas[..], &partition.replicas[..]),
     });
     let nodes = shares(&states, before_and_after);
-    let copies =
-        shown.iter().map(|moved| moved.to.iter().filter(|id| !moved.from.contains(id)).count()).sum();
+    let copies = rows.iter().map(|moved| moved.to.iter().filter(|id| !moved.from.contains(id)).count()).sum();
 
     if !args.execute.is_set() && !moves.is_empty() {
         permissions::check_alter_cluster(client).await?;
@@ -136,8 +136,8 @@ async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Reba
     let mut has_arrived = moves.is_empty();
     if args.execute.is_set() {
         let named: Vec<_> = chosen.iter().map(Partition::place).collect();
-        let pace = Pace { throttle: args.throttle, no_wait: args.no_wait };
-        has_arrived |= reassign::carry_out(client, pace, &placement, &moves, &named).await?;
+        let options = MoveOptions { throttle: args.throttle, no_wait: args.no_wait };
+        has_arrived |= reassign::execute(client, options, &placement, &moves, &named).await?;
         if has_arrived {
             // An earlier run may have ended after its moves, and before these two steps.
             reassign::lift_if_any(client, &named).await;
@@ -148,7 +148,7 @@ async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Reba
     let done = has_arrived && leaderless.is_empty() && shortage.is_none();
     let leaderless = leaderless.iter().map(|partition| partition.place().to_string()).collect();
     Ok(Rebalanced {
-        moves: shown,
+        moves: rows,
         copies,
         nodes,
         leaderless,
@@ -159,10 +159,10 @@ async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Reba
     })
 }
 
-/// The registered brokers: their racks, and how each is.
-async fn nodes(client: &Client) -> Result<(Places, SortedMap<i32, NodeState>), CliError> {
+/// Returns the rack and the state of each registered broker.
+async fn nodes(client: &Client) -> Result<(BrokerRacks, SortedMap<i32, NodeState>), CliError> {
     let usable = reassign::usable(client).await?;
-    let mut places = Places::new();
+    let mut broker_racks = BrokerRacks::new();
     let mut states = SortedMap::new();
     let brokers = state::brokers(client).await?.brokers;
     let unfenced = brokers.iter().filter(|broker| !broker.is_fenced);
@@ -170,15 +170,15 @@ async fn nodes(client: &Client) -> Result<(Places, SortedMap<i32, NodeState>), C
     for broker in brokers {
         let state = match unfit.get(&broker.broker_id) {
             _ if broker.is_fenced => NodeState::Down,
-            Some(Unfit::Silent) => NodeState::Down,
-            Some(Unfit::Full) => NodeState::Full,
+            Some(Unavailability::Silent) => NodeState::Down,
+            Some(Unavailability::Full) => NodeState::Full,
             None if usable.contains_key(&broker.broker_id) => NodeState::Active,
             None => NodeState::Drained,
         };
         states.insert(broker.broker_id, state);
-        places.insert(broker.broker_id, broker.rack);
+        broker_racks.insert(broker.broker_id, broker.rack);
     }
-    Ok((places, states))
+    Ok((broker_racks, states))
 }
 
 fn too_few(few: TooFewBrokers, partitions: &[String]) -> CliError {
@@ -193,9 +193,10 @@ fn too_few(few: TooFewBrokers, partitions: &[String]) -> CliError {
 fn shares<'a>(
     states: &SortedMap<i32, NodeState>,
     before_and_after: impl Iterator<Item = (&'a [i32], &'a [i32])>,
-) -> Vec<Share> {
-    let empty = |id, state| Share { id, state, replicas_before: 0, replicas_after: 0, preferred_after: 0 };
-    let mut shares: SortedMap<i32, Share> =
+) -> Vec<ReplicaCounts> {
+    let empty =
+        |id, state| ReplicaCounts { id, state, replicas_before: 0, replicas_after: 0, preferred_after: 0 };
+    let mut shares: SortedMap<i32, ReplicaCounts> =
         states.iter().map(|(id, state)| (*id, empty(*id, *state))).collect();
     for (before, after) in before_and_after {
         for id in before {
@@ -214,9 +215,9 @@ fn human(rebalanced: &Rebalanced) -> String {
     let mut nodes = table(["NODE", "REPLICAS", "AFTERWARDS", "FIRST OF"]);
     align_right(&mut nodes, &[0, 1, 2, 3]);
     for share in &rebalanced.nodes {
-        let figures =
+        let counts =
             [share.replicas_before, share.replicas_after, share.preferred_after].map(|n| n.to_string());
-        let [before, after, preferred] = figures;
+        let [before, after, preferred] = counts;
         nodes.add_row([share.id.to_string(), before, after, preferred]);
     }
     let remarks: String = rebalanced.nodes.iter().filter_map(remark).collect();
@@ -236,7 +237,7 @@ fn human(rebalanced: &Rebalanced) -> String {
     format!("{}\n{}{remarks}{end}\n", reassign::moves_table(&rebalanced.moves), text(&nodes))
 }
 
-fn remark(Share { id, state, .. }: &Share) -> Option<String> {
+fn remark(ReplicaCounts { id, state, .. }: &ReplicaCounts) -> Option<String> {
     let remark = match state {
         NodeState::Active => return None,
         NodeState::Drained => {
@@ -267,16 +268,16 @@ mod tests {
         }
     }
 
-    fn rebalanced(all: &[Partition], places: &Places, frozen: &[i32]) -> Vec<Partition> {
+    fn rebalanced(all: &[Partition], broker_racks: &BrokerRacks, frozen: &[i32]) -> Vec<Partition> {
         let mut after = all.to_vec();
-        for moved in spread::rebalance(all, all, places, frozen).moves {
+        for moved in spread::rebalance(all, all, broker_racks, frozen).moves {
             let place = moved.place();
             after.iter_mut().find(|partition| partition.place() == place).unwrap().replicas = moved.replicas;
         }
         after
     }
 
-    fn held(all: &[Partition], id: i32) -> usize {
+    fn replica_count(all: &[Partition], id: i32) -> usize {
         all.iter().filter(|partition| partition.replicas.contains(&id)).count()
     }
 
@@ -284,7 +285,7 @@ mod tests {
     fn many_small_topics_fill_a_new_node_and_nothing_else_is_copied() {
         let all: Vec<_> = (0..8).map(|n| partition(&format!("t{n}"), 0, vec![1, 2, 3])).collect();
         let after = rebalanced(&all, &(1..=4).map(|id| (id, None)).collect(), &[]);
-        assert_eq!([1, 2, 3, 4].map(|id| held(&after, id)), [6; 4]);
+        assert_eq!([1, 2, 3, 4].map(|id| replica_count(&after, id)), [6; 4]);
         assert_eq!([1, 2, 3, 4].map(|id| after.iter().filter(|p| p.replicas[0] == id).count()), [2; 4]);
     }
 
@@ -299,7 +300,7 @@ mod tests {
     #[test]
     fn any_cluster_ends_with_racks_apart_and_a_second_run_moves_nothing() {
         // 7 is gone, and 6 is drained.
-        let places: Places = (1..=6).map(|id| (id, Some(format!("rack {}", id % 3)))).collect();
+        let broker_racks: BrokerRacks = (1..=6).map(|id| (id, Some(format!("rack {}", id % 3)))).collect();
         for seed in 0..200 {
             let mut random = SplitMix64::new(seed);
             let mut all = Vec::new();
@@ -312,9 +313,10 @@ mod tests {
                     all.push(partition(topic, index, replicas));
                 }
             }
-            let after = rebalanced(&all, &places, &[6]);
+            let after = rebalanced(&all, &broker_racks, &[6]);
             for (before, after) in all.iter().zip(&after) {
-                let racks: SortedMap<_, _> = after.replicas.iter().map(|id| (&places[id], ())).collect();
+                let racks: SortedMap<_, _> =
+                    after.replicas.iter().map(|id| (&broker_racks[id], ())).collect();
                 assert_eq!(racks.len(), before.replicas.len(), "seed {seed}: {after:?}");
                 assert_eq!(
                     after.replicas.contains(&6),
@@ -322,7 +324,7 @@ mod tests {
                     "seed {seed}: {after:?}"
                 );
             }
-            assert_eq!(rebalanced(&after, &places, &[6]), after, "seed {seed}");
+            assert_eq!(rebalanced(&after, &broker_racks, &[6]), after, "seed {seed}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! `highwater cluster recover-quorum`: the one command of `cluster` that works on a data directory, because no cluster answers.
+//! `highwater cluster recover-quorum`: the only `cluster` command that works on a data directory, because the cluster
+//! is unavailable.
 
 use super::partitions::ids;
 use crate::cli::settings::{self, SettingsArgs};
@@ -59,21 +60,21 @@ struct Recovery {
     data_dir: String,
     node: i32,
     cluster_id: Option<String>,
-    /// False if the node is the only voter already, and its metadata are whole.
+    /// False if the node is already the only voter, and its metadata are intact.
     needed: bool,
     executed: bool,
-    /// How far the node has the metadata.
+    /// The end offset of the node's metadata log.
     metadata_end_offset: i64,
-    /// When the last change was made that it knows; `null` if that is unknown.
+    /// The time of the last metadata change that the node has; `null` if unknown.
     last_change: Option<String>,
-    /// The file at which its metadata are damaged; `null` if they are whole.
+    /// The damaged metadata file; `null` if the metadata are intact.
     damaged: Option<String>,
     /// The metadata of a running node from which the recovery starts; `null` if no node has sent newer ones.
     newer_metadata: Option<NewerMetadataView>,
     other_nodes: Vec<OtherNodeView>,
     other_voters: Vec<i32>,
     topics: usize,
-    /// Topics that the damaged metadata did not know.
+    /// The topics that the damaged metadata lack, and that are rebuilt from their logs.
     rebuilt_topics: Vec<String>,
     /// Partitions that this node cannot lead, as `TOPIC:PARTITION`.
     partitions_waiting: Vec<String>,
@@ -120,7 +121,7 @@ impl OtherNodeView {
     }
 }
 
-/// Shows what a recovery from this directory costs, and with `--execute` does it.
+/// Shows what a recovery from this directory may lose, and performs it with `--execute`.
 pub(super) fn run(args: &RecoverQuorumArgs, output: Output) -> Result<(), CliError> {
     owner_of(&RealDisk, &args.data_dir).map_err(CliError::new)?;
     check_user(&args.data_dir)?;
@@ -174,7 +175,7 @@ fn secure_dial(args: &RecoverQuorumArgs) -> Result<Option<PeerDial>, CliError> {
     }
 }
 
-/// Files of another user, such as root, would keep the node from starting.
+/// Fails unless the current user owns the data. Files of another user, such as root, would keep the node from starting.
 fn check_user(path: &Path) -> Result<(), CliError> {
     let unusable = |error| CliError::new(format!("cannot write to {}: {error}", path.display()));
     let owner = path.join("meta.properties").metadata().map_err(unusable)?.uid();
@@ -213,7 +214,7 @@ impl Recovery {
         }
     }
 
-    /// What may be lost, a sentence each.
+    /// Returns a description of each possible loss.
     fn losses(&self) -> Vec<String> {
         let node = self.node;
         let newer = self.newer_metadata.as_ref();

@@ -22,7 +22,7 @@ impl Move {
 }
 
 /// The brokers that may hold replicas, each with its rack if it has one.
-pub(super) type Places = SortedMap<i32, Option<String>>;
+pub(super) type BrokerRacks = SortedMap<i32, Option<String>>;
 
 /// The moves of a plan, and the partitions that it had to skip.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl MovePlan {
 pub(super) fn spread(
     all: &[Partition],
     selected: &[Partition],
-    brokers: &Places,
+    brokers: &BrokerRacks,
     factor: Option<usize>,
     goal: AssignmentGoal,
 ) -> Result<Vec<Move>, TooFewBrokers> {
@@ -53,7 +53,7 @@ pub(super) fn spread(
 pub(super) fn evacuate(
     all: &[Partition],
     selected: &[Partition],
-    brokers: &Places,
+    brokers: &BrokerRacks,
     frozen: &[i32],
 ) -> Result<Vec<Move>, TooFewBrokers> {
     plan(all, selected, brokers, frozen, None, AssignmentGoal::Evacuate).into_complete()
@@ -63,7 +63,7 @@ pub(super) fn evacuate(
 pub(super) fn rebalance(
     all: &[Partition],
     selected: &[Partition],
-    brokers: &Places,
+    brokers: &BrokerRacks,
     frozen: &[i32],
 ) -> MovePlan {
     plan(all, selected, brokers, frozen, None, AssignmentGoal::Rebalance)
@@ -72,7 +72,7 @@ pub(super) fn rebalance(
 fn plan(
     all: &[Partition],
     selected: &[Partition],
-    brokers: &Places,
+    brokers: &BrokerRacks,
     frozen: &[i32],
     replication_factor: Option<usize>,
     goal: AssignmentGoal,
@@ -120,7 +120,7 @@ mod tests {
         replicas.iter().enumerate().map(partition).collect()
     }
 
-    fn places(ids: &[i32]) -> Places {
+    fn broker_racks(ids: &[i32]) -> BrokerRacks {
         ids.iter().map(|id| (*id, None)).collect()
     }
 
@@ -128,7 +128,7 @@ mod tests {
         moves.iter().map(|m| (m.index, m.replicas.clone())).collect()
     }
 
-    /// How many replicas, and how many first ones, each broker has after the moves.
+    /// Counts each broker's replicas and preferred leaderships after the moves.
     fn shares(all: &[Partition], moves: &[Move]) -> SortedMap<i32, (usize, usize)> {
         let mut shares = SortedMap::<i32, (usize, usize)>::new();
         for partition in all {
@@ -141,26 +141,26 @@ mod tests {
     }
 
     #[test]
-    fn what_leaves_a_broker_goes_to_those_with_least_and_the_rest_stays() {
+    fn evacuation_moves_only_affected_replicas_to_the_least_loaded_brokers() {
         let all = partitions(&[&[1, 2], &[4, 1], &[2, 4], &[1, 3]]);
-        let moves = spread(&all, &all, &places(&[1, 2, 3]), None, AssignmentGoal::Evacuate).unwrap();
-        // 1 has three, 2 has two, 3 has one; and 1 leads two of the others
+        let moves = spread(&all, &all, &broker_racks(&[1, 2, 3]), None, AssignmentGoal::Evacuate).unwrap();
+        // Brokers 1, 2 and 3 have three, two and one replicas, and broker 1 leads the two partitions that stay.
         assert_eq!(replicas(&moves), [(1, vec![3, 1]), (2, vec![2, 3])]);
     }
 
     #[test]
     fn an_evacuation_neither_fills_nor_empties_a_drained_broker() {
         let all = partitions(&[&[1, 4], &[2, 4]]);
-        let moves = evacuate(&all, &all, &places(&[1, 2, 3]), &[1]).unwrap();
+        let moves = evacuate(&all, &all, &broker_racks(&[1, 2, 3]), &[1]).unwrap();
         assert_eq!(replicas(&moves), [(0, vec![1, 3]), (1, vec![2, 3])]);
     }
 
     #[test]
     fn more_or_fewer_replicas() {
         let all = partitions(&[&[1], &[2, 3, 1]]);
-        let moves = spread(&all, &all, &places(&[1, 2, 3]), Some(2), AssignmentGoal::Spread).unwrap();
+        let moves = spread(&all, &all, &broker_racks(&[1, 2, 3]), Some(2), AssignmentGoal::Spread).unwrap();
         assert_eq!(replicas(&moves), [(0, vec![1, 2]), (1, vec![2, 3])], "the first replica stays the first");
-        let too_few = spread(&all, &all, &places(&[1, 2]), Some(3), AssignmentGoal::Spread);
+        let too_few = spread(&all, &all, &broker_racks(&[1, 2]), Some(3), AssignmentGoal::Spread);
         assert_eq!(too_few, Err(TooFewBrokers { replicas: 3, brokers: 2 }));
     }
 
@@ -169,19 +169,21 @@ mod tests {
         let alone = partitions(&[&[1][..]; 12]);
         for factor in [1, 3] {
             let moves =
-                spread(&alone, &alone, &places(&[1, 2, 3]), Some(factor), AssignmentGoal::Spread).unwrap();
+                spread(&alone, &alone, &broker_racks(&[1, 2, 3]), Some(factor), AssignmentGoal::Spread)
+                    .unwrap();
             let share = (4 * factor, 4);
             assert_eq!(shares(&alone, &moves), SortedMap::from([(1, share), (2, share), (3, share)]));
         }
         let three = partitions(&[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2], &[1, 3, 2]]);
-        let moves = spread(&three, &three, &places(&[1, 2, 3, 4]), None, AssignmentGoal::Spread).unwrap();
+        let moves =
+            spread(&three, &three, &broker_racks(&[1, 2, 3, 4]), None, AssignmentGoal::Spread).unwrap();
         let after = shares(&three, &moves);
         assert!(after.values().all(|share| *share == (3, 1)), "{after:?}");
         let copies = moves.iter().filter(|m| m.replicas.contains(&4)).count();
         assert_eq!(copies, 3, "nothing is copied but to the new broker");
         let settled = partitions(&[&[1, 2], &[2, 3], &[3, 1]]);
         assert_eq!(
-            spread(&settled, &settled, &places(&[1, 2, 3]), None, AssignmentGoal::Spread),
+            spread(&settled, &settled, &broker_racks(&[1, 2, 3]), None, AssignmentGoal::Spread),
             Ok(Vec::new())
         );
     }
@@ -189,11 +191,12 @@ mod tests {
     #[test]
     fn no_two_replicas_share_a_rack_as_long_as_there_are_others() {
         let racks = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c"), (6, "c")];
-        let places: Places = racks.iter().map(|(id, rack)| (*id, Some((*rack).to_owned()))).collect();
+        let broker_racks: BrokerRacks =
+            racks.iter().map(|(id, rack)| (*id, Some((*rack).to_owned()))).collect();
         let alone = partitions(&[&[1][..]; 12]);
-        let moves = spread(&alone, &alone, &places, Some(3), AssignmentGoal::Spread).unwrap();
+        let moves = spread(&alone, &alone, &broker_racks, Some(3), AssignmentGoal::Spread).unwrap();
         for moved in &moves {
-            let mut racks: Vec<_> = moved.replicas.iter().map(|id| &places[id]).collect();
+            let mut racks: Vec<_> = moved.replicas.iter().map(|id| &broker_racks[id]).collect();
             racks.sort();
             racks.dedup();
             assert_eq!(racks.len(), 3, "{moved:?}");

@@ -1,4 +1,4 @@
-//! The cluster as its brokers tell of it: brokers and partitions. What every command of this family looks at.
+//! Queries for a cluster's brokers, partitions and settings, which the `cluster` commands share.
 
 use highwater_client::ClientError;
 use highwater_command_support::alter;
@@ -19,14 +19,14 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The setting of a broker that is drained: it leads only where nobody else can, and no replicas move to it.
+/// The setting that marks a broker as drained: it leads only where no other replica can, and receives no replicas.
 pub(super) const DRAINED: &str = "highwater.broker.drained";
 
-/// How long a broker may take to tell a setting.
-const SETTING_MAX: Duration = Duration::from_secs(2);
+/// How long a broker may take to report a setting.
+const SETTING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often something that takes long is looked at.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval between polls of a long operation.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 const NO_TOPICS: &str = "the cluster does not tell its topics";
 
@@ -59,13 +59,13 @@ impl Partition {
         self.replicas.iter().copied().filter(|id| !self.isr.contains(id)).collect()
     }
 
-    /// Whether everything is as it should be.
-    pub(super) fn is_whole(&self) -> bool {
+    /// Whether the partition has a leader, and all replicas are in sync.
+    pub(super) fn is_fully_replicated(&self) -> bool {
         self.leader.is_some() && self.missing().is_empty()
     }
 
-    /// What is not as it should be, in a few words.
-    pub(super) fn lack(&self) -> String {
+    /// Describes the missing leader or the out-of-sync replicas in one clause.
+    pub(super) fn describe_problem(&self) -> String {
         let (name, missing) = (format!("{}-{}", self.topic, self.index), self.missing());
         match (self.leader, missing.as_slice()) {
             (None, _) => format!("{name} has no leader"),
@@ -77,79 +77,79 @@ impl Partition {
 
 /// Partitions, as a broker sees them.
 #[derive(Clone, Debug)]
-pub(super) struct Look {
+pub(super) struct MetadataSnapshot {
     pub(super) partitions: Vec<Partition>,
-    /// For how long that broker has heard from no controller, if that is so long that they may look otherwise by now.
+    /// The time since the broker's last contact with a controller, if it is so long that `partitions` may be outdated.
     pub(super) stale: Option<Duration>,
 }
 
-/// How long a broker is looked for that has heard from a controller lately: another one may be elected just now.
-const FRESH_MAX: Duration = Duration::from_millis(1500);
+/// How long to search for a broker with current metadata. A controller election may be in progress.
+const FRESH_METADATA_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// All partitions as a broker sees them that hears from a controller, if there is one.
-pub(super) async fn fresh_look(client: &Client) -> Result<Look, CliError> {
-    let begun = Instant::now();
+/// Returns a snapshot from a broker that is in contact with a controller, or a stale one if none is found.
+pub(super) async fn fresh_snapshot(client: &Client) -> Result<MetadataSnapshot, CliError> {
+    let started_at = Instant::now();
     loop {
-        // After an answer that is old another broker is asked.
-        let seen = look(client).await?;
-        if seen.stale.is_none() || begun.elapsed() >= FRESH_MAX {
+        // After a stale response, the client queries another broker.
+        let seen = snapshot(client).await?;
+        if seen.stale.is_none() || started_at.elapsed() >= FRESH_METADATA_TIMEOUT {
             return Ok(seen);
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The same, or an error that says that nobody can tell `what`, and why.
-pub(super) async fn check_fresh(client: &Client, what: &str) -> Result<Look, CliError> {
-    let seen = fresh_look(client).await?;
+/// Like [`fresh_snapshot`], but fails if the snapshot is stale. The error states that `what` is unknown, and why.
+pub(super) async fn check_fresh(client: &Client, what: &str) -> Result<MetadataSnapshot, CliError> {
+    let seen = fresh_snapshot(client).await?;
     match seen.stale {
         None => Ok(seen),
-        Some(age) => Err(unknown(client, what, &old(age)).await),
+        Some(age) => Err(unknown(client, what, &describe_staleness(age)).await),
     }
 }
 
-/// Why a broker's metadata of this age proves nothing.
-pub(super) fn old(age: Duration) -> String {
+/// Explains why metadata of this age are unreliable.
+pub(super) fn describe_staleness(age: Duration) -> String {
     format!("the last word of a controller is {} s old", age.as_secs())
 }
 
-/// Nobody can tell `what`, because of this, and because of what is wrong with the cluster.
-pub(super) async fn unknown(client: &Client, what: &str, why: &str) -> CliError {
-    let trouble =
-        Outlook::of(client).await.trouble().map_or_else(String::new, |trouble| format!("; {trouble}"));
-    CliError::new(format!("nobody can tell {what}: {why}{trouble}"))
+/// Returns the error that `what` is unknown, with `reason` and any fault of the cluster.
+pub(super) async fn unknown(client: &Client, what: &str, reason: &str) -> CliError {
+    let fault = Outlook::of(client).await.trouble().map_or_else(String::new, |fault| format!("; {fault}"));
+    CliError::new(format!("nobody can tell {what}: {reason}{fault}"))
 }
 
-/// All partitions, internal topics' too, in the order of their names.
+/// Returns all partitions, including those of internal topics, sorted by topic and index.
 pub(super) async fn partitions(client: &Client) -> Result<Vec<Partition>, CliError> {
-    Ok(look(client).await?.partitions)
+    Ok(snapshot(client).await?.partitions)
 }
 
-/// The same, with their age.
-pub(super) async fn look(client: &Client) -> Result<Look, CliError> {
-    let answer = client.refresh(None).await;
-    Ok(look_at(answer.map_err(|error| CliError::call(NO_TOPICS, &error))?))
+/// Like [`partitions`], but also reports whether the metadata are stale.
+pub(super) async fn snapshot(client: &Client) -> Result<MetadataSnapshot, CliError> {
+    let response = client.refresh(None).await;
+    Ok(to_snapshot(response.map_err(|error| CliError::call(NO_TOPICS, &error))?))
 }
 
-/// All partitions as the controller has them. Another broker may not have heard of the last change yet.
+/// Fetches all partitions from the controller, because another broker may not have the latest change yet.
 pub(super) async fn partitions_of_controller(client: &Client) -> Result<Vec<Partition>, CliError> {
     let request = MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
-    let answer = ask_controller(client, &request).await.map_err(|error| CliError::call(NO_TOPICS, &error))?;
-    Ok(look_at(answer).partitions)
+    let response =
+        query_controller(client, &request).await.map_err(|error| CliError::call(NO_TOPICS, &error))?;
+    Ok(to_snapshot(response).partitions)
 }
 
-/// Sends the controller a request that changes nothing, and so can be sent again if no answer comes.
-pub(super) async fn ask_controller<R: Request + Sync>(
+/// Sends a read-only request to the controller, and retries it if no response arrives.
+pub(super) async fn query_controller<R: Request + Sync>(
     client: &Client,
     request: &R,
 ) -> Result<R::Response, ClientError> {
     client.retry(|| client.send_to_controller(request)).await
 }
 
-fn look_at(answer: MetadataResponse) -> Look {
-    let stale = stale(&answer);
+fn to_snapshot(response: MetadataResponse) -> MetadataSnapshot {
+    let stale = stale(&response);
     let mut partitions = Vec::new();
-    for topic in answer.topics {
+    for topic in response.topics {
         let name = topic.name.unwrap_or_default();
         partitions.extend(topic.partitions.into_iter().map(|partition| Partition {
             topic: name.clone(),
@@ -160,7 +160,7 @@ fn look_at(answer: MetadataResponse) -> Look {
         }));
     }
     partitions.sort_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
-    Look { partitions, stale }
+    MetadataSnapshot { partitions, stale }
 }
 
 /// Every broker that is registered, and the id of the active controller.
@@ -171,38 +171,38 @@ pub(super) struct Brokers {
     pub(super) brokers: Vec<DescribeClusterBroker>,
 }
 
-/// Asks for the brokers, fenced ones included where the cluster can tell (KIP-1073).
+/// Fetches the brokers, including fenced ones if the cluster supports that (KIP-1073).
 pub(super) async fn brokers(client: &Client) -> Result<Brokers, CliError> {
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
     let what = "the cluster does not tell its brokers";
-    let answer = client.send(&request).await.map_err(|error| CliError::call(what, &error))?;
-    accept(what, answer.error_code, answer.error_message)?;
-    let mut brokers = answer.brokers;
+    let response = client.send(&request).await.map_err(|error| CliError::call(what, &error))?;
+    accept(what, response.error_code, response.error_message)?;
+    let mut brokers = response.brokers;
     brokers.sort_by_key(|broker| broker.broker_id);
-    let controller = Some(answer.controller_id).filter(|id| *id >= 0);
-    Ok(Brokers { cluster_id: answer.cluster_id, controller, brokers })
+    let controller = Some(response.controller_id).filter(|id| *id >= 0);
+    Ok(Brokers { cluster_id: response.cluster_id, controller, brokers })
 }
 
-/// Which of these brokers are drained, as each of them says: one that is down says nothing, and a cluster that does
-/// not know of draining has none.
+/// Returns the brokers among `ids` that report themselves as drained. That excludes brokers that are down, and all
+/// brokers of a cluster that does not support draining.
 pub(super) async fn drained(client: &Client, ids: &[i32]) -> SortedSet<i32> {
-    let mut asked = JoinSet::new();
+    let mut queries = JoinSet::new();
     for id in ids.iter().copied() {
         let client = client.clone();
-        asked.spawn(async move {
-            let told = setting_soon(&client, id, DRAINED).await;
-            (told.as_deref() == Some("true")).then_some(id)
+        queries.spawn(async move {
+            let value = setting_with_timeout(&client, id, DRAINED).await;
+            (value.as_deref() == Some("true")).then_some(id)
         });
     }
-    asked.join_all().await.into_iter().flatten().collect()
+    queries.join_all().await.into_iter().flatten().collect()
 }
 
-/// As [`setting`], but a broker that does not answer is not waited for.
-pub(super) async fn setting_soon(client: &Client, id: i32, name: &str) -> Option<String> {
-    timeout(SETTING_MAX, setting(client, id, name)).await.ok().flatten()
+/// Like [`setting`], but returns `None` after a short timeout.
+pub(super) async fn setting_with_timeout(client: &Client, id: i32, name: &str) -> Option<String> {
+    timeout(SETTING_TIMEOUT, setting(client, id, name)).await.ok().flatten()
 }
 
-/// A broker's setting, as it says itself.
+/// Reads a setting from the broker itself.
 pub(super) async fn setting(client: &Client, id: i32, name: &str) -> Option<String> {
     let resource = DescribeConfigsResource {
         resource_type: alter::BROKER,
@@ -210,12 +210,12 @@ pub(super) async fn setting(client: &Client, id: i32, name: &str) -> Option<Stri
         configuration_keys: Some(vec![name.to_owned()]),
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let answer = client.broker(BrokerId(id)).await.ok()?.send(&request).await.ok()?;
-    let mut configs = answer.results.into_iter().flat_map(|result| result.configs);
+    let response = client.broker(BrokerId(id)).await.ok()?.send(&request).await.ok()?;
+    let mut configs = response.results.into_iter().flat_map(|result| result.configs);
     configs.find(|config| config.name == name).and_then(|config| config.value)
 }
 
-/// Sets a broker's setting to `true`, or unsets it. `what` fails if that is refused.
+/// Sets a broker's setting to `true`, or unsets it. `what` is the context of any error.
 pub(super) async fn set_flag(
     client: &Client,
     what: &str,
@@ -231,7 +231,7 @@ pub(super) async fn set_flag(
     Ok(())
 }
 
-/// Nothing, or a broker's refusal in words.
+/// Converts a response's error code and message to a result.
 pub(super) fn accept(
     what: impl std::fmt::Display,
     code: ErrorCode,
@@ -240,43 +240,43 @@ pub(super) fn accept(
     if code == ErrorCode::None { Ok(()) } else { Err(CliError::refused(what, code, message)) }
 }
 
-/// Looks until nothing is left, with a bar of what is done, and now and then a line that names what is left and who does not
-/// answer. False if the time is over before. A look that fails ends no wait: nodes may restart meanwhile.
+/// Polls `left` until it returns no items, and returns `false` on timeout. Shows a progress bar, and occasionally lists
+/// the pending items and the unresponsive nodes. A failed poll does not end the wait, because nodes may restart.
 pub(super) async fn until_none_left<F>(
     client: &Client,
     what: &str,
-    at_most: Duration,
+    time_limit: Duration,
     mut left: impl FnMut() -> F,
 ) -> bool
 where
     F: Future<Output = Result<Vec<String>, CliError>>,
 {
-    // A broker that is cut off would say that nothing is left, if that was so when it last heard.
+    // An isolated broker may report from stale metadata that nothing is pending.
     let left = async || {
         let now = left().await?;
         if !now.is_empty() {
             return Ok(now);
         }
-        match look(client).await?.stale {
-            Some(age) => Ok(vec![old(age)]),
+        match snapshot(client).await?.stale {
+            Some(age) => Ok(vec![describe_staleness(age)]),
             None => left().await,
         }
     };
-    until_empty(what, at_most, left, async || Outlook::of(client).await.trouble()).await
+    until_empty(what, time_limit, left, async || Outlook::of(client).await.trouble()).await
 }
 
 async fn until_empty(
     what: &str,
-    at_most: Duration,
+    time_limit: Duration,
     mut left: impl AsyncFnMut() -> Result<Vec<String>, CliError>,
-    trouble: impl AsyncFn() -> Option<String>,
+    fault: impl AsyncFn() -> Option<String>,
 ) -> bool {
-    let begun_at = Instant::now();
-    let deadline = begun_at.checked_add(at_most);
+    let started_at = Instant::now();
+    let deadline = started_at.checked_add(time_limit);
     let mut left = async || left().await.unwrap_or_else(|error| vec![error.to_string()]);
     let mut now = left().await;
-    let begun = now.len();
-    let bar = progress(Some(begun as u64), "{bar:30} {pos} of {len}  {msg}  {elapsed}");
+    let initial_count = now.len();
+    let bar = progress(Some(initial_count as u64), "{bar:30} {pos} of {len}  {msg}  {elapsed}");
     bar.set_message(what.to_owned());
     let mut rarely = Rarely::new();
     while !now.is_empty() {
@@ -284,14 +284,14 @@ async fn until_empty(
             bar.finish_and_clear();
             return false;
         }
-        if rarely.is_due(begun_at.elapsed()) {
-            let trouble = trouble().await.map_or_else(String::new, |trouble| format!("; {trouble}"));
-            bar.suspend(|| note(format!("waiting: {}{trouble}", format_name_list(&now))));
+        if rarely.is_due(started_at.elapsed()) {
+            let fault = fault().await.map_or_else(String::new, |fault| format!("; {fault}"));
+            bar.suspend(|| note(format!("waiting: {}{fault}", format_name_list(&now))));
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
         now = left().await;
-        bar.set_length(begun.max(now.len()) as u64);
-        bar.set_position(begun.saturating_sub(now.len()) as u64);
+        bar.set_length(initial_count.max(now.len()) as u64);
+        bar.set_position(initial_count.saturating_sub(now.len()) as u64);
     }
     bar.finish_and_clear();
     true
@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_partition_misses() {
+    fn partition_reports_missing_replicas_and_leader() {
         let partition = Partition {
             topic: "t".to_owned(),
             index: 0,
@@ -311,13 +311,13 @@ mod tests {
             isr: vec![3, 1],
         };
         assert_eq!(partition.missing(), [2]);
-        assert!(!partition.is_whole());
-        assert_eq!(partition.lack(), "t-0 has no replica in sync on node 2");
+        assert!(!partition.is_fully_replicated());
+        assert_eq!(partition.describe_problem(), "t-0 has no replica in sync on node 2");
         let whole = Partition { isr: vec![2, 3, 1], ..partition };
-        assert!(whole.is_whole());
+        assert!(whole.is_fully_replicated());
         let leaderless = Partition { leader: None, ..whole };
-        assert!(!leaderless.is_whole());
-        assert_eq!(leaderless.lack(), "t-0 has no leader");
+        assert!(!leaderless.is_fully_replicated());
+        assert_eq!(leaderless.describe_problem(), "t-0 has no leader");
     }
 
     #[tokio::test]
@@ -331,12 +331,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_look_that_fails_ends_no_wait() {
-        let mut looks = vec![Ok(Vec::new()), Err(CliError::new("the broker restarts"))];
+    async fn a_failed_poll_does_not_end_the_wait() {
+        let mut polls = vec![Ok(Vec::new()), Err(CliError::new("the broker restarts"))];
         assert!(
-            until_empty("moving", Duration::from_secs(60), async || looks.pop().unwrap(), async || None)
+            until_empty("moving", Duration::from_secs(60), async || polls.pop().unwrap(), async || None)
                 .await
         );
-        assert!(looks.is_empty());
+        assert!(polls.is_empty());
     }
 }

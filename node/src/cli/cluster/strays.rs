@@ -2,7 +2,7 @@
 //! metadata do not explain them. [`highwater_core::metadata::strays`] describes the steps of an adoption.
 
 use super::each::each_broker;
-use super::state::{self, LOOK_INTERVAL};
+use super::state::{self, POLL_INTERVAL};
 use clap::{Args, ValueEnum};
 use highwater_client::ClientError;
 use highwater_command_support::Output;
@@ -298,7 +298,7 @@ impl StraysArgs {
                         "the topic exists, but not all of its logs are open: see the brokers' logs",
                     ));
                 }
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(affected)
@@ -335,7 +335,7 @@ pub(super) async fn check_none_on(client: &Client, node: i32) -> Result<(), CliE
                 );
                 return Err(CliError::call(context, &error));
             }
-            Err(_) => sleep(LOOK_INTERVAL).await,
+            Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
     Ok(())

@@ -1,9 +1,10 @@
-//! The throttle of moves (KIP-73): rates of brokers, and the lists of topics that say which replicas they are for.
+//! Reassignment throttles (KIP-73): each broker's rates, and each topic's lists of throttled replicas.
 //!
-//! Moves share both. So a command adds its replicas to the lists and takes only these out again, and a broker keeps its rates
-//! while any throttled move needs them. The lists are the only memory: a later command lifts what an interrupted one has left.
+//! Concurrent moves share both. A command therefore adds its replicas to the lists and removes only those, and a broker
+//! keeps its rates while any throttled move needs them. The lists are the only persistent state: a later command uses
+//! them to remove the throttle that an interrupted one has left.
 
-use super::moving::{Moving, under_way};
+use super::moving::{OngoingMove, list_ongoing};
 use super::spread::Move;
 use super::state::{self, accept};
 use highwater_command_support::alter::{BROKER, TOPIC, alter, resource, set, unset};
@@ -18,34 +19,34 @@ use highwater_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, IncrementalAlterConfigsRequestResource,
 };
 
-/// The rates of a broker.
+/// The broker settings that hold the rates.
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-/// The lists of a topic.
+/// The topic settings that list the throttled replicas.
 const LISTS: [&str; 2] = ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 /// A list with this entry names every replica.
-const EVERY: &str = "*";
+const WILDCARD: &str = "*";
 
 const NOT_LIMITED: &str = "the throttle is not in force";
 const NOT_LIFTED: &str = "the throttle is still in force";
 
-/// The entries of a topic's lists, `PARTITION:BROKER` each: of the leaders' list, and of the followers'.
+/// A topic's throttled leader replicas and follower replicas. Each entry has the form `PARTITION:BROKER`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Lists([SortedSet<String>; 2]);
+struct ThrottledReplicas([SortedSet<String>; 2]);
 
-impl Lists {
-    /// As Kafka's own tool has it: who has a replica may give no more, who gets one may take no more.
+impl ThrottledReplicas {
+    /// Throttles the existing replicas as leaders and the new ones as followers, as Kafka's tool does.
     fn add(&mut self, index: i32, from: &[i32], to: &[i32]) {
         let entry = |broker: &i32| format!("{index}:{broker}");
         let [leaders, followers] = &mut self.0;
-        if !leaders.contains(EVERY) {
+        if !leaders.contains(WILDCARD) {
             leaders.extend(from.iter().map(entry));
         }
-        if !followers.contains(EVERY) {
+        if !followers.contains(WILDCARD) {
             followers.extend(to.iter().filter(|broker| !from.contains(broker)).map(entry));
         }
     }
 
-    /// Takes the entries of some partitions out. Answers the brokers that they named.
+    /// Removes the entries of the partitions that `is_over` selects. Returns the brokers in those entries.
     fn remove(&mut self, is_over: impl Fn(i32) -> bool) -> SortedSet<i32> {
         let mut brokers = SortedSet::new();
         for list in &mut self.0 {
@@ -58,13 +59,13 @@ impl Lists {
         brokers
     }
 
-    fn names(&self, index: i32) -> bool {
+    fn has_partition(&self, index: i32) -> bool {
         let first = format!("{index}:");
-        let names = |list: &SortedSet<String>| {
-            list.contains(EVERY)
+        let has_partition = |list: &SortedSet<String>| {
+            list.contains(WILDCARD)
                 || list.range(first.clone()..).next().is_some_and(|entry| entry.starts_with(&first))
         };
-        self.0.iter().any(names)
+        self.0.iter().any(has_partition)
     }
 
     fn change(&self, topic: &str) -> IncrementalAlterConfigsRequestResource {
@@ -81,25 +82,25 @@ fn parse(entry: &str) -> Option<(i32, i32)> {
     Some((index.parse().ok()?, broker.parse().ok()?))
 }
 
-/// What a command has done to the rates of brokers.
+/// The changes that a command has made to the brokers' rates.
 #[derive(Debug, Default)]
 pub(super) struct Rates {
     brokers: SortedSet<i32>,
     rate: String,
-    /// The rates that other throttled moves had on these brokers. They get them back.
+    /// The rates that other throttled moves had on these brokers, which [`lift`] restores.
     replaced: SortedMap<i32, [String; 2]>,
 }
 
-/// Puts a throttle in force for moves, each with the replicas that it starts from.
+/// Throttles `moves`. Each move is paired with the replicas that it starts from.
 pub(super) async fn limit(
     client: &Client,
     moves: &[(Vec<i32>, &Move)],
     bytes_per_second: u64,
 ) -> Result<Rates, CliError> {
-    let ours: SortedSet<Place> = moves.iter().map(|(_, planned)| planned.place()).collect();
-    let mut others = under_way(client).await?;
-    others.retain(|moving| !ours.contains(&moving.place()));
-    let topics: SortedSet<&str> = ours.iter().map(|place| place.topic.as_str()).collect();
+    let own_partitions: SortedSet<Place> = moves.iter().map(|(_, planned)| planned.place()).collect();
+    let mut others = list_ongoing(client).await?;
+    others.retain(|moving| !own_partitions.contains(&moving.place()));
+    let topics: SortedSet<&str> = own_partitions.iter().map(|partition| partition.topic.as_str()).collect();
     let mut lists = read(client, NOT_LIMITED, &topics, &others).await?;
     let shared = needed_by(&others, &lists);
     let mut rates = Rates { rate: bytes_per_second.to_string(), ..Rates::default() };
@@ -125,14 +126,14 @@ pub(super) async fn limit(
     Ok(rates)
 }
 
-/// Lifts the throttle of those of these partitions that do not move any more. `rates` is what this command has set itself.
+/// Removes the throttle of those `partitions` that no longer move. `rates` holds this command's own changes.
 pub(super) async fn lift(client: &Client, partitions: &[Place], rates: &Rates) -> Result<(), CliError> {
-    let moving = under_way(client).await?;
+    let moving = list_ongoing(client).await?;
     let mut over: SortedSet<Place> = partitions.iter().cloned().collect();
     for moving in &moving {
         over.remove(&moving.place());
     }
-    let topics: SortedSet<&str> = over.iter().map(|place| place.topic.as_str()).collect();
+    let topics: SortedSet<&str> = over.iter().map(|partition| partition.topic.as_str()).collect();
     let mut lists = read(client, NOT_LIFTED, &topics, &moving).await?;
     let (mut changes, mut brokers) = (Vec::new(), rates.brokers.clone());
     for (topic, lists) in &mut lists {
@@ -145,7 +146,7 @@ pub(super) async fn lift(client: &Client, partitions: &[Place], rates: &Rates) -
     let needed = needed_by(&moving, &lists);
     changes.extend(brokers.difference(&needed).map(without_rates));
     for (id, before) in rates.replaced.iter().filter(|(id, _)| needed.contains(id)) {
-        // Somebody may have chosen yet another rate meanwhile.
+        // Another command may have changed the rate again.
         if rates_of(client, *id).await.is_some_and(|now| now.iter().all(|rate| *rate == rates.rate)) {
             let both = RATES.iter().zip(before).map(|(name, rate)| set(name, rate));
             changes.push(resource(BROKER, id.to_string(), both.collect()));
@@ -155,22 +156,22 @@ pub(super) async fn lift(client: &Client, partitions: &[Place], rates: &Rates) -
     send(NOT_LIFTED, client, changes, ChangeMode::Apply).await
 }
 
-/// Lifts the throttle of these partitions although they may move, and the rates that no other move needs. With `is_whole`,
-/// their topics lose their lists altogether.
+/// Removes the throttle of `partitions` even if they are moving, and the rates that no other move needs. With
+/// `is_whole`, clears their topics' lists entirely.
 pub(super) async fn lift_now(
     client: &Client,
     partitions: &[Place],
     is_whole: bool,
     mode: ChangeMode,
 ) -> Result<(), CliError> {
-    let moving = under_way(client).await?;
+    let moving = list_ongoing(client).await?;
     let chosen: SortedSet<&Place> = partitions.iter().collect();
-    let topics: SortedSet<&str> = partitions.iter().map(|place| place.topic.as_str()).collect();
+    let topics: SortedSet<&str> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
     let mut lists = read(client, NOT_LIFTED, &topics, &moving).await?;
     let mut changes = Vec::new();
     for (topic, lists) in lists.iter_mut().filter(|(topic, _)| topics.contains(topic.as_str())) {
         if is_whole {
-            *lists = Lists::default();
+            *lists = ThrottledReplicas::default();
         } else {
             lists.remove(|index| chosen.contains(&Place::new(topic, index)));
         }
@@ -185,14 +186,15 @@ pub(super) async fn lift_now(
 pub(super) async fn listed(client: &Client, mut partitions: Vec<Place>) -> Result<Vec<Place>, CliError> {
     let topics = partitions.iter().map(|partition| partition.topic.as_str()).collect();
     let lists = read(client, "the throttles are unknown", &topics, &[]).await?;
-    partitions.retain(|id| lists.get(&id.topic).is_some_and(|lists| lists.names(id.partition.0)));
+    partitions.retain(|id| lists.get(&id.topic).is_some_and(|lists| lists.has_partition(id.partition.0)));
     Ok(partitions)
 }
 
-/// The brokers whose rates hold for some of these moves.
-fn needed_by(moves: &[Moving], lists: &SortedMap<String, Lists>) -> SortedSet<i32> {
-    let is_throttled =
-        |moving: &&Moving| lists.get(&moving.topic).is_some_and(|lists| lists.names(moving.partition));
+/// Returns the brokers whose rates apply to any of `moves`.
+fn needed_by(moves: &[OngoingMove], lists: &SortedMap<String, ThrottledReplicas>) -> SortedSet<i32> {
+    let is_throttled = |moving: &&OngoingMove| {
+        lists.get(&moving.topic).is_some_and(|lists| lists.has_partition(moving.partition))
+    };
     moves.iter().filter(is_throttled).flat_map(|moving| moving.replicas.iter().copied()).collect()
 }
 
@@ -201,17 +203,17 @@ fn without_rates(broker: &i32) -> IncrementalAlterConfigsRequestResource {
 }
 
 async fn rates_of(client: &Client, broker: i32) -> Option<[String; 2]> {
-    let leader = state::setting_soon(client, broker, RATES[0]).await?;
-    Some([leader, state::setting_soon(client, broker, RATES[1]).await?])
+    let leader = state::setting_with_timeout(client, broker, RATES[0]).await?;
+    Some([leader, state::setting_with_timeout(client, broker, RATES[1]).await?])
 }
 
-/// The lists of these topics, and of those with these moves. Topics that were deleted meanwhile are left out.
+/// Reads the throttled replicas of `topics` and of the topics in `moves`. Omits deleted topics.
 async fn read(
     client: &Client,
     what: &str,
     topics: &SortedSet<&str>,
-    moves: &[Moving],
-) -> Result<SortedMap<String, Lists>, CliError> {
+    moves: &[OngoingMove],
+) -> Result<SortedMap<String, ThrottledReplicas>, CliError> {
     let topics: SortedSet<&str> =
         topics.iter().copied().chain(moves.iter().map(|a| a.topic.as_str())).collect();
     let resource = |topic: &str| DescribeConfigsResource {
@@ -223,10 +225,11 @@ async fn read(
         resources: topics.into_iter().map(resource).collect(),
         ..Default::default()
     };
-    let answer =
-        state::ask_controller(client, &request).await.map_err(|error| CliError::call(what, &error))?;
+    let response =
+        state::query_controller(client, &request).await.map_err(|error| CliError::call(what, &error))?;
     let mut found = SortedMap::new();
-    for result in answer.results.into_iter().filter(|r| r.error_code != ErrorCode::UnknownTopicOrPartition) {
+    for result in response.results.into_iter().filter(|r| r.error_code != ErrorCode::UnknownTopicOrPartition)
+    {
         accept(format!("{what} for {}", result.resource_name), result.error_code, result.error_message)?;
         let list = |name: &str| {
             let value =
@@ -234,7 +237,7 @@ async fn read(
             let entries = value.unwrap_or_default().split(',').map(str::trim);
             entries.filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
         };
-        found.insert(result.resource_name, Lists(LISTS.map(list)));
+        found.insert(result.resource_name, ThrottledReplicas(LISTS.map(list)));
     }
     Ok(found)
 }
@@ -276,13 +279,13 @@ async fn send(
 mod tests {
     use super::*;
 
-    fn lists(entries: [&[&str]; 2]) -> Lists {
-        Lists(entries.map(|list| list.iter().map(|entry| (*entry).to_owned()).collect()))
+    fn lists(entries: [&[&str]; 2]) -> ThrottledReplicas {
+        ThrottledReplicas(entries.map(|list| list.iter().map(|entry| (*entry).to_owned()).collect()))
     }
 
     #[test]
-    fn who_has_replicas_gives_less_and_who_gets_them_takes_less() {
-        let mut throttled = Lists::default();
+    fn sources_are_throttled_as_leaders_and_targets_as_followers() {
+        let mut throttled = ThrottledReplicas::default();
         throttled.add(0, &[1, 2], &[2, 4]);
         throttled.add(1, &[2, 3], &[3, 2]);
         assert_eq!(throttled, lists([&["0:1", "0:2", "1:2", "1:3"], &["0:4"]]));
@@ -292,12 +295,12 @@ mod tests {
     fn a_move_takes_only_its_own_entries_out() {
         let mut throttled = lists([&["1:1", "10:2"], &["1:3", "10:3"]]);
         assert_eq!(throttled.remove(|index| index == 1), SortedSet::from([1, 3]));
-        assert_eq!([1, 10].map(|index| throttled.names(index)), [false, true]);
+        assert_eq!([1, 10].map(|index| throttled.has_partition(index)), [false, true]);
 
-        let mut by_hand = lists([&[EVERY], &[]]);
+        let mut by_hand = lists([&[WILDCARD], &[]]);
         by_hand.add(0, &[1], &[2]);
         by_hand.remove(|_| true);
-        assert_eq!(by_hand, lists([&[EVERY], &[]]));
-        assert!(by_hand.names(7));
+        assert_eq!(by_hand, lists([&[WILDCARD], &[]]));
+        assert!(by_hand.has_partition(7));
     }
 }

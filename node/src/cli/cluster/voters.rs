@@ -31,16 +31,16 @@ use tokio::time::{Instant, sleep};
 /// The listener on which nodes talk to each other.
 const PEER_LISTENER: &str = "PEER";
 
-/// How long the quorum may take to take a voter: it first waits until that one has caught up.
+/// How long the quorum may take to add a voter. It first waits until the new voter has caught up.
 const VOTER_MS_MAX: i32 = 60_000;
 
 /// How long a node with a new disk may take to follow the quorum.
-const NEW_DISK_MAX: Duration = Duration::from_secs(30);
+const NEW_DISK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a change of voters waits for another one, such as that of a run that was interrupted.
-const OTHER_CHANGE_MAX: Duration = Duration::from_secs(10);
+const CONCURRENT_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Flags of `highwater cluster add-voter`.
 #[derive(Debug, Args)]
@@ -120,7 +120,7 @@ pub(super) fn run_add(args: &AddVoterArgs, output: Output) -> Result<(), CliErro
         if let Some(directory_id) = directory_to_add(&client, node).await? {
             add(&client, node, directory_id, args.address.as_ref()).await?;
             end_replacing(&client, node).await?;
-            tell_of_drawn_port(&client, node).await;
+            warn_about_ephemeral_port(&client, node).await;
             internal::remind(&client).await;
         }
         // The node may have voted already, in which case no request has stored the choice.
@@ -152,13 +152,13 @@ async fn directory_to_add(client: &Client, node: i32) -> Result<Option<Uuid>, Cl
         match quorum.observer(node) {
             Some(observer) => return Ok(Some(observer.directory_id)),
             // The removal of a voter may just have caused an election.
-            None if Instant::now() < deadline => sleep(LOOK_INTERVAL).await,
+            None if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
             None => return Err(no_observer(node)),
         }
     }
 }
 
-/// Takes a node's vote.
+/// Removes a node from the voters.
 pub(super) fn run_remove(args: &RemoveVoterArgs, output: Output) -> Result<(), CliError> {
     let node = args.node.id;
     let mode = args.dry_run.mode();
@@ -166,7 +166,7 @@ pub(super) fn run_remove(args: &RemoveVoterArgs, output: Output) -> Result<(), C
         if mode.is_dry_run() {
             return preview_remove(&client, node).await;
         }
-        take_vote(&client, node).await?;
+        remove_vote(&client, node).await?;
         voters(&client).await
     })?;
     warn_if_too_few(&voters.voters);
@@ -217,7 +217,7 @@ pub(super) fn run_replace(args: &ReplaceArgs, output: Output) -> Result<(), CliE
 
 async fn replace(client: &Client, args: &ReplaceArgs) -> Result<Replaced, CliError> {
     let node = args.node.id;
-    until_let_in(client, node, Duration::from_secs(args.wait)).await?;
+    wait_until_admitted(client, node, Duration::from_secs(args.wait)).await?;
     if args.dry_run.is_set() {
         return preview_replace(client, node).await;
     }
@@ -235,7 +235,7 @@ async fn replace(client: &Client, args: &ReplaceArgs) -> Result<Replaced, CliErr
     let left = || async {
         let partitions = state::partitions(client).await?;
         let behind = partitions.iter().filter(|partition| partition.missing().contains(&node));
-        Ok(behind.map(Partition::lack).collect())
+        Ok(behind.map(Partition::describe_problem).collect())
     };
     if !until_none_left(client, "replicas in sync", Duration::from_secs(args.wait), left).await {
         let left = format_name_list(&left().await?);
@@ -256,16 +256,16 @@ async fn preview_replace(client: &Client, node: i32) -> Result<Replaced, CliErro
     Ok(Replaced { node, votes, replicas })
 }
 
-/// Until the controller has let a broker's new process in, the metadata may say that the replicas of its lost disk are in sync.
-/// Only from then on does the broker answer clients.
-async fn until_let_in(client: &Client, node: i32, wait: Duration) -> Result<(), CliError> {
+/// Waits until the controller has admitted the broker's new process, which serves clients only from then on. Before
+/// that, the metadata may still list the replicas of the lost disk as in sync.
+async fn wait_until_admitted(client: &Client, node: i32, wait: Duration) -> Result<(), CliError> {
     if !state::partitions(client).await?.iter().any(|partition| partition.replicas.contains(&node)) {
-        return await_quorum_contact(client, node, wait.min(NEW_DISK_MAX)).await;
+        return await_quorum_contact(client, node, wait.min(NEW_DISK_TIMEOUT)).await;
     }
-    let (begun, mut rarely) = (Instant::now(), Rarely::new());
-    while state::setting_soon(client, node, "node.id").await.is_none() {
-        let waited = begun.elapsed();
-        if waited >= NEW_DISK_MAX && quorum::describe(client).await?.is_silent(node) {
+    let (started_at, mut rarely) = (Instant::now(), Rarely::new());
+    while state::setting_with_timeout(client, node, "node.id").await.is_none() {
+        let waited = started_at.elapsed();
+        if waited >= NEW_DISK_TIMEOUT && quorum::describe(client).await?.is_silent(node) {
             return Err(no_observer(node));
         }
         if waited >= wait {
@@ -276,8 +276,8 @@ async fn until_let_in(client: &Client, node: i32, wait: Duration) -> Result<(), 
         if rarely.is_due(waited) {
             note(format!("waiting: node {node} serves no clients yet"));
         }
-        sleep(LOOK_INTERVAL).await;
-        // The new process may listen elsewhere. If nobody tells now, somebody will at a later look.
+        sleep(POLL_INTERVAL).await;
+        // The new process may have another address. If this refresh fails, the next poll repeats it.
         let _ = client.refresh(Some(&[])).await;
     }
     Ok(())
@@ -290,21 +290,21 @@ async fn await_quorum_contact(client: &Client, node: i32, wait: Duration) -> Res
         if Instant::now() >= deadline {
             return Err(no_observer(node));
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-/// Gives the vote of a node to the disk with which it runs now. False for a node that is to have none.
+/// Transfers a node's vote to its current disk. Returns `false` if the node is not meant to vote.
 async fn move_vote(client: &Client, node: i32) -> Result<bool, CliError> {
     let is_voter = async || Ok::<_, CliError>(voters(client).await?.voters.contains(&node));
-    // The controller may move the vote between two of these questions.
+    // The controller may move the vote between two of these queries.
     if !is_voter().await? && !is_replacing(client, node).await && !is_voter().await? {
         note(format!("node {node} is no voter; `highwater cluster add-voter {node}` makes it one"));
         return Ok(false);
     }
     if let Some(directory) = new_disk(client, node).await? {
-        // The quorum takes no second vote of a node, so for a moment only this setting tells that it had one.
+        // The quorum allows one vote per node, so for a moment only this setting records that the node was a voter.
         let what =
             format!("if this command is interrupted, `highwater cluster add-voter {node}` has to finish it");
         if let Err(error) = state::set_flag(client, &what, node, REPLACING_SETTING, true).await {
@@ -322,7 +322,7 @@ async fn move_vote(client: &Client, node: i32) -> Result<bool, CliError> {
 }
 
 async fn is_replacing(client: &Client, node: i32) -> bool {
-    state::setting_soon(client, node, REPLACING_SETTING).await.as_deref() == Some("true")
+    state::setting_with_timeout(client, node, REPLACING_SETTING).await.as_deref() == Some("true")
 }
 
 async fn end_replacing(client: &Client, node: i32) -> Result<(), CliError> {
@@ -341,29 +341,29 @@ async fn end_replacing(client: &Client, node: i32) -> Result<(), CliError> {
 
 /// The directory with which a node follows the quorum without a vote. `None` if it runs with the one that has its vote.
 async fn new_disk(client: &Client, node: i32) -> Result<Option<Uuid>, CliError> {
-    let (begun, mut rarely) = (Instant::now(), Rarely::new());
+    let (started_at, mut rarely) = (Instant::now(), Rarely::new());
     loop {
-        let waited = begun.elapsed();
+        let waited = started_at.elapsed();
         let quorum = quorum::describe(client).await?;
-        // The lost disk may have spoken just before this command began, but not since. It is listed as a voter, or as an
-        // observer once an earlier run has taken its vote.
-        if let Some(member) = quorum.observer(node).filter(|member| member.was_heard_within(waited)) {
+        // The lost disk may have fetched just before this command started, but not since. It is listed as a voter, or
+        // as an observer once an earlier run has removed its vote.
+        if let Some(member) = quorum.observer(node).filter(|member| member.has_fetched_within(waited)) {
             return Ok(Some(member.directory_id));
         }
         if quorum
             .members
             .iter()
-            .any(|member| member.id == node && votes(member) && member.was_heard_within(waited))
+            .any(|member| member.id == node && votes(member) && member.has_fetched_within(waited))
         {
             return Ok(None);
         }
-        if waited >= NEW_DISK_MAX {
+        if waited >= NEW_DISK_TIMEOUT {
             return Err(no_observer(node));
         }
         if rarely.is_due(waited) {
             note(format!("waiting: node {node} does not follow the quorum yet"));
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -378,8 +378,9 @@ fn no_observer(node: i32) -> CliError {
     ))
 }
 
-/// A voter has to be found after a restart of all nodes. It takes the port that it had, but nobody keeps that for it.
-async fn tell_of_drawn_port(client: &Client, node: i32) {
+/// Warns if the node's peer port is ephemeral. A voter must be reachable after a restart of all nodes. It reuses its
+/// previous port, but nothing reserves that port.
+async fn warn_about_ephemeral_port(client: &Client, node: i32) {
     let peer = state::setting(client, node, "highwater.peer.listener").await;
     let controllers = state::setting(client, node, "controller.listener.names").await;
     if peer.is_some_and(|at| at.ends_with(":0")) && controllers.is_none_or(|names| names.is_empty()) {
@@ -406,40 +407,44 @@ async fn add(
         timeout_ms: VOTER_MS_MAX,
         voter_id: node,
         voter_directory_id: directory,
-        // Where it is known from its registration, the quorum needs none.
+        // The quorum needs no listeners if it knows the address from the node's registration.
         listeners: given.or(known).unwrap_or_default(),
         ..Default::default()
     };
-    let answer = change(client, &what, &request, |answer| answer.error_code).await?;
+    let response = change(client, &what, &request, |response| response.error_code).await?;
     // The request of an interrupted run may have been granted just now.
-    let is_it = |member: &Member| member.id == node && member.directory_id == directory && votes(member);
-    if answer.error_code == ErrorCode::DuplicateVoter
-        && quorum::describe(client).await?.members.iter().any(is_it)
+    let is_new_voter =
+        |member: &Member| member.id == node && member.directory_id == directory && votes(member);
+    if response.error_code == ErrorCode::DuplicateVoter
+        && quorum::describe(client).await?.members.iter().any(is_new_voter)
     {
         return Ok(());
     }
-    accept(&what, answer.error_code, answer.error_message)
+    accept(&what, response.error_code, response.error_message)
 }
 
-/// Sends a change of voters. The quorum takes one at a time, and answers REQUEST_TIMED_OUT while another is under way.
+/// Sends a voter change, with retries. The quorum runs one change at a time, and responds with REQUEST_TIMED_OUT while
+/// another is in progress.
 async fn change<R: Request + Sync>(
     client: &Client,
     what: &str,
     request: &R,
     code_of: impl Fn(&R::Response) -> ErrorCode,
 ) -> Result<R::Response, CliError> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut rarely = Rarely::new();
     loop {
-        let answer =
+        let response =
             client.send_to_controller(request).await.map_err(|error| CliError::call(what, &error))?;
-        if code_of(&answer) != ErrorCode::RequestTimedOut || begun.elapsed() >= OTHER_CHANGE_MAX {
-            return Ok(answer);
+        if code_of(&response) != ErrorCode::RequestTimedOut
+            || started_at.elapsed() >= CONCURRENT_CHANGE_TIMEOUT
+        {
+            return Ok(response);
         }
-        if rarely.is_due(begun.elapsed()) {
+        if rarely.is_due(started_at.elapsed()) {
             note("waiting: another change of voters is under way");
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -468,7 +473,7 @@ pub(super) async fn alter_membership(
 }
 
 fn check_majority_without(quorum: &Quorum, node: i32) -> Result<(), CliError> {
-    let absent = quorum.absent_beside(node);
+    let absent = quorum.voters_blocking_removal(node);
     if voter_ids(quorum).contains(&node)
         && let Some(first) = absent.first()
     {
@@ -482,7 +487,7 @@ fn check_majority_without(quorum: &Quorum, node: i32) -> Result<(), CliError> {
 }
 
 /// Removes a node's vote, and keeps the controller from restoring it.
-pub(super) async fn take_vote(client: &Client, node: i32) -> Result<(), CliError> {
+pub(super) async fn remove_vote(client: &Client, node: i32) -> Result<(), CliError> {
     let quorum = quorum::describe(client).await?;
     let has_vote = quorum.members.iter().any(|member| member.id == node && votes(member));
     check_majority_without(&quorum, node)?;
@@ -490,12 +495,12 @@ pub(super) async fn take_vote(client: &Client, node: i32) -> Result<(), CliError
     if !is_last_voter {
         alter_membership(client, node, MembershipAction::Exclude).await?;
     }
-    // The node may be gone, so nobody can be asked whether the setting is there.
+    // Unset the setting unconditionally: the node may be gone, and then cannot report whether it is set.
     let what = format!("node {node} may get its vote back");
     let resource = alter::resource(alter::BROKER, node.to_string(), vec![alter::unset(REPLACING_SETTING)]);
-    for answer in alter::alter(client, &what, vec![resource], false).await? {
-        match accept(&what, answer.error_code, answer.error_message) {
-            Err(_) if answer.error_code == ErrorCode::BrokerIdNotRegistered => {}
+    for response in alter::alter(client, &what, vec![resource], false).await? {
+        match accept(&what, response.error_code, response.error_message) {
+            Err(_) if response.error_code == ErrorCode::BrokerIdNotRegistered => {}
             // Removing a voter needs no permission to change settings, and Kafka does not have this one.
             Err(error) if has_vote => note(error),
             accepted => accepted?,
@@ -505,7 +510,7 @@ pub(super) async fn take_vote(client: &Client, node: i32) -> Result<(), CliError
     remove_all_of(client, &quorum::describe(client).await?, node).await
 }
 
-/// Takes every vote of a node: it has one for each disk that it voted with.
+/// Removes all voter entries of a node, which has one for each disk that it has voted with.
 async fn remove_all_of(client: &Client, quorum: &Quorum, node: i32) -> Result<(), CliError> {
     let what = format!("node {node} keeps its vote");
     for member in quorum.members.iter().filter(|member| member.id == node && votes(member)) {
@@ -514,11 +519,11 @@ async fn remove_all_of(client: &Client, quorum: &Quorum, node: i32) -> Result<()
             voter_directory_id: member.directory_id,
             ..Default::default()
         };
-        let answer = change(client, &what, &request, |answer| answer.error_code).await?;
+        let response = change(client, &what, &request, |response| response.error_code).await?;
         // The request of an interrupted run may have been granted just now. The last voter is refused with the same code.
         let is_last = quorum.members.iter().filter(|member| votes(member)).count() == 1;
-        if is_last || answer.error_code != ErrorCode::VoterNotFound {
-            accept(&what, answer.error_code, answer.error_message)?;
+        if is_last || response.error_code != ErrorCode::VoterNotFound {
+            accept(&what, response.error_code, response.error_message)?;
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! The clock of `highwater restore`, and its progress reports on the terminal.
 
 use super::omissions::LaterUploads;
-use super::telling;
+use super::with_progress;
 use highwater_command_support::output::{bytes, note};
 use highwater_core::time::{Instant, Now};
 use highwater_operations::groups::lag::duration;
@@ -63,7 +63,7 @@ impl RestoreHost for TerminalHost {
     }
 
     async fn perform<T>(&self, activity: RestoreActivity<'_>, work: impl Future<Output = T>) -> T {
-        telling(|| self.describe(activity), work).await
+        with_progress(|| self.describe(activity), work).await
     }
 
     fn announce_plan(&self, selection: &Selection, plan: &RestorePlan) {

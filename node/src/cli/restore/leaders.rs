@@ -1,10 +1,10 @@
 //! Waits until the restored partitions serve clients.
 //!
-//! The metadata name a leader at once, but that replica first loads its list or downloads its pieces. So each leader is asked for
-//! the end of its log.
+//! The metadata name a leader at once, but that replica must first load its manifest or download its objects. The
+//! command therefore queries each leader for its log end offset.
 
-use super::target::LOOK_INTERVAL;
-use super::telling;
+use super::target::POLL_INTERVAL;
+use super::with_progress;
 use highwater_command_support::output::{count, note};
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::ids::{BrokerId, Offset};
@@ -18,13 +18,13 @@ use highwater_tier::restore::RestorePlan;
 use std::cell::RefCell;
 
 /// The partitions that do not serve yet, each with the offset that its log has to reach.
-type Awaited = SortedMap<Place, Offset>;
+type PendingPartitions = SortedMap<Place, Offset>;
 
 /// Waits for the partitions of a plan.
 pub(super) async fn wait_for_plan(client: &Client, plan: &RestorePlan) -> Result<(), CliError> {
     let ends = plan.partitions.iter().map(|end| {
-        let place = Place::new(&end.topic, end.partition.partition.0);
-        (place, end.restored.map_or(Offset::ZERO, |pointer| pointer.end))
+        let key = Place::new(&end.topic, end.partition.partition.0);
+        (key, end.restored.map_or(Offset::ZERO, |pointer| pointer.end))
     });
     wait(client, ends.collect()).await;
     Ok(())
@@ -34,33 +34,33 @@ pub(super) async fn wait_for_plan(client: &Client, plan: &RestorePlan) -> Result
 pub(super) async fn wait_for_topics(client: &Client, only: Option<&str>) -> Result<(), CliError> {
     let metadata =
         client.refresh(None).await.map_err(|error| CliError::call("the topics cannot be listed", &error))?;
-    let mut awaited = Awaited::new();
+    let mut awaited = PendingPartitions::new();
     for topic in &metadata.topics {
         let Some(name) = topic.name.as_deref().filter(|name| only.is_none_or(|only| only == *name)) else {
             continue;
         };
-        let places = topic.partitions.iter().map(|partition| Place::new(name, partition.partition_index));
-        awaited.extend(places.map(|place| (place, Offset::ZERO)));
+        let keys = topic.partitions.iter().map(|partition| Place::new(name, partition.partition_index));
+        awaited.extend(keys.map(|key| (key, Offset::ZERO)));
     }
     wait(client, awaited).await;
     Ok(())
 }
 
-async fn wait(client: &Client, awaited: Awaited) {
+async fn wait(client: &Client, awaited: PendingPartitions) {
     let all = awaited.len();
     let awaited = RefCell::new(awaited);
     let mut unseen = 0;
-    let looking = async {
+    let polling = async {
         while !awaited.borrow().is_empty() {
             let mut left = awaited.borrow().clone();
-            unseen += look(client, &mut left).await;
+            unseen += poll(client, &mut left).await;
             if !left.is_empty() {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             awaited.replace(left);
         }
     };
-    let how_far = || {
+    let describe_progress = || {
         let names = Vec::from_iter(awaited.borrow().keys().map(ToString::to_string));
         format!(
             "{} of {all} partitions serve, and the brokers still load {}; they go on if this command ends, and log what fails",
@@ -68,7 +68,7 @@ async fn wait(client: &Client, awaited: Awaited) {
             format_name_list(&names)
         )
     };
-    telling(how_far, looking).await;
+    with_progress(describe_progress, polling).await;
     note(format!("{} clients", count((all - unseen) as u64, "partition serves", "partitions serve")));
     if unseen > 0 {
         note(format!(
@@ -79,17 +79,17 @@ async fn wait(client: &Client, awaited: Awaited) {
 
 /// Removes the partitions that serve, and those that this user does not see. Returns the number of the latter.
 ///
-/// A request that fails is no error here: nodes may restart meanwhile, and the client tells what it cannot reach.
-async fn look(client: &Client, awaited: &mut Awaited) -> usize {
+/// A failed request is not an error: nodes may restart during the wait, and the client reports unreachable nodes.
+async fn poll(client: &Client, awaited: &mut PendingPartitions) -> usize {
     let Ok(metadata) = client.refresh(None).await else { return 0 };
     let mut by_leader: SortedMap<BrokerId, Vec<ListOffsetsTopic>> = SortedMap::new();
-    let mut seen = Awaited::new();
+    let mut seen = PendingPartitions::new();
     for topic in &metadata.topics {
         let name = topic.name.as_deref().unwrap_or_default();
         for partition in &topic.partitions {
-            let place = Place::new(name, partition.partition_index);
-            let Some(end) = awaited.get(&place) else { continue };
-            seen.insert(place, *end);
+            let key = Place::new(name, partition.partition_index);
+            let Some(end) = awaited.get(&key) else { continue };
+            seen.insert(key, *end);
             if partition.leader_id < 0 {
                 continue;
             }
@@ -106,20 +106,20 @@ async fn look(client: &Client, awaited: &mut Awaited) -> usize {
     }
     for (leader, topics) in by_leader {
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        let Ok(answer) = client.send_to(leader, &request).await else { continue };
-        for topic in answer.topics {
+        let Ok(response) = client.send_to(leader, &request).await else { continue };
+        for topic in response.topics {
             for partition in
                 topic.partitions.iter().filter(|partition| partition.error_code == ErrorCode::None)
             {
-                let place = Place::new(&topic.name, partition.partition_index);
-                if seen.get(&place).is_some_and(|end| partition.offset >= end.0) {
-                    seen.remove(&place);
-                    awaited.remove(&place);
+                let key = Place::new(&topic.name, partition.partition_index);
+                if seen.get(&key).is_some_and(|end| partition.offset >= end.0) {
+                    seen.remove(&key);
+                    awaited.remove(&key);
                 }
             }
         }
     }
-    // A broker that lags has not heard of the restore, so only one that says that it is current shows what this user cannot see.
+    // A lagging broker may not know of the restore yet, so confirm that the unlisted partitions are hidden or deleted.
     if !seen.is_empty() || !is_settled(client, awaited).await {
         return 0;
     }
@@ -127,14 +127,14 @@ async fn look(client: &Client, awaited: &mut Awaited) -> usize {
 }
 
 /// Whether the brokers refuse to describe all these partitions, or the active controller does not have them.
-async fn is_settled(client: &Client, awaited: &Awaited) -> bool {
-    let mut names = Vec::from_iter(awaited.keys().map(|place| place.topic.as_str()));
+async fn is_settled(client: &Client, awaited: &PendingPartitions) -> bool {
+    let mut names = Vec::from_iter(awaited.keys().map(|key| key.topic.as_str()));
     names.dedup();
     if names.is_empty() {
         return true;
     }
     let (Ok(survey), Ok(metadata)) =
-        (super::target::survey(client).await, client.refresh(Some(&names)).await)
+        (super::target::fetch_summary(client).await, client.refresh(Some(&names)).await)
     else {
         return false;
     };

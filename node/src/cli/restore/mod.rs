@@ -37,8 +37,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use target::ConnectedCluster;
 
-/// How often a wait looks whether it is time to speak of it.
-const TELL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a wait checks whether a progress note is due.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Flags of `highwater restore`.
 #[derive(Debug, Args)]
@@ -172,7 +172,7 @@ pub(super) fn run(args: &RestoreArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-/// Refuses names that no restore can give or find.
+/// Refuses invalid topic names, and the names of internal topics.
 fn check_names(name: &str, new_name: Option<&str>) -> Result<(), CliError> {
     for (flag, name) in [("--topic", Some(name)), ("--as", new_name)] {
         let Some(name) = name else { continue };
@@ -229,18 +229,18 @@ async fn finish(
     }
 }
 
-/// Runs `work`, and says what it waits for if that takes long.
-pub(super) async fn telling<T>(what: impl Fn() -> String, work: impl Future<Output = T>) -> T {
-    let begun = Instant::now();
+/// Runs `work`. If that takes long, periodically prints the status that `what` returns.
+pub(super) async fn with_progress<T>(what: impl Fn() -> String, work: impl Future<Output = T>) -> T {
+    let started_at = Instant::now();
     let mut rarely = Rarely::new();
     let mut work = std::pin::pin!(work);
     loop {
         tokio::select! {
             biased;
             done = &mut work => return done,
-            () = tokio::time::sleep(TELL_INTERVAL) => {}
+            () = tokio::time::sleep(PROGRESS_INTERVAL) => {}
         }
-        if rarely.is_due(begun.elapsed()) {
+        if rarely.is_due(started_at.elapsed()) {
             note(format!("waiting: {}", what()));
         }
     }

@@ -1,4 +1,4 @@
-//! What a restore prints: where each partition ends, and what is lost or may be.
+//! The report of a restore: where each partition ends, and which data are or may be lost.
 
 use super::now;
 use super::omissions::{LaterUploads, notes_on_omissions};
@@ -30,7 +30,7 @@ const ROWS_MAX: usize = 50;
 pub(super) enum Outcome {
     Rehearsed,
     Restored,
-    /// An earlier run has done it.
+    /// An earlier run has completed the restore.
     RestoredBefore,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Report {
     backup: String,
     backup_timestamp: i64,
     backup_age_ms: i64,
-    /// The cluster that wrote it.
+    /// The cluster that wrote the backup.
     cluster_id: String,
     objects_read: u64,
     bytes_read: u64,
@@ -69,12 +69,12 @@ struct PartitionRow {
     /// `tiered`, `downloaded` or `empty`.
     comes_back: &'static str,
     start_offset: i64,
-    /// Behind the last saved record. Markers of the repair may follow.
+    /// The offset after the last saved record. Transaction markers that the restore adds may follow.
     end_offset: i64,
     bytes: u64,
-    /// How long ago the last piece was uploaded.
+    /// The time since the last upload.
     upload_age_ms: Option<i64>,
-    /// The same of the largest timestamp of a record.
+    /// The age of the largest record timestamp.
     newest_record_age_ms: Option<i64>,
 }
 
@@ -93,7 +93,7 @@ struct TornRow {
     producer_id: i64,
     transactions: u64,
     since_timestamp: Option<i64>,
-    /// Those that may lack records, as `topic-partition`.
+    /// The partitions that may lack records, as `topic-partition`.
     partitions: Vec<String>,
 }
 
@@ -119,14 +119,14 @@ pub(in crate::cli) fn format_lost_ranges(ranges: &[LostOffsetRange]) -> String {
     out
 }
 
-/// Says that an earlier run has done the work.
+/// Reports that an earlier run has completed the restore.
 pub(super) fn print_done_before(output: Output, source: &RestoreStore, what: &str) -> Result<(), CliError> {
     let document =
         serde_json::json!({ "outcome": Outcome::RestoredBefore, "url": source.url, "notes": [what] });
     output.print(&document, |_| format!("{what} Nothing is changed."))
 }
 
-/// What `--read-only` has to say.
+/// Returns the note for a restore with `--read-only`.
 pub(super) fn note_on_copy(source: &RestoreStore, home_url: &str) -> String {
     format!(
         "The records are copied to {}, and {} is unchanged. What its owner deletes there does not affect this cluster.",
@@ -158,7 +158,7 @@ impl PartitionRow {
 }
 
 impl Report {
-    /// `notes` are those that the plan cannot know.
+    /// Builds the report. `notes` holds the notes that cannot be derived from the plan.
     pub(super) fn of(
         source: &RestoreStore,
         selection: &Selection,
@@ -287,7 +287,8 @@ impl Report {
         )
     }
 
-    /// One row for each partition of a user's topic. An internal topic has one row, and so has a topic that is empty from 0 on.
+    /// Formats one row for each partition of a user topic. An internal topic, or one whose end offsets are all 0, gets
+    /// a single row.
     fn partition_table(&self) -> String {
         let mut rows = table([
             "TOPIC",
@@ -370,7 +371,7 @@ fn age(ms: Option<i64>) -> String {
     duration(ms.map(|ms| ms as f64 / 1000.0))
 }
 
-/// What the tables do not say by themselves.
+/// Returns the notes that supplement the tables.
 fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
     let mut notes = Vec::new();
     let saved = plan.partitions.iter().filter(|end| end.saved.is_some_and(|pointer| pointer.has_records()));

@@ -1,8 +1,8 @@
-//! The cluster that takes a restore: the requests to its active controller.
+//! The requests to the active controller of a restore's target cluster.
 
 use super::errors::describe;
 use super::source::StoreArgs;
-use super::{RestoreArgs, telling};
+use super::{RestoreArgs, with_progress};
 use crate::cli::backup;
 use bytes::Bytes;
 use highwater_core::coordinator::schemas::ExportedVersion;
@@ -16,11 +16,11 @@ use highwater_tier::control::BackupOverview;
 use highwater_tier::restore::command::{ImportMode, RestoreError, RestoreStore, RestoreTarget};
 use std::time::{Duration, Instant};
 
-/// How long the command tries to get an answer. A node with thousands of new partitions answers once it has opened them.
-const ANSWER_MAX: Duration = Duration::from_secs(300);
+/// How long the command retries a request. A node with thousands of new partitions responds once it has opened them.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How often a condition is looked at.
-pub(in crate::cli) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between polls of a condition.
+pub(in crate::cli) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The cluster to which the command is connected.
 pub(super) struct ConnectedCluster<'a> {
@@ -41,17 +41,18 @@ impl RestoreTarget for ConnectedCluster<'_> {
     type Error = CommandError;
 
     async fn summary(&self) -> Result<RestoreTargetSummary, CommandError> {
-        survey(self.client).await.map_err(CommandError)
+        fetch_summary(self.client).await.map_err(CommandError)
     }
 
     async fn validate(&self, payload: &RestorePayload) -> Result<(), CommandError> {
         let request = RestoreRequest { restoration: payload.encode(), validate_only: true };
-        ask(self.client, &request, "nothing is restored").await.map(drop).map_err(CommandError)
+        send_request(self.client, &request, "nothing is restored").await.map(drop).map_err(CommandError)
     }
 
     async fn commit(&self, payload: &RestorePayload) -> Result<Vec<String>, CommandError> {
         let request = RestoreRequest { restoration: payload.encode(), validate_only: false };
-        let response = ask(self.client, &request, "the restore is not complete, and can be run again").await;
+        let response =
+            send_request(self.client, &request, "the restore is not complete, and can be run again").await;
         Ok(response.map_err(CommandError)?.notes)
     }
 
@@ -89,36 +90,36 @@ impl RestoreTarget for ConnectedCluster<'_> {
     }
 }
 
-/// What the cluster is like.
-pub(in crate::cli) async fn survey(client: &Client) -> Result<RestoreTargetSummary, CliError> {
+/// Fetches a summary of the target cluster's state.
+pub(in crate::cli) async fn fetch_summary(client: &Client) -> Result<RestoreTargetSummary, CliError> {
     let request = RestoreRequest { restoration: Bytes::new(), validate_only: true };
-    let answer = ask(client, &request, "the cluster cannot take a restore").await?;
-    RestoreTargetSummary::decode(&answer.survey).ok_or_else(|| {
+    let response = send_request(client, &request, "the cluster cannot take a restore").await?;
+    RestoreTargetSummary::decode(&response.survey).ok_or_else(|| {
         CliError::new("the cluster's answer cannot be read: run the command of the same release as the nodes")
     })
 }
 
-/// Sends the request until it is answered. The controller does nothing twice.
-pub(in crate::cli) async fn ask(
+/// Retries `request` until the controller responds or the time limit expires. The request is idempotent.
+pub(in crate::cli) async fn send_request(
     client: &Client,
     request: &RestoreRequest,
     failure: &str,
 ) -> Result<RestoreResponse, CliError> {
-    let begun = Instant::now();
-    let asking = async {
+    let started_at = Instant::now();
+    let attempts = async {
         loop {
             match client.retry(|| async { client.any().await?.restore(request).await }).await {
-                Err(error) if error.is_retriable() && begun.elapsed() < ANSWER_MAX => {}
+                Err(error) if error.is_retriable() && started_at.elapsed() < RESPONSE_TIMEOUT => {}
                 outcome => return outcome,
             }
         }
     };
-    let answer = telling(|| "the active controller has not answered yet".to_owned(), asking).await;
-    let answer = answer.map_err(|error| CliError::call(failure, &error))?;
-    if answer.error_code.is_error() {
+    let response = with_progress(|| "the active controller has not answered yet".to_owned(), attempts).await;
+    let response = response.map_err(|error| CliError::call(failure, &error))?;
+    if response.error_code.is_error() {
         // The controller's messages have their own advice.
-        let why = answer.error_message.unwrap_or_default();
-        return Err(CliError::new(format!("{failure}: {why} ({})", answer.error_code.name())));
+        let reason = response.error_message.unwrap_or_default();
+        return Err(CliError::new(format!("{failure}: {reason} ({})", response.error_code.name())));
     }
-    Ok(answer)
+    Ok(response)
 }

@@ -1,4 +1,4 @@
-//! Files with secrets, and the settings of a client in both dialects.
+//! Writes files with secrets, and formats client settings for Java and librdkafka.
 
 use highwater_broker::config::text::{self, EncodingFallback};
 use highwater_core::config::ConfigMap;
@@ -54,17 +54,17 @@ impl Folder {
 
     /// Replaces a file in one step, because a node may read it at any moment.
     pub(in crate::cli) fn write(&self, name: &str, text: &str) -> Result<(), CliError> {
-        let (path, draft) = (self.path(name), self.path(&format!(".{name}.{}", std::process::id())));
+        let (path, temp_path) = (self.path(name), self.path(&format!(".{name}.{}", std::process::id())));
         let write = || -> io::Result<()> {
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
+            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp_path)?;
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
-            std::fs::rename(&draft, &path)
+            std::fs::rename(&temp_path, &path)
         };
         write().map_err(|error| CliError::new(format!("{path}: {error}")))
     }
 
-    /// Writes a file unless it exists. Returns what it holds.
+    /// Writes a file unless it exists. Returns the file's contents.
     pub(super) fn keep(&mut self, name: &str, purpose: &str, text: &str) -> Result<String, CliError> {
         let path = self.dir.join(name);
         let is_new = !path.exists();
@@ -76,11 +76,16 @@ impl Folder {
             self.write(name, text)?;
         }
         text::read_file(&path, FILE_BYTES_MAX, EncodingFallback::Latin1)
-            .map_err(|why| CliError::new(format!("{}: {why}", path.display())))
+            .map_err(|reason| CliError::new(format!("{}: {reason}", path.display())))
     }
 
-    /// Gives some files to another account, and lets it find them. It cannot list or open the others.
-    pub(super) fn hand_over(&self, owner: u32, is_for_owner: impl Fn(&str) -> bool) -> Result<(), CliError> {
+    /// Transfers the selected files to `owner`, who may then traverse the directory but not list it or open other
+    /// files.
+    pub(super) fn transfer_ownership(
+        &self,
+        owner: u32,
+        is_for_owner: impl Fn(&str) -> bool,
+    ) -> Result<(), CliError> {
         let failed = |path: &Path, error| CliError::new(format!("--owner: {}: {error}", path.display()));
         for file in self.files.iter().filter(|file| is_for_owner(&file.name)) {
             let path = self.dir.join(&file.name);
@@ -93,7 +98,7 @@ impl Folder {
     }
 }
 
-/// The number of a local account. The C library's look-up may load modules, which a static program cannot do.
+/// Returns the uid of a local account. Avoids the C library's lookup, which may load modules: a static program cannot.
 pub(super) fn user_id(name: &str) -> Result<u32, CliError> {
     let accounts = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     let row = accounts.lines().find(|row| row.split(':').next() == Some(name));
@@ -105,7 +110,7 @@ pub(super) fn user_id(name: &str) -> Result<u32, CliError> {
     })
 }
 
-/// A name as part of a file's name.
+/// Replaces the characters of `name` that are unsafe in a file name.
 pub(super) fn stem(name: &str) -> String {
     name.replace(|c: char| !c.is_alphanumeric() && !"-.@".contains(c), "_")
 }
@@ -131,21 +136,22 @@ pub(in crate::cli) fn jaas_entry(mechanism: Mechanism, options: &[(&str, &str)])
     format!("org.apache.kafka.common.security.{module} required{options};")
 }
 
-/// How a client proves who it is.
+/// A client's credentials.
 #[derive(Clone, Copy)]
 pub(in crate::cli) enum Identity<'a> {
     Password(Mechanism, &'a str),
-    /// By this PEM file.
+    /// The path of a PEM file with the key and the certificate.
     Certificate(&'a str),
 }
 
-/// Name, purpose and text of a client's two files. Addresses and trust are taken from `like`, and nothing else.
+/// Returns the name, purpose and text of a client's two files. Takes only the addresses and the TLS trust settings from
+/// `template`.
 pub(in crate::cli) fn of_client(
     user: &str,
-    like: &ConfigMap,
+    template: &ConfigMap,
     identity: Identity<'_>,
 ) -> [(String, String, String); 2] {
-    let get = |name: &str| like.get(name).map(String::as_str);
+    let get = |name: &str| template.get(name).map(String::as_str);
     let protocol = match identity {
         Identity::Certificate(_) => "SSL",
         Identity::Password(..)
@@ -168,7 +174,8 @@ pub(in crate::cli) fn of_client(
             librdkafka.push(("ssl.ca.location", pem));
         }
         None => java.extend(
-            like.iter()
+            template
+                .iter()
                 .filter(|(name, _)| name.starts_with("ssl.truststore."))
                 .map(|(name, value)| (&**name, &**value)),
         ),

@@ -1,4 +1,4 @@
-//! `highwater secure init`: an authority, certificates and settings for a closed cluster.
+//! `highwater secure init`: generates a certificate authority, certificates and settings for a secured cluster.
 
 pub(super) mod files;
 
@@ -20,11 +20,11 @@ use std::time::{Duration, SystemTime};
 
 const DAY: Duration = Duration::from_secs(86_400);
 const AUTHORITY_DAYS: u32 = 3650;
-/// All nodes have this name, by which they know each other.
+/// The common name in all node certificates, by which nodes recognize each other.
 const NODE_NAME: &str = "highwater-node";
 const ADMIN: &str = "admin";
-/// How far the port for other nodes lies behind that for clients.
-const PEER_PORTS_BEHIND: u16 = 100;
+/// A node's peer port is its client port plus this offset.
+const PEER_PORT_OFFSET: u16 = 100;
 
 /// What to set up.
 #[derive(Debug, Subcommand)]
@@ -83,12 +83,12 @@ fn parse_client(name: &str) -> Result<String, String> {
     }
 }
 
-/// It begins yesterday, for clocks that differ.
+/// Returns a validity period that starts a day ago, to tolerate clock skew.
 fn valid_for(days: u32) -> Range<SystemTime> {
     SystemTime::now() - DAY..SystemTime::now() + DAY * days
 }
 
-/// Writes what is missing.
+/// Generates the files that do not exist yet.
 pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> Result<(), CliError> {
     if let Some(twice) =
         args.nodes.iter().find(|at| args.nodes.iter().filter(|other| other == at).count() > 1)
@@ -105,9 +105,9 @@ pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> 
             |error| with_note(error, "the files written so far stay; repeat the command to finish");
         folder = populate(args, mode).map_err(incomplete)?;
         if let Some(owner) = owner {
-            // The authority's key and the clients' files stay with whoever runs this command.
+            // The user who runs this command keeps the authority's key and the clients' files.
             folder
-                .hand_over(owner, |name| name == "ca.pem" || name.starts_with("node-"))
+                .transfer_ownership(owner, |name| name == "ca.pem" || name.starts_with("node-"))
                 .map_err(incomplete)?;
         }
     }
@@ -190,7 +190,7 @@ fn node_settings(folder: &Folder, id: usize, nodes: &[HostPort], password: &str)
     let at = &nodes[id - 1];
     let bound = |at: &HostPort| if is_loopback(at) { at.to_string() } else { format!(":{}", at.port) };
     let peer =
-        |at: &HostPort| HostPort { host: at.host.clone(), port: at.port.saturating_add(PEER_PORTS_BEHIND) };
+        |at: &HostPort| HostPort { host: at.host.clone(), port: at.port.saturating_add(PEER_PORT_OFFSET) };
     let mut settings = lines(&[
         ("listeners", &format!("SASL_SSL://{}", bound(at))),
         ("advertised.listeners", &format!("SASL_SSL://{at}")),
