@@ -49,7 +49,7 @@ fn find(text: &str) -> Result<Plan, CliError> {
     match chosen {
         Some((_, plan)) => Ok(plan),
         None if count == 0 => {
-            Err(CliError::usage("there is no plan in it: a plan is JSON and begins with {".to_owned()))
+            Err(CliError::usage("there is no plan in it: a plan is JSON and begins with {"))
         }
         None => Err(CliError::usage(format!("there are {count} plans in it; leave the one that is meant"))),
     }
@@ -68,7 +68,7 @@ fn moves(plan: Plan) -> Result<Vec<Move>, CliError> {
         return Err(CliError::usage(format!("version {version} of plans is not known, only 1")));
     }
     if plan.partitions.is_empty() {
-        return Err(CliError::usage("the plan has no partitions".to_owned()));
+        return Err(CliError::usage("the plan has no partitions"));
     }
     let mut seen = SortedSet::new();
     for Partition { topic, partition, replicas, .. } in &plan.partitions {
