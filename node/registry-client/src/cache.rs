@@ -1,4 +1,4 @@
-//! What a [`SchemaResolver`](crate::SchemaResolver) remembers: parsed schemas, names without a schema, and that the registry is away.
+//! The cache of a [`SchemaResolver`](crate::SchemaResolver): parsed schemas, failed lookups and registry outages.
 
 use crate::RecordPart;
 use highwater_schema::Schema;
@@ -8,17 +8,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const SCHEMAS_MAX: usize = 1000;
-/// Of the schemas' texts, with those of their references.
+/// Limit on the total size of the cached schema texts, including referenced schemas.
 const TEXT_BYTES_MAX: usize = 16 << 20;
-/// How long a name without a schema is not asked for again.
+/// How long a failed lookup stays cached.
 const MISS_TIME: Duration = Duration::from_secs(15);
-/// How many such names the keys or values of a topic may cost in that time. Binary data have a new one in each record.
+/// Limit on failed lookups per `MISS_TIME` for a topic's keys or values. Binary data can appear to carry a new id in
+/// every record.
 pub(crate) const MISSES_MAX: usize = 32;
-/// After a failure, the registry is left alone for so many times as long as the failure took.
-const PAUSE_PER_WAIT: u32 = 10;
-const PAUSE_MIN: Duration = Duration::from_secs(2);
+/// After a registry failure, lookups back off for this multiple of the failed request's duration.
+const BACKOFF_FACTOR: u32 = 10;
+const BACKOFF_MIN: Duration = Duration::from_secs(2);
 
-/// A name and where it stands. One id can mean different schemas in two topics, whose subjects lie in different contexts.
+/// A schema id and where it occurs. One id can denote different schemas in two topics whose subjects are in different
+/// contexts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     pub(crate) name: SchemaId,
@@ -33,7 +35,7 @@ pub struct ResolvedSchema {
     /// The result of [`Schema::record_name`].
     pub record_name: Option<Arc<str>>,
     pub rule_set: Option<Arc<serde_json::Value>>,
-    /// Whether it is known to belong to that part of that topic.
+    /// Whether the schema is known to belong to the topic and record part that it was resolved for.
     pub belongs: bool,
     /// The topic's subjects whose contexts give the id different meanings. `schema` is that of the first.
     pub candidates: Arc<[String]>,
@@ -46,11 +48,11 @@ pub(crate) type Resolution = Result<ResolvedSchema, Arc<str>>;
 pub(crate) struct Cache {
     schemas: BTreeMap<Key, Entry>,
     text_bytes: usize,
-    /// Counts the hits.
+    /// A logical clock for LRU eviction. Each hit and insertion advances it.
     uses: u64,
     misses: BTreeMap<(RecordPart, Arc<str>), Misses>,
-    /// Until when the registry is not asked, and why.
-    away: Option<(Instant, Arc<str>)>,
+    /// The end of the backoff after a registry failure, and the failure's reason.
+    backoff: Option<(Instant, Arc<str>)>,
 }
 
 #[derive(Debug)]
@@ -67,7 +69,7 @@ struct Misses {
 }
 
 impl Cache {
-    /// `None` if the registry has to be asked.
+    /// Returns the cached result, or `None` if the caller must query the registry.
     pub(crate) fn find(&mut self, key: &Key, now: Instant) -> Option<Resolution> {
         if let Some(entry) = self.schemas.get_mut(key) {
             self.uses += 1;
@@ -84,12 +86,12 @@ impl Cache {
                 ));
             }
         }
-        let (_, reason) = self.away.as_ref().filter(|(until, _)| now < *until)?;
+        let (_, reason) = self.backoff.as_ref().filter(|(until, _)| now < *until)?;
         Some(Err(reason.clone()))
     }
 
-    /// Keeps a schema, in the place of those that were used longest ago.
-    pub(crate) fn keep(&mut self, key: Key, schema: ResolvedSchema, text_bytes: usize) {
+    /// Inserts a schema, evicting the least recently used entries if necessary.
+    pub(crate) fn insert(&mut self, key: Key, schema: ResolvedSchema, text_bytes: usize) {
         while self.schemas.len() >= SCHEMAS_MAX || self.text_bytes + text_bytes > TEXT_BYTES_MAX {
             let oldest =
                 self.schemas.iter().min_by_key(|(_, entry)| entry.last_use).map(|(key, _)| key.clone());
@@ -102,16 +104,16 @@ impl Cache {
         assert!(replaced.is_none(), "only one caller at a time asks for what is not known");
     }
 
-    /// Remembers that a name has no schema that can be used.
-    pub(crate) fn note_miss(&mut self, key: Key, reason: Arc<str>, now: Instant) {
+    /// Records that an id has no usable schema.
+    pub(crate) fn record_miss(&mut self, key: Key, reason: Arc<str>, now: Instant) {
         self.misses.retain(|_, misses| now < misses.until);
         let none = || Misses { until: now + MISS_TIME, reasons: BTreeMap::new() };
         self.misses.entry((key.part, key.topic)).or_insert_with(none).reasons.insert(key.name, reason);
     }
 
-    /// Remembers that the registry has failed, after a wait of `waited`.
-    pub(crate) fn note_away(&mut self, reason: Arc<str>, waited: Duration, now: Instant) {
-        self.away = Some((now + (waited * PAUSE_PER_WAIT).max(PAUSE_MIN), reason));
+    /// Starts a backoff after a request that failed after `waited`.
+    pub(crate) fn record_outage(&mut self, reason: Arc<str>, waited: Duration, now: Instant) {
+        self.backoff = Some((now + (waited * BACKOFF_FACTOR).max(BACKOFF_MIN), reason));
     }
 }
 
@@ -135,27 +137,27 @@ mod tests {
     }
 
     #[test]
-    fn the_schema_that_was_used_longest_ago_makes_room() {
+    fn evicts_the_least_recently_used_schema() {
         let (mut cache, now) = (Cache::default(), Instant::now());
         for id in 0..SCHEMAS_MAX {
-            cache.keep(key(id, RecordPart::Value), schema(), 1);
+            cache.insert(key(id, RecordPart::Value), schema(), 1);
         }
         cache.find(&key(0, RecordPart::Value), now);
-        cache.keep(key(SCHEMAS_MAX, RecordPart::Value), schema(), 1);
+        cache.insert(key(SCHEMAS_MAX, RecordPart::Value), schema(), 1);
         assert!(cache.find(&key(0, RecordPart::Value), now).is_some());
         assert!(cache.find(&key(1, RecordPart::Value), now).is_none());
 
-        cache.keep(key(0, RecordPart::Key), schema(), TEXT_BYTES_MAX - 1);
+        cache.insert(key(0, RecordPart::Key), schema(), TEXT_BYTES_MAX - 1);
         assert_eq!((cache.schemas.len(), cache.text_bytes), (2, TEXT_BYTES_MAX));
     }
 
     #[test]
     fn failures_are_forgotten_and_hide_no_known_schema() {
         let (mut cache, now) = (Cache::default(), Instant::now());
-        cache.keep(key(100, RecordPart::Key), schema(), 1);
+        cache.insert(key(100, RecordPart::Key), schema(), 1);
         for id in 0..MISSES_MAX {
             assert!(cache.find(&key(id, RecordPart::Key), now).is_none());
-            cache.note_miss(key(id, RecordPart::Key), "unknown".into(), now);
+            cache.record_miss(key(id, RecordPart::Key), "unknown".into(), now);
         }
         assert!(matches!(cache.find(&key(99, RecordPart::Key), now), Some(Err(_))));
         assert!(
@@ -164,7 +166,7 @@ mod tests {
         );
         assert!(cache.find(&key(0, RecordPart::Key), now + MISS_TIME).is_none());
 
-        cache.note_away("away".into(), Duration::from_secs(5), now);
+        cache.record_outage("away".into(), Duration::from_secs(5), now);
         assert!(matches!(cache.find(&key(100, RecordPart::Key), now), Some(Ok(_))));
         assert!(matches!(
             cache.find(&key(99, RecordPart::Value), now + Duration::from_secs(49)),

@@ -1,8 +1,8 @@
-//! Finds the context of a record's schema, which the record does not name. Each context has its own ids, and under one GUID its own
-//! referenced schemas.
+//! Finds the context of a record's schema, which the record does not name. Each context has its own ids, and one GUID
+//! can have different referenced schemas in each context.
 
 use crate::cache::Key;
-use crate::routes::{Found, escaped, optional};
+use crate::routes::{SchemaResponse, escaped, optional};
 use crate::{Definition, RecordPart, Registry, RegistryError, Unregistered, subject};
 use highwater_schema::frame::{self, SchemaId};
 use std::collections::BTreeSet;
@@ -15,12 +15,12 @@ impl Key {
 }
 
 impl Registry {
-    /// The different schemas that a name has among the topic's subjects, each with one subject. Empty if no other context than that of
-    /// `found` comes into question.
-    pub(crate) async fn meanings(
+    /// Returns the distinct schemas that an id denotes among the topic's subjects, each with one subject. The result is
+    /// empty if the context of `found` is the only candidate.
+    pub(crate) async fn candidate_schemas(
         &self,
         key: &Key,
-        found: &Found,
+        found: &SchemaResponse,
     ) -> Result<Vec<(String, Definition)>, RegistryError> {
         let is_same_everywhere =
             matches!(key.name, SchemaId::Guid(_)) && found.definition.references.is_empty();
@@ -28,24 +28,30 @@ impl Registry {
             return Ok(Vec::new());
         }
         let contexts = self.contexts_of_topic(key).await?;
-        let home = subject::split(found.subject.as_deref().unwrap_or_default()).0;
-        if contexts.iter().all(|context| context == home) {
+        let found_context = subject::split(found.subject.as_deref().unwrap_or_default()).0;
+        if contexts.iter().all(|context| context == found_context) {
             return Ok(Vec::new());
         }
-        let mut meanings = Vec::new();
+        let mut candidate_schemas = Vec::new();
         let mut seen = BTreeSet::new();
         for context in &contexts {
-            let places = optional(self.places(key.name, context).await)?.unwrap_or_default();
+            let registrations = optional(self.places(key.name, context).await)?.unwrap_or_default();
             let is_own = |name: &str| key.has_subject(name) && subject::split(name).0 == context;
-            let Some(place) = places.into_iter().find(|place| is_own(&place.subject)) else { continue };
-            let Some(Found { definition, .. }) = self.meaning(context, key.name).await? else { continue };
-            let used = self.used_by(&place.subject, &definition, Unregistered::new()).await?;
+            let Some(registration) =
+                registrations.into_iter().find(|registration| is_own(&registration.subject))
+            else {
+                continue;
+            };
+            let Some(SchemaResponse { definition, .. }) = self.find_schema(context, key.name).await? else {
+                continue;
+            };
+            let used = self.used_by(&registration.subject, &definition, Unregistered::new()).await?;
             let texts = Vec::from_iter(used.into_values().map(|it| it.schema));
             if seen.insert((definition.schema.clone(), texts)) {
-                meanings.push((place.subject, definition));
+                candidate_schemas.push((registration.subject, definition));
             }
         }
-        Ok(meanings)
+        Ok(candidate_schemas)
     }
 
     /// The contexts in which the topic has subjects, or only the one that the registry's address names.

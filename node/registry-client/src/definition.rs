@@ -1,4 +1,4 @@
-//! Schemas as a registry sends them, and the way from there to a parsed [`Schema`].
+//! Schemas in a registry's wire format, and their conversion to a parsed [`Schema`].
 
 use crate::{Deleted, Registry, RegistryError, subject};
 use highwater_schema::{ResolvedReference, Schema, SchemaType};
@@ -7,33 +7,33 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How many other schemas one schema may use, directly or not. Another registry could name new ones for ever.
-const USED_MAX: usize = 1000;
+/// Limit on a schema's transitive references. An external registry could return an endless chain.
+const REFERENCES_MAX: usize = 1000;
 
-/// A schema's text with all that belongs to its identity.
+/// A schema's text and the other fields that determine its identity.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Definition {
-    /// `AVRO`, `PROTOBUF` or `JSON`. Old registries leave Avro's out.
+    /// `AVRO`, `PROTOBUF` or `JSON`. Old registries omit the field for Avro.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_type: Option<String>,
-    /// The text.
+    /// The schema text.
     pub schema: String,
-    /// The schemas that it uses.
+    /// The schemas that this one references directly.
     #[serde(default, deserialize_with = "list_or_null", skip_serializing_if = "Vec::is_empty")]
     pub references: Vec<Reference>,
-    /// Passed on unread.
+    /// Opaque metadata, forwarded unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Value>,
-    /// Passed on unread.
+    /// Opaque rules, forwarded unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule_set: Option<Value>,
 }
 
-/// Where a schema finds another one.
+/// A reference from one schema to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reference {
-    /// What the text calls it: a type, an imported file or a `$ref`.
+    /// The name used in the referencing schema: a type, an imported file or a `$ref`.
     pub name: String,
     pub subject: String,
     pub version: i32,
@@ -42,17 +42,17 @@ pub struct Reference {
 /// A version of a subject.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Version {
-    /// Its number.
+    /// The version number.
     pub version: i32,
-    /// What records carry.
+    /// The schema id that records carry.
     pub id: i32,
-    /// What headers carry. Older registries have none.
+    /// The schema GUID that record headers carry. Older registries have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guid: Option<String>,
-    /// Whether it is deleted, though not for good.
+    /// Whether the version is soft-deleted.
     #[serde(default, deserialize_with = "false_if_null", skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
-    /// Its schema.
+    /// The version's schema.
     #[serde(flatten)]
     pub definition: Definition,
 }
@@ -72,7 +72,7 @@ pub type Unregistered = BTreeMap<(String, i32), Definition>;
 pub(crate) type Find<'a> = &'a dyn Fn(&str, i32) -> Option<&'a Definition>;
 
 impl Definition {
-    /// The name of its type.
+    /// Returns the name of the schema type.
     pub fn type_name(&self) -> &str {
         self.schema_type.as_deref().unwrap_or("AVRO")
     }
@@ -82,15 +82,16 @@ impl Definition {
         self.references.iter().map(|it| (subject::referenced(subject, &it.subject), it.version)).collect()
     }
 
-    /// Parses it as a schema of `subject`.
+    /// Parses the definition as a schema of `subject`.
     pub(crate) fn parse<'a>(&'a self, subject: &str, find: Find<'a>) -> Result<Schema, RegistryError> {
         let unknown = |_| RegistryError::Invalid(format!("schemas of type {} are unknown", self.type_name()));
         let kind: SchemaType = self.type_name().parse().map_err(unknown)?;
         let sources = self.sources(subject, find)?;
-        Schema::parse(kind, &self.schema, &sources).map_err(|why| RegistryError::Invalid(why.to_string()))
+        Schema::parse(kind, &self.schema, &sources)
+            .map_err(|reason| RegistryError::Invalid(reason.to_string()))
     }
 
-    /// All that it uses, each behind what that one uses.
+    /// Returns the transitive references in dependency order.
     fn sources<'a>(
         &'a self,
         subject: &str,
@@ -110,8 +111,8 @@ impl Definition {
             let subject = subject::referenced(parent, &reference.subject);
             let Some(used) = find(&subject, reference.version) else {
                 let Reference { name, version, .. } = reference;
-                let why = format!("the reference {name} is missing: {subject} has no version {version}");
-                return Err(RegistryError::Invalid(why));
+                let reason = format!("the reference {name} is missing: {subject} has no version {version}");
+                return Err(RegistryError::Invalid(reason));
             };
             let source = ResolvedReference { name: &reference.name, text: &used.schema };
             path.push((subject, used.references.iter(), Some(source)));
@@ -121,12 +122,13 @@ impl Definition {
 }
 
 impl Registry {
-    /// Fetches what a schema of `subject` uses, and parses it.
+    /// Fetches the references of a schema of `subject`, and parses the schema.
     pub async fn parse(&self, subject: &str, definition: &Definition) -> Result<Arc<Schema>, RegistryError> {
         Ok(self.parse_with_size(subject, definition, Unregistered::new()).await?.0)
     }
 
-    /// The same, with the size of all texts that went into it. References may also name `unregistered` schemas.
+    /// Like [`Registry::parse`], but also returns the total size of the parsed texts. References may also name
+    /// `unregistered` schemas.
     pub async fn parse_with_size(
         &self,
         subject: &str,
@@ -142,7 +144,7 @@ impl Registry {
         Ok((Arc::new(self.on_thread(parse).await??), bytes))
     }
 
-    /// All that a schema of `subject` uses, directly or not, by subject and version.
+    /// Fetches the transitive references of a schema of `subject`, keyed by subject and version.
     pub(crate) async fn used_by(
         &self,
         subject: &str,
@@ -150,26 +152,26 @@ impl Registry {
         mut unregistered: Unregistered,
     ) -> Result<BTreeMap<(String, i32), Definition>, RegistryError> {
         let mut used: BTreeMap<(String, i32), Definition> = BTreeMap::new();
-        let mut wanted = definition.uses(subject);
-        while let Some(place) = wanted.pop() {
-            if used.contains_key(&place) {
+        let mut pending = definition.uses(subject);
+        while let Some(key) = pending.pop() {
+            if used.contains_key(&key) {
                 continue;
             }
-            if used.len() == USED_MAX {
-                return Err(RegistryError::Invalid(format!("it uses more than {USED_MAX} other schemas")));
+            if used.len() == REFERENCES_MAX {
+                return Err(RegistryError::Invalid(format!(
+                    "it uses more than {REFERENCES_MAX} other schemas"
+                )));
             }
-            let found = match unregistered.remove(&place) {
+            let found = match unregistered.remove(&key) {
                 Some(given) => Ok(given),
-                None => {
-                    self.version(&place.0, Some(place.1), Deleted::Included).await.map(|it| it.definition)
-                }
+                None => self.version(&key.0, Some(key.1), Deleted::Included).await.map(|it| it.definition),
             };
             match found {
                 Ok(found) => {
-                    wanted.extend(found.uses(&place.0));
-                    used.insert(place, found);
+                    pending.extend(found.uses(&key.0));
+                    used.insert(key, found);
                 }
-                // The parser names the reference that lacks it.
+                // `Definition::parse` reports which reference is missing.
                 Err(error) if error.is_not_found() => break,
                 Err(error) => return Err(error),
             }

@@ -1,53 +1,53 @@
-//! One version of a subject and its differences from another, as `highwater schema show` and the page show them.
+//! One version of a subject and its diff against another, for `highwater schema show` and the web UI.
 
 pub use crate::differences::Line;
 
-use crate::review::{Earlier, Remark, Review};
+use crate::review::{Earlier, Review, ReviewFinding};
 use crate::{Deleted, Reference, Registry, RegistryError, differences};
 use highwater_schema::{CompatibilityLevel, Schema};
 use serde::Serialize;
 use std::sync::Arc;
 
-/// Which versions somebody wants to see.
+/// Selects the versions to show.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
     /// `None` for the latest.
     pub version: Option<i32>,
-    /// Whether to compare it with another one.
+    /// Whether to compare the version with another one.
     pub compares: bool,
-    /// That one; `None` for the one before.
+    /// The version to compare with; `None` for the previous one.
     pub earlier: Option<i32>,
 }
 
-/// A version.
+/// The details of one version.
 #[derive(Debug, Serialize)]
 pub struct Detail {
     /// The subject's name.
     pub subject: String,
-    /// The level that holds for the subject.
+    /// The subject's effective compatibility level.
     pub level: String,
     /// The subject's versions.
     pub versions: Vec<i32>,
-    /// Those that are deleted, though not for good.
+    /// The soft-deleted versions.
     pub deleted_versions: Vec<i32>,
     /// This version's number.
     pub version: i32,
     pub id: i32,
-    /// Its GUID, if the registry gives any.
+    /// The schema's GUID, if the registry assigns GUIDs.
     pub guid: Option<String>,
-    /// Its type.
+    /// The schema type.
     #[serde(rename = "type")]
     pub kind: String,
-    /// What it uses.
+    /// The schema's direct references.
     pub references: Vec<Reference>,
-    /// Its text as the registry stores it.
+    /// The schema text as the registry stores it.
     pub schema: String,
-    /// Its text for people.
+    /// The pretty-printed schema text.
     pub pretty: String,
-    /// Why we cannot parse it, if we cannot. Another registry may have taken it.
+    /// The parse error, if any. An external registry may accept schemas that we cannot parse.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unparsed: Option<String>,
-    /// `None` if none is wanted, or there is no earlier version.
+    /// `None` if no comparison was requested, or there is no earlier version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub comparison: Option<Comparison>,
 }
@@ -55,24 +55,24 @@ pub struct Detail {
 /// What has changed since another version.
 #[derive(Debug, Serialize)]
 pub struct Comparison {
-    /// That version's number.
+    /// The number of the version compared with.
     pub earlier: i32,
-    /// Both texts.
+    /// The line diff of both texts.
     pub lines: Vec<Line>,
     /// Why the new schema cannot read old records.
-    pub backward: Vec<Remark>,
+    pub backward: Vec<ReviewFinding>,
     /// Why the old schema cannot read new records.
-    pub forward: Vec<Remark>,
-    /// Changes that the rules allow, and that spoil data.
-    pub warnings: Vec<Remark>,
+    pub forward: Vec<ReviewFinding>,
+    /// Changes that pass the compatibility rules but corrupt data.
+    pub warnings: Vec<ReviewFinding>,
 }
 
 impl Detail {
-    /// Fetches what is wanted.
-    pub async fn of(registry: &Registry, subject: &str, wanted: Wanted) -> Result<Self, RegistryError> {
+    /// Fetches the selected version, and compares it if requested.
+    pub async fn of(registry: &Registry, subject: &str, query: Wanted) -> Result<Self, RegistryError> {
         let all = registry.versions(subject, Deleted::Included).await?;
         let versions = registry.versions(subject, Deleted::Hidden).await?;
-        let number = wanted.version.or(versions.last().or(all.last()).copied());
+        let number = query.version.or(versions.last().or(all.last()).copied());
         let version = registry.version(subject, number, Deleted::Included).await?;
         let mut detail = Self {
             subject: subject.to_owned(),
@@ -90,13 +90,13 @@ impl Detail {
             comparison: None,
         };
         let schema = match registry.parse(subject, &version.definition).await {
-            Err(RegistryError::Invalid(why)) => return Ok(Self { unparsed: Some(why), ..detail }),
+            Err(RegistryError::Invalid(reason)) => return Ok(Self { unparsed: Some(reason), ..detail }),
             parsed => parsed?,
         };
         detail.pretty = schema.pretty();
         let before = |numbers: &[i32]| numbers.iter().rev().copied().find(|number| *number < version.version);
-        let earlier = wanted.earlier.or_else(|| before(&detail.versions)).or_else(|| before(&all));
-        if wanted.compares
+        let earlier = query.earlier.or_else(|| before(&detail.versions)).or_else(|| before(&all));
+        if query.compares
             && let Some(earlier) = earlier
         {
             let old = registry.version(subject, Some(earlier), Deleted::Included).await?;
@@ -105,8 +105,8 @@ impl Detail {
                     detail.comparison =
                         Some(registry.on_thread(move || compare(earlier, old, &schema)).await?);
                 }
-                Err(RegistryError::Invalid(why)) => {
-                    detail.unparsed = Some(format!("version {earlier}: {why}"));
+                Err(RegistryError::Invalid(reason)) => {
+                    detail.unparsed = Some(format!("version {earlier}: {reason}"));
                 }
                 Err(error) => return Err(error),
             }

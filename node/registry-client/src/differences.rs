@@ -1,10 +1,10 @@
-//! Two texts, line by line.
+//! Computes a line diff of two texts.
 
 use serde::Serialize;
 use similar::{Algorithm, ChangeTag, capture_diff_slices_deadline};
 use std::time::{Duration, Instant};
 
-/// After this time, what is left counts as removed and added as a whole.
+/// Time limit of the diff. After it, the remaining lines count as removed and added as a whole.
 const SEARCH_MAX: Duration = Duration::from_secs(1);
 
 /// A line of either text.
@@ -12,15 +12,15 @@ const SEARCH_MAX: Duration = Duration::from_secs(1);
 pub struct Line {
     /// `+` if only the new text has it, `-` if only the old one has it, else a blank.
     pub sign: char,
-    /// Without its end.
+    /// The text without its line terminator.
     pub text: String,
 }
 
-/// All lines of both texts in order, those that they share once.
+/// Returns all lines of both texts in order. A common line appears once.
 pub(crate) fn lines(old: &str, new: &str) -> Vec<Line> {
     let old: Vec<&str> = old.lines().collect();
     let new: Vec<&str> = new.lines().collect();
-    // A line of JSON gets a comma when another one follows it, which is no change of its own.
+    // Ignore trailing commas: appending a JSON field adds one to the previous line.
     let [old_keys, new_keys] =
         [&old, &new].map(|lines| Vec::from_iter(lines.iter().map(|it| it.trim_end_matches(','))));
     let deadline = Some(Instant::now() + SEARCH_MAX);

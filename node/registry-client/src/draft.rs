@@ -21,7 +21,7 @@ pub struct Draft {
 /// A file with its imports.
 #[derive(Debug)]
 pub struct Drafts {
-    /// The imports that the registry lacks, each after those that it uses.
+    /// The imports that the registry lacks, in dependency order.
     pub imports: Vec<Draft>,
     pub main: Draft,
 }
@@ -41,33 +41,33 @@ impl Draft {
             Ok((schema, _)) => {
                 Ok(Self { name: name.to_owned(), subject: subject.to_owned(), definition, schema })
             }
-            Err(RegistryError::Invalid(why)) => {
-                Err(CliError::new(format!("{name} is no valid {} schema: {why}", definition.type_name())))
+            Err(RegistryError::Invalid(reason)) => {
+                Err(CliError::new(format!("{name} is no valid {} schema: {reason}", definition.type_name())))
             }
             Err(error) => Err(error.of_command(format!("the references of {name}"))),
         }
     }
 
-    /// The subject's version that has this schema already.
+    /// Returns the version of the subject that already has this schema, if any.
     pub async fn registered_version(
         &self,
         normalize: bool,
         registry: &Registry,
     ) -> Result<Option<i32>, CliError> {
-        if self.awaits_imports() {
+        if self.has_pending_imports() {
             return Ok(None);
         }
         let found = registry.look_up(&self.subject, &self.definition, normalize).await;
         Ok(found.map_err(|error| error.of_command(format!("subject {}", self.subject)))?.map(|it| it.version))
     }
 
-    /// Whether it imports a file that is not registered yet, so that the registry cannot be asked about it.
-    pub(crate) fn awaits_imports(&self) -> bool {
+    /// Whether the schema imports an unregistered file, in which case the registry cannot check it or look it up.
+    pub(crate) fn has_pending_imports(&self) -> bool {
         self.definition.references.iter().any(|reference| reference.version == PENDING)
     }
 
-    /// Takes note that an import has become this version of its subject.
-    pub(crate) fn settle(&mut self, import_subject: &str, version: i32) {
+    /// Points the pending references to `import_subject` at its newly registered `version`.
+    pub(crate) fn resolve_import(&mut self, import_subject: &str, version: i32) {
         for reference in &mut self.definition.references {
             if reference.version == PENDING
                 && subject::referenced(&self.subject, &reference.subject) == import_subject

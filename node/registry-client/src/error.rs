@@ -1,4 +1,4 @@
-//! Why a registry has not given what was asked for.
+//! Errors of schema registry requests.
 
 use highwater_cluster_client::CliError;
 use highwater_cluster_client::error::ErrorKind;
@@ -9,30 +9,30 @@ use std::fmt;
 pub enum RegistryError {
     /// The broker has no registry: it is Kafka, or an older Highwater.
     Absent,
-    /// No answer has come, so a write may or may not have happened.
+    /// No response arrived, so a write may or may not have happened.
     Unreachable {
-        /// Its name for people.
+        /// The registry's display name.
         registry: String,
-        /// What the connection says.
-        why: String,
+        /// The connection error.
+        reason: String,
     },
-    /// The registry has answered with an error.
+    /// The registry returned an error response.
     Refused {
         /// The HTTP status.
         status: u16,
         /// Confluent's `error_code`, or else the status.
         code: i32,
-        /// The registry's own words.
+        /// The registry's error message.
         message: String,
     },
-    /// The answer is not what the API describes.
-    Garbled(String),
+    /// The response does not conform to the API.
+    MalformedResponse(String),
     /// A schema or one of its references does not parse.
     Invalid(String),
 }
 
 impl RegistryError {
-    /// Whether the registry lacks what was asked for.
+    /// Whether the requested resource does not exist.
     pub const fn is_not_found(&self) -> bool {
         matches!(self, Self::Refused { status: 404, .. })
     }
@@ -40,13 +40,13 @@ impl RegistryError {
     /// Whether calls about other subjects would fail in the same way.
     pub const fn concerns_all_calls(&self) -> bool {
         match self {
-            Self::Absent | Self::Unreachable { .. } | Self::Garbled(_) => true,
+            Self::Absent | Self::Unreachable { .. } | Self::MalformedResponse(_) => true,
             Self::Refused { status, .. } => matches!(*status, 401 | 429 | 500..),
             Self::Invalid(_) => false,
         }
     }
 
-    /// As a command tells it, with what the user can do. `what` says what was tried.
+    /// Converts the error for a command, with a hint for the user. `what` describes the failed operation.
     pub fn of_command(&self, what: impl fmt::Display) -> CliError {
         CliError::from(self.clone()).context(what).with_suffix(self.advice())
     }
@@ -60,11 +60,11 @@ impl RegistryError {
             }
             Self::Refused { code: 40401, .. } => "\n  `highwater schema list` shows what there is",
             Self::Refused { code: 40402, .. } => "\n  `highwater schema show SUBJECT` names the versions",
-            Self::Unreachable { why, .. } if why.contains("certificate") => {
+            Self::Unreachable { reason, .. } if reason.contains("certificate") => {
                 "\n  -X schema.registry.ssl.truststore.location=FILE names the authority that has signed it"
             }
-            Self::Unreachable { why, .. }
-                if why.contains("corrupt message") || why.contains("disconnected") =>
+            Self::Unreachable { reason, .. }
+                if reason.contains("corrupt message") || reason.contains("disconnected") =>
             {
                 "\n  is that the port of a schema registry, and does it want http:// or https://?"
             }
@@ -77,12 +77,12 @@ impl fmt::Display for RegistryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Absent => f.write_str("the broker has no schema registry"),
-            Self::Unreachable { registry, why } => write!(f, "{registry} cannot be reached: {why}"),
+            Self::Unreachable { registry, reason } => write!(f, "{registry} cannot be reached: {reason}"),
             Self::Refused { code: ..1000, message, .. } => f.write_str(message),
             Self::Refused { code, message, .. } => {
                 write!(f, "{} (error {code})", message.trim_end_matches('.'))
             }
-            Self::Garbled(why) | Self::Invalid(why) => f.write_str(why),
+            Self::MalformedResponse(reason) | Self::Invalid(reason) => f.write_str(reason),
         }
     }
 }

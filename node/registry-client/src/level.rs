@@ -5,7 +5,7 @@ use highwater_schema::CompatibilityLevel;
 
 const LEVEL: &str = "compatibilityLevel";
 
-/// Takes `full-transitive` for `FULL_TRANSITIVE`.
+/// Parses a level, also accepting spellings such as `full-transitive` for `FULL_TRANSITIVE`.
 pub fn parse_level(text: &str) -> Result<CompatibilityLevel, String> {
     text.trim().to_ascii_uppercase().replace('-', "_").parse().map_err(|_| {
         "the levels are NONE, BACKWARD, FORWARD and FULL, and the last three with _TRANSITIVE after them"
@@ -13,7 +13,7 @@ pub fn parse_level(text: &str) -> Result<CompatibilityLevel, String> {
     })
 }
 
-/// The level that holds, and whether it is the scope's own.
+/// Returns the effective level, and whether the scope sets it itself.
 pub async fn level_of(registry: &Registry, scope: &str) -> Result<(CompatibilityLevel, bool), RegistryError> {
     let is_own = registry.config(scope).await?.is_some_and(|config| config.contains_key(LEVEL));
     Ok((registry.level(scope).await?, is_own))

@@ -1,4 +1,4 @@
-//! The client of a schema registry: the cluster's own, over a broker connection, or somebody else's, over HTTP.
+//! A schema registry client. It reaches the cluster's registry over a broker connection, or an external one over HTTP.
 //!
 //! | to | use |
 //! | --- | --- |
@@ -9,8 +9,8 @@
 //! | change a subject | [`register`], [`level`] |
 //! | copy a registry | [`import`] |
 //!
-//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
-//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they
+//! change without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 

@@ -1,7 +1,7 @@
-//! Registering a schema, with our verdict as the reason if the registry refuses it.
+//! Registers a schema. If the registry rejects it, the local compatibility check supplies the reason.
 
 use crate::draft::Draft;
-use crate::review::Remark;
+use crate::review::ReviewFinding;
 use crate::verdict::Verdict;
 use crate::{Deleted, Registry, RegistryError};
 use highwater_cluster_client::CliError;
@@ -19,14 +19,14 @@ pub struct Registered {
     pub kind: String,
     /// False if the subject had this version before.
     pub is_new: bool,
-    pub warnings: Vec<Remark>,
+    pub warnings: Vec<ReviewFinding>,
     /// The imports that were registered for it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub imports: Vec<Self>,
 }
 
 impl Registered {
-    /// What has happened. `at` follows the subject, and may name the registry.
+    /// Describes the result. `at` follows the subject, and may name the registry.
     pub fn sentence(&self, at: &str) -> String {
         let Self { file, subject, version, id, kind, is_new, .. } = self;
         let what = if *is_new { "is registered as" } else { "already is" };
@@ -42,13 +42,13 @@ pub async fn register(
     registry: &Registry,
 ) -> Result<Registered, CliError> {
     for import in imports {
-        draft.settle(&import.subject, import.version);
+        draft.resolve_import(&import.subject, import.version);
     }
-    assert!(!draft.awaits_imports(), "a file is registered after its imports");
+    assert!(!draft.has_pending_imports(), "a file is registered after its imports");
     let Draft { name, subject, definition, schema } = &draft;
     let failed = |error: RegistryError| error.of_command(format!("{name} was not registered"));
     let before = registry.versions(subject, Deleted::Hidden).await.map_err(failed)?;
-    // The verdict only adds words. An earlier version that we cannot parse must not keep the registry from deciding.
+    // The verdict only improves messages. An earlier version that we cannot parse must not block the registration.
     let verdict = match Verdict::of_subject(registry, &draft).await {
         Err(error) if error.concerns_all_calls() => return Err(failed(error)),
         verdict => verdict.ok(),

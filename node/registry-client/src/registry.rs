@@ -20,19 +20,19 @@ use tokio::time::timeout;
 
 /// How many calls or parsers of one registry run at once.
 pub(crate) const PARALLEL_MAX: usize = 8;
-/// How long a call may take, unless [`Registry::with_patience`] says otherwise.
-const CALL_MAX: Duration = Duration::from_secs(20);
-/// After which time a command says that it waits.
-const TELL_AFTER: Duration = Duration::from_millis(1500);
+/// The default request timeout. [`Registry::with_patience`] overrides it.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a request may take before a command prints a waiting notice.
+const WAIT_NOTICE_DELAY: Duration = Duration::from_millis(1500);
 
 /// A schema registry. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Registry {
     transport: Transport,
-    patience: Duration,
+    request_timeout: Duration,
     threads: Arc<Semaphore>,
-    /// Whether the present wait was told of. `None` unless a user waits at a terminal.
-    is_wait_told: Option<Arc<AtomicBool>>,
+    /// Whether the notice for the current wait has been printed. `None` disables notices, which only commands need.
+    is_wait_reported: Option<Arc<AtomicBool>>,
 }
 
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ enum Transport {
     Node(InProcess),
 }
 
-/// The registry of the node that this runs in.
+/// The registry of the local node.
 #[derive(Clone)]
 struct InProcess(LocalRegistry);
 
@@ -52,7 +52,7 @@ impl fmt::Debug for InProcess {
     }
 }
 
-/// The body of every refusal.
+/// The body of an error response.
 #[derive(Deserialize)]
 struct ErrorBody {
     error_code: i32,
@@ -60,17 +60,17 @@ struct ErrorBody {
 }
 
 impl Registry {
-    /// The cluster's own, with the rights of this client's user.
+    /// Creates a client of the cluster's registry, with the permissions of the principal of `cluster`.
     pub fn of_cluster(cluster: Client) -> Self {
         Self::new(Transport::Broker(cluster))
     }
 
-    /// That of the node that this runs in.
+    /// Creates a client of the local node's registry.
     pub(crate) fn of_node(own: LocalRegistry) -> Self {
         Self::new(Transport::Node(InProcess(own)))
     }
 
-    /// Somebody else's.
+    /// Creates a client of an external registry.
     pub fn at(remote: Remote) -> Self {
         Self::new(Transport::Http(Arc::new(remote)))
     }
@@ -78,25 +78,25 @@ impl Registry {
     fn new(transport: Transport) -> Self {
         Self {
             transport,
-            patience: CALL_MAX,
+            request_timeout: DEFAULT_TIMEOUT,
             threads: Arc::new(Semaphore::new(PARALLEL_MAX)),
-            is_wait_told: None,
+            is_wait_reported: None,
         }
     }
 
-    /// The same with another limit for each call.
+    /// Sets the timeout of each request.
     #[must_use]
-    pub fn with_patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub fn with_patience(self, request_timeout: Duration) -> Self {
+        Self { request_timeout, ..self }
     }
 
-    /// The same for a command: it says on standard error when it waits.
+    /// Enables a notice on standard error when a request is slow. Intended for commands.
     #[must_use]
     pub fn telling_waits(self) -> Self {
-        Self { is_wait_told: Some(Arc::default()), ..self }
+        Self { is_wait_reported: Some(Arc::default()), ..self }
     }
 
-    /// The address of somebody else's registry, without its login.
+    /// Returns the address of an external registry, without credentials.
     pub fn url(&self) -> Option<String> {
         match &self.transport {
             Transport::Broker(_) | Transport::Node(_) => None,
@@ -104,22 +104,22 @@ impl Registry {
         }
     }
 
-    /// Sends a request, and reads the answer. `body` is JSON or empty.
+    /// Sends a request and deserializes the response. `body` is JSON or empty.
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         method: &'static str,
         target: String,
         body: String,
     ) -> Result<T, RegistryError> {
-        let answer = self.exchange(method, &target, body).await?;
-        serde_json::from_slice(&answer).map_err(|error| self.garbled(method, &target, &error))
+        let response = self.exchange(method, &target, body).await?;
+        serde_json::from_slice(&response).map_err(|error| self.malformed_response(method, &target, &error))
     }
 
     pub(crate) async fn get<T: DeserializeOwned>(&self, target: String) -> Result<T, RegistryError> {
         self.call("GET", target, String::new()).await
     }
 
-    /// The body of a good answer.
+    /// Sends a request and returns the body of a successful response.
     pub(crate) async fn exchange(
         &self,
         method: &'static str,
@@ -127,22 +127,23 @@ impl Registry {
         body: String,
     ) -> Result<Vec<u8>, RegistryError> {
         let mut sending = pin!(self.send(method, target, body));
-        let (status, answer) = match (timeout(TELL_AFTER, &mut sending).await, &self.is_wait_told) {
-            (Ok(sent), _) => sent?,
-            (Err(_), None) => sending.await?,
-            (Err(_), Some(is_told)) => {
-                if !is_told.swap(true, Relaxed) {
-                    note(format!("waiting for {self}"));
+        let (status, response) =
+            match (timeout(WAIT_NOTICE_DELAY, &mut sending).await, &self.is_wait_reported) {
+                (Ok(sent), _) => sent?,
+                (Err(_), None) => sending.await?,
+                (Err(_), Some(is_reported)) => {
+                    if !is_reported.swap(true, Relaxed) {
+                        note(format!("waiting for {self}"));
+                    }
+                    let sent = sending.await?;
+                    is_reported.store(false, Relaxed);
+                    sent
                 }
-                let sent = sending.await?;
-                is_told.store(false, Relaxed);
-                sent
-            }
-        };
+            };
         if (200..300).contains(&status) {
-            return Ok(answer);
+            return Ok(response);
         }
-        match serde_json::from_slice(&answer) {
+        match serde_json::from_slice(&response) {
             Ok(ErrorBody { error_code: code, message }) => {
                 Err(RegistryError::Refused { status, code, message })
             }
@@ -167,44 +168,49 @@ impl Registry {
                     target: target.to_owned(),
                     body: body.into(),
                 };
-                self.ask_broker(cluster, &request).await
+                self.send_to_broker(cluster, &request).await
             }
             Transport::Node(InProcess(call)) => {
-                let (status, answer) = call(method, target.to_owned(), body).await;
-                Ok((status, answer.into()))
+                let (status, response) = call(method, target.to_owned(), body).await;
+                Ok((status, response.into()))
             }
             Transport::Http(remote) => {
                 let remote = remote.clone();
                 let target = target.to_owned();
-                let patience = self.patience;
-                let sent = self.on_thread(move || remote.send(method, &target, body.as_bytes(), patience));
-                sent.await?.map_err(|why| self.unreachable(why))
+                let request_timeout = self.request_timeout;
+                let sent =
+                    self.on_thread(move || remote.send(method, &target, body.as_bytes(), request_timeout));
+                sent.await?.map_err(|reason| self.unreachable(reason))
             }
         }
     }
 
-    async fn ask_broker(
+    async fn send_to_broker(
         &self,
         cluster: &Client,
         request: &SchemaRegistryRequest,
     ) -> Result<(u16, Vec<u8>), RegistryError> {
         let attempts = cluster.retry(|| async {
-            let answer = cluster.any().await?.schema_registry(request).await?;
-            if answer.error_code.is_error() {
-                let said = serde_json::from_slice::<ErrorBody>(&answer.body).ok();
-                return Err(ClientError::Kafka(answer.error_code, said.map(|said| said.message)));
+            let response = cluster.any().await?.schema_registry(request).await?;
+            if response.error_code.is_error() {
+                let error_body = serde_json::from_slice::<ErrorBody>(&response.body).ok();
+                return Err(ClientError::Kafka(
+                    response.error_code,
+                    error_body.map(|error_body| error_body.message),
+                ));
             }
-            Ok(answer)
+            Ok(response)
         });
-        match timeout(self.patience, attempts).await {
-            Ok(Ok(answer)) => Ok((answer.status.unsigned_abs(), answer.body.to_vec())),
+        match timeout(self.request_timeout, attempts).await {
+            Ok(Ok(response)) => Ok((response.status.unsigned_abs(), response.body.to_vec())),
             Ok(Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, _))) => Err(RegistryError::Absent),
             Ok(Err(error)) => Err(self.unreachable(error_text(&error))),
-            Err(_) => Err(self.unreachable(format!("no answer within {} s", self.patience.as_secs()))),
+            Err(_) => Err(self.unreachable(format!("no answer within {} s", self.request_timeout.as_secs()))),
         }
     }
 
-    /// Runs what blocks or computes for long, so that the caller's runtime goes on: the page shares it with the broker.
+    /// Runs blocking or CPU-heavy work on its own thread. The web UI shares its runtime with the broker and must not
+    /// stall it.
     pub async fn on_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -223,12 +229,12 @@ impl Registry {
         started.map(drop).map_err(|error| self.unreachable(format!("no thread can be started: {error}")))
     }
 
-    fn unreachable(&self, why: String) -> RegistryError {
-        RegistryError::Unreachable { registry: self.to_string(), why }
+    fn unreachable(&self, reason: String) -> RegistryError {
+        RegistryError::Unreachable { registry: self.to_string(), reason }
     }
 
-    fn garbled(&self, method: &str, target: &str, error: &serde_json::Error) -> RegistryError {
-        RegistryError::Garbled(format!(
+    fn malformed_response(&self, method: &str, target: &str, error: &serde_json::Error) -> RegistryError {
+        RegistryError::MalformedResponse(format!(
             "{self} does not answer {method} {target} as a schema registry does: {error}"
         ))
     }

@@ -1,4 +1,4 @@
-//! Somebody else's registry: its addresses and its login, from a URL and Confluent's client settings.
+//! An external registry's addresses and credentials, parsed from a URL and Confluent's client settings.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_core::config::ConfigMap;
@@ -32,7 +32,7 @@ pub const REGISTRY_SETTINGS: &[&str] = &[
 const PREFIX: &str = "schema.registry.";
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
-/// A registry behind HTTP or HTTPS. It is shown by its addresses, without the login.
+/// A registry reached over HTTP or HTTPS. `Display` prints its addresses without credentials.
 #[derive(Clone, Debug)]
 pub struct Remote {
     /// Nodes of one registry, in the order in which they are tried.
@@ -46,7 +46,7 @@ struct Server {
     login: Option<Secret>,
 }
 
-/// One address, taken apart.
+/// A parsed registry URL.
 struct Address {
     base: String,
     /// `USER:PASSWORD`
@@ -54,9 +54,9 @@ struct Address {
 }
 
 impl Remote {
-    /// The registry at `urls`, which commas separate. No error repeats them, because they may hold a password.
+    /// Parses the comma-separated `urls`. Errors never quote them, because they may contain a password.
     ///
-    /// The login in `settings` belongs to the registry that they name. Another one gets it only if they name none.
+    /// If `settings` name a registry, their credentials go only to that registry. Otherwise they apply to all `urls`.
     pub fn new(urls: &str, settings: &ConfigMap) -> Result<Self, String> {
         let named = settings.get(URL_SETTING).filter(|urls| !urls.trim().is_empty());
         let owners = named.map(|urls| addresses(urls).unwrap_or_default());
@@ -77,22 +77,22 @@ impl Remote {
         Ok(Self { servers })
     }
 
-    /// Asks one node after the other until one answers. Blocks.
+    /// Tries each server in order until one responds. Blocks the calling thread.
     pub(crate) fn send(
         &self,
         method: &str,
         target: &str,
         body: &[u8],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(u16, Vec<u8>), String> {
         let mut failure = String::new();
         for Server { client, login } in &self.servers {
             let login = login.as_ref().map(|login| String::from_utf8_lossy(&login.0));
             let mut headers = vec![("Accept", MEDIA_TYPE), ("Content-Type", MEDIA_TYPE)];
             headers.extend(login.as_deref().map(|login| ("Authorization", login)));
-            match client.send(method, target, &headers, body, patience) {
-                Ok(answer) => return Ok(answer),
-                Err(why) => failure = why,
+            match client.send(method, target, &headers, body, timeout) {
+                Ok(response) => return Ok(response),
+                Err(reason) => failure = reason,
             }
         }
         Err(failure)
@@ -119,17 +119,17 @@ fn address(url: &str) -> Result<Address, String> {
         return Err("the address must begin with http:// or https://".to_owned());
     }
     // Secrets of hosted registries have slashes, and people paste them unescaped.
-    let (user_info, place) = match rest.rsplit_once('@') {
-        Some((user_info, place)) => (Some(percent_decode_str(user_info).collect()), place),
+    let (user_info, location) = match rest.rsplit_once('@') {
+        Some((user_info, location)) => (Some(percent_decode_str(user_info).collect()), location),
         None => (None, rest),
     };
-    let authority = place.split('/').next().unwrap_or_default();
+    let authority = location.split('/').next().unwrap_or_default();
     let port = authority.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
     let has_bad_port = port.is_some_and(|port| port.parse::<u16>().is_err());
-    if authority.is_empty() || has_bad_port || place.contains(['?', '#', ' ', ',']) {
+    if authority.is_empty() || has_bad_port || location.contains(['?', '#', ' ', ',']) {
         return Err("the address must look like http://HOST:8081 or https://USER:PASSWORD@HOST".to_owned());
     }
-    Ok(Address { base: format!("{scheme}://{}", place.trim_end_matches('/')), user_info })
+    Ok(Address { base: format!("{scheme}://{}", location.trim_end_matches('/')), user_info })
 }
 
 fn basic(user_info: &[u8]) -> Secret {
@@ -172,14 +172,14 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_taken_as_people_write_them() {
-        for (typed, shown) in [
+    fn accepts_common_address_spellings() {
+        for (typed, displayed) in [
             ("localhost:8081", "http://localhost:8081"),
             (" HTTP://a/apis/ccompat/v7/ ", "http://a/apis/ccompat/v7"),
             ("http://a:1, http://[::1],", "http://a:1,http://[::1]"),
             ("http://ann:se/cr,et@@a:1", "http://a:1"),
         ] {
-            assert_eq!(remote(typed, &[]).unwrap().to_string(), shown);
+            assert_eq!(remote(typed, &[]).unwrap().to_string(), displayed);
         }
     }
 
@@ -188,13 +188,13 @@ mod tests {
         for typed in
             ["ftp://ann:secret@a", "http://ann:secret", "http://ann:secret@", "http://ann:secret@a b", ""]
         {
-            let why = remote(typed, &[]).expect_err(typed);
-            assert!(!why.contains("secret"), "{why}");
+            let reason = remote(typed, &[]).expect_err(typed);
+            assert!(!reason.contains("secret"), "{reason}");
         }
-        let shown = format!("{:?}", remote("http://ann:secret@a", &[]).unwrap());
+        let displayed = format!("{:?}", remote("http://ann:secret@a", &[]).unwrap());
         assert!(
-            !shown.contains("secret") && !shown.contains(&BASE64_STANDARD.encode(b"ann:secret")),
-            "{shown}"
+            !displayed.contains("secret") && !displayed.contains(&BASE64_STANDARD.encode(b"ann:secret")),
+            "{displayed}"
         );
     }
 

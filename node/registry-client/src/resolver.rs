@@ -48,12 +48,12 @@ impl SchemaResolver {
         let mut cache = self.cache.lock();
         match fetched {
             Ok((schema, text_bytes)) => {
-                cache.keep(key, schema.clone(), text_bytes);
+                cache.insert(key, schema.clone(), text_bytes);
                 Ok(schema)
             }
             Err(error) if error.concerns_all_calls() => {
                 let reason: Arc<str> = error.to_string().into();
-                cache.note_away(reason.clone(), started.elapsed(), Instant::now());
+                cache.record_outage(reason.clone(), started.elapsed(), Instant::now());
                 Err(reason)
             }
             Err(error) => {
@@ -61,7 +61,7 @@ impl SchemaResolver {
                     error if error.is_not_found() => format!("{registry} has no schema {}", key.name).into(),
                     error => format!("schema {} cannot be used: {error}", key.name).into(),
                 };
-                cache.note_miss(key, reason.clone(), Instant::now());
+                cache.record_miss(key, reason.clone(), Instant::now());
                 Err(reason)
             }
         }
@@ -70,29 +70,30 @@ impl SchemaResolver {
 
 async fn fetch(registry: &Registry, key: &Key) -> Result<(ResolvedSchema, usize), RegistryError> {
     let usual_subject = key.part.subject(&key.topic);
-    let mut found = registry.named(key.name, &usual_subject).await?;
-    // A registry without a leader serves only schemas by id, as some proxies do. Then its own choice stands.
-    let meanings = registry.meanings(key, &found).await.unwrap_or_default();
-    let candidates = if meanings.len() > 1 {
-        meanings.iter().map(|(subject, _)| subject.clone()).collect()
+    let mut found = registry.record_schema(key.name, &usual_subject).await?;
+    // A registry without a leader serves only lookups by id, as do some proxies. In that case, use `found`.
+    let candidate_schemas = registry.candidate_schemas(key, &found).await.unwrap_or_default();
+    let candidates = if candidate_schemas.len() > 1 {
+        candidate_schemas.iter().map(|(subject, _)| subject.clone()).collect()
     } else {
         Arc::default()
     };
-    if let Some((subject, definition)) = meanings.into_iter().next() {
+    if let Some((subject, definition)) = candidate_schemas.into_iter().next() {
         found.subject = Some(subject);
         found.definition = definition;
     }
-    let home = found.subject.as_ref().unwrap_or(&usual_subject);
-    let (schema, text_bytes) = registry.parse_with_size(home, &found.definition, Unregistered::new()).await?;
+    let parent_subject = found.subject.as_ref().unwrap_or(&usual_subject);
+    let (schema, text_bytes) =
+        registry.parse_with_size(parent_subject, &found.definition, Unregistered::new()).await?;
     let is_own = |name: &str| key.has_subject(name);
     let belongs = match key.name {
         // No bytes begin with a registered GUID by chance.
         SchemaId::Guid(_) => true,
         SchemaId::Id(_) if found.subject.as_deref().is_some_and(is_own) => true,
-        // If a registry does not tell where the schema is registered, it stays a guess.
+        // If the registry does not report the schema's subjects, the match remains unconfirmed.
         SchemaId::Id(_) => {
-            let places = registry.places(key.name, &usual_subject).await.unwrap_or_default();
-            places.iter().any(|place| is_own(&place.subject))
+            let registrations = registry.places(key.name, &usual_subject).await.unwrap_or_default();
+            registrations.iter().any(|registration| is_own(&registration.subject))
         }
     };
     let record_name = schema.record_name().map(Arc::from);

@@ -1,4 +1,4 @@
-//! The verdict on a new schema, with the changes that the rules allow and that spoil data.
+//! Finds a new schema's incompatibilities, and the changes that pass the rules but corrupt data.
 
 use crate::{Deleted, Registry, RegistryError};
 use highwater_schema::{CompatibilityFinding, CompatibilityLevel, Schema};
@@ -13,33 +13,33 @@ pub struct Earlier {
     pub schema: Arc<Schema>,
 }
 
-/// What speaks against a new schema.
+/// The problems and warnings found in a new schema.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Review {
-    /// What the level forbids.
-    pub problems: Vec<Remark>,
-    /// What it allows, and what spoils data all the same.
-    pub warnings: Vec<Remark>,
+    /// Changes that the compatibility level forbids.
+    pub problems: Vec<ReviewFinding>,
+    /// Changes that the level allows but that corrupt data.
+    pub warnings: Vec<ReviewFinding>,
 }
 
 /// One [`CompatibilityFinding`] about one earlier schema.
 #[derive(Clone, Debug, Serialize)]
-pub struct Remark {
+pub struct ReviewFinding {
     /// The name of the earlier schema.
     pub against: String,
     /// Confluent's name for this kind of change.
     pub code: &'static str,
-    /// The field.
+    /// The path of the affected field.
     pub path: String,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub problem: String,
-    /// What to do about it.
+    /// The suggested remedy.
     pub cure: Option<String>,
-    /// All of that in one sentence.
+    /// The whole finding in one sentence.
     pub text: String,
 }
 
-impl Remark {
+impl ReviewFinding {
     fn new(earlier: &Earlier, finding: CompatibilityFinding) -> Self {
         let text = finding.to_string();
         let CompatibilityFinding { code, path, problem, remedy } = finding;
@@ -48,17 +48,18 @@ impl Remark {
 }
 
 impl Review {
-    /// Judges `new` at a level. `earlier` begins with the oldest.
+    /// Checks `new` at `level`. `earlier` is ordered from oldest to newest.
     pub fn of(level: CompatibilityLevel, new: &Schema, earlier: &[Earlier]) -> Self {
         let schemas: Vec<&Schema> = earlier.iter().map(|it| &*it.schema).collect();
         let problems = highwater_schema::check(level, new, &schemas).into_iter();
-        let problems = problems.map(|(index, finding)| Remark::new(&earlier[index], finding)).collect();
+        let problems =
+            problems.map(|(index, finding)| ReviewFinding::new(&earlier[index], finding)).collect();
 
-        let asked = if level.is_transitive() { earlier.len() } else { 1 };
-        let mut warnings: Vec<Remark> = Vec::new();
-        for old in earlier.iter().rev().take(asked) {
+        let compared_count = if level.is_transitive() { earlier.len() } else { 1 };
+        let mut warnings: Vec<ReviewFinding> = Vec::new();
+        for old in earlier.iter().rev().take(compared_count) {
             for finding in new.warnings(&old.schema) {
-                let remark = Remark::new(old, finding);
+                let remark = ReviewFinding::new(old, finding);
                 if !warnings.iter().any(|known| known.text == remark.text) {
                     warnings.push(remark);
                 }

@@ -1,4 +1,4 @@
-//! The routes of Confluent's REST API that commands and the page use.
+//! The routes of Confluent's REST API that commands and the web UI use.
 
 use crate::registry::PARALLEL_MAX;
 use crate::{Definition, Registry, RegistryError, Version, subject};
@@ -12,21 +12,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-/// How many subjects are asked for at once. Confluent's registry cuts a longer list short without a word.
+/// Page size for listing subjects. Confluent's registry silently truncates longer lists.
 const PAGE_SUBJECTS: usize = 10_000;
 
 /// The settings of a subject, a context or a registry, as `GET /config` names them.
 pub type Config = serde_json::Map<String, Value>;
 
-/// Whether a question is also about what is deleted, though not for good.
+/// Whether a query includes soft-deleted subjects and versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deleted {
     Included,
-    /// It is not.
+    /// The query omits them.
     Hidden,
 }
 
-/// A place at which a schema is registered.
+/// A subject and version under which a schema is registered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubjectVersion {
     pub subject: String,
@@ -35,8 +35,8 @@ pub struct SubjectVersion {
 
 /// A schema that was found by its id or GUID.
 #[derive(Deserialize)]
-pub(crate) struct Found {
-    /// One subject that has it. It tells in which context the references lie.
+pub(crate) struct SchemaResponse {
+    /// One subject that has the schema. It determines the context of the references.
     #[serde(default)]
     pub(crate) subject: Option<String>,
     #[serde(default)]
@@ -54,15 +54,15 @@ impl Deleted {
     }
 }
 
-/// Runs calls, a few at a time, and returns their results in order. The first failure ends it.
+/// Runs calls with bounded concurrency and returns their results in order. Stops at the first failure.
 pub async fn in_parallel<T>(
     calls: Vec<impl Future<Output = Result<T, RegistryError>>>,
 ) -> Result<Vec<T>, RegistryError> {
     let mut results = Vec::with_capacity(calls.len());
     let mut calls = calls.into_iter();
     while calls.len() > 0 {
-        let some: Vec<_> = calls.by_ref().take(PARALLEL_MAX).collect();
-        for result in join_all(some).await {
+        let chunk: Vec<_> = calls.by_ref().take(PARALLEL_MAX).collect();
+        for result in join_all(chunk).await {
             results.push(result?);
         }
     }
@@ -82,12 +82,12 @@ fn body(definition: &Definition) -> Value {
     serde_json::to_value(definition).expect("a definition has only text as keys")
 }
 
-/// The subject that these settings make their subject stand for.
+/// Returns the alias target in a subject's configuration, if any.
 pub(crate) fn alias(config: Option<&Config>) -> Option<&str> {
     config?.get("alias")?.as_str().filter(|alias| !alias.is_empty())
 }
 
-/// `None` in the place of a 404.
+/// Maps a 404 to `None`.
 pub(crate) fn optional<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
     match result {
         Err(error) if error.is_not_found() => Ok(None),
@@ -114,7 +114,7 @@ impl Registry {
                 .await?;
             let is_full = page.len() == PAGE_SUBJECTS;
             names.extend(page);
-            // A registry that knows no pages sends the same list again.
+            // A registry without pagination returns the same list again.
             if !is_full || names.len() == known {
                 return Ok(names.into_iter().collect());
             }
@@ -127,12 +127,13 @@ impl Registry {
         Ok(!first.is_empty())
     }
 
-    /// What an id means in a context, or a GUID anywhere. Some registries refuse an unknown one with another status than 404.
-    pub(crate) async fn meaning(
+    /// Looks up an id in `context`, or a GUID in any context. Some registries reject unknown ids with a status other
+    /// than 404.
+    pub(crate) async fn find_schema(
         &self,
         context: &str,
         name: SchemaId,
-    ) -> Result<Option<Found>, RegistryError> {
+    ) -> Result<Option<SchemaResponse>, RegistryError> {
         let target = match name {
             SchemaId::Guid(_) => format!("/schemas/guids/{name}"),
             SchemaId::Id(id) if context.is_empty() => format!("/schemas/ids/{id}"),
@@ -140,11 +141,12 @@ impl Registry {
         };
         match self.get(target).await {
             Err(error) if error.concerns_all_calls() => Err(error),
-            answer => Ok(answer.ok()),
+            response => Ok(response.ok()),
         }
     }
 
-    /// The highest id that a context has ever had, if the registry tells. Confluent's does so only beside a schema that it has.
+    /// Returns the highest id ever assigned in a context, if available. Confluent's registry reports it only along with
+    /// an existing schema.
     pub(crate) async fn max_id(&self, context: &str, known_id: i32) -> Option<i32> {
         let scope = if context.is_empty() { String::new() } else { format!("&subject={}", escaped(context)) };
         match self.get::<Value>(format!("/schemas/ids/{known_id}?fetchMaxId=true{scope}")).await {
@@ -153,13 +155,13 @@ impl Registry {
         }
     }
 
-    /// The same for all contexts, by their prefixes. Only Highwater has this route.
+    /// Returns the highest assigned id of every context, by prefix. Only Highwater has this route.
     pub(crate) async fn max_ids(&self) -> Result<BTreeMap<String, i32>, RegistryError> {
         match self.get::<BTreeMap<String, i32>>("/v1/metadata/maxIds".to_owned()).await {
             Ok(ids) => {
                 Ok(ids.into_iter().map(|(name, max)| (subject::prefix_of_context(&name), max)).collect())
             }
-            Err(RegistryError::Refused { status: ..429 | 501, .. } | RegistryError::Garbled(_)) => {
+            Err(RegistryError::Refused { status: ..429 | 501, .. } | RegistryError::MalformedResponse(_)) => {
                 Ok(BTreeMap::new())
             }
             Err(error) => Err(error),
@@ -172,7 +174,7 @@ impl Registry {
         subject: &str,
         deleted: Deleted,
     ) -> Result<BTreeMap<i32, Version>, RegistryError> {
-        /// One answer has room for this number of the longest schemas.
+        /// This many schemas of the maximum size fit into one response.
         const PAGE_VERSIONS: usize = 4;
         #[derive(Deserialize)]
         struct Row {
@@ -225,8 +227,13 @@ impl Registry {
         optional(self.call("POST", target, body(definition).to_string()).await)
     }
 
-    /// The schema that a record names. `subject` is its topic's usual one, by which a registry chooses the context.
-    pub(crate) async fn named(&self, name: SchemaId, subject: &str) -> Result<Found, RegistryError> {
+    /// Fetches a record's schema. `subject` is the topic's default subject, from which the registry derives the
+    /// context.
+    pub(crate) async fn record_schema(
+        &self,
+        name: SchemaId,
+        subject: &str,
+    ) -> Result<SchemaResponse, RegistryError> {
         let id = match name {
             SchemaId::Guid(_) => return self.get(format!("/schemas/guids/{name}")).await,
             SchemaId::Id(id) => id,
@@ -236,11 +243,11 @@ impl Registry {
             Err(error) if error.is_not_found() && self.url().is_some() => {
                 self.get(format!("/schemas/ids/{id}")).await
             }
-            answer => answer,
+            response => response,
         }
     }
 
-    /// Where the schema that a record names is registered.
+    /// Returns the subjects and versions under which a record's schema is registered.
     pub async fn places(&self, name: SchemaId, subject: &str) -> Result<Vec<SubjectVersion>, RegistryError> {
         #[derive(Deserialize)]
         struct ContextId {
@@ -254,17 +261,18 @@ impl Registry {
                 ids.into_iter().map(|it| (subject::prefix_of_context(&it.context), it.id)).collect()
             }
         };
-        let mut places = Vec::new();
+        let mut registrations = Vec::new();
         for (scope, id) in ids {
             let scope = if scope.is_empty() { scope } else { format!("&subject={}", escaped(&scope)) };
             let found: Vec<SubjectVersion> =
                 self.get(format!("/schemas/ids/{id}/versions?deleted=true{scope}")).await?;
-            places.extend(found);
+            registrations.extend(found);
         }
-        Ok(places)
+        Ok(registrations)
     }
 
-    /// Why the registry would refuse this schema as a subject's next version; `None` if it would take it.
+    /// Returns the registry's reasons to reject this schema as the subject's next version, or `None` if it is
+    /// compatible.
     pub async fn objections(
         &self,
         subject: &str,
@@ -311,9 +319,9 @@ impl Registry {
             let mut with_guid = body.clone();
             with_guid["guid"] = guid.as_str().into();
             match self.post_version(subject, with_guid, false).await {
-                // Somebody else's registry may refuse a field that it does not know.
+                // An external registry may reject an unknown field.
                 Err(RegistryError::Refused { code: 400 | 422, .. }) if self.url().is_some() => {}
-                answer => return answer,
+                response => return response,
             }
         }
         self.post_version(subject, body, false).await
@@ -329,12 +337,12 @@ impl Registry {
         Ok(id)
     }
 
-    /// Deletes a version, or all of a subject, and returns their numbers. Ids go on working.
+    /// Soft-deletes one or all versions of a subject, and returns their numbers. Their ids still resolve.
     pub async fn delete(&self, subject: &str, version: Option<i32>) -> Result<Vec<i32>, RegistryError> {
         self.delete_with(subject, version, "").await
     }
 
-    /// Removes for good what [`Registry::delete`] has hidden.
+    /// Permanently deletes versions that [`Registry::delete`] has soft-deleted.
     pub async fn purge(&self, subject: &str, version: Option<i32>) -> Result<Vec<i32>, RegistryError> {
         self.delete_with(subject, version, "?permanent=true").await
     }
@@ -367,7 +375,7 @@ impl Registry {
         Ok(config)
     }
 
-    /// The level that holds in the scope, be it its own or inherited.
+    /// Returns the scope's effective compatibility level, which may be inherited.
     pub async fn level(&self, scope: &str) -> Result<CompatibilityLevel, RegistryError> {
         let target = scoped("/config", scope) + "?defaultToGlobal=true";
         let config: Option<Config> = optional(self.get(target).await)?;
@@ -377,10 +385,11 @@ impl Registry {
             name = self.config("").await?.and_then(|mut config| config.remove("compatibilityLevel"));
         }
         let name = name.as_ref().and_then(Value::as_str).unwrap_or_default();
-        name.parse().map_err(|_| RegistryError::Garbled(format!("{self} names the unknown level '{name}'")))
+        name.parse()
+            .map_err(|_| RegistryError::MalformedResponse(format!("{self} names the unknown level '{name}'")))
     }
 
-    /// The level that a subject's next version must meet. For an alias, it is that of the subject that gets the version.
+    /// Returns the level that a subject's next version must meet. For an alias, this is the level of the alias target.
     pub async fn level_of_versions(&self, name: &str) -> Result<CompatibilityLevel, RegistryError> {
         match alias(self.config(name).await?.as_ref()) {
             Some(alias) => self.level(&subject::referenced(name, alias)).await,
@@ -388,7 +397,7 @@ impl Registry {
         }
     }
 
-    /// Changes the settings that `config` has. `None` removes all of the scope's own.
+    /// Updates the settings in `config`. `None` removes all of the scope's overrides.
     pub async fn set_config(&self, scope: &str, config: Option<&Config>) -> Result<(), RegistryError> {
         let target = scoped("/config", scope);
         let Some(config) = config else {
@@ -412,7 +421,8 @@ impl Registry {
         Ok(mode.map(|it| it.mode))
     }
 
-    /// Sets a mode, or removes the scope's own. `IMPORT` is forced: without that, a registry would refuse it or drop deleted versions.
+    /// Sets a mode, or removes the scope's override. Uses `force`, without which a registry would reject `IMPORT` or
+    /// drop deleted versions.
     pub async fn set_mode(&self, scope: &str, mode: Option<&str>) -> Result<(), RegistryError> {
         let target = scoped("/mode", scope);
         match mode {

@@ -10,7 +10,7 @@ pub fn split(subject: &str) -> (&str, &str) {
     }
 }
 
-/// The subject that a reference in a schema of `parent` means: without a context of its own, it has the parent's.
+/// Qualifies a subject that a schema of `parent` references. An unqualified subject inherits the parent's context.
 pub fn referenced(parent: &str, subject: &str) -> String {
     let (own_context, name) = split(subject);
     let names_context = name.len() < subject.len();
@@ -18,7 +18,7 @@ pub fn referenced(parent: &str, subject: &str) -> String {
     format!("{context}{name}")
 }
 
-/// What stands before the subjects of a context, from its name as people and `/contexts` write it.
+/// Converts a context name, as users or `/contexts` write it, to the prefix of its subjects.
 pub fn prefix_of_context(context: &str) -> String {
     match context.trim_matches(':').trim_start_matches('.') {
         "" => String::new(),

@@ -1,4 +1,4 @@
-//! A subject in one line, as `highwater schema list` and the page show it.
+//! One-line summaries of subjects, for `highwater schema list` and the web UI.
 
 use crate::{Deleted, Registry, RegistryError, in_parallel};
 use serde::Serialize;
@@ -6,24 +6,24 @@ use serde::Serialize;
 /// A subject and its latest version.
 #[derive(Debug, Serialize)]
 pub struct Summary {
-    /// Its name.
+    /// The subject's name.
     pub subject: String,
-    /// The type of its latest version.
+    /// The schema type of the latest version.
     #[serde(rename = "type")]
     pub kind: String,
-    /// How many versions it has.
+    /// The number of versions.
     pub versions: usize,
-    /// The number of the latest one.
+    /// The latest version number.
     pub latest_version: i32,
-    /// That version's id.
+    /// The schema id of the latest version.
     pub id: i32,
-    /// The level that holds for it.
+    /// The effective compatibility level.
     pub level: String,
-    /// Whether all of its versions are deleted. The other fields then tell of those.
+    /// Whether all versions are soft-deleted. The other fields then describe the deleted versions.
     pub is_deleted: bool,
 }
 
-/// The summaries of these subjects, without those that are gone meanwhile.
+/// Fetches the summaries of `subjects`, skipping any that no longer exist.
 pub async fn summaries(registry: &Registry, subjects: &[String]) -> Result<Vec<Summary>, RegistryError> {
     let mut calls = Vec::new();
     for subject in subjects {

@@ -1,25 +1,25 @@
-//! Whether a schema may follow the versions of its subject, and why not.
+//! Checks whether a schema is compatible with the versions of its subject.
 
 use crate::draft::{Draft, Drafts};
-use crate::review::{Earlier, Remark, Review};
+use crate::review::{Earlier, Review, ReviewFinding};
 use crate::{Registry, RegistryError};
 use highwater_schema::{CompatibilityLevel, Schema};
 use serde::Serialize;
 
-/// Whether a schema may follow others.
+/// The result of a compatibility check.
 #[derive(Debug, Serialize)]
 pub struct Verdict {
     pub is_compatible: bool,
     level: String,
-    /// The versions or the file that it was compared with.
+    /// The versions or the file that the schema was compared with.
     pub against: Vec<String>,
     /// The subject's version that has this schema already.
     pub registered_as: Option<i32>,
     #[serde(flatten)]
     pub review: Review,
-    /// The registry's own words, where it refuses what we would allow.
+    /// The registry's messages, if it rejects a schema that the local check accepts.
     objections: Vec<String>,
-    /// The imports that would get a new version. If one of them may not, neither may this schema.
+    /// The imports that would get a new version. An incompatible import makes this schema incompatible too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     imports: Vec<ImportVerdict>,
 }
@@ -46,13 +46,14 @@ impl Verdict {
         }
     }
 
-    /// The same with the rules for new schemas. If the last one breaks them too, its registry does not apply them.
+    /// Checks compatibility and the validation rules for new schemas. Skips validation if the latest earlier schema
+    /// fails it too, because its registry evidently does not enforce those rules.
     pub fn validated(level: CompatibilityLevel, new: &Schema, earlier: &[Earlier]) -> Self {
         let mut verdict = Self::of(level, new, earlier);
         let is_validated = earlier.last().is_none_or(|last| last.schema.validate().is_ok());
         if is_validated && let Err(invalid) = new.validate() {
             verdict.is_compatible = false;
-            verdict.review.problems.push(Remark {
+            verdict.review.problems.push(ReviewFinding {
                 against: "the rules for new schemas".to_owned(),
                 code: "INVALID_SCHEMA",
                 path: String::new(),
@@ -64,7 +65,7 @@ impl Verdict {
         verdict
     }
 
-    /// The verdict on a file with its imports, at `level` or else at that of each subject.
+    /// Checks a file and its imports at `level`, or by default at each subject's level.
     pub async fn of_all(
         registry: &Registry,
         drafts: &Drafts,
@@ -95,11 +96,11 @@ impl Verdict {
         Ok(Self::validated(level, &draft.schema, &registry.earlier(&draft.subject, level).await?))
     }
 
-    /// As the registry would answer a producer that registers this schema.
+    /// Predicts how the registry would respond to a producer that registers this schema.
     pub async fn of_subject(registry: &Registry, draft: &Draft) -> Result<Self, RegistryError> {
         let Draft { subject, definition, schema, .. } = draft;
         let level = registry.level_of_versions(subject).await?;
-        if draft.awaits_imports() {
+        if draft.has_pending_imports() {
             return Self::at_level(registry, draft, level).await;
         }
         if let Some(known) = registry.look_up(subject, definition, false).await? {
@@ -108,11 +109,11 @@ impl Verdict {
         let earlier = registry.earlier(subject, level).await?;
         let new = schema.clone();
         let mut verdict = registry.on_thread(move || Self::of(level, &new, &earlier)).await?;
-        // The registry has the last word: it may have other rules, or compare only within a compatibility group.
+        // The registry is authoritative: it may have other rules, or compare only within a compatibility group.
         let objections = match registry.objections(subject, definition).await {
             // Some registries check nothing for a subject without versions.
             Err(error) if verdict.against.is_empty() && error.is_not_found() => None,
-            answer => answer?,
+            response => response?,
         };
         match objections {
             None => verdict.review.warnings.append(&mut verdict.review.problems),
@@ -127,21 +128,21 @@ impl Verdict {
         Ok(verdict)
     }
 
-    /// The verdict in words, after those on the imports. `subject` is `None` between two files.
+    /// Formats the verdicts on the imports, then this one. `subject` is `None` when two files were compared.
     pub fn text(&self, file: &str, subject: Option<&str>) -> String {
         let imports: String =
             self.imports.iter().map(|it| it.verdict.text(&it.file, Some(&it.subject))).collect();
         format!("{imports}{}\n{}", self.headline(file, subject), self.details())
     }
 
-    /// With those of the imports.
+    /// Counts the warnings, including those about imports.
     pub fn warning_count(&self) -> usize {
         self.review.warnings.len() + self.imports.iter().map(|it| it.verdict.warning_count()).sum::<usize>()
     }
 
     /// A line for each problem and each warning.
     fn details(&self) -> String {
-        let line = |label: &str, remark: &Remark| match self.against.len() {
+        let line = |label: &str, remark: &ReviewFinding| match self.against.len() {
             1 => format!("  {label}: {}\n", remark.text),
             _ => format!("  {label} against {}: {}\n", remark.against, remark.text),
         };

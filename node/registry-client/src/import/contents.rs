@@ -1,29 +1,30 @@
-//! All that a registry holds: what `highwater schema export` writes, and what an import compares.
+//! A snapshot of a registry, which `highwater schema export` writes and an import compares.
 
 use super::gap::is_floor;
 use super::plan::IMPORT;
 use super::settings::Settings;
 use crate::{Definition, Deleted, Registry, RegistryError, Version, in_parallel, subject};
+use highwater_cluster_client::CliError;
 use highwater_schema::frame::SchemaId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The version of the file that [`Contents`] is written as.
+/// The format version of serialized [`Contents`].
 const FORMAT: u32 = 1;
-/// The context whose settings hold for all others. No registry lists it, and older ones do not know it.
+/// The context whose settings all others inherit. No registry lists it, and older ones do not support it.
 pub(super) const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
 
 /// A registry's schemas and settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Contents {
     format: u32,
-    /// Those of the whole registry. `None` leaves the target's alone.
+    /// The registry-wide settings. With `None`, an import leaves the target's settings unchanged.
     pub(super) global: Option<Settings>,
-    /// By prefix, such as `:.test:`.
+    /// The settings of each context, by prefix, such as `:.test:`.
     pub(super) contexts: BTreeMap<String, Settings>,
     pub(super) subjects: BTreeMap<String, Subject>,
-    /// The highest id that a context has assigned, by its prefix, if that schema is deleted permanently or hidden from the user.
-    /// Records may still carry it.
+    /// The highest id that a context has assigned, by its prefix, if that schema is deleted permanently or hidden from
+    /// the user. Records may still carry it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) max_ids: BTreeMap<String, i32>,
 }
@@ -32,7 +33,7 @@ pub struct Contents {
 pub(super) struct Subject {
     #[serde(flatten)]
     pub(super) settings: Settings,
-    /// In the order of their numbers.
+    /// Sorted by version number.
     pub(super) versions: Vec<Version>,
 }
 
@@ -56,9 +57,9 @@ impl Default for Contents {
 }
 
 impl Contents {
-    /// Reads a whole registry. Versions that `known` has from an earlier reading are not fetched again.
+    /// Reads a whole registry, reusing the versions in the earlier snapshot `known`.
     ///
-    /// `progress` hears how many subjects of how many are read.
+    /// `progress` receives the number of subjects read and the total.
     pub async fn read(
         registry: &Registry,
         known: &Self,
@@ -72,10 +73,11 @@ impl Contents {
         }
         for (context, highest) in highest_ids {
             let max = registry.max_id(&context, highest).await.unwrap_or(highest);
-            // No record carries the id that ends a gap. An id that has a schema is only newer than the reading.
+            // No record carries the id that ends a gap. An id that still resolves was registered after the subjects
+            // were read.
             if max > highest
                 && !is_floor(max)
-                && registry.meaning(&context, SchemaId::Id(max)).await?.is_none()
+                && registry.find_schema(&context, SchemaId::Id(max)).await?.is_none()
             {
                 contents.max_ids.insert(context, max);
             }
@@ -83,7 +85,7 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Reads of a target only what an import of `source` can touch.
+    /// Reads the part of `target` that an import of `source` can affect.
     pub(super) async fn read_target(
         target: &Registry,
         source: &Self,
@@ -92,20 +94,20 @@ impl Contents {
         let mut names = target.subjects(Deleted::Included).await?;
         names.retain(|name| source.subjects.contains_key(name));
         let mut present = Self::read_subjects(target, &names, known, &|_, _| {}).await?;
-        // No list has an alias without versions.
+        // Subject listings omit aliases without versions.
         let absent =
             Vec::from_iter(source.subjects.keys().filter(|name| !present.subjects.contains_key(*name)));
-        let mut readings = Vec::new();
+        let mut reads = Vec::new();
         for name in &absent {
-            readings.push(async move {
+            reads.push(async move {
                 match target.config(name).await {
-                    // A refusal comes again when the subject is written, and is told then.
+                    // The error recurs when the import writes the subject, which then reports it.
                     Err(error) if !error.concerns_all_calls() => Ok(None),
-                    answer => answer,
+                    response => response,
                 }
             });
         }
-        let configs = in_parallel(readings).await?;
+        let configs = in_parallel(reads).await?;
         for (name, config) in absent.into_iter().zip(configs) {
             let settings = Settings { config, ..Settings::default() };
             if settings.alias().is_some() {
@@ -134,15 +136,15 @@ impl Contents {
             Err(error) if error.concerns_all_calls() => return Err(error),
             _ => {}
         }
-        for some in names.chunks(SUBJECTS_PER_REPORT) {
-            let mut readings = Vec::new();
-            for name in some {
-                readings.push(read_subject(registry, name, known.subjects.get(name)));
+        for chunk in names.chunks(SUBJECTS_PER_REPORT) {
+            let mut reads = Vec::new();
+            for name in chunk {
+                reads.push(read_subject(registry, name, known.subjects.get(name)));
             }
-            contents.subjects.extend(some.iter().cloned().zip(in_parallel(readings).await?));
+            contents.subjects.extend(chunk.iter().cloned().zip(in_parallel(reads).await?));
             progress(contents.subjects.len(), names.len());
         }
-        // Somebody has deleted these for good since they were listed.
+        // Drop the subjects that were permanently deleted since the listing.
         contents.subjects.retain(|_, subject| !subject.versions.is_empty());
         Ok(contents)
     }
@@ -156,8 +158,10 @@ impl Contents {
         }
         for (name, subject) in &mut contents.subjects {
             subject.versions.sort_by_key(|it| it.version);
-            if let Some(twins) = subject.versions.windows(2).find(|pair| pair[0].version == pair[1].version) {
-                return Err(format!("it has version {} of {name} twice", twins[0].version));
+            if let Some(duplicates) =
+                subject.versions.windows(2).find(|pair| pair[0].version == pair[1].version)
+            {
+                return Err(format!("it has version {} of {name} twice", duplicates[0].version));
             }
         }
         Ok(contents)
@@ -168,17 +172,17 @@ impl Contents {
         serde_json::to_string_pretty(self).expect("it has only text as keys")
     }
 
-    /// How many subjects it has.
+    /// Returns the number of subjects.
     pub fn subject_count(&self) -> usize {
         self.subjects.len()
     }
 
-    /// How many versions it has, deleted ones included.
+    /// Returns the number of versions, including soft-deleted ones.
     pub fn version_count(&self) -> usize {
         self.subjects.values().map(|subject| subject.versions.len()).sum()
     }
 
-    /// The subjects that its schemas reference, and that it lacks.
+    /// Returns the subjects that the snapshot references but does not contain.
     pub fn missing_subjects(&self) -> BTreeSet<String> {
         let uses = self
             .subjects
@@ -192,13 +196,13 @@ impl Contents {
         self.global.as_ref()?.mode.as_deref()
     }
 
-    /// The same in a context of its own, such as `:.old:`, where its ids meet no others.
-    pub fn into_context(self, prefix: &str) -> Result<Self, String> {
+    /// Moves all subjects into a separate context, such as `:.old:`, where their ids cannot collide with others.
+    pub fn into_context(self, prefix: &str) -> Result<Self, CliError> {
         assert!(subject::split(prefix) == (prefix, "") && !prefix.is_empty(), "{prefix} is no context");
         if let Some(name) = self.subjects.keys().find(|name| !subject::split(name).0.is_empty()) {
-            return Err(format!(
+            return Err(CliError::new(format!(
                 "the source has contexts of its own, as in {name}, and their ids would meet"
-            ));
+            )));
         }
         let mut moved = Self::default();
         moved.max_ids.extend(self.max_ids.get("").map(|max| (prefix.to_owned(), *max)));
@@ -212,8 +216,8 @@ impl Contents {
         Ok(moved)
     }
 
-    /// Adds the versions that `before` had and this lacks, as deleted ones: an import removes nothing for good.
-    pub(super) fn keep_vanished(&mut self, before: &Self) {
+    /// Adds the versions that only `before` has as soft-deleted versions, because an import never deletes permanently.
+    pub(super) fn retain_purged(&mut self, before: &Self) {
         for (name, old) in &before.subjects {
             let subject = self.subjects.entry(name.clone()).or_default();
             let vanished = old.versions.iter().filter(|it| subject.version(it.version).is_none());
@@ -223,7 +227,8 @@ impl Contents {
         }
     }
 
-    /// The highest id of each context's versions, by its prefix. The default context is always there, with 0 if it is empty.
+    /// The highest id of each context's versions, by its prefix. The default context is always there, with 0 if it is
+    /// empty.
     pub(super) fn highest_ids(&self) -> BTreeMap<String, i32> {
         let mut ids = BTreeMap::from([(String::new(), 0)]);
         for (name, subject) in &self.subjects {
@@ -233,7 +238,7 @@ impl Contents {
         ids
     }
 
-    /// The same without the modes of the registry and its contexts, so that a target keeps its own.
+    /// Clears the modes of the registry and its contexts, so that a target keeps its own.
     pub(super) fn without_shared_modes(mut self) -> Self {
         for settings in self.global.iter_mut().chain(self.contexts.values_mut()) {
             settings.mode = None;
@@ -241,15 +246,15 @@ impl Contents {
         self
     }
 
-    /// The same with the settings and deletions of `target`, so that an import only adds what that lacks.
-    pub(super) fn yielding_to(mut self, target: &Self) -> Self {
+    /// Adopts the settings and deletions of `target`, so that an import only adds what the target lacks.
+    pub(super) fn with_overrides_from(mut self, target: &Self) -> Self {
         self.global = None;
         self.contexts.retain(|prefix, _| !target.contexts.contains_key(prefix));
         for (name, subject) in &mut self.subjects {
             let Some(present) = target.subjects.get(name).filter(|it| !it.versions.is_empty()) else {
                 continue;
             };
-            // An import that was interrupted has left this mode, and has not got to the settings.
+            // The mode `IMPORT` means that an import was interrupted before it copied the settings.
             if present.settings.mode.as_deref() != Some(IMPORT) {
                 subject.settings.clone_from(&present.settings);
             }
@@ -288,19 +293,17 @@ async fn read_subject(
     let mut is_known_confirmed = false;
     let mut versions = Vec::new();
     for number in numbers.into_iter().rev() {
-        let remembered = known.and_then(|known| known.version(number));
-        let version = match remembered {
+        let cached = known.and_then(|known| known.version(number));
+        let version = match cached {
             Some(version) if is_known_confirmed => version.clone(),
             _ => match registry.version(name, Some(number), Deleted::Included).await {
                 Err(error) if error.is_not_found() => continue,
                 fetched => fetched?,
             },
         };
-        // A subject that was deleted for good begins at version 1 again, so the newest known version is fetched to be sure.
-        match remembered {
-            Some(remembered)
-                if remembered.id == version.id && remembered.definition == version.definition =>
-            {
+        // A permanently deleted subject restarts at version 1, so validate the cache by refetching its newest version.
+        match cached {
+            Some(cached) if cached.id == version.id && cached.definition == version.definition => {
                 is_known_confirmed = true;
             }
             Some(_) => known = None,

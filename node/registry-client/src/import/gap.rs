@@ -1,7 +1,8 @@
-//! Keeps the ids that our registry assigns far above those of a source: a mirror's goes on assigning its own, and an
-//! import may have left some out.
+//! Keeps the ids that the target assigns far above the source's. A mirror's source continues to assign ids, and an
+//! import may have skipped some.
 //!
-//! A registry never assigns an id below one that it has had. So a schema is imported with a high id, and deleted permanently.
+//! A registry never assigns an id below its highest so far. Importing a schema with a high id and deleting it
+//! permanently therefore creates a gap.
 
 use super::Contents;
 use super::plan::IMPORT;
@@ -9,14 +10,14 @@ use crate::{Registry, RegistryError, Version};
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// The least number of ids that are left to the source.
+/// The minimum number of ids reserved for the source.
 const GAP: i32 = 100_000;
-/// Two registries that mirror each other push each other's ids up. That ends here, long before the ids run out.
+/// Two registries that mirror each other push each other's ids up. This limit stops them long before ids run out.
 const SOURCE_ID_MAX: i32 = 1_000_000_000;
-/// The subject that has the high id for a moment.
+/// The temporary subject that holds the high id.
 pub(super) const GAP_SUBJECT: &str = "__highwater_mirror_gap";
 
-/// The id above which our registry assigns its own, by the prefix of the context.
+/// The id above which the target assigns new ids, by context prefix.
 #[derive(Debug, Default)]
 pub(super) struct Gaps(BTreeMap<String, i32>);
 
@@ -26,14 +27,14 @@ impl Gaps {
         self.0.get(context).is_some_and(|floor| *floor >= id)
     }
 
-    /// Makes our registry assign only ids above `floor`.
+    /// Makes the target assign only ids above `floor`.
     pub(super) async fn make(
         &mut self,
-        ours: &Registry,
+        target: &Registry,
         context: &str,
         floor: i32,
     ) -> Result<(), RegistryError> {
-        use_up(ours, context, floor).await?;
+        consume_id(target, context, floor).await?;
         self.0.insert(context.to_owned(), floor);
         Ok(())
     }
@@ -43,21 +44,22 @@ impl Gaps {
         &mut self,
         source: &Registry,
         contents: &Contents,
-        ours: &Registry,
+        target: &Registry,
     ) -> Result<(), RegistryError> {
         for (context, highest) in contents.highest_ids() {
             if self.0.get(&context).is_some_and(|floor| floor - GAP >= highest) {
                 continue;
             }
-            // The source may have a gap of its own, from an earlier move.
+            // The source may have a gap of its own, from an earlier migration.
             let highest = source.max_id(&context, highest).await.unwrap_or(0).max(highest);
             if highest > SOURCE_ID_MAX {
                 continue;
             }
             let floor = floor_above(highest);
-            match self.make(ours, &context, floor).await {
+            match self.make(target, &context, floor).await {
                 Err(error) if error.concerns_all_calls() => return Err(error),
-                // A registry that refuses is past this id already, or is read-only and assigns none. The next copy tries again.
+                // A registry that refuses is past this id already, or is read-only and assigns none. The next copy
+                // tries again.
                 _ => {}
             }
         }
@@ -75,19 +77,19 @@ pub(super) const fn is_floor(id: i32) -> bool {
     id > GAP && id % GAP == 0
 }
 
-/// Can be repeated, and then also removes what an interrupted call has left.
-async fn use_up(ours: &Registry, context: &str, id: i32) -> Result<(), RegistryError> {
+/// Consumes `id` with a temporary schema. Safe to retry: a retry also cleans up after an interrupted call.
+async fn consume_id(target: &Registry, context: &str, id: i32) -> Result<(), RegistryError> {
     let name = format!("{context}{GAP_SUBJECT}");
     let schema = json!({ "type": "fixed", "name": GAP_SUBJECT, "size": 1 }).to_string();
     let version = json!({ "version": id, "id": id, "schema": schema });
     let version: Version = serde_json::from_value(version).expect("the other fields have defaults");
-    ours.set_mode(&name, Some(IMPORT)).await?;
+    target.set_mode(&name, Some(IMPORT)).await?;
     let used = async {
-        ours.import_version(&name, &version).await?;
-        ours.delete(&name, None).await?;
-        ours.purge(&name, None).await
+        target.import_version(&name, &version).await?;
+        target.delete(&name, None).await?;
+        target.purge(&name, None).await
     };
     let used = used.await;
-    ours.set_mode(&name, None).await?;
+    target.set_mode(&name, None).await?;
     used.map(drop)
 }

@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 /// The prefix of the deleted subjects that each hold one id of a conflicting subject.
 const ID_SUBJECT_PREFIX: &str = "__highwater_mirror_id_";
 
-/// A subject without versions, which has a mode for a moment.
+/// A subject without versions whose mode is set briefly, to detect whether the source is the local registry.
 const PROBE_SUBJECT: &str = "__highwater_mirror_probe";
 
-/// Makes the copier from the registry at `urls` into a node's own.
+/// Creates a copier from the registry at `urls` to the local node's registry.
 pub fn open_registry(
     urls: &str,
     settings: &ConfigMap,
@@ -27,7 +27,7 @@ pub fn open_registry(
         source: Registry::at(Remote::new(urls, settings)?),
         import: Import::new(Registry::of_node(own)),
         contents: Contents::default(),
-        seen: Glance::default(),
+        seen: Fingerprint::default(),
         copied: None,
     }))
 }
@@ -37,36 +37,37 @@ struct Copier {
     import: Import,
     /// The source, as it was last read.
     contents: Contents,
-    /// The newest glance, and the one that came before the last copy.
-    seen: Glance,
-    copied: Option<Glance>,
+    /// The latest fingerprint. `copied` holds the one that preceded the last copy.
+    seen: Fingerprint,
+    copied: Option<Fingerprint>,
 }
 
-/// What two calls show of a registry.
+/// A summary of a registry for change detection, which costs two requests.
 #[derive(Clone, Default)]
-struct Glance {
+struct Fingerprint {
     subjects: Vec<String>,
-    /// The id behind the highest known one, if the registry has it.
+    /// The id after the highest known one, if the registry has assigned it.
     next_id: Option<i32>,
 }
 
 impl Copier {
-    /// Whether the source shows a change that is made in our registry. Addresses do not tell, because of proxies and aliases.
-    async fn shows_our_change(&self) -> Result<bool, RegistryError> {
-        let ours = &self.import.target;
-        ours.set_mode(PROBE_SUBJECT, Some(IMPORT)).await?;
+    /// Whether a change to the local registry appears in the source. Proxies and aliases make comparing addresses
+    /// unreliable.
+    async fn is_source_local(&self) -> Result<bool, RegistryError> {
+        let local = &self.import.target;
+        local.set_mode(PROBE_SUBJECT, Some(IMPORT)).await?;
         let meanwhile = self.source.mode(PROBE_SUBJECT).await;
-        ours.set_mode(PROBE_SUBJECT, None).await?;
+        local.set_mode(PROBE_SUBJECT, None).await?;
         Ok(meanwhile?.as_deref() == Some(IMPORT)
             && self.source.mode(PROBE_SUBJECT).await?.as_deref() != Some(IMPORT))
     }
 
-    async fn glance(&mut self) -> Result<bool, RegistryError> {
+    async fn poll_source(&mut self) -> Result<bool, RegistryError> {
         let subjects = self.source.subjects(Deleted::Included).await?;
         let next_id = self.contents.highest_ids()[""].saturating_add(1);
-        let next_id = self.source.meaning("", SchemaId::Id(next_id)).await?.is_some().then_some(next_id);
-        self.seen = Glance { subjects, next_id };
-        // An id that no readable subject has stays the next one, and is news only once.
+        let next_id = self.source.find_schema("", SchemaId::Id(next_id)).await?.is_some().then_some(next_id);
+        self.seen = Fingerprint { subjects, next_id };
+        // An id that belongs to no readable subject remains the next id, so count it as an update only once.
         Ok(self.copied.as_ref().is_none_or(|copied| {
             copied.subjects != self.seen.subjects || (next_id.is_some() && next_id != copied.next_id)
         }))
@@ -78,11 +79,11 @@ impl Copier {
         self.contents.subjects.retain(|name, _| !name.ends_with(GAP_SUBJECT));
         self.import.gaps.keep(&self.source, &self.contents, &self.import.target).await?;
         self.import.topics = topics;
-        // People close the old registry for the move. That must not close the new one.
-        let wanted = self.contents.clone().without_shared_modes();
-        // Somebody may have changed our registry, although the source is as before.
+        // Operators make the source read-only for a migration. The target must remain writable.
+        let desired = self.contents.clone().without_shared_modes();
+        // The target may have changed even if the source has not.
         self.import.is_complete = false;
-        let failed = self.import.run(wanted, &|_, _| {}).await?.failed;
+        let failed = self.import.run(desired, &|_, _| {}).await?.failed;
         self.import_conflicting_ids(&failed).await?;
         self.copied = Some(self.seen.clone());
         let conflict = |(name, reason): (&String, &String)| SchemaConflict {
@@ -120,7 +121,7 @@ impl Copier {
 
     async fn import_id(&self, context: &str, version: &Version) -> Result<(), RegistryError> {
         let target = &self.import.target;
-        if target.meaning(context, SchemaId::Id(version.id)).await?.is_some() {
+        if target.find_schema(context, SchemaId::Id(version.id)).await?.is_some() {
             return Ok(());
         }
         let name = format!("{context}{ID_SUBJECT_PREFIX}{}", version.id);
@@ -134,30 +135,31 @@ impl Copier {
         imported.map(drop)
     }
 
-    /// What the last import has left as it was here, although the source has it otherwise.
+    /// Lists the subjects and settings in which the last import left the target different from the source.
     fn deviations(&self) -> Vec<String> {
-        let Import { wanted, present, topics, .. } = &self.import;
+        let Import { desired, present, topics, .. } = &self.import;
         let mut names = Vec::new();
         let level = |it: &Contents| it.global.as_ref()?.config.as_ref()?.get("compatibilityLevel").cloned();
-        if !topics.is_registry_following() && level(wanted) != level(present) {
+        if !topics.is_registry_following() && level(desired) != level(present) {
             names.push("the global level".to_owned());
         }
-        for (name, ours) in &present.subjects {
-            let Some(theirs) = wanted.subjects.get(name) else { continue };
+        for (name, local) in &present.subjects {
+            let Some(remote) = desired.subjects.get(name) else { continue };
             let is_retained = !self.import.is_following(name);
-            let has_other_version = ours.versions.iter().any(|our| match theirs.version(our.version) {
-                Some(their) => is_retained && their.deleted != our.deleted,
-                None => !our.deleted,
-            });
-            // What the source has deleted permanently stays here, because copied records may use it.
+            let has_other_version =
+                local.versions.iter().any(|local_version| match remote.version(local_version.version) {
+                    Some(remote_version) => is_retained && remote_version.deleted != local_version.deleted,
+                    None => !local_version.deleted,
+                });
+            // The target retains versions that the source has permanently deleted, because copied records may use them.
             let at_source = self.contents.subjects.get(name);
-            let has_vanished = theirs.versions.iter().any(|it| {
-                ours.version(it.version).is_some()
+            let has_vanished = remote.versions.iter().any(|it| {
+                local.version(it.version).is_some()
                     && at_source.and_then(|subject| subject.version(it.version)).is_none()
             });
             if has_other_version
                 || has_vanished
-                || (is_retained && ours.settings.config != theirs.settings.config)
+                || (is_retained && local.settings.config != remote.settings.config)
             {
                 names.push(name.clone());
             }
@@ -168,11 +170,11 @@ impl Copier {
 
 impl SchemaCopier for Copier {
     fn has_updates(&mut self) -> RegistryFuture<'_, Result<bool, String>> {
-        Box::pin(async move { self.glance().await.map_err(|error| error.to_string()) })
+        Box::pin(async move { self.poll_source().await.map_err(|error| error.to_string()) })
     }
 
     fn is_local(&self) -> RegistryFuture<'_, bool> {
-        Box::pin(async move { self.shows_our_change().await.unwrap_or(false) })
+        Box::pin(async move { self.is_source_local().await.unwrap_or(false) })
     }
 
     fn copy(&mut self, topics: TargetTopics) -> RegistryFuture<'_, Result<SchemaReport, String>> {

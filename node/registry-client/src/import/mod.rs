@@ -1,7 +1,7 @@
 //! Copies one registry into another, with ids, versions, deleted versions, levels, modes and contexts.
 //!
-//! Read the source with [`Contents::read`], and give it to [`Import::run`]. To follow a source, do both again and again with the
-//! same [`Import`]. The target keeps the subjects that only it has, and loses nothing for good.
+//! Read the source with [`Contents::read`], and pass it to [`Import::run`]. To follow a source, repeat both with the
+//! same [`Import`]. The target keeps its additional subjects, and an import deletes none of its schemas permanently.
 
 mod contents;
 mod gap;
@@ -22,14 +22,14 @@ use pass::{Effect, Pass};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Makes one target hold what its source holds.
+/// Synchronizes one target registry with its source.
 #[derive(Debug)]
 pub struct Import {
     target: Registry,
-    /// What the target had of the source when it was last read.
+    /// The latest snapshot of the part of the target that the import affects.
     present: Contents,
     /// The source of the last run.
-    wanted: Contents,
+    desired: Contents,
     /// Whether the last run has left nothing to do.
     is_complete: bool,
     /// For a mirror, the topics that decide where the target keeps its settings and deletions.
@@ -49,49 +49,50 @@ pub struct Changes {
     /// A line for each setting or mode in which the target differed from the source, with both values.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<String>,
-    /// Subjects that were not copied whole, each with the reason.
+    /// Subjects that were not copied completely, each with the reason.
     pub failed: BTreeMap<String, String>,
-    /// For each context, by its prefix, in which ids of the source were not copied: new schemas get ids above this one.
+    /// The id above which new schemas get their ids, by prefix, for each context in which source ids were not copied.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub new_ids_above: BTreeMap<String, i32>,
 }
 
 impl Import {
-    /// Nothing happens yet.
+    /// Creates an import without contacting the target.
     pub fn new(target: Registry) -> Self {
         Self {
             target,
             present: Contents::default(),
-            wanted: Contents::default(),
+            desired: Contents::default(),
             is_complete: false,
             topics: TargetTopics::default(),
             gaps: Gaps::default(),
         }
     }
 
-    /// What [`Import::run`] would change. Only the run itself finds ids whose schemas the target has deleted permanently.
+    /// What [`Import::run`] would change. Only the run itself finds ids whose schemas the target has deleted
+    /// permanently.
     pub async fn preview(&self, source: &Contents) -> Result<Changes, RegistryError> {
         let present = Contents::read_target(&self.target, source, &self.present).await?;
         Pass::new(&self.target, source, &present, Effect::Preview).run(&mut Gaps::default(), &|_, _| {}).await
     }
 
-    /// Changes the target. After an error, or if it is dropped halfway, the next run goes on.
+    /// Applies `source` to the target. After an error or cancellation, the next run resumes the work.
     ///
-    /// `progress` hears how many steps of how many are done.
+    /// `progress` receives the number of completed steps and the total.
     pub async fn run(
         &mut self,
         mut source: Contents,
         progress: &(dyn Fn(usize, usize) + Sync),
     ) -> Result<Changes, RegistryError> {
-        source.keep_vanished(&self.wanted);
-        if self.is_complete && source == self.wanted {
+        source.retain_purged(&self.desired);
+        if self.is_complete && source == self.desired {
             return Ok(Changes::default());
         }
         self.is_complete = false;
-        self.wanted = source;
-        self.present = Contents::read_target(&self.target, &self.wanted, &self.present).await?;
-        let wanted = &self.permitted_contents();
-        let changes = Pass::new(&self.target, wanted, &self.present, Effect::Write)
+        self.desired = source;
+        self.present = Contents::read_target(&self.target, &self.desired, &self.present).await?;
+        let desired = &self.permitted_contents();
+        let changes = Pass::new(&self.target, desired, &self.present, Effect::Write)
             .run(&mut self.gaps, progress)
             .await?;
         self.is_complete = changes.failed.is_empty();
@@ -106,10 +107,10 @@ impl Import {
     fn permitted_contents(&self) -> Contents {
         let mut retained = self.present.clone();
         retained.subjects.retain(|name, _| !self.is_following(name));
-        let mut permitted = self.wanted.clone().yielding_to(&retained);
+        let mut permitted = self.desired.clone().with_overrides_from(&retained);
         if self.topics.is_registry_following() {
-            permitted.global.clone_from(&self.wanted.global);
-            permitted.contexts.clone_from(&self.wanted.contexts);
+            permitted.global.clone_from(&self.desired.global);
+            permitted.contexts.clone_from(&self.desired.contexts);
         }
         permitted
     }

@@ -1,4 +1,4 @@
-//! Takes the steps of a plan, and verifies that each id and GUID means in the target what it means in the source.
+//! Executes a plan, and verifies that each id and GUID denotes the same schema in the target as in the source.
 //!
 //! A preview makes the same checks and leaves out the writes, so that it promises no more than a run does.
 
@@ -22,16 +22,16 @@ pub(super) enum Effect {
 pub(super) struct Pass<'a> {
     target: &'a Registry,
     source: &'a Contents,
-    /// What the target had of the source before.
+    /// The relevant part of the target before this pass.
     present: &'a Contents,
     effect: Effect,
     changes: Changes,
-    /// What this pass has added, by context and id, and by GUID. A preview cannot ask the target for it.
+    /// The versions that a preview would have added, by context and id, and by GUID. The target cannot resolve them.
     added: BTreeMap<(&'a str, SchemaId), &'a Version>,
     /// The highest id that the target is known to have in each context.
     highest: BTreeMap<String, i32>,
-    /// Subjects with a version that has the source's id and not its GUID. This holds back no other version.
-    other_guids: BTreeMap<&'a str, String>,
+    /// Subjects with a version whose id matches the source but whose GUID does not. A mismatch blocks no other version.
+    guid_mismatches: BTreeMap<&'a str, String>,
 }
 
 impl<'a> Pass<'a> {
@@ -49,7 +49,7 @@ impl<'a> Pass<'a> {
             changes: Changes::default(),
             added: BTreeMap::new(),
             highest: present.highest_ids(),
-            other_guids: BTreeMap::new(),
+            guid_mismatches: BTreeMap::new(),
         }
     }
 
@@ -59,12 +59,13 @@ impl<'a> Pass<'a> {
         progress: &(dyn Fn(usize, usize) + Sync),
     ) -> Result<Changes, RegistryError> {
         let Plan { steps, conflicts } = Plan::of(self.source, self.present);
-        for (name, why) in conflicts {
-            self.fail(name, why);
+        for (name, reason) in conflicts {
+            self.fail(name, reason);
         }
         self.compare_settings();
         self.compare_present_guids();
-        // The settings come last. They may open the target for producers, or close it for us, so the gaps come before them.
+        // Settings come last, after the gaps: they may open the target to producers, or make it read-only for the
+        // import.
         let (versions, settings) =
             steps.split_at(steps.partition_point(|step| !matches!(step, Step::Config(..) | Step::Mode(..))));
         for (done, step) in (1..).zip(versions) {
@@ -76,21 +77,21 @@ impl<'a> Pass<'a> {
             self.attempt(step).await?;
             progress(done, steps.len());
         }
-        for (name, why) in std::mem::take(&mut self.other_guids) {
-            self.fail(name, why);
+        for (name, reason) in std::mem::take(&mut self.guid_mismatches) {
+            self.fail(name, reason);
         }
         Ok(self.changes)
     }
 
-    /// The first reason of a scope counts.
-    fn fail(&mut self, scope: &str, why: String) {
-        self.changes.failed.entry(scope.to_owned()).or_insert(why);
+    /// Records a failure. Each scope keeps only its first reason.
+    fn fail(&mut self, scope: &str, reason: String) {
+        self.changes.failed.entry(scope.to_owned()).or_insert(reason);
     }
 
-    /// Takes a step. A refusal concerns one subject, and the others go on.
+    /// Executes a step. A rejection fails only that step's scope, and the pass continues.
     async fn attempt(&mut self, step: &Step<'a>) -> Result<(), RegistryError> {
         if let Step::Register(name, version) = step
-            && self.holds_back(name, version)
+            && self.should_skip(name, version)
         {
             return Ok(());
         }
@@ -116,9 +117,9 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// Whether a version must stay out, because an earlier one or one that it uses has failed. In the target, its reference could
-    /// lead to another schema.
-    fn holds_back(&mut self, name: &str, version: &Version) -> bool {
+    /// Whether to skip a version because an earlier version or a referenced subject has failed. In the target, the
+    /// reference could resolve to a different schema.
+    fn should_skip(&mut self, name: &str, version: &Version) -> bool {
         let uses = version.definition.uses(name);
         if let Some((used, _)) = uses.iter().find(|(used, _)| self.changes.failed.contains_key(used)) {
             self.fail(name, format!("version {} uses {used}, which was not imported", version.version));
@@ -138,87 +139,84 @@ impl<'a> Pass<'a> {
         }
     }
 
-    async fn register(&mut self, name: &'a str, wanted: &'a Version) -> Result<(), RegistryError> {
+    async fn register(&mut self, name: &'a str, desired: &'a Version) -> Result<(), RegistryError> {
         let context = subject::split(name).0;
-        let mut copy = self.without_second_meaning(name, wanted).await?;
+        let mut copy = self.check_identity(name, desired).await?;
         self.check_storable(name, &copy).await?;
         if self.effect == Effect::Write {
             let id = self.target.import_version(name, &copy).await?;
-            if id != wanted.id {
+            if id != desired.id {
                 return Err(RegistryError::Invalid(format!("the target knows this schema by id {id}")));
             }
-            copy = self.target.version(name, Some(wanted.version), Deleted::Included).await?;
-            if copy.id != wanted.id {
+            copy = self.target.version(name, Some(desired.version), Deleted::Included).await?;
+            if copy.id != desired.id {
                 return Err(RegistryError::Invalid(format!("the target has stored it with id {}", copy.id)));
             }
         }
-        self.compare_guids(name, wanted, &copy);
-        self.note_id(context, wanted.id);
+        self.compare_guids(name, desired, &copy);
+        self.record_id(context, desired.id);
         if self.effect == Effect::Preview {
-            self.added.entry((context, SchemaId::Id(wanted.id))).or_insert(wanted);
-            self.added.extend(guid_of(wanted).map(|guid| (("", guid), wanted)));
+            self.added.entry((context, SchemaId::Id(desired.id))).or_insert(desired);
+            self.added.extend(guid_of(desired).map(|guid| (("", guid), desired)));
         }
         Ok(())
     }
 
-    /// The version as it is to be sent, unless its id or GUID means another schema. Not every registry checks that itself.
-    async fn without_second_meaning(
-        &mut self,
-        name: &'a str,
-        wanted: &Version,
-    ) -> Result<Version, RegistryError> {
+    /// Returns the version to send. Fails if its id or GUID denotes another schema in the target, which not every
+    /// registry checks.
+    async fn check_identity(&mut self, name: &'a str, desired: &Version) -> Result<Version, RegistryError> {
         let context = subject::split(name).0;
         let source = self.source;
         let is_same = |other: &Definition| {
-            contract(other) == contract(&wanted.definition)
-                && is_same_schema(name, (source, &wanted.definition), (source, other))
+            contract(other) == contract(&desired.definition)
+                && is_same_schema(name, (source, &desired.definition), (source, other))
         };
         let taken = |what: &str| RegistryError::Invalid(format!("its {what} means another schema here"));
-        if let Some((definition, guid)) = self.meaning(context, SchemaId::Id(wanted.id)).await? {
-            self.note_id(context, wanted.id);
+        if let Some((definition, guid)) = self.find_schema(context, SchemaId::Id(desired.id)).await? {
+            self.record_id(context, desired.id);
             if !is_same(&definition) {
                 return Err(taken("id"));
             }
-            // The target takes the id only with the spelling that it has.
-            return Ok(Version { guid, definition, ..*wanted });
+            // The target accepts an existing id only with the exact text that it stores.
+            return Ok(Version { guid, definition, ..*desired });
         }
-        if let Some(guid) = guid_of(wanted)
-            && let Some((definition, _)) = self.meaning("", guid).await?
-            && definition.schema != wanted.definition.schema
+        if let Some(guid) = guid_of(desired)
+            && let Some((definition, _)) = self.find_schema("", guid).await?
+            && definition.schema != desired.definition.schema
             && !is_same(&definition)
         {
             return Err(taken("GUID"));
         }
-        Ok(wanted.clone())
+        Ok(desired.clone())
     }
 
-    /// The schema that has this name in the target, and its GUID.
-    async fn meaning(
+    /// Returns the schema that this id or GUID denotes in the target, and its GUID.
+    async fn find_schema(
         &self,
         context: &'a str,
         name: SchemaId,
     ) -> Result<Option<(Definition, Option<String>)>, RegistryError> {
-        let found = self.target.meaning(context, name).await?.map(|it| (it.definition, it.guid));
+        let found = self.target.find_schema(context, name).await?.map(|it| (it.definition, it.guid));
         Ok(found
             .or_else(|| self.added.get(&(context, name)).map(|it| (it.definition.clone(), it.guid.clone()))))
     }
 
-    /// Refuses what the target cannot store even as it is.
+    /// Rejects a version that the target cannot store even verbatim.
     async fn check_storable(&self, name: &str, version: &Version) -> Result<(), RegistryError> {
-        let refuse = |why: String| Err(RegistryError::Invalid(why));
+        let refuse = |reason: String| Err(RegistryError::Invalid(reason));
         let definition = &version.definition;
         if version.id < 0 || version.version < 1 || definition.schema.trim().is_empty() {
             return refuse("it needs a schema, an id from 0 and a version from 1".to_owned());
         }
-        // Somebody else's registry has its own types and limits.
-        let is_ours = self.target.url().is_none();
-        if is_ours && let Err(why) = Subject::parse(name).validate() {
-            return refuse(format!("the subject's name cannot be used: {why}"));
+        // An external registry has its own types and limits.
+        let is_local = self.target.url().is_none();
+        if is_local && let Err(reason) = Subject::parse(name).validate() {
+            return refuse(format!("the subject's name cannot be used: {reason}"));
         }
-        if is_ours && definition.type_name().parse::<SchemaType>().is_err() {
+        if is_local && definition.type_name().parse::<SchemaType>().is_err() {
             return refuse(format!("schemas of type {} are unknown", definition.type_name()));
         }
-        if is_ours && definition.schema.len() > SCHEMA_BYTES_MAX {
+        if is_local && definition.schema.len() > SCHEMA_BYTES_MAX {
             return refuse(format!("it has more than {SCHEMA_BYTES_MAX} bytes"));
         }
         for (used, number) in definition.uses(name) {
@@ -231,21 +229,22 @@ impl<'a> Pass<'a> {
             if !is_copied
                 && let Err(error) = self.target.version(&used, Some(number), Deleted::Included).await
             {
-                let why = format!("it uses version {number} of {used}, which neither registry has");
-                return if error.is_not_found() { refuse(why) } else { Err(error) };
+                let reason = format!("it uses version {number} of {used}, which neither registry has");
+                return if error.is_not_found() { refuse(reason) } else { Err(error) };
             }
         }
         Ok(())
     }
 
-    /// Users rely on the settings that the target has, so each that differs is named.
+    /// Reports every setting that differs, because users rely on the target's current settings.
     fn compare_settings(&mut self) {
         let scopes = self.present.contexts.keys().chain(self.present.subjects.keys()).map(String::as_str);
         for scope in std::iter::once("").chain(scopes) {
             if !self.changes.failed.contains_key(scope)
-                && let Some((wanted, present)) = self.source.settings(scope).zip(self.present.settings(scope))
+                && let Some((desired, present)) =
+                    self.source.settings(scope).zip(self.present.settings(scope))
             {
-                self.changes.settings.extend(differences(scope, wanted, present));
+                self.changes.settings.extend(differences(scope, desired, present));
             }
         }
     }
@@ -253,49 +252,51 @@ impl<'a> Pass<'a> {
     fn compare_present_guids(&mut self) {
         for (name, subject) in &self.present.subjects {
             for copy in &subject.versions {
-                if let Some(wanted) = self.source.subjects.get(name).and_then(|it| it.version(copy.version)) {
-                    self.compare_guids(name, wanted, copy);
+                if let Some(desired) = self.source.subjects.get(name).and_then(|it| it.version(copy.version))
+                {
+                    self.compare_guids(name, desired, copy);
                 }
             }
         }
     }
 
     /// Older registries have no GUIDs, and then there is nothing to compare.
-    fn compare_guids(&mut self, name: &'a str, wanted: &Version, copy: &Version) {
-        if let (Some(theirs), Some(ours)) = (guid_of(wanted), guid_of(copy))
-            && theirs != ours
+    fn compare_guids(&mut self, name: &'a str, desired: &Version, copy: &Version) {
+        if let (Some(source_guid), Some(target_guid)) = (guid_of(desired), guid_of(copy))
+            && source_guid != target_guid
         {
-            let Version { version, id, .. } = wanted;
-            self.other_guids.entry(name).or_insert_with(|| {
+            let Version { version, id, .. } = desired;
+            self.guid_mismatches.entry(name).or_insert_with(|| {
                 format!(
-                    "version {version} (id {id}) has GUID {ours} here and {theirs} in the source, so records that carry the \
+                    "version {version} (id {id}) has GUID {target_guid} here and {source_guid} in the source, so records that carry the \
                      GUID cannot be read"
                 )
             });
         }
     }
 
-    fn note_id(&mut self, context: &str, id: i32) {
+    fn record_id(&mut self, context: &str, id: i32) {
         let highest = self.highest.entry(context.to_owned()).or_default();
         *highest = id.max(*highest);
     }
 
-    /// A registry assigns ids above its highest. If the source has assigned higher ones, a gap keeps those free for a later run.
+    /// A registry assigns ids above its highest. If the source has assigned higher ones, a gap keeps those free for a
+    /// later run.
     async fn keep_missing_ids_free(&mut self, gaps: &mut Gaps) -> Result<(), RegistryError> {
         let mut assigned = self.source.highest_ids();
         for (context, max) in &self.source.max_ids {
             let highest = assigned.entry(context.clone()).or_default();
             *highest = (*highest).max(*max);
         }
-        for (context, theirs) in assigned {
-            let ours = self.highest.get(&context).copied().unwrap_or(0);
-            let is_past = ours >= theirs
-                || gaps.covers(&context, theirs)
-                || self.target.max_id(&context, ours.max(1)).await >= Some(theirs);
+        for (context, source_id) in assigned {
+            let target_id = self.highest.get(&context).copied().unwrap_or(0);
+            let is_past = target_id >= source_id
+                || gaps.covers(&context, source_id)
+                || self.target.max_id(&context, target_id.max(1)).await >= Some(source_id);
             if is_past {
                 continue;
             }
-            let floor = floor_above(theirs);
+            let floor = floor_above(source_id);
             let made = match self.effect {
                 Effect::Preview => Ok(()),
                 Effect::Write => gaps.make(self.target, &context, floor).await,
@@ -306,7 +307,7 @@ impl<'a> Pass<'a> {
                 }
                 Err(error) if error.concerns_all_calls() => return Err(error),
                 Err(error) => {
-                    self.fail(&context, format!("the ids up to {theirs} cannot be kept free: {error}"));
+                    self.fail(&context, format!("the ids up to {source_id} cannot be kept free: {error}"));
                 }
             }
         }

@@ -1,5 +1,5 @@
-//! The steps that make a target hold what a source holds. The plan follows from the two alone, so an import that was interrupted
-//! needs no notes to go on.
+//! Plans the steps that synchronize a target with a source. The plan depends only on their contents, so an interrupted
+//! import can resume without a checkpoint.
 
 use super::contents::{Contents, GLOBAL_CONTEXT, Subject};
 use super::settings::{MODE, NO_SETTINGS};
@@ -14,7 +14,7 @@ const READONLY_OVERRIDE: &str = "READONLY_OVERRIDE";
 pub(super) enum Step<'a> {
     /// Sets the mode `IMPORT`, which a later step replaces.
     Open(&'a str),
-    /// Lifts an alias, which would lead versions to another subject. A later step sets it again.
+    /// Removes an alias, which would redirect versions to another subject. A later step restores it.
     Unalias(&'a str),
     Register(&'a str, &'a Version),
     Delete(&'a str, i32),
@@ -25,7 +25,7 @@ pub(super) enum Step<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Plan<'a> {
     pub(super) steps: Vec<Step<'a>>,
-    /// Subjects that mean something else in the target, with the reason. No step touches them.
+    /// Subjects that conflict with the target, each with the reason. No step touches them.
     pub(super) conflicts: BTreeMap<&'a str, String>,
 }
 
@@ -37,7 +37,8 @@ impl<'a> Plan<'a> {
         plan
     }
 
-    /// Registers what is missing, references first. Deletes in the opposite order, because a schema in use cannot be deleted.
+    /// Registers what is missing, references first. Deletes in the opposite order, because a schema in use cannot be
+    /// deleted.
     fn add_versions(&mut self, source: &'a Contents, target: &'a Contents) {
         let mut to_delete: Vec<(&str, &Version)> = Vec::new();
         for (name, version) in references_first(source) {
@@ -46,14 +47,16 @@ impl<'a> Plan<'a> {
             }
             let present = target.subjects.get(name);
             let is_live = match present.and_then(|subject| subject.version(version.version)) {
-                Some(there) if there.deleted == version.deleted => continue,
-                Some(there) => !there.deleted,
+                Some(existing) if existing.deleted == version.deleted => continue,
+                Some(existing) => !existing.deleted,
                 // A registry may drop a deleted version when its schema comes back as a later one.
-                None if version.deleted && present.is_some_and(|it| has_later_twin(it, version)) => continue,
+                None if version.deleted && present.is_some_and(|it| has_later_duplicate(it, version)) => {
+                    continue;
+                }
                 None => false,
             };
             if !is_live {
-                // While that earlier version lives, the registry would answer with it and add nothing.
+                // While an earlier version with this id is live, the registry would return it and add nothing.
                 let earlier = to_delete.iter().position(|(of, old)| old.id == version.id && *of == name);
                 if let Some(index) = earlier {
                     self.steps.push(Step::Delete(name, to_delete.remove(index).1.version));
@@ -67,7 +70,7 @@ impl<'a> Plan<'a> {
         self.steps.extend(to_delete.into_iter().rev().map(|(name, it)| Step::Delete(name, it.version)));
     }
 
-    /// Puts the versions between the modes that allow them and the source's own settings.
+    /// Prepends the steps that make the target writable, and appends those that apply the source's settings.
     fn add_settings(&mut self, source: &'a Contents, target: &'a Contents) {
         let mut imported = BTreeSet::new();
         let mut changed = BTreeSet::new();
@@ -85,22 +88,24 @@ impl<'a> Plan<'a> {
         let global = ("", source.global.as_ref().unwrap_or(&NO_SETTINGS));
         // An older target would take the global context for an ordinary one.
         let widest = source.contexts.get(GLOBAL_CONTEXT).zip(target.contexts.get(GLOBAL_CONTEXT));
-        let changes_inherited = widest.is_some_and(|(wanted, present)| {
-            wanted.config != present.config || (wanted.mode.is_some() && wanted.mode != present.mode)
+        let changes_inherited = widest.is_some_and(|(desired, present)| {
+            desired.config != present.config || (desired.mode.is_some() && desired.mode != present.mode)
         });
-        let widest = widest.map(|(wanted, _)| (GLOBAL_CONTEXT, wanted));
+        let widest = widest.map(|(desired, _)| (GLOBAL_CONTEXT, desired));
 
         let (mut opening, mut closing) = (Vec::new(), Vec::new());
         // Wider scopes come later, because their modes may forbid all other steps.
-        for (scope, wanted) in subjects.chain(contexts).chain([global]).chain(widest) {
+        for (scope, desired) in subjects.chain(contexts).chain([global]).chain(widest) {
             let is_subject = !subject::split(scope).1.is_empty();
             let present = target.settings(scope).unwrap_or(&NO_SETTINGS);
-            let is_exact = wanted.inherited.is_some() && target.tells_inherited();
-            // A context answers with what it inherits, too. Once that changes, its present answer means nothing.
+            let is_exact = desired.inherited.is_some() && target.reports_inherited();
+            // A context also reports inherited values, which become stale once the global context changes.
             let certain = if changes_inherited && !is_subject && !is_exact { &NO_SETTINGS } else { present };
             let has_inherited = |name: &str| is_exact && present.inherits(name);
             let wants_inherited = |name: &str| {
-                is_exact && (source.hands_down(scope, name) || (wanted == present && wanted.inherits(name)))
+                is_exact
+                    && (source.is_inherited_by_copy(scope, name)
+                        || (desired == present && desired.inherits(name)))
             };
             let has_version_steps = imported.contains(scope) || changed.contains(scope);
             let mut old = certain.own_config(has_inherited);
@@ -108,7 +113,7 @@ impl<'a> Plan<'a> {
                 opening.push(Step::Unalias(scope));
                 old.extend(no_alias());
             }
-            let configs = config_steps(scope, wanted.own_config(wants_inherited), &old);
+            let configs = config_steps(scope, desired.own_config(wants_inherited), &old);
             let has_changes = !configs.is_empty() || has_version_steps;
             let are_others_changed = !opening.is_empty() || !closing.is_empty();
             let blocks_others = matches!(scope, "" | GLOBAL_CONTEXT)
@@ -121,10 +126,10 @@ impl<'a> Plan<'a> {
             }
             closing.extend(configs);
             let old_mode = if has_inherited(MODE) { None } else { certain.mode.as_deref() };
-            // If the source tells no mode of a context or a registry, the target keeps its own.
-            let keeps_mode = wanted.mode.is_none() && !is_subject;
+            // If the source reports no mode for a context or the registry, the target keeps its own.
+            let keeps_mode = desired.mode.is_none() && !is_subject;
             let (chosen, is_inherited) =
-                if keeps_mode { (present, present.inherits(MODE)) } else { (wanted, wants_inherited(MODE)) };
+                if keeps_mode { (present, present.inherits(MODE)) } else { (desired, wants_inherited(MODE)) };
             let mode = if is_inherited { None } else { chosen.mode.as_deref() };
             if is_opened || (!keeps_mode && mode != old_mode) {
                 closing.push(Step::Mode(scope, mode));
@@ -136,14 +141,14 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// The setting that lifts an alias. Older registries skip a null.
+/// Returns the setting that removes an alias. It is an empty string, because older registries ignore null.
 pub(super) fn no_alias() -> Config {
     Config::from_iter([("alias".to_owned(), "".into())])
 }
 
 fn config_steps<'a>(scope: &'a str, new: Config, old: &Config) -> Vec<Step<'a>> {
     let mut steps = Vec::new();
-    // Registries add defaults to what they answer for a whole context, so only a subject's surplus is removed.
+    // Registries add defaults to a context's reported settings, so remove extra settings only from subjects.
     let has_surplus = !subject::split(scope).1.is_empty() && old.keys().any(|name| !new.contains_key(name));
     if has_surplus {
         steps.push(Step::Config(scope, None));
@@ -161,15 +166,15 @@ fn is_read_only(target: &Contents, scope: &str) -> bool {
     mode.is_some_and(|mode| mode.starts_with("READONLY"))
 }
 
-fn has_later_twin(subject: &Subject, version: &Version) -> bool {
+fn has_later_duplicate(subject: &Subject, version: &Version) -> bool {
     subject.versions.iter().any(|other| other.id == version.id && other.version > version.version)
 }
 
-/// Why subjects of the target are not a part of the source's.
+/// Returns the target's subjects that conflict with the source, each with the reason.
 fn conflicts<'a>(source: &'a Contents, target: &Contents) -> BTreeMap<&'a str, String> {
     let mut conflicts = BTreeMap::new();
     let mut differing = BTreeSet::new();
-    for (name, wanted) in references_first(source) {
+    for (name, desired) in references_first(source) {
         let Some(present) = target.subjects.get(name) else { continue };
         if present.versions.is_empty()
             && let Some(alias) = present.settings.alias()
@@ -180,26 +185,27 @@ fn conflicts<'a>(source: &'a Contents, target: &Contents) -> BTreeMap<&'a str, S
                 format!("it is an alias of {alias} here: remove that with DELETE /config/{name}"),
             );
         }
-        let Version { version, id, .. } = *wanted;
-        let Some(there) = present.version(version) else { continue };
-        let why = if there.id != id {
-            format!("version {version} has id {} here, and id {id} in the source", there.id)
-        } else if !is_same_schema(name, (source, &wanted.definition), (target, &there.definition)) {
+        let Version { version, id, .. } = *desired;
+        let Some(existing) = present.version(version) else { continue };
+        let reason = if existing.id != id {
+            format!("version {version} has id {} here, and id {id} in the source", existing.id)
+        } else if !is_same_schema(name, (source, &desired.definition), (target, &existing.definition)) {
             format!("version {version} (id {id}) is another schema here than in the source")
         } else if let Some((used, _)) =
-            wanted.definition.uses(name).iter().find(|used| differing.contains(*used))
+            desired.definition.uses(name).iter().find(|used| differing.contains(*used))
         {
             format!("version {version} uses {used}, which differs from the source's")
         } else {
             continue;
         };
         differing.insert((name.to_owned(), version));
-        conflicts.entry(name).or_insert(why);
+        conflicts.entry(name).or_insert(reason);
     }
     conflicts
 }
 
-/// Registries print one schema in different ways, so texts that differ are compared as we print them.
+/// Whether two definitions are equivalent. Registries format schemas differently, so unequal texts are normalized
+/// first.
 pub(super) fn is_same_schema(
     name: &str,
     one: (&Contents, &Definition),
@@ -219,9 +225,9 @@ pub(super) fn is_same_schema(
     first.zip(second).is_some_and(|(first, second)| first.text() == second.text())
 }
 
-/// All versions, each behind those that it uses and behind the earlier ones of its subject.
+/// Sorts all versions topologically: each follows its references and the earlier versions of its subject.
 fn references_first(contents: &Contents) -> Vec<(&str, &Version)> {
-    let place = |subject: &str, number: i32| {
+    let position_of = |subject: &str, number: i32| {
         let (name, subject) = contents.subjects.get_key_value(subject)?;
         let index = subject.versions.binary_search_by_key(&number, |it| it.version).ok();
         // A reference to version -1 means the latest.
@@ -234,18 +240,18 @@ fn references_first(contents: &Contents) -> Vec<(&str, &Version)> {
         .subjects
         .iter()
         .flat_map(|(name, it)| (0..it.versions.len()).map(move |index| (name.as_str(), index)));
-    // A stack of our own, because a chain of versions can be longer than the thread's stack allows.
-    let mut stack: Vec<_> = all.rev().map(|place| (place, false)).collect();
-    while let Some(((name, index), are_needs_listed)) = stack.pop() {
+    // Use an explicit stack, because recursion along a long chain of versions could overflow the thread's.
+    let mut stack: Vec<_> = all.rev().map(|position| (position, false)).collect();
+    while let Some(((name, index), are_dependencies_listed)) = stack.pop() {
         let version = &contents.subjects[name].versions[index];
-        if are_needs_listed {
+        if are_dependencies_listed {
             order.push((name, version));
         } else if seen.insert((name, index)) {
             stack.push(((name, index), true));
             let uses = version.definition.uses(name);
-            let used = uses.iter().filter_map(|(subject, number)| place(subject, *number));
+            let used = uses.iter().filter_map(|(subject, number)| position_of(subject, *number));
             let previous = index.checked_sub(1).map(|index| (name, index));
-            stack.extend(used.chain(previous).map(|place| (place, false)));
+            stack.extend(used.chain(previous).map(|position| (position, false)));
         }
     }
     order
@@ -300,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_import_goes_on_where_it_was() {
+    fn an_interrupted_import_resumes() {
         let source = contents(READWRITE, &json!({ "a": { "versions": [version(1, 1, true, &[])] } }));
         let target =
             contents(READWRITE, &json!({ "a": { "mode": IMPORT, "versions": [version(1, 1, false, &[])] } }));

@@ -14,7 +14,7 @@ pub async fn has_schemas(registry: &Registry, versions: &[ExportedVersion]) -> R
 
 async fn has_schema(registry: &Registry, version: &ExportedVersion) -> Result<bool, RegistryError> {
     let name = version.subject.to_string();
-    let found = registry.meaning(subject::split(&name).0, SchemaId::Id(version.id)).await?;
+    let found = registry.find_schema(subject::split(&name).0, SchemaId::Id(version.id)).await?;
     Ok(found.is_some_and(|found| found.guid == Some(format_guid(&version.schema.guid))))
 }
 
@@ -26,7 +26,7 @@ impl Import {
         let all = to_contents(versions);
         let mut present = Contents::read_target(&self.target, &all, &self.present).await?;
         present.subjects.retain(|_, subject| subject.versions.iter().any(|version| !version.deleted));
-        Ok(all.yielding_to(&present))
+        Ok(all.with_overrides_from(&present))
     }
 }
 

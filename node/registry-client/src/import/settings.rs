@@ -1,5 +1,5 @@
-//! The settings and the mode of one scope: a subject, a context, or the whole registry. A registry shows inherited values beside
-//! the scope's own, and a copy must not turn the one into the other.
+//! The settings and mode of one scope: a subject, a context, or the whole registry. A registry reports inherited values
+//! along with the scope's overrides, and a copy must preserve the distinction.
 
 use super::contents::{Contents, GLOBAL_CONTEXT};
 use crate::routes::{self, optional, scoped};
@@ -11,14 +11,14 @@ use std::collections::BTreeSet;
 pub(super) const MODE: &str = "mode";
 pub(super) const NO_SETTINGS: Settings = Settings { config: None, mode: None, inherited: None };
 
-/// What a registry shows for a scope.
+/// The configuration and mode that a registry reports for a scope.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Settings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) config: Option<Config>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) mode: Option<String>,
-    /// The names of the values that the scope has not set itself. Only Highwater tells them.
+    /// The names of the inherited values. Only Highwater reports them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) inherited: Option<BTreeSet<String>>,
 }
@@ -26,7 +26,7 @@ pub(super) struct Settings {
 impl Settings {
     pub(super) async fn read(registry: &Registry, scope: &str) -> Result<Self, RegistryError> {
         #[derive(Deserialize)]
-        struct Shown {
+        struct SettingsResponse {
             inherited: Option<Vec<String>>,
             #[serde(flatten)]
             values: Config,
@@ -34,12 +34,12 @@ impl Settings {
         // Otherwise Confluent's registry shows its built-in default, whatever the global context has.
         let in_force = if scope.is_empty() { "&defaultToGlobal=true" } else { "" };
         let target = |route| format!("{}?listInherited=true{in_force}", scoped(route, scope));
-        let mut config: Option<Shown> = optional(registry.get(target("/config")).await)?;
-        let mut mode: Option<Shown> = optional(registry.get(target("/mode")).await)?;
+        let mut config: Option<SettingsResponse> = optional(registry.get(target("/config")).await)?;
+        let mut mode: Option<SettingsResponse> = optional(registry.get(target("/mode")).await)?;
         let mut inherited: Option<BTreeSet<String>> = None;
-        for shown in config.iter_mut().chain(&mut mode) {
-            shown.values.retain(|_, value| !value.is_null());
-            if let Some(names) = shown.inherited.take() {
+        for response in config.iter_mut().chain(&mut mode) {
+            response.values.retain(|_, value| !value.is_null());
+            if let Some(names) = response.inherited.take() {
                 inherited.get_or_insert_default().extend(names);
             }
         }
@@ -58,14 +58,14 @@ impl Settings {
         self.inherited.as_ref().is_some_and(|names| names.contains(name))
     }
 
-    /// The settings, and the mode as one of them.
+    /// Returns the configuration with the mode as an additional entry.
     pub(super) fn values(&self) -> Config {
         let mut values = self.config.clone().unwrap_or_default();
         values.extend(self.mode.as_deref().map(|mode| (MODE.to_owned(), mode.into())));
         values
     }
 
-    /// The settings, with null for those that are inherited. Sent so, they are cleared.
+    /// Returns the configuration with null for each inherited value. Sending null clears an override.
     pub(super) fn own_config(&self, is_inherited: impl Fn(&str) -> bool) -> Config {
         let own = |(name, value): (&String, &Value)| {
             (name.clone(), if is_inherited(name) { Value::Null } else { value.clone() })
@@ -82,12 +82,13 @@ impl Contents {
         self.contexts.get(scope).or_else(|| self.subjects.get(scope).map(|subject| &subject.settings))
     }
 
-    pub(super) fn tells_inherited(&self) -> bool {
+    pub(super) fn reports_inherited(&self) -> bool {
         self.global.as_ref().is_some_and(|it| it.inherited.is_some())
     }
 
-    /// Whether a copy gets this value by inheriting it. It does not if the wider scope is left out, or a file has been edited.
-    pub(super) fn hands_down(&self, scope: &str, name: &str) -> bool {
+    /// Whether a copy would inherit this value. False if the parent scope is omitted, or differs because an export was
+    /// edited.
+    pub(super) fn is_inherited_by_copy(&self, scope: &str, name: &str) -> bool {
         let Some(settings) = self.settings(scope).filter(|it| it.inherits(name)) else { return false };
         let value = |scope: &str| self.settings(scope)?.values().remove(name);
         let wider = match subject::split(scope) {
@@ -99,11 +100,11 @@ impl Contents {
     }
 }
 
-/// A line for each value of a scope in which the target differs from the source, with what an import makes of it.
-pub(super) fn differences(scope: &str, wanted: &Settings, present: &Settings) -> Vec<String> {
-    let [new, old] = [wanted, present].map(Settings::values);
+/// Describes each value of a scope that differs between target and source, and the import's effect on it.
+pub(super) fn differences(scope: &str, desired: &Settings, present: &Settings) -> Vec<String> {
+    let [new, old] = [desired, present].map(Settings::values);
     let is_subject = !subject::split(scope).1.is_empty();
-    let place = if scope.is_empty() { "the whole registry" } else { scope };
+    let scope_name = if scope.is_empty() { "the whole registry" } else { scope };
     let text = |value: Option<&Value>| match value {
         None => "not set".to_owned(),
         Some(Value::String(text)) => text.clone(),
@@ -112,9 +113,9 @@ pub(super) fn differences(scope: &str, wanted: &Settings, present: &Settings) ->
     let line = |name: &String| {
         let [before, after] = [&old, &new].map(|values| text(values.get(name)));
         if is_subject || new.contains_key(name) {
-            format!("{name} of {place}: {before} -> {after}")
+            format!("{name} of {scope_name}: {before} -> {after}")
         } else {
-            format!("{name} of {place} stays {before}, although the source has not set it")
+            format!("{name} of {scope_name} stays {before}, although the source has not set it")
         }
     };
     let names = BTreeSet::from_iter(old.keys().chain(new.keys()));

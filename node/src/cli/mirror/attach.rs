@@ -38,7 +38,7 @@ pub(in crate::cli) struct AttachArgs {
 struct Attached<'a> {
     mirror: &'a str,
     groups: &'a [String],
-    /// Whether this only says what would happen.
+    /// Whether this is only a preview.
     dry_run: bool,
     offsets: Vec<AttachedOffset>,
 }
@@ -51,10 +51,10 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
         groups: args.groups.clone(),
         execute: args.execute,
     };
-    let answer = args
+    let reply = args
         .connect
-        .run(|client| async move { controller::ask_about(&client, "attach", scope, command).await })?;
-    let MirrorControlReply::Attached(offsets) = answer else { return Err(controller::unexpected()) };
+        .run(|client| async move { controller::send_scoped(&client, "attach", scope, command).await })?;
+    let MirrorControlReply::Attached(offsets) = reply else { return Err(controller::unexpected()) };
     let attached = Attached {
         mirror: &args.name,
         groups: &args.groups,
@@ -75,10 +75,16 @@ fn human(attached: &Attached<'_>) -> String {
             "nothing to attach: each topic of {groups} follows the source already, or has moved for good"
         );
     }
-    let told = |offset: Option<i64>| offset.map_or("none".to_owned(), |offset| offset.to_string());
+    let format_offset = |offset: Option<i64>| offset.map_or("none".to_owned(), |offset| offset.to_string());
     let mut table = output::table(["GROUP", "TOPIC", "PARTITION", "OFFSET HERE", "NEW OFFSET"]);
     for AttachedOffset { group, topic, partition, from, to } in &attached.offsets {
-        table.add_row([group.clone(), topic.clone(), partition.to_string(), told(*from), told(*to)]);
+        table.add_row([
+            group.clone(),
+            topic.clone(),
+            partition.to_string(),
+            format_offset(*from),
+            format_offset(*to),
+        ]);
     }
     output::align_right(&mut table, &[2, 3, 4]);
     let done =

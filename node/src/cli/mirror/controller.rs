@@ -13,34 +13,34 @@ use highwater_protocol::ErrorCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// For how long a command is sent again. An election fits in.
-const PATIENCE: Duration = Duration::from_secs(40);
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long to retry a command. Long enough for a controller election.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(40);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Sends a command until a controller answers it. Every command can be repeated without harm.
-pub(super) async fn ask(
+/// Retries a command until a controller replies. Every command is safe to repeat.
+pub(super) async fn send(
     client: &Client,
     command: &MirrorControlRequest,
 ) -> Result<MirrorControlReply, CliError> {
-    let begun = Instant::now();
-    let (mut heard_at, mut rarely) = (begun, Rarely::new());
+    let started = Instant::now();
+    let (mut last_reply_at, mut rarely) = (started, Rarely::new());
     loop {
         let attempt = async { highwater_mirror_link::send_command(&client.any().await?, command).await };
         match attempt.await {
-            Ok(answer) => return Ok(answer),
-            // The controller is at work, and each of its requests to the source has a time limit.
-            Err(ClientError::Kafka(STILL_READING, Some(why))) => {
-                heard_at = Instant::now();
-                if rarely.is_due(begun.elapsed()) {
-                    note(format!("waiting for the controller: {why}"));
+            Ok(reply) => return Ok(reply),
+            // The controller is still working, and each of its requests to the source has a timeout.
+            Err(ClientError::Kafka(STILL_READING, Some(reason))) => {
+                last_reply_at = Instant::now();
+                if rarely.is_due(started.elapsed()) {
+                    note(format!("waiting for the controller: {reason}"));
                 }
-                sleep(PAUSE).await;
+                sleep(RETRY_BACKOFF).await;
             }
-            Err(error) if error.is_retriable() && heard_at.elapsed() < PATIENCE => {
-                if rarely.is_due(begun.elapsed()) {
+            Err(error) if error.is_retriable() && last_reply_at.elapsed() < RETRY_TIMEOUT => {
+                if rarely.is_due(started.elapsed()) {
                     note(format!("waiting for the controller: {}", error_text(&error)));
                 }
-                sleep(PAUSE).await;
+                sleep(RETRY_BACKOFF).await;
             }
             Err(error) => return Err(failure(&error)),
         }
@@ -63,15 +63,15 @@ fn failure(error: &ClientError) -> CliError {
     }
 }
 
-/// As [`ask`], for the command `verb` about `scope`. If there is no such mirror, the error says what to type instead.
-pub(super) async fn ask_about(
+/// Like [`send`], for the command `verb` on `scope`. If the mirror does not exist, the error suggests a correction.
+pub(super) async fn send_scoped(
     client: &Client,
     verb: &str,
     scope: &MirrorScope,
     command: &MirrorControlRequest,
 ) -> Result<MirrorControlReply, CliError> {
-    let error = match ask(client, command).await {
-        Ok(answer) => return Ok(answer),
+    let error = match send(client, command).await {
+        Ok(reply) => return Ok(reply),
         Err(error) => error,
     };
     // One attempt is enough for a hint.
@@ -84,24 +84,29 @@ pub(super) async fn ask_about(
     };
     match all.await {
         Ok(MirrorControlReply::Status(all)) if all.iter().all(|mirror| mirror.name != scope.mirror) => {
-            Err(topic_for_name(&all, verb, scope).unwrap_or_else(|| no_such_mirror(&all, &scope.mirror)))
+            Err(topic_as_mirror_error(&all, verb, scope)
+                .unwrap_or_else(|| no_such_mirror(&all, &scope.mirror)))
         }
         _ => Err(error),
     }
 }
 
-/// Confluent's commands take topics where ours take the mirror's name.
-pub(super) fn topic_for_name(all: &[MirrorStatus], verb: &str, scope: &MirrorScope) -> Option<CliError> {
+/// Returns a usage error if the given mirror name is a topic. Confluent's commands take topics in that position.
+pub(super) fn topic_as_mirror_error(
+    all: &[MirrorStatus],
+    verb: &str,
+    scope: &MirrorScope,
+) -> Option<CliError> {
     let name = &scope.mirror;
     let first = name.split(',').next()?;
     let owner = &all.iter().find(|mirror| mirror.topics.iter().any(|topic| topic.name == first))?.name;
     let others: String = scope.topics.iter().map(|topic| format!(" {topic}")).collect();
-    let right = if verb == "delete" {
+    let hint = if verb == "delete" {
         format!("`highwater mirror delete {owner}` deletes that whole mirror")
     } else {
         format!("the mirror's name comes first: highwater mirror {verb} {owner} {name}{others}")
     };
-    Some(CliError::usage(format!("{first} is a topic of the mirror {owner}\n  {right}")))
+    Some(CliError::usage(format!("{first} is a topic of the mirror {owner}\n  {hint}")))
 }
 
 fn no_such_mirror(all: &[MirrorStatus], name: &str) -> CliError {
@@ -114,14 +119,14 @@ fn no_such_mirror(all: &[MirrorStatus], name: &str) -> CliError {
     CliError::new(format!("there is no mirror named '{name}'\n  {hint}"))
 }
 
-/// The error for an answer to another command.
+/// Returns the error for a reply that does not match the request.
 pub(super) fn unexpected() -> CliError {
     CliError::new("the answer does not fit the command: run the command of the same release as the nodes")
 }
 
-/// The sentences of a command that is done.
-pub(super) fn notes(answer: MirrorControlReply) -> Result<Vec<String>, CliError> {
-    match answer {
+/// Extracts the notes from the reply to a completed command.
+pub(super) fn notes(reply: MirrorControlReply) -> Result<Vec<String>, CliError> {
+    match reply {
         MirrorControlReply::Done(notes) => Ok(notes),
         _ => Err(unexpected()),
     }
@@ -129,7 +134,7 @@ pub(super) fn notes(answer: MirrorControlReply) -> Result<Vec<String>, CliError>
 
 /// All mirrors.
 pub(super) async fn all(client: &Client) -> Result<Vec<MirrorStatus>, CliError> {
-    match ask(client, &MirrorControlRequest::Status { name: None }).await? {
+    match send(client, &MirrorControlRequest::Status { name: None }).await? {
         MirrorControlReply::Status(all) => Ok(all),
         _ => Err(unexpected()),
     }
@@ -142,10 +147,10 @@ pub(super) async fn status(
     scope: &MirrorScope,
 ) -> Result<MirrorStatus, CliError> {
     let command = MirrorControlRequest::Status { name: Some(scope.mirror.clone()) };
-    of_scope(ask_about(client, verb, scope, &command).await?, scope)
+    of_scope(send_scoped(client, verb, scope, &command).await?, scope)
 }
 
-/// The same after the controller has compared both clusters once more.
+/// Like [`status`], but the controller first compares both clusters again.
 pub(super) async fn compared(
     client: &Client,
     verb: &str,
@@ -153,8 +158,8 @@ pub(super) async fn compared(
 ) -> Result<MirrorStatus, CliError> {
     let command =
         MirrorControlRequest::Compare { name: scope.mirror.clone(), nonce: u64::from_le_bytes(random()?) };
-    let error = match ask(client, &command).await {
-        Ok(answer) => return of_scope(answer, scope),
+    let error = match send(client, &command).await {
+        Ok(reply) => return of_scope(reply, scope),
         Err(error) => error,
     };
     // A controller of an earlier release has no findings, and the status then says that nothing is compared.
@@ -162,8 +167,8 @@ pub(super) async fn compared(
     if status.details.findings.is_none() { Ok(status) } else { Err(error) }
 }
 
-fn of_scope(answer: MirrorControlReply, scope: &MirrorScope) -> Result<MirrorStatus, CliError> {
-    let MirrorControlReply::Status(mut found) = answer else { return Err(unexpected()) };
+fn of_scope(reply: MirrorControlReply, scope: &MirrorScope) -> Result<MirrorStatus, CliError> {
+    let MirrorControlReply::Status(mut found) = reply else { return Err(unexpected()) };
     let deleted = || CliError::new(format!("the mirror {} was deleted a moment ago", scope.mirror));
     let mut status = found.pop().ok_or_else(deleted)?;
     let is_unknown = |name: &&String| status.topics.iter().all(|topic| topic.name != **name);

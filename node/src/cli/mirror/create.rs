@@ -85,7 +85,7 @@ fn parse_rate(text: &str) -> Result<u64, String> {
 }
 
 impl CreateArgs {
-    /// Changes in `mirror` what the flags name.
+    /// Applies the given flags to `mirror` and `options`.
     fn apply(&self, mirror: &mut Mirror, options: &mut MirrorOptions) -> Result<(), CliError> {
         self.selection.apply(mirror, options)?;
         mirror.has_local_retention |= self.keep_longer;
@@ -113,7 +113,7 @@ impl CreateArgs {
 /// Creates a mirror, or changes it.
 pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
     let access = args.source.load()?;
-    // Wrong flags are named before any cluster is asked.
+    // Validate the flags before contacting any cluster.
     args.apply(&mut default_mirror(), &mut MirrorOptions::default())?;
     args.connect.run(|client| async move {
         let known = controller::all(&client).await?.into_iter().find(|known| known.name == args.name);
@@ -124,7 +124,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         mirror.bootstrap = access.bootstrap(&mirror.bootstrap)?;
         let settings = access.for_nodes(mirror.schemas_url.is_some())?;
         if let Some(url) = &mirror.schemas_url {
-            Remote::new(url, &settings).map_err(|why| CliError::usage(format!("--schemas: {why}")))?;
+            Remote::new(url, &settings).map_err(|reason| CliError::usage(format!("--schemas: {reason}")))?;
         }
         mirror.client = encode_client_settings(&settings);
 
@@ -132,15 +132,15 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         if args.dry_run.is_set() {
             let command =
                 MirrorControlRequest::DryRun(DryRunRequest::Define(name, mirror, Box::new(options)));
-            return dry_run::print(&args.name, controller::ask(&client, &command).await?, output);
+            return dry_run::print(&args.name, controller::send(&client, &command).await?, output);
         }
-        // Controllers of earlier releases know the first command, too.
+        // Prefer `Create`, which controllers of earlier releases also support.
         let command = if options == known_options {
             MirrorControlRequest::Create { name, mirror }
         } else {
             MirrorControlRequest::Define { name, mirror, options: Box::new(options) }
         };
-        let notes = controller::notes(controller::ask(&client, &command).await?)?;
+        let notes = controller::notes(controller::send(&client, &command).await?)?;
         let scope = MirrorScope { mirror: args.name.clone(), topics: Vec::new() };
         let view = MirrorView::of(&controller::status(&client, "status", &scope).await?);
         let topics = view.topics.into_iter().map(|topic| topic.name).collect();

@@ -1,7 +1,7 @@
 //! `highwater mirror delete`
 
 use super::controller;
-use super::findings::{Found, section};
+use super::findings::{FindingsReport, section};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
@@ -54,13 +54,13 @@ pub(in crate::cli) struct DeleteArgs {
 struct Deleted {
     mirror: String,
     existed: bool,
-    /// Whether this only says what would happen.
+    /// Whether this is only a preview.
     dry_run: bool,
     deleted_topics: Vec<String>,
     kept_topics: Vec<String>,
-    /// What a last comparison has found.
+    /// The findings of the final comparison.
     #[serde(flatten)]
-    found: Found,
+    found: FindingsReport,
 }
 
 /// Deletes a mirror. One that does not exist is no error, so that the command can be repeated.
@@ -70,7 +70,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         let known = all.iter().find(|mirror| mirror.name == args.name);
         let scope = MirrorScope { mirror: args.name.clone(), topics: Vec::new() };
         if known.is_none()
-            && let Some(error) = controller::topic_for_name(&all, "delete", &scope)
+            && let Some(error) = controller::topic_as_mirror_error(&all, "delete", &scope)
         {
             return Err(error);
         }
@@ -89,7 +89,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
                 &format_name_list(&deleted_topics),
             )));
         }
-        let mut found = Found::default();
+        let mut found = FindingsReport::default();
         if !kept_topics.is_empty() && !is_refused {
             // This also copies the last offsets of groups.
             let status = controller::compared(&client, "delete", &scope).await?;
@@ -97,7 +97,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
                 check_groups(&status)?;
             }
             let is_kept = |topic: &str| !deleted_topics.iter().any(|deleted| deleted == topic);
-            found = Found::of(&Vec::from_iter(
+            found = FindingsReport::of(&Vec::from_iter(
                 status
                     .findings()
                     .iter()
@@ -121,12 +121,12 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         if dry_run {
             // A controller of an earlier release rejects this request.
             let command = MirrorControlRequest::PreviewDeletion(args.name.clone());
-            let notes = controller::ask(&client, &command).await.and_then(controller::notes);
+            let notes = controller::send(&client, &command).await.and_then(controller::notes);
             found.notes.extend(notes.unwrap_or_else(|_| vec![UNKNOWN_HISTORY.to_owned()]));
         } else if known.is_some() {
             let command =
                 MirrorControlRequest::Delete { name: args.name.clone(), delete_topics: args.execute };
-            let notes = controller::notes(controller::ask(&client, &command).await?)?;
+            let notes = controller::notes(controller::send(&client, &command).await?)?;
             found.notes.extend(notes.into_iter().filter(|note| !note.starts_with(DELETED_TOPICS_PREFIX)));
         }
         drop_superseded_loss(&mut found.notes);
@@ -152,7 +152,7 @@ fn drop_superseded_loss(notes: &mut Vec<String>) {
     }
 }
 
-/// What is lost with the copied topics, and cannot be copied again.
+/// Describes the data that deleting the copied topics loses irrecoverably.
 fn losses(status: &MirrorStatus) -> Vec<String> {
     let has_more = |report: &PartitionReport| {
         matches!(report.state, CopyState::Stopped(_))
@@ -176,14 +176,14 @@ fn losses(status: &MirrorStatus) -> Vec<String> {
 
 /// Refuses while groups need the mirror. Nothing copies their offsets after it is deleted.
 fn check_groups(status: &MirrorStatus) -> Result<(), CliError> {
-    // Only a failover says that a source which does not answer is gone, with its groups.
+    // Treat an unreachable source and its groups as gone only after a failover.
     let has_failed_over = status.topics.iter().any(|it| matches!(it.phase, MirrorPhase::FailedOver(_)));
     let is_source_gone = has_failed_over && status.sync_failure.is_some();
     let MirrorDetails { active_groups, unsettled_groups, .. } = &status.details;
     if is_source_gone || (active_groups.is_empty() && unsettled_groups.is_empty()) {
         return Ok(());
     }
-    let why = if active_groups.is_empty() {
+    let reason = if active_groups.is_empty() {
         let mut causes = format_findings(&status.findings(), FindingVerdict::blocks_promotion);
         let selection =
             MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
@@ -207,7 +207,7 @@ fn check_groups(status: &MirrorStatus) -> Result<(), CliError> {
             status.name
         )
     };
-    Err(CliError::new(format!("nothing is deleted, because {why}--force deletes the mirror all the same")))
+    Err(CliError::new(format!("nothing is deleted, because {reason}--force deletes the mirror all the same")))
 }
 
 fn human(deleted: &Deleted) -> String {

@@ -25,7 +25,7 @@ pub(super) fn run(
 ) -> Result<(), CliError> {
     let command = &MirrorControlRequest::DryRun(request(scope.clone()));
     let reply =
-        connect.run(|client| async move { controller::ask_about(&client, verb, scope, command).await })?;
+        connect.run(|client| async move { controller::send_scoped(&client, verb, scope, command).await })?;
     print(&scope.mirror, reply, output)
 }
 

@@ -1,6 +1,6 @@
 //! `highwater mirror failover`
 
-use super::findings::{self, Found};
+use super::findings::{self, FindingsReport};
 use super::values::moment;
 use super::{ScopeArgs, controller, dry_run, or_unknown};
 use clap::Args;
@@ -45,15 +45,15 @@ struct FailedOver {
     partitions: Vec<Loss>,
     /// As of the last comparison with the source.
     #[serde(flatten)]
-    found: Found,
+    found: FindingsReport,
 }
 
-/// What one partition lacks. `None` is unknown.
+/// The data that one partition lacks. `None` means unknown.
 #[derive(Serialize)]
 struct Loss {
     topic: String,
     partition: i32,
-    /// The copy ended here. It lacks whatever the source has from this offset on.
+    /// The end offset of the copy, which lacks all source records from this offset on.
     missing_from: Option<i64>,
     /// How many such offsets the source had at `source_seen_at_ms`.
     missing_records: Option<i64>,
@@ -72,20 +72,21 @@ struct Aborted {
     first_offset: i64,
 }
 
-/// Lets producers in, and says what is missing.
+/// Makes the topics writable at once, and reports the missing records.
 pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
     if args.dry_run.is_set() {
         return dry_run::run(&args.connect, "failover", scope, DryRunRequest::Failover, output);
     }
     let command = &MirrorControlRequest::Failover(scope.clone());
-    let (before, answer) = args.connect.run(|client| async move {
+    let (before, reply) = args.connect.run(|client| async move {
         let before = controller::status(&client, "failover", scope).await?;
-        Ok((before, controller::ask_about(&client, "failover", scope, command).await?))
+        Ok((before, controller::send_scoped(&client, "failover", scope, command).await?))
     })?;
-    let MirrorControlReply::FailedOver(status) = answer else { return Err(controller::unexpected()) };
+    let MirrorControlReply::FailedOver(status) = reply else { return Err(controller::unexpected()) };
     let findings = findings::within(&before.findings(), &scope.topics);
-    let mut found = Found::of(&Vec::from_iter(findings.into_iter().map(MirrorFinding::after_failover)));
+    let mut found =
+        FindingsReport::of(&Vec::from_iter(findings.into_iter().map(MirrorFinding::after_failover)));
     found.notes.extend(damaged_copies(&before));
     found.notes.extend(how_to_rewind(&before));
     found.notes.extend(last_complete(&before));
@@ -111,7 +112,8 @@ fn damaged_copies(status: &MirrorStatus) -> Vec<String> {
     notes
 }
 
-/// The source does not tell which group wrote which records. A reset to a time is no remedy: it moves a lagging group forward.
+/// Explains how to rewind groups whose offsets may be ahead of their copied output. The source does not record which
+/// group wrote which records. Resetting to a timestamp would move a lagging group forward.
 fn how_to_rewind(status: &MirrorStatus) -> Option<String> {
     // A controller that has never read the source knows the copied groups only as unsettled.
     let groups = status.copied_groups.iter().chain(&status.details.unsettled_groups);
@@ -129,7 +131,8 @@ fn how_to_rewind(status: &MirrorStatus) -> Option<String> {
     ))
 }
 
-/// A leader forgets the source's log when it restarts. The metadata still bound the loss.
+/// Reports when each copy was last known to be complete. This bounds the loss if a leader has restarted and no longer
+/// knows the source's offsets.
 fn last_complete(status: &MirrorStatus) -> Vec<String> {
     let is_unseen = |it: &PartitionStatus| it.report.as_ref().is_none_or(|report| report.source.is_none());
     let topics = status
@@ -144,13 +147,13 @@ fn last_complete(status: &MirrorStatus) -> Vec<String> {
 }
 
 impl FailedOver {
-    fn of(status: &MirrorStatus, found: Found) -> Self {
+    fn of(status: &MirrorStatus, found: FindingsReport) -> Self {
         let (promoted, failed): (Vec<_>, Vec<_>) =
             status.topics.iter().partition(|topic| matches!(topic.phase, MirrorPhase::Promoted(_)));
         let mut partitions = Vec::new();
         for topic in &failed {
             partitions
-                .extend(topic.partitions.iter().enumerate().map(|(place, it)| Loss::of(topic, place, it)));
+                .extend(topic.partitions.iter().enumerate().map(|(index, it)| Loss::of(topic, index, it)));
         }
         let names = |topics: &[&TopicStatus]| topics.iter().map(|topic| topic.name.clone()).collect();
         Self {
@@ -165,9 +168,9 @@ impl FailedOver {
 }
 
 impl Loss {
-    fn of(topic: &TopicStatus, place: usize, partition: &PartitionStatus) -> Self {
-        let missing_from = promoted_end(&topic.phase, place);
-        // The controller records no end if the report is of a former leader, whose log may be another.
+    fn of(topic: &TopicStatus, index: usize, partition: &PartitionStatus) -> Self {
+        let missing_from = promoted_end(&topic.phase, index);
+        // The controller records no end if the report came from a former leader, whose log may differ.
         let report = partition.report.as_ref().filter(|_| missing_from.is_some());
         let source = report.and_then(|report| report.source);
         let aborted = |report: &PartitionReport| {
@@ -182,7 +185,7 @@ impl Loss {
             topic: topic.name.clone(),
             partition: partition.index.0,
             missing_from,
-            // After a stop the source's offsets may be those of other records.
+            // After a stop, the same offsets may hold different records at the source.
             missing_records: report.filter(|_| stop.is_none()).and_then(PartitionReport::lag_records),
             source_end: source.map(|source| source.end.0),
             source_seen_at_ms: source.map(|source| source.requested_at.0),
@@ -226,18 +229,18 @@ fn remarks(losses: &[Loss]) -> Vec<String> {
     let mut remarks = Vec::new();
     let mut unknown = Vec::new();
     for loss in losses {
-        let place = format!("{} partition {}", loss.topic, loss.partition);
+        let label = format!("{} partition {}", loss.topic, loss.partition);
         if let Some(stop) = loss.stop {
-            remarks.push(format!("{place} had stopped ({stop}), so it may differ from the source earlier"));
+            remarks.push(format!("{label} had stopped ({stop}), so it may differ from the source earlier"));
         }
         if let Some(missed @ 1..) = loss.missed {
             remarks.push(format!(
-                "{place} also lacks {missed} offsets that the source deleted before they were copied"
+                "{label} also lacks {missed} offsets that the source deleted before they were copied"
             ));
         }
         for Aborted { producer_id, first_offset } in loss.aborted_transactions.iter().flatten() {
             remarks.push(format!(
-                "{place}: aborted the transaction of producer {producer_id} that began at offset {first_offset}"
+                "{label}: aborted the transaction of producer {producer_id} that began at offset {first_offset}"
             ));
         }
         if loss.aborted_transactions.is_none() {

@@ -1,33 +1,33 @@
-//! How commands show what the controller's comparison has found.
+//! Formats the findings of the controller's comparison.
 
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::plan::format_name_list;
 use serde::Serialize;
 
-/// How many sentences of one kind people are shown. JSON has all.
+/// The maximum number of findings per section in text output. JSON output has all.
 const SHOWN_MAX: usize = 20;
 
-/// What no comparison of two registries can find.
+/// A note on differences that comparing two registries cannot detect.
 pub(super) const UNLISTED_SUBJECTS: &str = "A schema registry does not list subjects without versions, such as aliases, so \
     their settings are not copied. If the source has any, set them here.";
 
-/// Findings in sentences, by their verdicts.
+/// Formatted findings, grouped by verdict.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Found {
-    /// What differs.
+pub(super) struct FindingsReport {
+    /// Differences between the clusters, including pending ones.
     pub(super) differences: Vec<String>,
-    /// What is neither known to be equal nor to differ.
+    /// Items that could not be compared.
     pub(super) not_compared: Vec<String>,
-    /// What differs on purpose, or cannot be the same.
+    /// Intended or unavoidable differences.
     pub(super) notes: Vec<String>,
-    /// What the operator has left out.
+    /// Items that the operator has excluded.
     pub(super) excluded: Vec<String>,
 }
 
-/// The findings about these topics; about all, if none are named.
+/// Restricts the findings to `topics`. An empty list selects all topics.
 pub(super) fn within(findings: &[MirrorFinding], topics: &[String]) -> Vec<MirrorFinding> {
-    let is_meant = |topic: &str| topics.is_empty() || topics.iter().any(|it| it == topic);
-    findings.iter().filter_map(|finding| finding.restricted_to(is_meant)).collect()
+    let is_selected = |topic: &str| topics.is_empty() || topics.iter().any(|it| it == topic);
+    findings.iter().filter_map(|finding| finding.restricted_to(is_selected)).collect()
 }
 
 /// Explains why a mirror without topics has nothing to copy, if earlier mirrors have moved the selected ones.
@@ -39,7 +39,7 @@ pub(super) fn nothing_to_copy(findings: &[MirrorFinding]) -> Option<String> {
     ))
 }
 
-impl Found {
+impl FindingsReport {
     pub(super) fn of(findings: &[MirrorFinding]) -> Self {
         Self {
             differences: format_findings(findings, |verdict| {
@@ -51,7 +51,7 @@ impl Found {
         }
     }
 
-    /// The weightiest come last, where people look.
+    /// Formats the findings with the most severe last, where they are most visible in a terminal.
     pub(super) fn human(&self) -> String {
         let parts = [
             ("left out", &self.excluded),

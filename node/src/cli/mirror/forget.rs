@@ -50,7 +50,7 @@ pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
             Some(group) => MirrorControlRequest::ForgetGroup { cluster_id, group, execute: args.execute },
             None => MirrorControlRequest::Forget { cluster_id, execute: args.execute },
         };
-        let notes = controller::notes(controller::ask(&client, &command).await?)?;
+        let notes = controller::notes(controller::send(&client, &command).await?)?;
         output.print(
             &ForgottenSource {
                 cluster_id: args.cluster_id.clone(),

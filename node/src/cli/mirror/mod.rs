@@ -59,7 +59,7 @@ pub(super) enum MirrorCommand {
     Forget(forget::ForgetArgs),
 }
 
-/// Runs one of them.
+/// Runs a `highwater mirror` subcommand.
 pub(super) fn run(command: &MirrorCommand, output: Output) -> Result<(), CliError> {
     match command {
         MirrorCommand::Check(args) => check::run(args, output),
@@ -97,7 +97,7 @@ fn lines(sentences: &[String]) -> String {
     sentences.iter().map(|sentence| format!("{sentence}\n")).collect()
 }
 
-/// A number, or the word for one that is not known.
+/// Formats a number, or `unknown` for `None`.
 fn or_unknown(number: Option<i64>) -> String {
     number.map_or_else(|| "unknown".to_owned(), |number| number.to_string())
 }

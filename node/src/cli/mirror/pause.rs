@@ -63,12 +63,12 @@ struct Changed {
 #[derive(Serialize)]
 struct Preview {
     mirror: String,
-    would_drop: Vec<Cut>,
+    would_drop: Vec<Truncation>,
 }
 
 /// The offsets that one partition would drop.
 #[derive(Serialize)]
-struct Cut {
+struct Truncation {
     topic: String,
     partition: i32,
     reason: &'static str,
@@ -94,13 +94,13 @@ pub(super) fn resume(args: &ResumeArgs, output: Output) -> Result<(), CliError> 
     }
     if args.accept_missed {
         let command = &MirrorControlRequest::AcceptMissed(scope.clone());
-        let answer = args
+        let reply = args
             .connect
-            .run(|client| async move { controller::ask_about(&client, "resume", scope, command).await })?;
+            .run(|client| async move { controller::send_scoped(&client, "resume", scope, command).await })?;
         let changed = Changed {
             mirror: scope.mirror.clone(),
             topics: scope.topics.clone(),
-            notes: controller::notes(answer)?,
+            notes: controller::notes(reply)?,
         };
         return output.print(&changed, |Changed { notes, .. }| {
             if notes.is_empty() { "no missed offsets count".to_owned() } else { lines(notes) }
@@ -109,7 +109,7 @@ pub(super) fn resume(args: &ResumeArgs, output: Output) -> Result<(), CliError> 
     if args.truncate && !args.execute {
         let status =
             args.connect.run(|client| async move { controller::status(&client, "resume", scope).await })?;
-        let would_drop = cuts(&status);
+        let would_drop = truncations(&status);
         let effect = if would_drop.is_empty() {
             "only resumes"
         } else {
@@ -130,12 +130,12 @@ fn change(
     command: &MirrorControlRequest,
     output: Output,
 ) -> Result<(), CliError> {
-    let answer =
-        connect.run(|client| async move { controller::ask_about(&client, verb, scope, command).await })?;
+    let reply =
+        connect.run(|client| async move { controller::send_scoped(&client, verb, scope, command).await })?;
     let changed = Changed {
         mirror: scope.mirror.clone(),
         topics: scope.topics.clone(),
-        notes: controller::notes(answer)?,
+        notes: controller::notes(reply)?,
     };
     output.print(&changed, |Changed { mirror, topics, notes }| {
         let which =
@@ -144,11 +144,11 @@ fn change(
     })
 }
 
-fn cuts(status: &MirrorStatus) -> Vec<Cut> {
-    let mut cuts = Vec::new();
+fn truncations(status: &MirrorStatus) -> Vec<Truncation> {
+    let mut truncations = Vec::new();
     for topic in &status.topics {
         let reports = || topic.partitions.iter().filter_map(|partition| partition.report.as_ref());
-        // A topic is copied anew as a whole, also where a leader has not noticed yet.
+        // A recreated topic is copied again in full, including partitions whose leader has not noticed yet.
         let is_recreated = reports().any(|report| report.state == CopyState::Stopped(MirrorStop::Recreated));
         for report in reports() {
             let (stop, from) = match &report.state {
@@ -159,7 +159,7 @@ fn cuts(status: &MirrorStatus) -> Vec<Cut> {
                 }
                 _ => continue,
             };
-            cuts.push(Cut {
+            truncations.push(Truncation {
                 topic: topic.name.clone(),
                 partition: report.partition.partition.0,
                 reason: stop.label(),
@@ -168,7 +168,7 @@ fn cuts(status: &MirrorStatus) -> Vec<Cut> {
             });
         }
     }
-    cuts
+    truncations
 }
 
 fn preview(preview: &Preview) -> String {
@@ -176,7 +176,7 @@ fn preview(preview: &Preview) -> String {
         return "no partition has stopped with records to drop".to_owned();
     }
     let mut table = output::table(["TOPIC", "PARTITION", "STOP", "DROPS FROM", "OFFSETS"]);
-    for Cut { topic, partition, reason, from, offsets } in &preview.would_drop {
+    for Truncation { topic, partition, reason, from, offsets } in &preview.would_drop {
         table.add_row([
             topic.clone(),
             partition.to_string(),

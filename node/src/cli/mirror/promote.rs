@@ -1,6 +1,6 @@
 //! `highwater mirror promote`
 
-use super::findings::{self, Found};
+use super::findings::{self, FindingsReport};
 use super::values::span;
 use super::{ScopeArgs, controller, dry_run};
 use clap::Args;
@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const PAUSE: Duration = Duration::from_millis(100);
-/// How many of the things that a promotion waits for are shown.
+/// The maximum number of reasons displayed for a pending promotion.
 const WAITS_MAX: usize = 5;
 
 const SAME_VERSIONS: &str = "Both schema registries assign the same version numbers. Until the last producer has moved, \
@@ -57,7 +57,7 @@ struct Promoted {
     mirror: String,
     promoted: Vec<String>,
     #[serde(flatten)]
-    found: Found,
+    found: FindingsReport,
 }
 
 /// Promotes topics, once nothing is missing.
@@ -109,7 +109,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
             it.verdict == FindingVerdict::Differs && it.restricted_to(|name| name == topic).is_some()
         })
     };
-    let promoted = Promoted { mirror: scope.mirror.clone(), promoted, found: Found::of(&findings) };
+    let promoted = Promoted { mirror: scope.mirror.clone(), promoted, found: FindingsReport::of(&findings) };
     output.print(&promoted, |Promoted { mirror, promoted, found }| {
         let (with_differences, whole): (Vec<_>, Vec<_>) = promoted.iter().partition(|topic| differs(topic));
         let (with_gaps, whole): (Vec<_>, Vec<_>) =
@@ -152,23 +152,23 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
 
 async fn attempts(client: &Client, args: &PromoteArgs, scope: &MirrorScope) -> Result<Vec<String>, CliError> {
     let command = MirrorControlRequest::Promote { scope: scope.clone(), fence_source: args.fence };
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut rarely = Rarely::new();
     loop {
-        let waits = match controller::ask_about(client, "promote", scope, &command).await? {
+        let waits = match controller::send_scoped(client, "promote", scope, &command).await? {
             MirrorControlReply::Promoted(topics) => return Ok(topics),
             MirrorControlReply::Waiting(waits) => first_few(&waits),
             _ => return Err(controller::unexpected()),
         };
-        let waited = span(i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX));
-        if begun.elapsed() >= args.timeout {
+        let waited = span(i64::try_from(started.elapsed().as_millis()).unwrap_or(i64::MAX));
+        if started.elapsed() >= args.timeout {
             return Err(CliError::new(format!(
                 "nothing is promoted after {waited}, because:{waits}\n{}\nif the source is gone for good, \
                  `highwater mirror failover` does not wait",
                 if_abandoned(args.fence)
             )));
         }
-        if rarely.is_due(begun.elapsed()) {
+        if rarely.is_due(started.elapsed()) {
             note(format!("waiting for {waited}:{waits}\n{}", if_abandoned(args.fence)));
         }
         sleep(PAUSE).await;

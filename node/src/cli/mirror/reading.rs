@@ -1,4 +1,4 @@
-//! What `check` and `verify` read of a cluster.
+//! Reads offsets and batches from a cluster, for `check` and `verify`.
 
 use bytes::Bytes;
 use highwater_client::ClientError;
@@ -20,12 +20,12 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// For how long a leader that is elected or a broker that restarts is waited for.
-const PATIENCE: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(200);
+/// How long to retry during a leader election or a broker restart.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const FETCH_WAIT_MS: i32 = 500;
 
-/// From the log start to the high watermark of each partition.
+/// The offset range of each partition, from the log start to the high watermark.
 pub(super) type Logs = SortedMap<Lane, Range<Offset>>;
 
 /// A client that reads our own cluster as a mirror reads its source.
@@ -40,45 +40,53 @@ pub(super) fn partitions(topic: &str, count: usize) -> impl Iterator<Item = Lane
     (0..).take(count).map(move |index| Lane { topic: topic.into(), partition: PartitionIndex(index) })
 }
 
-/// A partition in a sentence.
-pub(super) fn place(lane: &Lane) -> String {
-    format!("{} partition {}", lane.topic, lane.partition)
+/// Formats a partition's name for messages.
+pub(super) fn partition_label(topic_partition: &Lane) -> String {
+    format!("{} partition {}", topic_partition.topic, topic_partition.partition)
 }
 
-/// Where these logs start and end. A partition whose leader does not tell is left out.
-pub(super) async fn logs(cluster: &SourceClient, lanes: &[Lane]) -> Result<Logs, SourceError> {
-    let mut topics = Vec::from_iter(lanes.iter().map(|lane| &*lane.topic));
+/// Returns the offset ranges of these partitions, omitting any whose leader does not report them.
+pub(super) async fn logs(cluster: &SourceClient, topic_partitions: &[Lane]) -> Result<Logs, SourceError> {
+    let mut topics = Vec::from_iter(topic_partitions.iter().map(|topic_partition| &*topic_partition.topic));
     topics.dedup();
     cluster.cluster().refresh(Some(&topics)).await.map_err(|error| cluster.describe_error(&error))?;
-    let starts = list(cluster, lanes, EARLIEST).await?;
-    let ends = list(cluster, lanes, LATEST).await?;
-    let log = |(lane, start): (Lane, Offset)| ends.get(&lane).map(|end| (lane, start..start.max(*end)));
+    let starts = list(cluster, topic_partitions, EARLIEST).await?;
+    let ends = list(cluster, topic_partitions, LATEST).await?;
+    let log = |(topic_partition, start): (Lane, Offset)| {
+        ends.get(&topic_partition).map(|end| (topic_partition, start..start.max(*end)))
+    };
     Ok(starts.into_iter().filter_map(log).collect())
 }
 
-/// The first offset whose record is of this time or newer. `None` if there is none.
+/// Returns the first offset with a timestamp at or after `time`, if any.
 pub(super) async fn first_since(
     cluster: &SourceClient,
-    lane: &Lane,
+    topic_partition: &Lane,
     time: Timestamp,
 ) -> Result<Option<Offset>, SourceError> {
-    let found = list(cluster, std::slice::from_ref(lane), time).await?;
-    Ok(found.get(lane).copied().filter(|offset| *offset >= Offset::ZERO))
+    let found = list(cluster, std::slice::from_ref(topic_partition), time).await?;
+    Ok(found.get(topic_partition).copied().filter(|offset| *offset >= Offset::ZERO))
 }
 
 async fn list(
     cluster: &SourceClient,
-    lanes: &[Lane],
+    topic_partitions: &[Lane],
     which: Timestamp,
 ) -> Result<SortedMap<Lane, Offset>, SourceError> {
-    let deadline = Instant::now() + PATIENCE / 5;
+    let deadline = Instant::now() + RETRY_TIMEOUT / 5;
     loop {
-        let found = offsets::list_all(cluster.cluster(), lanes, which).await;
+        let found = offsets::list_all(cluster.cluster(), topic_partitions, which).await;
         let found = found.map_err(|error| cluster.describe_error(&error))?;
         match found.failed {
-            Some(error) if error.is_retriable() && Instant::now() < deadline => sleep(PAUSE).await,
+            Some(error) if error.is_retriable() && Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
             Some(error) if found.offsets.is_empty() => return Err(cluster.describe_error(&error)),
-            _ => return Ok(found.offsets.into_iter().map(|(lane, found)| (lane, found.offset)).collect()),
+            _ => {
+                return Ok(found
+                    .offsets
+                    .into_iter()
+                    .map(|(topic_partition, found)| (topic_partition, found.offset))
+                    .collect());
+            }
         }
     }
 }
@@ -86,27 +94,31 @@ async fn list(
 /// The batches from `offset` on: at least one, and then up to `bytes_max`. `None` if the log does not have that offset.
 pub(super) async fn fetch(
     cluster: &SourceClient,
-    lane: &Lane,
+    topic_partition: &Lane,
     offset: Offset,
     bytes_max: i32,
 ) -> Result<Option<Bytes>, SourceError> {
     let partition = FetchPartition {
-        partition: lane.partition.0,
+        partition: topic_partition.partition.0,
         fetch_offset: offset.0,
         partition_max_bytes: bytes_max,
         ..FetchPartition::default()
     };
-    let topic =
-        FetchTopic { topic: lane.topic.to_string(), partitions: vec![partition], ..FetchTopic::default() };
+    let topic = FetchTopic {
+        topic: topic_partition.topic.to_string(),
+        partitions: vec![partition],
+        ..FetchTopic::default()
+    };
     let request = FetchRequest {
         max_wait_ms: FETCH_WAIT_MS,
         min_bytes: 1,
         topics: vec![topic],
         ..FetchRequest::default()
     };
-    let fetched = cluster
-        .fetch_gate
-        .run(|| fetch_patiently(cluster, lane, &request), |it| matches!(it, Ok(Fetched::Throttled)));
+    let fetched = cluster.fetch_gate.run(
+        || fetch_with_retries(cluster, topic_partition, &request),
+        |it| matches!(it, Ok(Fetched::Throttled)),
+    );
     match fetched.await? {
         Fetched::Batches(bytes) => Ok(Some(bytes)),
         Fetched::OutOfRange => Ok(None),
@@ -117,46 +129,47 @@ pub(super) async fn fetch(
     }
 }
 
-/// What a leader has answered.
+/// The outcome of one fetch.
 enum Fetched {
     Batches(Bytes),
     OutOfRange,
     Throttled,
 }
 
-async fn fetch_patiently(
+async fn fetch_with_retries(
     cluster: &SourceClient,
-    lane: &Lane,
+    topic_partition: &Lane,
     request: &FetchRequest,
 ) -> Result<Fetched, SourceError> {
-    // A quota holds a reader back for as long as a slow answer would.
-    let deadline = Instant::now() + PATIENCE.max(cluster.cluster().options().client.request_max);
+    // Wait as long for a throttled fetch as for a slow response.
+    let deadline = Instant::now() + RETRY_TIMEOUT.max(cluster.cluster().options().client.request_max);
     loop {
-        match fetch_once(cluster, lane, request).await {
+        match fetch_once(cluster, topic_partition, request).await {
             outcome if Instant::now() >= deadline => return outcome,
             Ok(Fetched::Throttled) => {}
-            Err(why) if why.is_transient() => cluster.cluster().forget(&lane.topic),
+            Err(reason) if reason.is_transient() => cluster.cluster().forget(&topic_partition.topic),
             outcome => return outcome,
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_BACKOFF).await;
     }
 }
 
 async fn fetch_once(
     cluster: &SourceClient,
-    lane: &Lane,
+    topic_partition: &Lane,
     request: &FetchRequest,
 ) -> Result<Fetched, SourceError> {
     let explain = |error: ClientError| cluster.describe_error(&error);
-    let (leader, _) = cluster.cluster().leader(&lane.topic, lane.partition).await.map_err(explain)?;
-    let answer = cluster.fetch(leader, request, false).await?;
-    let (code, bytes) = match answer.responses.into_iter().flat_map(|topic| topic.partitions).next() {
+    let (leader, _) =
+        cluster.cluster().leader(&topic_partition.topic, topic_partition.partition).await.map_err(explain)?;
+    let response = cluster.fetch(leader, request, false).await?;
+    let (code, bytes) = match response.responses.into_iter().flat_map(|topic| topic.partitions).next() {
         Some(data) => (data.error_code, data.records.unwrap_or_default()),
-        None => (answer.error_code, Bytes::new()),
+        None => (response.error_code, Bytes::new()),
     };
     match code {
         ErrorCode::None if !bytes.is_empty() => Ok(Fetched::Batches(bytes)),
-        ErrorCode::None if answer.throttle_time_ms > 0 => Ok(Fetched::Throttled),
+        ErrorCode::None if response.throttle_time_ms > 0 => Ok(Fetched::Throttled),
         // The batch may have to come from an object store.
         ErrorCode::None => Err(SourceError::Unavailable("the leader sends nothing".to_owned())),
         ErrorCode::OffsetOutOfRange => Ok(Fetched::OutOfRange),
@@ -164,7 +177,7 @@ async fn fetch_once(
         ErrorCode::CorruptMessage => Err(SourceError::Unusable(format!(
             "the records there are damaged, so the later ones are not read either. `highwater consume {} --from earliest \
              --skip-lost` names all lost offsets",
-            lane.topic
+            topic_partition.topic
         ))),
         code if code.is_retriable() => Err(SourceError::Unavailable(format!("the leader answers {code}"))),
         code => Err(SourceError::Unusable(format!("the leader answers {code}"))),

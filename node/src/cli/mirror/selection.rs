@@ -1,4 +1,5 @@
-//! Which topics and groups to copy: lists of names, wildcards and regular expressions all become one regular expression.
+//! Which topics and groups to copy: lists of names, wildcards and regular expressions all become one regular
+//! expression.
 
 use clap::Args;
 use highwater_core::metadata::{Mirror, MirrorOptions};
@@ -42,14 +43,14 @@ pub(super) struct SelectionArgs {
 }
 
 impl SelectionArgs {
-    /// Changes in `mirror` and its `options` what the flags name, and compiles their patterns.
+    /// Applies the given flags to `mirror` and `options`, and compiles the resulting patterns.
     pub(super) fn apply(
         &self,
         mirror: &mut Mirror,
         options: &mut MirrorOptions,
     ) -> Result<MirrorSelection, CliError> {
         if !self.topics.is_empty() {
-            // No topic has a blank in its name, but a group may.
+            // Topic names cannot contain whitespace, but group ids can.
             let listed = self.topics.join(",").replace(char::is_whitespace, ",");
             mirror.topics = expression(&listed);
             if mirror.topics.is_empty() {
@@ -124,7 +125,8 @@ fn alternatives(text: &str) -> Vec<&str> {
     found
 }
 
-/// Nobody means `orders*` as "order" and any number of "s". But `orders.*` is a regular expression.
+/// Converts one pattern to a regular expression. Treats `orders*` as a wildcard, and `orders.*` as a regular
+/// expression.
 fn alternative(text: &str) -> String {
     let has_other_signs = text.contains(['\\', '(', ')', '[', ']', '{', '}', '+', '?', '^', '$']);
     let stars = text.matches('*').count();

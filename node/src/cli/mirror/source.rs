@@ -1,4 +1,5 @@
-//! How the source is reached. Its settings come only from `--source-config`: flags and variables are for our own cluster.
+//! Connection settings of the source. They come only from `--source-config`: the usual flags and environment variables
+//! apply to the target cluster.
 
 use clap::Args;
 use highwater_command_support::client_settings::{self, BOOTSTRAP};
@@ -28,9 +29,9 @@ pub(super) struct SourceArgs {
     source_config: Option<PathBuf>,
 }
 
-/// The way to a source.
-pub(super) struct Access {
-    /// Its brokers, if the flags name any.
+/// The settings for connecting to a source.
+pub(super) struct SourceAccess {
+    /// The source's bootstrap servers, if the flags name any.
     bootstrap: Option<String>,
     dial: SecureDial,
     settings: ConfigMap,
@@ -38,7 +39,7 @@ pub(super) struct Access {
     origin: String,
 }
 
-/// A mirror with the options that no flag has changed.
+/// Returns a mirror with default options.
 pub(super) fn default_mirror() -> Mirror {
     Mirror {
         bootstrap: String::new(),
@@ -57,15 +58,16 @@ pub(super) fn default_mirror() -> Mirror {
 
 impl SourceArgs {
     /// Reads the file, and the stores that it names.
-    pub(super) fn load(&self) -> Result<Access, CliError> {
+    pub(super) fn load(&self) -> Result<SourceAccess, CliError> {
         let origin = self.source_config.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
-        let wrong = |why| CliError::usage(format!("{origin}: {why}"));
+        let usage_error = |reason| CliError::usage(format!("{origin}: {reason}"));
         let mut settings = match &self.source_config {
-            Some(path) => client_settings::read_with(path, &[REQUEST_TIMEOUT]).map_err(wrong)?,
+            Some(path) => client_settings::read_with(path, &[REQUEST_TIMEOUT]).map_err(usage_error)?,
             None => ConfigMap::new(),
         };
-        let dial = SecureDial::of(&settings).map_err(|why| wrong(why + &quote_hint(&settings)))?;
-        request_timeout(&settings).map_err(|why| wrong(why.to_string()))?;
+        let dial =
+            SecureDial::of(&settings).map_err(|reason| usage_error(reason + &quote_hint(&settings)))?;
+        request_timeout(&settings).map_err(|reason| usage_error(reason.to_string()))?;
         let of_file = settings.remove(BOOTSTRAP);
         let bootstrap = match (&self.from, of_file) {
             // The message about a wrong address would repeat the password.
@@ -75,21 +77,21 @@ impl SourceArgs {
                 ));
             }
             (None, Some(servers)) if servers.contains('@') => {
-                return Err(wrong(format!(
+                return Err(usage_error(format!(
                     "{BOOTSTRAP} takes HOST:PORT; the password belongs into sasl.jaas.config"
                 )));
             }
             (Some(from), _) => Some(
                 addresses_for(dial.protocol(), from)
-                    .map_err(|why| CliError::usage(format!("--from: {why}")))?,
+                    .map_err(|reason| CliError::usage(format!("--from: {reason}")))?,
             ),
             (None, Some(servers)) => Some(
                 addresses_for(dial.protocol(), &servers)
-                    .map_err(|why| wrong(format!("{BOOTSTRAP}: {why}")))?,
+                    .map_err(|reason| usage_error(format!("{BOOTSTRAP}: {reason}")))?,
             ),
             (None, None) => None,
         };
-        Ok(Access { bootstrap, dial, settings, origin })
+        Ok(SourceAccess { bootstrap, dial, settings, origin })
     }
 }
 
@@ -99,8 +101,8 @@ fn quote_hint(settings: &ConfigMap) -> String {
     quoted.map(|(name, _)| format!("\n  write the value of {name} without quotes")).unwrap_or_default()
 }
 
-impl Access {
-    /// A client by which this process reads the source. It connects when it is first used.
+impl SourceAccess {
+    /// Creates a client of the source, which connects on first use.
     pub(super) fn reader(&self, bootstrap: &str) -> Result<SourceClient, CliError> {
         SourceClient::new(SourceDial::new(self.dial.clone()), bootstrap, &self.settings)
             .map_err(CliError::usage)
@@ -117,9 +119,9 @@ impl Access {
         }
     }
 
-    /// The settings for the nodes, which cannot read the files of this machine. They get no secret that they do not need.
+    /// Returns the settings for the nodes. Inlines local files, which nodes cannot read, and omits unneeded secrets.
     pub(super) fn for_nodes(&self, has_registry: bool) -> Result<ConfigMap, CliError> {
-        let wrong = |why| CliError::usage(format!("{}: {why}", self.origin));
+        let usage_error = |reason| CliError::usage(format!("{}: {reason}", self.origin));
         let (registry, mut settings): (ConfigMap, ConfigMap) = self
             .settings
             .clone()
@@ -128,13 +130,15 @@ impl Access {
         let protocol = self.dial.protocol();
         settings.retain(|name, _| protocol.has_tls || !name.starts_with("ssl."));
         settings.retain(|name, _| protocol.has_sasl || !name.starts_with("sasl."));
-        inline_stores(&mut settings).map_err(wrong)?;
+        inline_stores(&mut settings).map_err(usage_error)?;
         if let Some(entry) = settings.get_mut(JAAS) {
-            inline_jaas(entry).map_err(|why| wrong(format!("{JAAS}: {why}")))?;
+            inline_jaas(entry).map_err(|reason| usage_error(format!("{JAAS}: {reason}")))?;
         }
         if has_registry {
-            settings
-                .extend(inline_registry(registry).map_err(|why| wrong(format!("{REGISTRY_PREFIX}{why}")))?);
+            settings.extend(
+                inline_registry(registry)
+                    .map_err(|reason| usage_error(format!("{REGISTRY_PREFIX}{reason}")))?,
+            );
         }
         Ok(settings)
     }

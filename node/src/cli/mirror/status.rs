@@ -1,6 +1,6 @@
 //! `highwater mirror status`
 
-use super::findings::Found;
+use super::findings::FindingsReport;
 use super::values::{moment, span};
 use super::{controller, lines, or_unknown, wait};
 use clap::Args;
@@ -71,11 +71,11 @@ pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
 
 fn human(mirror: &MirrorView, shows_partitions: bool) -> String {
     let mut text = format!("mirror {} of {}: {}\n", mirror.name, mirror.source, mirror.state.word());
-    if let Some(trouble) = &mirror.trouble {
-        let since = moment(trouble.since_ms, mirror.now_ms);
-        let is_partial = mirror.findings.iter().any(|finding| finding.to_string() == trouble.why);
+    if let Some(failure) = &mirror.trouble {
+        let since = moment(failure.since_ms, mirror.now_ms);
+        let is_partial = mirror.findings.iter().any(|finding| finding.to_string() == failure.why);
         let what = if is_partial { "a part of the source" } else { "the source" };
-        text += &format!("{what} cannot be read since {since}: {}\n", trouble.why);
+        text += &format!("{what} cannot be read since {since}: {}\n", failure.why);
     }
     let table = match (mirror.topics.is_empty(), shows_partitions) {
         (true, _) => format!("it has no topic yet; its pattern is {}\n", mirror.topics_pattern),
@@ -91,9 +91,10 @@ fn human(mirror: &MirrorView, shows_partitions: bool) -> String {
             text += &format!("\n{part}");
         }
     }
-    let is_told =
+    let is_reported =
         |finding: &&MirrorFinding| mirror.trouble.as_ref().is_some_and(|it| it.why == finding.to_string());
-    text + &Found::of(&Vec::from_iter(mirror.findings.iter().filter(|it| !is_told(it)).cloned())).human()
+    text + &FindingsReport::of(&Vec::from_iter(mirror.findings.iter().filter(|it| !is_reported(it)).cloned()))
+        .human()
 }
 
 /// The lag in records and in time. A promoted topic has none.
@@ -139,7 +140,7 @@ fn partition_table(mirror: &MirrorView) -> String {
     output::text(&table)
 }
 
-/// Stops and missed offsets.
+/// Describes a topic's stopped partitions and missed offsets.
 fn topic_remarks(topic: &TopicView) -> Vec<String> {
     let name = &topic.name;
     let mut remarks = Vec::new();
@@ -164,20 +165,24 @@ fn topic_remarks(topic: &TopicView) -> Vec<String> {
     remarks
 }
 
-/// One sentence for each reason for which partitions wait. A source that is away gives thousands the same one.
+/// Groups the waiting partitions by reason, because an offline source gives thousands of them the same one.
 fn waits(mirror: &MirrorView) -> Vec<String> {
     let mut reasons: SortedMap<&str, (i64, Vec<String>)> = SortedMap::new();
     for topic in &mirror.topics {
         for partition in &topic.partitions {
-            let Some(trouble) = &partition.trouble else { continue };
-            let (since_ms, places) =
-                reasons.entry(trouble.why.as_str()).or_insert_with(|| (i64::MAX, Vec::new()));
-            *since_ms = trouble.since_ms.min(*since_ms);
-            places.push(format!("{}-{}", topic.name, partition.partition));
+            let Some(failure) = &partition.trouble else { continue };
+            let (since_ms, partition_names) =
+                reasons.entry(failure.why.as_str()).or_insert_with(|| (i64::MAX, Vec::new()));
+            *since_ms = failure.since_ms.min(*since_ms);
+            partition_names.push(format!("{}-{}", topic.name, partition.partition));
         }
     }
-    let sentence = |(why, (since_ms, places)): (&str, (i64, Vec<String>))| {
-        format!("waiting since {}: {why} ({})", moment(since_ms, mirror.now_ms), format_name_list(&places))
+    let sentence = |(reason, (since_ms, partition_names)): (&str, (i64, Vec<String>))| {
+        format!(
+            "waiting since {}: {reason} ({})",
+            moment(since_ms, mirror.now_ms),
+            format_name_list(&partition_names)
+        )
     };
     reasons.into_iter().map(sentence).collect()
 }

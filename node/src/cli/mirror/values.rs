@@ -3,7 +3,7 @@
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
 
-/// A length of time in the unit that suits it.
+/// Formats a duration in a suitable unit.
 pub(in crate::cli) fn span(ms: i64) -> String {
     match ms / 1000 {
         ..=0 if ms <= 0 => "0 s".to_owned(),
@@ -15,7 +15,7 @@ pub(in crate::cli) fn span(ms: i64) -> String {
     }
 }
 
-/// A moment, and how long before `now_ms` it was.
+/// Formats a timestamp and its age at `now_ms`.
 pub(super) fn moment(at_ms: i64, now_ms: i64) -> String {
     format!("{} ({} ago)", datetime::format(Timestamp(at_ms)), span(now_ms.saturating_sub(at_ms)))
 }

@@ -1,4 +1,4 @@
-//! `--wait`: until the copy has all that the source had when the wait began.
+//! `--wait`: waits until the copy has every record that the source had at the start of the wait.
 
 use super::controller;
 use highwater_command_support::output::{note, progress};
@@ -12,13 +12,13 @@ use tokio::time::{Instant, sleep};
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Leaders need a moment to hear of a `resume` that has just ended.
+/// How long to tolerate paused or stopped partitions, because a recent `resume` takes time to reach the leaders.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 const BAR: &str = "{wide_bar} {human_pos} of {human_len} records, {eta} left";
 
-/// Returns the mirror once it has caught up. Fails if a partition is paused or has stopped, for then it never would.
+/// Returns the mirror once it has caught up. Fails if a paused or stopped partition makes that impossible.
 pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Result<MirrorView, CliError> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut rarely = Rarely::new();
     let bar = progress(None, BAR);
     // The source may have topics and partitions that the last round has not seen.
@@ -31,7 +31,7 @@ pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Resul
             bar.finish_and_clear();
             return Ok(view);
         }
-        if let Some((topic, partition)) = obstacle.filter(|_| begun.elapsed() >= STOP_GRACE) {
+        if let Some((topic, partition)) = obstacle.filter(|_| started.elapsed() >= STOP_GRACE) {
             bar.finish_and_clear();
             return Err(CliError::new(format!("the copy cannot catch up: {}", describe(topic, partition))));
         }
@@ -39,16 +39,16 @@ pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Resul
         let (copied, all) = offsets(&view);
         bar.set_length(all);
         bar.set_position(copied);
-        let troubled = behind.iter().find(|(_, it)| matches!(it.state, State::Waiting | State::Unknown));
-        if (troubled.is_some() || bar.is_hidden()) && rarely.is_due(begun.elapsed()) {
-            let why = match troubled {
+        let stalled = behind.iter().find(|(_, it)| matches!(it.state, State::Waiting | State::Unknown));
+        if (stalled.is_some() || bar.is_hidden()) && rarely.is_due(started.elapsed()) {
+            let reason = match stalled {
                 Some((topic, partition)) => describe(topic, partition),
                 None if copied == all => "the leaders ask the source for its latest records".to_owned(),
                 None => format!("{copied} of {all} records are copied"),
             };
-            bar.suspend(|| note(format!("waiting: {why}")));
+            bar.suspend(|| note(format!("waiting: {reason}")));
         }
-        sleep((begun.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        sleep((started.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         view = MirrorView::of(&controller::status(client, "status", scope).await?);
     }
 }
@@ -64,13 +64,13 @@ fn behind(view: &MirrorView, since_ms: i64) -> Vec<(&str, &PartitionView)> {
 }
 
 fn describe(topic: &str, partition: &PartitionView) -> String {
-    let why = match (&partition.stop, &partition.trouble) {
+    let reason = match (&partition.stop, &partition.trouble) {
         (Some(stop), _) => &stop.message,
-        (None, Some(trouble)) => &trouble.why,
+        (None, Some(failure)) => &failure.why,
         _ if partition.state == State::Paused => "it is paused; `highwater mirror resume` goes on",
         _ => "its leader here has not reported",
     };
-    format!("{topic} partition {}: {why}", partition.partition)
+    format!("{topic} partition {}: {reason}", partition.partition)
 }
 
 /// How many of the source's offsets are copied, and how many it has.

@@ -41,7 +41,7 @@ pub(in crate::cli) struct CheckArgs {
     target: TargetArgs,
 }
 
-/// Prints the verdict. Ends with 1 if it is no.
+/// Prints the verdict. Exits with 1 if the schema is incompatible.
 pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
     let file = args.schema.read(&args.file)?;
     // Protobuf's serializers name a subject after the file that it holds.
@@ -57,7 +57,7 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
             verdict.map_err(|error| error.of_command(format!("subject {}", args.old)))
         })?
     };
-    // A mistyped file must not pass for a subject without versions.
+    // Do not mistake a mistyped file name for a subject without versions.
     let has_extension = old.extension().is_some_and(|it| it == args.file.extension().unwrap_or_default());
     let is_new_subject = verdict.against.is_empty() && verdict.registered_as.is_none();
     if is_new_subject && has_extension && old != args.file {

@@ -76,7 +76,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-/// A registry deletes for good only what it has hidden before. Records that first step in `applied`.
+/// Deletes the versions. A permanent deletion requires a soft deletion first, which this function records in `applied`.
 async fn delete(
     args: &DeleteArgs,
     registry: &Registry,
@@ -84,7 +84,7 @@ async fn delete(
 ) -> Result<Vec<i32>, RegistryError> {
     match registry.delete(&args.subject, args.number).await {
         Ok(hidden) if args.permanent => {
-            applied.push(format!("the soft deletion of version {}", numbers(&hidden)))
+            applied.push(format!("the soft deletion of version {}", numbers(&hidden)));
         }
         Err(RegistryError::Refused { code, .. }) if args.permanent && DELETED_BEFORE.contains(&code) => {}
         outcome => return outcome,

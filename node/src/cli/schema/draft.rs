@@ -18,8 +18,9 @@ pub(super) async fn drafts(
     let mut known = given.clone();
     let mut imports = Vec::new();
     for import in &found.files {
-        let home = subject::referenced(subject, &import.name);
-        let draft = draft(&import.file, &home, chosen(&known, &import.direct), &imports, registry).await?;
+        let import_subject = subject::referenced(subject, &import.name);
+        let draft =
+            draft(&import.file, &import_subject, chosen(&known, &import.direct), &imports, registry).await?;
         let version = draft.registered_version(normalize, registry).await?;
         known.push(Reference {
             name: import.name.clone(),

@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Above what a schema may have, so that the parser's own limit speaks first.
+/// Exceeds the maximum schema size, so that the parser's limit applies first.
 const FILE_BYTES_MAX: usize = 16 << 20;
 
 /// Flags that tell more of a schema's file.
@@ -40,7 +40,7 @@ pub(super) struct Pair {
     pub(super) schemas: [Arc<Schema>; 2],
     /// The imports that differ, each with its old file's path.
     pub(super) changed: Vec<(String, [Arc<Schema>; 2])>,
-    /// The imports that both take from one file.
+    /// The imports that both schemas resolve to the same file.
     pub(super) shared: Vec<String>,
 }
 
@@ -55,8 +55,8 @@ fn parse_kind(text: &str) -> Result<SchemaType, String> {
 
 fn parse_reference(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
-        Some((name, place)) if !name.is_empty() && !place.is_empty() => {
-            Ok((name.to_owned(), place.to_owned()))
+        Some((name, location)) if !name.is_empty() && !location.is_empty() => {
+            Ok((name.to_owned(), location.to_owned()))
         }
         _ => {
             Err("a reference is NAME=SUBJECT or NAME=SUBJECT:VERSION, such as shop.Address=address:2"
@@ -66,26 +66,27 @@ fn parse_reference(text: &str) -> Result<(String, String), String> {
 }
 
 /// The subject and the version in `SUBJECT[:VERSION]`. Subjects of a context have colons of their own.
-fn split_version(place: &str) -> (&str, Option<i32>) {
+fn split_version(location: &str) -> (&str, Option<i32>) {
     let is_subject = |text: &str| !subject::split(&format!("{text}:")).1.is_empty();
-    match place.rsplit_once(':').filter(|(subject, _)| is_subject(subject)) {
+    match location.rsplit_once(':').filter(|(subject, _)| is_subject(subject)) {
         Some((subject, "latest")) => (subject, None),
-        Some((subject, number)) => number.parse().map_or((place, None), |number| (subject, Some(number))),
-        None => (place, None),
+        Some((subject, number)) => number.parse().map_or((location, None), |number| (subject, Some(number))),
+        None => (location, None),
     }
 }
 
 fn read_text(path: &Path) -> Result<String, CliError> {
     let text = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Reject);
-    let text = text.map_err(|why| CliError::usage(format!("{}: {why}", path.display())))?;
+    let text = text.map_err(|reason| CliError::usage(format!("{}: {reason}", path.display())))?;
     if text.trim().is_empty() {
         return Err(CliError::usage(format!("{}: the file is empty", path.display())));
     }
-    // Protobuf ends a comment only at a line feed, so a file with carriage returns alone would lose all behind it.
+    // Protobuf ends a comment only at a line feed. With bare carriage returns, a comment would extend to the end of the
+    // file.
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// `.json` says nothing: Avro's schemas are often saved so.
+/// Detects the schema type. The extension `.json` is inconclusive, because Avro schemas often use it.
 fn kind_of(path: &Path, text: &str) -> SchemaType {
     match path.extension().map(|it| it.to_ascii_lowercase()).as_ref().and_then(|it| it.to_str()) {
         Some("avsc") => return SchemaType::Avro,
@@ -99,7 +100,7 @@ fn kind_of(path: &Path, text: &str) -> SchemaType {
         Ok(Value::Object(schema)) => {
             let is_avro = match schema.get("type").and_then(Value::as_str) {
                 Some(name) if is_avro_type(name) => true,
-                // Both languages have these types. Only JSON Schema has more to say about them, or schemas as items.
+                // Both languages have these types. Additional keywords, or JSON Schemas as items, indicate JSON Schema.
                 Some("string" | "boolean" | "null") => {
                     schema.keys().all(|key| key == "type" || key == "logicalType" || key.contains('.'))
                 }
@@ -113,7 +114,7 @@ fn kind_of(path: &Path, text: &str) -> SchemaType {
         }
         Ok(Value::Bool(_)) => SchemaType::Json,
         Ok(_) => SchemaType::Avro,
-        // A mistake in the JSON is the same for both, but Avro's files may have comments.
+        // Both parsers report invalid JSON alike, but Avro files may contain comments.
         Err(_) if text.contains("\"record\"") || text.trim_start().starts_with(['[', '"']) => {
             SchemaType::Avro
         }
@@ -141,17 +142,17 @@ impl FileArgs {
         Imports::find(file, directories, &given)
     }
 
-    /// Those of `--reference` for a schema of `subject`, with their versions.
+    /// Resolves the `--reference` flags to versions, for a schema of `subject`.
     pub(super) async fn references(
         &self,
         subject: &str,
         registry: &Registry,
     ) -> Result<Vec<Reference>, CliError> {
         let mut references = Vec::new();
-        for (name, place) in &self.references {
-            let (used, version) = split_version(place);
+        for (name, location) in &self.references {
+            let (used, version) = split_version(location);
             let found = registry.version(&subject::referenced(subject, used), version, Deleted::Hidden).await;
-            let found = found.map_err(|error| error.of_command(format!("--reference {name}={place}")))?;
+            let found = found.map_err(|error| error.of_command(format!("--reference {name}={location}")))?;
             references.push(Reference {
                 name: name.clone(),
                 subject: used.to_owned(),
@@ -161,7 +162,7 @@ impl FileArgs {
         Ok(references)
     }
 
-    /// Parses files without a registry. References then name files, each behind those that it uses.
+    /// Parses files without a registry. References then name files, in dependency order.
     pub(super) fn parse_alone(&self, files: [&SchemaFile; 2]) -> Result<Pair, CliError> {
         let mut texts = Vec::new();
         for (name, path) in &self.references {
@@ -177,7 +178,7 @@ impl FileArgs {
             let sources = Vec::from_iter(given.chain(found));
             Schema::parse(file.kind, &file.text, &sources)
                 .map(Arc::new)
-                .map_err(|why| file.invalid(&why.to_string()))
+                .map_err(|reason| file.invalid(&reason.to_string()))
         };
         let [old, new] = files;
         let of_old = self.imports_from(old, &own_first(&self.import_path, old, new))?.files;
@@ -187,15 +188,15 @@ impl FileArgs {
             changed: Vec::new(),
             shared: Vec::new(),
         };
-        for (place, after) in of_new.iter().enumerate() {
-            let Some(old_place) = of_old.iter().position(|it| it.name == after.name) else { continue };
-            let before = &of_old[old_place].file;
+        for (index, after) in of_new.iter().enumerate() {
+            let Some(old_index) = of_old.iter().position(|it| it.name == after.name) else { continue };
+            let before = &of_old[old_index].file;
             if before.name == after.file.name {
                 pair.shared.push(after.name.clone());
             } else if before.text != after.file.text {
                 pair.changed.push((
                     before.name.clone(),
-                    [parse(before, &of_old[..old_place])?, parse(&after.file, &of_new[..place])?],
+                    [parse(before, &of_old[..old_index])?, parse(&after.file, &of_new[..index])?],
                 ));
             }
         }
@@ -204,15 +205,15 @@ impl FileArgs {
 }
 
 impl SchemaFile {
-    /// Without a `kind`, the name or the content tells it.
+    /// Reads a schema file. Without a `kind`, detects the type from the name or the content.
     pub(super) fn read(path: &Path, kind: Option<SchemaType>) -> Result<Self, CliError> {
         let text = read_text(path)?;
         let name = if path == Path::new("-") { "standard input".into() } else { path.display().to_string() };
         Ok(Self { name, kind: kind.unwrap_or_else(|| kind_of(path, &text)), text })
     }
 
-    pub(super) fn invalid(&self, why: &str) -> CliError {
-        CliError::new(format!("{} is no valid {} schema: {why}", self.name, self.kind))
+    pub(super) fn invalid(&self, reason: &str) -> CliError {
+        CliError::new(format!("{} is no valid {} schema: {reason}", self.name, self.kind))
     }
 }
 
@@ -221,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_content_tells_the_type_where_the_name_does_not() {
+    fn detects_the_type_from_the_name_or_content() {
         for (name, text, kind) in [
             ("a.AVSC", "{}", SchemaType::Avro),
             ("a.proto", "{}", SchemaType::Protobuf),
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_told_from_the_colons_of_a_context() {
+    fn distinguishes_a_version_from_a_context_prefix() {
         assert_eq!(split_version("a:2"), ("a", Some(2)));
         assert_eq!(split_version(":.x:a:latest"), (":.x:a", None));
         assert_eq!(split_version(":.x:7"), (":.x:7", None));

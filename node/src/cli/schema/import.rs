@@ -17,7 +17,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const FILE_BYTES_MAX: usize = 1 << 30;
-/// The shortest pause between two readings of a source that is followed. It is longer if the reading was.
+/// The minimum pause between polls with `--follow`. After a slower round, the pause equals that round's duration.
 const FOLLOW_PAUSE: Duration = Duration::from_secs(2);
 
 /// Flags of `highwater schema import`.
@@ -51,9 +51,9 @@ pub(in crate::cli) struct ImportArgs {
 
 #[derive(Serialize)]
 struct Outcome<'a> {
-    /// Of the source.
+    /// The number of subjects in the source.
     subjects: usize,
-    /// Of the source.
+    /// The number of versions in the source.
     versions: usize,
     #[serde(flatten)]
     changes: &'a Changes,
@@ -79,7 +79,8 @@ pub(super) fn run(args: &ImportArgs, output: Output) -> Result<(), CliError> {
         if is_file {
             let contents = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Reject)
                 .and_then(|it| Contents::from_json(&it));
-            let contents = contents.map_err(|why| CliError::usage(format!("--from {}: {why}", args.from)))?;
+            let contents =
+                contents.map_err(|reason| CliError::usage(format!("--from {}: {reason}", args.from)))?;
             return once(args, contents, target(args).await?, output).await;
         }
         let source = registry::remote("--from", &args.from, &args.connect)?;
@@ -101,11 +102,9 @@ async fn target(args: &ImportArgs) -> Result<Registry, CliError> {
     }
 }
 
-fn placed(args: &ImportArgs, contents: Contents) -> Result<Contents, CliError> {
+fn apply_context(args: &ImportArgs, contents: Contents) -> Result<Contents, CliError> {
     match &args.context {
-        Some(prefix) => {
-            contents.into_context(prefix).map_err(|why| CliError::new(format!("--context: {why}")))
-        }
+        Some(prefix) => contents.into_context(prefix).map_err(|error| error.context("--context")),
         None => Ok(contents),
     }
 }
@@ -125,7 +124,7 @@ async fn once(
     target: Registry,
     output: Output,
 ) -> Result<(), CliError> {
-    let contents = placed(args, contents)?;
+    let contents = apply_context(args, contents)?;
     let mut import = Import::new(target.clone());
     let changes = if args.dry_run.is_set() {
         import.preview(&contents).await
@@ -134,7 +133,7 @@ async fn once(
     };
     let changes =
         changes.map_err(|error| error.of_command("the import is not complete; run it again to go on"))?;
-    tell(args, &contents, &changes, &target, output)?;
+    report(args, &contents, &changes, &target, output)?;
     if let Some(mode) = contents.mode().filter(|mode| *mode != "READWRITE" && !args.dry_run.is_set()) {
         note(format!(
             "the registry has mode {mode}, as the source has; `highwater schema mode --set READWRITE` opens it"
@@ -143,7 +142,7 @@ async fn once(
     if changes.failed.is_empty() { Ok(()) } else { Err(CliError::new(failures(&changes))) }
 }
 
-/// Outlasts failures of either side, and tells each once.
+/// Imports continuously. After the first import, retries when either registry fails, and reports each failure once.
 async fn follow(
     args: &ImportArgs,
     source: &Registry,
@@ -152,30 +151,30 @@ async fn follow(
     output: Output,
 ) -> Result<(), CliError> {
     let mut import = Import::new(target.clone());
-    let contents = placed(args, known.clone())?;
+    let contents = apply_context(args, known.clone())?;
     let changes =
         copy(&mut import, &contents).await.map_err(|error| error.of_command("the import is not complete"))?;
-    tell(args, &contents, &changes, &target, output)?;
+    report(args, &contents, &changes, &target, output)?;
     note(format!("following {source}; Ctrl-C ends it"));
-    let mut trouble = failures(&changes);
-    let mut told = String::new();
-    let mut told_settings = changes.settings;
+    let mut failure = failures(&changes);
+    let mut reported = String::new();
+    let mut reported_settings = changes.settings;
     let mut pause = FOLLOW_PAUSE;
     loop {
-        if trouble != told {
-            note(if trouble.is_empty() { "the import is complete again" } else { &trouble });
-            told = trouble;
+        if failure != reported {
+            note(if failure.is_empty() { "the import is complete again" } else { &failure });
+            reported = failure;
         }
         tokio::time::sleep(pause).await;
-        let begun = Instant::now();
-        trouble = match Contents::read(source, &known, &|_, _| {}).await {
+        let started = Instant::now();
+        failure = match Contents::read(source, &known, &|_, _| {}).await {
             Ok(contents) => {
                 known = contents;
                 catch_up(
                     args,
                     &mut import,
-                    &mut told_settings,
-                    &placed(args, known.clone())?,
+                    &mut reported_settings,
+                    &apply_context(args, known.clone())?,
                     &target,
                     output,
                 )
@@ -183,15 +182,15 @@ async fn follow(
             }
             Err(error) => format!("waiting: {error}"),
         };
-        pause = FOLLOW_PAUSE.max(begun.elapsed());
+        pause = FOLLOW_PAUSE.max(started.elapsed());
     }
 }
 
-/// One round of following. Returns what keeps the import from being complete, or nothing.
+/// Runs one round of `--follow`. Returns why the import is incomplete, or an empty string.
 async fn catch_up(
     args: &ImportArgs,
     import: &mut Import,
-    told_settings: &mut Vec<String>,
+    reported_settings: &mut Vec<String>,
     contents: &Contents,
     target: &Registry,
     output: Output,
@@ -201,36 +200,36 @@ async fn catch_up(
             if changes.registered + changes.deleted + changes.configured > 0
                 || !changes.new_ids_above.is_empty()
             {
-                tell(args, contents, &changes, target, output)?;
-            } else if changes.settings != *told_settings {
-                tell_settings(&changes);
+                report(args, contents, &changes, target, output)?;
+            } else if changes.settings != *reported_settings {
+                report_settings(&changes);
             }
-            told_settings.clone_from(&changes.settings);
+            reported_settings.clone_from(&changes.settings);
             Ok(failures(&changes))
         }
         Err(error) => Ok(format!("waiting: {error}")),
     }
 }
 
-fn tell_settings(changes: &Changes) {
+fn report_settings(changes: &Changes) {
     for line in &changes.settings {
         note(line);
     }
 }
 
-fn tell(
+fn report(
     args: &ImportArgs,
     contents: &Contents,
     changes: &Changes,
     target: &Registry,
     output: Output,
 ) -> Result<(), CliError> {
-    tell_settings(changes);
+    report_settings(changes);
     for (context, floor) in &changes.new_ids_above {
-        let place = if context.is_empty() { String::new() } else { format!(" in {context}") };
+        let in_context = if context.is_empty() { String::new() } else { format!(" in {context}") };
         let get = if args.dry_run.is_set() { "would get" } else { "get" };
         note(format!(
-            "new schemas{place} {get} ids above {floor}, because the source has assigned ids that are not copied"
+            "new schemas{in_context} {get} ids above {floor}, because the source has assigned ids that are not copied"
         ));
     }
     let outcome = Outcome {
@@ -252,7 +251,7 @@ fn tell(
     })
 }
 
-/// Empty if there are none.
+/// Describes the failed subjects. Returns an empty string if there are none.
 fn failures(changes: &Changes) -> String {
     const NAMED_MAX: usize = 20;
     if changes.failed.is_empty() {
@@ -260,8 +259,8 @@ fn failures(changes: &Changes) -> String {
     }
     let mut text =
         format!("{} not copied whole", count(changes.failed.len() as u64, "subject is", "subjects are"));
-    for (subject, why) in changes.failed.iter().take(NAMED_MAX) {
-        text += &format!("\n  {}: {why}", if subject.is_empty() { "the whole registry" } else { subject });
+    for (subject, reason) in changes.failed.iter().take(NAMED_MAX) {
+        text += &format!("\n  {}: {reason}", if subject.is_empty() { "the whole registry" } else { subject });
     }
     if changes.failed.len() > NAMED_MAX {
         text += "\n  --json names the others";

@@ -8,17 +8,17 @@ use std::path::{Component, Path, PathBuf};
 /// How long a chain of imports may be. The search recurses along it.
 const CHAIN_MAX: usize = 100;
 
-/// All that a file imports, directly or not, but for the built-in files.
+/// The transitive imports of a file, except built-in files.
 #[derive(Default)]
 pub(super) struct Imports {
     /// The names in the file's own `import` statements.
     pub(super) direct: Vec<String>,
-    /// Each comes after those that it imports.
+    /// The imported files in dependency order.
     pub(super) files: Vec<Imported>,
 }
 
 pub(super) struct Imported {
-    /// The name by which it is imported. Serializers take that for its subject.
+    /// The name in the `import` statement, which serializers use as the subject.
     pub(super) name: String,
     pub(super) file: SchemaFile,
     /// The names in its own `import` statements.
@@ -26,7 +26,7 @@ pub(super) struct Imported {
 }
 
 impl Imports {
-    /// The first directory that has a file wins. The names in `given` are not looked for.
+    /// Resolves each import to the first directory that has it. Skips the names in `given`.
     pub(super) fn find(file: &SchemaFile, directories: &[PathBuf], given: &[&str]) -> Result<Self, CliError> {
         if directories.is_empty() {
             return Ok(Self::default());
@@ -46,7 +46,8 @@ impl Imports {
     }
 }
 
-/// The import path for one of two checkouts: directories that lie nearer to `file` than to `other` come first, and the other's last.
+/// Orders the import path for one of two checkouts: directories nearer to `file` come first, those nearer to `other`
+/// last.
 pub(super) fn own_first(directories: &[PathBuf], file: &SchemaFile, other: &SchemaFile) -> Vec<PathBuf> {
     let nearness = |directory: &Path, file: &SchemaFile| {
         let [directory, file] =
@@ -54,7 +55,7 @@ pub(super) fn own_first(directories: &[PathBuf], file: &SchemaFile, other: &Sche
         directory.components().zip(file.components()).take_while(|(one, other)| one == other).count()
     };
     let mut directories = directories.to_vec();
-    // A pipe lies in no checkout.
+    // A pipe belongs to no checkout.
     if [file, other].iter().all(|it| Path::new(&it.name).is_file()) {
         directories
             .sort_by_cached_key(|directory| nearness(directory, other).cmp(&nearness(directory, file)));
@@ -73,7 +74,8 @@ struct Search<'a> {
 impl Search<'_> {
     /// Adds what a file imports, and returns the names of its direct imports.
     fn visit(&mut self, importer: &SchemaFile) -> Result<Vec<String>, CliError> {
-        let names = protobuf::imports(&importer.text).map_err(|why| importer.invalid(&why.to_string()))?;
+        let names =
+            protobuf::imports(&importer.text).map_err(|reason| importer.invalid(&reason.to_string()))?;
         for name in &names {
             if self.given.contains(&name.as_str()) || self.files.iter().any(|known| known.name == *name) {
                 continue;

@@ -57,7 +57,7 @@ pub(super) enum SchemaCommand {
     Export(export::ExportArgs),
 }
 
-/// Runs one of them.
+/// Runs a `highwater schema` subcommand.
 pub(super) fn run(command: &SchemaCommand, output: Output) -> Result<(), CliError> {
     match command {
         SchemaCommand::List(args) => list::run(args, output),
@@ -90,7 +90,8 @@ impl TargetArgs {
     }
 }
 
-/// Words for the end of a result. A variable may have led the command to another registry than its user thinks.
+/// Returns a message suffix that names an external registry. An environment variable may have selected one that the
+/// user does not expect.
 fn at(registry: &Registry) -> String {
     registry.url().map(|url| format!(" at {url}")).unwrap_or_default()
 }

@@ -12,7 +12,7 @@ use highwater_operations::CliError;
 use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_registry_client::draft::{Draft, Drafts};
 use highwater_registry_client::register::{Registered, register};
-use highwater_registry_client::review::Remark;
+use highwater_registry_client::review::ReviewFinding;
 use highwater_registry_client::verdict::Verdict;
 use highwater_registry_client::{Registry, RegistryError};
 use serde::Serialize;
@@ -51,7 +51,7 @@ fn print(registered: &Registered, registry: &Registry, output: Output) -> Result
     Ok(())
 }
 
-/// Registers the file, and warns of changes that spoil data.
+/// Registers the file, and warns of changes that corrupt data.
 pub(super) fn run(args: &RegisterArgs, output: Output) -> Result<(), CliError> {
     let file = &args.schema.read(&args.file)?;
     args.target.run(|registry| async move {
@@ -90,7 +90,7 @@ struct RegistrationPreview<'a> {
     /// `None` for a new version, whose number the registry chooses.
     version: Option<i32>,
     is_new: bool,
-    warnings: Vec<Remark>,
+    warnings: Vec<ReviewFinding>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     imports: Vec<Self>,
 }
@@ -136,7 +136,7 @@ async fn preview<'a>(
 }
 
 /// Returns the warnings about the main file.
-async fn check_compatibility(drafts: &Drafts, registry: &Registry) -> Result<Vec<Remark>, CliError> {
+async fn check_compatibility(drafts: &Drafts, registry: &Registry) -> Result<Vec<ReviewFinding>, CliError> {
     let Draft { name, subject, .. } = &drafts.main;
     match Verdict::of_all(registry, drafts, None).await {
         Ok(verdict) if !verdict.is_compatible => Err(CliError::new(format!(

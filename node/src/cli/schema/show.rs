@@ -9,7 +9,7 @@ use highwater_registry_client::detail::{Comparison, Detail, Wanted};
 use highwater_registry_client::{Registry, RegistryError};
 use highwater_schema::frame::SchemaId;
 
-/// How many unchanged lines stand before and behind a change.
+/// The number of unchanged lines shown before and after a change.
 const CONTEXT_LINES: usize = 3;
 
 /// Flags of `highwater schema show`.
@@ -61,9 +61,9 @@ fn parse_id(text: &str) -> Result<SchemaId, String> {
 /// Prints one version.
 pub(super) fn run(args: &ShowArgs, output: Output) -> Result<(), CliError> {
     let mut detail = args.target.run(|registry| async move {
-        let (subject, version) = place(args, &registry).await?;
-        let wanted = Wanted { version, compares: args.diff.is_some(), earlier: args.diff.flatten() };
-        let detail = Detail::of(&registry, &subject, wanted).await;
+        let (subject, version) = resolve_version(args, &registry).await?;
+        let query = Wanted { version, compares: args.diff.is_some(), earlier: args.diff.flatten() };
+        let detail = Detail::of(&registry, &subject, query).await;
         detail.map_err(|error| error.of_command(format!("subject {subject}")))
     })?;
     if args.diff.is_some() && detail.comparison.is_none() {
@@ -71,7 +71,7 @@ pub(super) fn run(args: &ShowArgs, output: Output) -> Result<(), CliError> {
         return Err(CliError::new(detail.unparsed.clone().unwrap_or_else(first)));
     }
     if !output.is_json() {
-        note(facts(&detail));
+        note(summary(&detail));
         detail.unparsed.take().into_iter().for_each(note);
     }
     output.print(&detail, |detail| {
@@ -79,20 +79,20 @@ pub(super) fn run(args: &ShowArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-async fn place(args: &ShowArgs, registry: &Registry) -> Result<(String, Option<i32>), CliError> {
+async fn resolve_version(args: &ShowArgs, registry: &Registry) -> Result<(String, Option<i32>), CliError> {
     let Some(id) = args.id else {
         return Ok((args.subject.clone().unwrap_or_default(), args.number.and_then(|number| number.0)));
     };
     let failed = |error: RegistryError| error.of_command(format!("schema {id}"));
-    let mut places = registry.places(id, "").await.map_err(failed)?.into_iter();
-    let first = places.next().ok_or_else(|| CliError::new(format!("no subject has schema {id}")))?;
-    for other in places {
+    let mut registrations = registry.places(id, "").await.map_err(failed)?.into_iter();
+    let first = registrations.next().ok_or_else(|| CliError::new(format!("no subject has schema {id}")))?;
+    for other in registrations {
         note(format!("it is also version {} of {}", other.version, other.subject));
     }
     Ok((first.subject, Some(first.version)))
 }
 
-fn facts(detail: &Detail) -> String {
+fn summary(detail: &Detail) -> String {
     let Detail { subject, version, id, kind, level, .. } = detail;
     let mut text = format!("version {version} of {subject}: {kind}, id {id}, level {level}");
     if !detail.versions.is_empty() {

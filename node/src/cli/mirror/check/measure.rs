@@ -1,6 +1,6 @@
-//! How much a source has, whether its first batches can be copied, and how fast it sends.
+//! Measures a source's size and throughput, and checks that its first batches can be copied.
 
-use crate::cli::mirror::reading::{self, Logs, place};
+use crate::cli::mirror::reading::{self, Logs, partition_label};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use highwater_command_support::output::{note, progress};
@@ -21,23 +21,23 @@ use tokio::time::{Instant, timeout_at};
 
 const SAMPLE_BYTES: i32 = 64 << 10;
 const SAMPLES_AT_ONCE: usize = 16;
-/// With more partitions than this, the samples take long enough to speak of them.
+/// Above this number of partitions, sampling takes long enough to warrant a notice.
 const QUIET_PARTITIONS_MAX: usize = 1000;
 
 const TIMED_FOR: Duration = Duration::from_secs(2);
 const TIMED_PARTITIONS: usize = 8;
 const TIMED_FETCH_BYTES: i32 = 1 << 20;
 
-/// One topic at the source. `None` is unknown.
+/// The size of one source topic. `None` means unknown.
 #[derive(Serialize)]
 pub(super) struct TopicSize {
     pub(super) name: String,
     pub(super) partitions: i32,
-    /// Its offsets. Markers of transactions, and records that a cleaner has removed, count too.
+    /// The number of offsets, including transaction markers and records removed by compaction.
     pub(super) records: Option<i64>,
-    /// Of one replica.
+    /// The size of one replica.
     pub(super) bytes: Option<u64>,
-    /// Whether the bytes are projected from the first batches.
+    /// Whether `bytes` is extrapolated from the first batches.
     pub(super) is_estimated: bool,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Measured {
     pub(super) problems: Vec<String>,
 }
 
-/// What one fetch has brought.
+/// The result of one fetch.
 struct Sample {
     bytes: u64,
     next: Offset,
@@ -68,31 +68,36 @@ impl Measured {
     }
 }
 
-fn lanes_of(topic: &SourceTopic) -> impl Iterator<Item = Lane> {
+fn partitions_of(topic: &SourceTopic) -> impl Iterator<Item = Lane> {
     reading::partitions(&topic.name, usize::try_from(topic.partitions).unwrap_or_default())
 }
 
 pub(super) async fn measure(source: &SourceClient, topics: &[SourceTopic]) -> Result<Measured, SourceError> {
-    let lanes = Vec::from_iter(topics.iter().flat_map(lanes_of));
-    let logs = reading::logs(source, &lanes).await?;
-    let silent = lanes.iter().filter(|lane| !logs.contains_key(*lane));
-    let mut problems =
-        Vec::from_iter(silent.map(|lane| format!("{}: no leader at the source answers.", place(lane))));
+    let topic_partitions = Vec::from_iter(topics.iter().flat_map(partitions_of));
+    let logs = reading::logs(source, &topic_partitions).await?;
+    let silent = topic_partitions.iter().filter(|topic_partition| !logs.contains_key(*topic_partition));
+    let mut problems = Vec::from_iter(silent.map(|topic_partition| {
+        format!("{}: no leader at the source answers.", partition_label(topic_partition))
+    }));
     let estimates = estimates(source, &logs, &mut problems).await;
     let on_disk = sizes_on_disk(source).await;
 
     let size = |topic: &SourceTopic| {
         let bytes_in = |sizes: &SortedMap<Lane, u64>| {
-            lanes_of(topic).try_fold(0_u64, |sum, lane| Some(sum.saturating_add(*sizes.get(&lane)?)))
+            partitions_of(topic).try_fold(0_u64, |sum, topic_partition| {
+                Some(sum.saturating_add(*sizes.get(&topic_partition)?))
+            })
         };
         // The disks of a tiered topic have only its newest part.
         let is_tiered = topic.setting("remote.storage.enable") == Some("true");
         let exact = if is_tiered { None } else { bytes_in(&on_disk) };
-        let offsets = |lane| logs.get(&lane).map(|log| log.end.0.saturating_sub(log.start.0));
+        let offsets =
+            |topic_partition| logs.get(&topic_partition).map(|log| log.end.0.saturating_sub(log.start.0));
         TopicSize {
             name: topic.name.clone(),
             partitions: topic.partitions,
-            records: lanes_of(topic).try_fold(0_i64, |sum, lane| Some(sum.saturating_add(offsets(lane)?))),
+            records: partitions_of(topic)
+                .try_fold(0_i64, |sum, topic_partition| Some(sum.saturating_add(offsets(topic_partition)?))),
             bytes: exact.or_else(|| bytes_in(&estimates)),
             is_estimated: exact.is_none(),
         }
@@ -104,11 +109,13 @@ pub(super) async fn measure(source: &SourceClient, topics: &[SourceTopic]) -> Re
 /// Fetches once. `None` if retention has just deleted that offset.
 async fn sample(
     source: &SourceClient,
-    lane: &Lane,
+    topic_partition: &Lane,
     from: Offset,
     bytes_max: i32,
 ) -> Result<Option<Sample>, String> {
-    let Some(bytes) = reading::fetch(source, lane, from, bytes_max).await.map_err(|why| why.to_string())?
+    let Some(bytes) = reading::fetch(source, topic_partition, from, bytes_max)
+        .await
+        .map_err(|reason| reason.to_string())?
     else {
         return Ok(None);
     };
@@ -127,26 +134,31 @@ async fn estimates(source: &SourceClient, logs: &Logs, problems: &mut Vec<String
     if bar.is_hidden() && logs.len() > QUIET_PARTITIONS_MAX {
         note(format!("reading the first batches of {} partitions", logs.len()));
     }
-    let samples =
-        stream::iter(logs.iter()).map(|(lane, log)| async move { (lane, estimate(source, lane, log).await) });
+    let samples = stream::iter(logs.iter()).map(|(topic_partition, log)| async move {
+        (topic_partition, estimate(source, topic_partition, log).await)
+    });
     let mut samples = samples.buffered(SAMPLES_AT_ONCE);
     let mut estimates = SortedMap::new();
-    while let Some((lane, estimate)) = samples.next().await {
+    while let Some((topic_partition, estimate)) = samples.next().await {
         bar.inc(1);
         match estimate {
-            Ok(bytes) => estimates.extend(bytes.map(|bytes| (lane.clone(), bytes))),
-            Err(why) => problems.push(format!("{}: {why}.", place(lane))),
+            Ok(bytes) => estimates.extend(bytes.map(|bytes| (topic_partition.clone(), bytes))),
+            Err(reason) => problems.push(format!("{}: {reason}.", partition_label(topic_partition))),
         }
     }
     bar.finish_and_clear();
     estimates
 }
 
-async fn estimate(source: &SourceClient, lane: &Lane, log: &Range<Offset>) -> Result<Option<u64>, String> {
+async fn estimate(
+    source: &SourceClient,
+    topic_partition: &Lane,
+    log: &Range<Offset>,
+) -> Result<Option<u64>, String> {
     if log.is_empty() {
         return Ok(Some(0));
     }
-    let Some(Sample { bytes, next }) = sample(source, lane, log.start, SAMPLE_BYTES).await? else {
+    let Some(Sample { bytes, next }) = sample(source, topic_partition, log.start, SAMPLE_BYTES).await? else {
         return Ok(None);
     };
     let all = u128::from(log.end.0.abs_diff(log.start.0));
@@ -154,21 +166,21 @@ async fn estimate(source: &SourceClient, lane: &Lane, log: &Range<Offset>) -> Re
     Ok(u64::try_from(u128::from(bytes) * all / sampled).ok())
 }
 
-/// The size of the largest replica of each partition. It is empty without the right describe on the cluster.
+/// Returns the size of each partition's largest replica. Empty without the describe permission on the cluster.
 async fn sizes_on_disk(source: &SourceClient) -> SortedMap<Lane, u64> {
     let request = DescribeLogDirsRequest { topics: None, ..DescribeLogDirsRequest::default() };
     let mut sizes = SortedMap::new();
     let brokers = source.cluster().brokers().into_keys();
-    for answer in
+    for response in
         join_all(brokers.map(|broker| source.cluster().send_to(broker, &request))).await.into_iter().flatten()
     {
-        for topic in answer.results.into_iter().flat_map(|directory| directory.topics) {
+        for topic in response.results.into_iter().flat_map(|directory| directory.topics) {
             for partition in topic.partitions {
-                let lane = Lane {
+                let topic_partition = Lane {
                     topic: topic.name.as_str().into(),
                     partition: PartitionIndex(partition.partition_index),
                 };
-                let size: &mut u64 = sizes.entry(lane).or_default();
+                let size: &mut u64 = sizes.entry(topic_partition).or_default();
                 *size = u64::try_from(partition.partition_size).unwrap_or_default().max(*size);
             }
         }
@@ -176,23 +188,32 @@ async fn sizes_on_disk(source: &SourceClient) -> SortedMap<Lane, u64> {
     sizes
 }
 
-/// Reads the largest partitions side by side for a moment. Returns the bytes a second.
+/// Briefly reads the largest partitions concurrently. Returns the throughput in bytes per second.
 async fn speed(source: &SourceClient, logs: &Logs, sizes: &SortedMap<Lane, u64>) -> Option<u64> {
     let mut largest = Vec::from_iter(sizes.iter().filter(|(_, bytes)| **bytes > 0));
     largest.sort_by_key(|(_, bytes)| Reverse(**bytes));
-    let largest = largest.into_iter().filter_map(|(lane, _)| Some((lane, logs.get(lane)?.clone())));
-    let begun = Instant::now();
-    let reads = stream::iter(largest).map(|(lane, log)| read_until(source, lane, log, begun + TIMED_FOR));
+    let largest = largest
+        .into_iter()
+        .filter_map(|(topic_partition, _)| Some((topic_partition, logs.get(topic_partition)?.clone())));
+    let started = Instant::now();
+    let reads = stream::iter(largest)
+        .map(|(topic_partition, log)| read_until(source, topic_partition, log, started + TIMED_FOR));
     let bytes: Vec<u64> = reads.buffer_unordered(TIMED_PARTITIONS).collect().await;
     let bytes = u128::from(bytes.iter().sum::<u64>());
-    u64::try_from(bytes * 1_000_000 / begun.elapsed().as_micros().max(1)).ok().filter(|rate| *rate > 0)
+    u64::try_from(bytes * 1_000_000 / started.elapsed().as_micros().max(1)).ok().filter(|rate| *rate > 0)
 }
 
-/// Returns how many bytes have come.
-async fn read_until(source: &SourceClient, lane: &Lane, mut log: Range<Offset>, deadline: Instant) -> u64 {
+/// Reads `log` until its end, an error or `deadline`. Returns the number of bytes received.
+async fn read_until(
+    source: &SourceClient,
+    topic_partition: &Lane,
+    mut log: Range<Offset>,
+    deadline: Instant,
+) -> u64 {
     let mut bytes = 0;
     while !log.is_empty() && Instant::now() < deadline {
-        let fetched = timeout_at(deadline, sample(source, lane, log.start, TIMED_FETCH_BYTES)).await;
+        let fetched =
+            timeout_at(deadline, sample(source, topic_partition, log.start, TIMED_FETCH_BYTES)).await;
         let Ok(Ok(Some(fetched))) = fetched else { break };
         bytes += fetched.bytes;
         log.start = fetched.next;

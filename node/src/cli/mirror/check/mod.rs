@@ -1,4 +1,4 @@
-//! `highwater mirror check`: what a mirror would copy, and what cannot come along. It only reads.
+//! `highwater mirror check`: reports what a mirror would and could not copy. It changes nothing.
 
 mod measure;
 mod target;
@@ -26,7 +26,7 @@ use serde::Serialize;
 use std::time::Duration;
 use target::Target;
 
-/// The nodes may be slower than the measurement, and have to write, too.
+/// Safety factor for the estimated copy time. The nodes may fetch more slowly than measured, and must also write.
 const TIME_MARGIN: i64 = 4;
 
 /// Flags of `highwater mirror check`.
@@ -46,9 +46,9 @@ pub(in crate::cli) struct CheckArgs {
     connect: ConnectArgs,
 }
 
-/// `None` is unknown.
+/// The result of the check. `None` means unknown.
 #[derive(Serialize)]
-struct Checked {
+struct CheckReport {
     source: String,
     source_cluster_id: String,
     topics: Vec<TopicSize>,
@@ -59,10 +59,10 @@ struct Checked {
     /// As measured from this machine.
     bytes_per_second: Option<u64>,
     copy_ms: Option<i64>,
-    /// What keeps a topic or a group from being copied.
+    /// Problems that prevent copying a topic or a group.
     problems: Vec<String>,
     notes: Vec<String>,
-    /// What the flags leave out.
+    /// Items that the flags exclude.
     excluded: Vec<String>,
 }
 
@@ -72,7 +72,7 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
         tokio::select! {
             biased;
             checked = check(args) => checked,
-            () = tell_waiting() => unreachable!("it goes on for ever"),
+            () = report_waiting() => unreachable!("it goes on for ever"),
         }
     })?;
     output.print(&checked, human)?;
@@ -82,27 +82,27 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
     }
 }
 
-async fn tell_waiting() {
-    let (begun, mut rarely) = (tokio::time::Instant::now(), Rarely::new());
+async fn report_waiting() {
+    let (started, mut rarely) = (tokio::time::Instant::now(), Rarely::new());
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        if rarely.is_due(begun.elapsed()) {
+        if rarely.is_due(started.elapsed()) {
             output::note("reading the source");
         }
     }
 }
 
-async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
+async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
     let access = args.source.load()?;
     let (mut mirror, mut options) = (default_mirror(), MirrorOptions::default());
     let selection = args.selection.apply(&mut mirror, &mut options)?;
     let bootstrap = access.bootstrap("")?;
     let source = access.reader(&bootstrap)?;
-    let unreadable = |why| CliError::new(format!("the source cannot be read: {why}"));
+    let unreadable = |reason| CliError::new(format!("the source cannot be read: {reason}"));
     let catalog = source.catalog(&selection, &SortedSet::new()).await.map_err(unreadable)?;
     let mut groups = source.groups(&selection, &[], false).await.map_err(unreadable)?;
     groups.groups.retain(|group| group.offsets.iter().any(|it| catalog.topic(&it.topic).is_some()));
-    let their_access = source.default_access().await.map_err(unreadable)?;
+    let source_access = source.default_access().await.map_err(unreadable)?;
     let (measured, target) = tokio::join!(biased; measure::measure(&source, &catalog.topics), Target::reach(&args.connect, &catalog.cluster_id));
     let mut measured = measured.map_err(unreadable)?;
 
@@ -120,7 +120,7 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
         );
         findings.push(MirrorFinding::new(FindingVerdict::Differs, sentence));
     }
-    let (mut users_to_create, mut our_access) = (scram_users(&source).await, DefaultAccess::Unknown);
+    let (mut users_to_create, mut target_access) = (scram_users(&source).await, DefaultAccess::Unknown);
     match &target {
         Ok(target) => {
             let is_tiered = |name: &str| {
@@ -136,17 +136,17 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
             }
             let is_copied = |topic: &String| catalog.topic(topic).is_some() && !taken.contains(topic);
             groups.groups.retain(|group| group.offsets.iter().any(|it| is_copied(&it.topic)));
-            findings.extend(target.room(&measured.topics, is_tiered).await);
+            findings.extend(target.check_disk_space(&measured.topics, is_tiered).await);
             findings.extend(target.other_settings(&source).await);
-            our_access = target.reader.default_access().await.unwrap_or(DefaultAccess::Unknown);
-            let ours = scram_users(&target.reader).await.unwrap_or_default();
-            users_to_create.iter_mut().for_each(|users| users.retain(|user| !ours.contains(user)));
+            target_access = target.reader.default_access().await.unwrap_or(DefaultAccess::Unknown);
+            let local = scram_users(&target.reader).await.unwrap_or_default();
+            users_to_create.iter_mut().for_each(|users| users.retain(|user| !local.contains(user)));
         }
-        Err(why) => findings.extend(target::without_target(why, &catalog, &options)),
+        Err(reason) => findings.extend(target::without_target(reason, &catalog, &options)),
     }
-    findings.extend(target::access_findings(their_access, our_access));
+    findings.extend(target::access_findings(source_access, target_access));
     let findings = merge_findings(findings);
-    Ok(Checked {
+    Ok(CheckReport {
         source: bootstrap,
         source_cluster_id: catalog.cluster_id.clone(),
         groups: groups.groups.into_iter().map(|group| group.id).collect(),
@@ -164,26 +164,27 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
     })
 }
 
-/// The topics that are left out and exist here. Of a topic that is not here yet, a finding may leave out merely a setting.
-async fn of_other_mirrors(ours: &SourceClient, findings: &[MirrorFinding]) -> SortedSet<String> {
+/// Returns the excluded topics that exist in the target. For other topics, an `Excluded` finding may concern only a
+/// setting.
+async fn of_other_mirrors(local: &SourceClient, findings: &[MirrorFinding]) -> SortedSet<String> {
     let excluded = findings.iter().filter(|finding| finding.verdict == FindingVerdict::Excluded);
     let excluded = SortedSet::from_iter(excluded.flat_map(|finding| finding.topics.iter().cloned()));
-    let here = ours.metadata(None, false).await.map(|metadata| metadata.topics).unwrap_or_default();
-    here.into_iter().filter_map(|topic| topic.name).filter(|name| excluded.contains(name)).collect()
+    let local_topics = local.metadata(None, false).await.map(|metadata| metadata.topics).unwrap_or_default();
+    local_topics.into_iter().filter_map(|topic| topic.name).filter(|name| excluded.contains(name)).collect()
 }
 
-/// `None` if the cluster does not tell.
+/// Returns the cluster's SCRAM users, or `None` if the request fails.
 async fn scram_users(cluster: &SourceClient) -> Option<Vec<String>> {
-    let answer = cluster.send(&DescribeUserScramCredentialsRequest { users: None }).await.ok()?;
-    if answer.error_code.is_error() {
+    let response = cluster.send(&DescribeUserScramCredentialsRequest { users: None }).await.ok()?;
+    if response.error_code.is_error() {
         return None;
     }
-    let mut users = Vec::from_iter(answer.results.into_iter().map(|result| result.user));
+    let mut users = Vec::from_iter(response.results.into_iter().map(|result| result.user));
     users.sort();
     Some(users)
 }
 
-/// The compacted topics whose tombstones may come and go while the first copy runs.
+/// Warns of compacted topics whose tombstones may be written and expire during the initial copy.
 fn short_lived_tombstones(catalog: &SourceCatalog, copy_ms: i64) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     for topic in catalog.topics.iter().filter(|topic| topic.is_compacted()) {
@@ -208,7 +209,7 @@ fn size(amount: Option<u64>, is_estimated: bool) -> String {
     }
 }
 
-fn human(checked: &Checked) -> String {
+fn human(checked: &CheckReport) -> String {
     let mut text = format!("source {} (cluster {})\n\n", checked.source, checked.source_cluster_id);
     if !checked.topics.is_empty() {
         let mut table = output::table(["TOPIC", "PARTITIONS", "RECORDS", "SIZE"]);
@@ -236,7 +237,7 @@ fn human(checked: &Checked) -> String {
     text
 }
 
-fn summary(checked: &Checked) -> Vec<String> {
+fn summary(checked: &CheckReport) -> Vec<String> {
     let all_bytes = measure::sum(&checked.topics);
     let mut parts = vec![
         count(checked.topics.len() as u64, "topic", "topics"),

@@ -1,4 +1,4 @@
-//! What `check` finds out about the cluster that would get the copy.
+//! Checks the target cluster of a prospective mirror.
 
 use super::measure::TopicSize;
 use crate::cli::mirror::{controller, reading};
@@ -16,13 +16,13 @@ use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_protocol::messages::DescribeLogDirsRequest;
 
-/// A topic gets so many replicas if the cluster has as many brokers, and its settings do not say otherwise.
+/// The default replication factor in a cluster with enough brokers.
 const USUAL_REPLICAS: usize = 3;
-/// So many topics fit into one command, with all their settings.
+/// The number of topics, with all their settings, that fit into one request.
 const PREVIEWED_MAX: usize = 1000;
 
-/// Settings of brokers that clients notice, and that no topic or group can carry.
-const NOTICED_SETTINGS: [&str; 4] = [
+/// Broker settings that affect clients and have no topic or group override.
+const CLIENT_VISIBLE_SETTINGS: [&str; 4] = [
     "auto.create.topics.enable",
     "num.partitions",
     "offsets.retention.minutes",
@@ -42,7 +42,7 @@ fn first_line(error: &impl ToString) -> String {
 }
 
 impl Target {
-    /// An error says why our cluster is left out.
+    /// Connects to the target. An error explains why `check` skips it.
     pub(super) async fn reach(connect: &ConnectArgs, source_id: &str) -> Result<Self, String> {
         let client = connect.connect().await.map_err(|error| first_line(&error))?;
         if client.cluster_id().as_deref() == Some(source_id) {
@@ -54,7 +54,7 @@ impl Target {
         Ok(Self { client, reader, topics, brokers: metadata.brokers.len() })
     }
 
-    /// What a new mirror would find. The controller plans it as it would plan a real one.
+    /// Returns the findings for a new mirror, which the controller plans as it would a real one.
     pub(super) async fn preview(
         &self,
         mirror: &Mirror,
@@ -74,12 +74,12 @@ impl Target {
             let (mirror, its_options) = (Box::new(mirror.clone()), Box::new(options.clone()));
             let command =
                 MirrorControlRequest::Preview { mirror, options: its_options, catalog: Box::new(part) };
-            match controller::ask(&self.client, &command).await {
+            match controller::send(&self.client, &command).await {
                 Ok(MirrorControlReply::Findings(found)) => findings.extend(found),
-                answer => {
+                response => {
                     return self
                         .without_preview(
-                            &answer.err().unwrap_or_else(controller::unexpected),
+                            &response.err().unwrap_or_else(controller::unexpected),
                             options,
                             catalog,
                         )
@@ -90,7 +90,8 @@ impl Target {
         findings
     }
 
-    /// A user who may not create mirrors, or a controller of an earlier release, still shows which names are taken.
+    /// Reports name conflicts without a preview, for users who may not create mirrors and for controllers of earlier
+    /// releases.
     async fn without_preview(
         &self,
         error: &CliError,
@@ -114,16 +115,16 @@ impl Target {
         findings
     }
 
-    /// The settings of brokers that would change for the clients.
+    /// Reports the client-visible broker settings that differ between the clusters.
     pub(super) async fn other_settings(&self, source: &SourceClient) -> Vec<MirrorFinding> {
         let mut findings = Vec::new();
-        for name in NOTICED_SETTINGS {
-            if let Some(theirs) = source.broker_setting(name).await
-                && let Some(ours) = self.reader.broker_setting(name).await
-                && ours != theirs
+        for name in CLIENT_VISIBLE_SETTINGS {
+            if let Some(remote) = source.broker_setting(name).await
+                && let Some(local) = self.reader.broker_setting(name).await
+                && local != remote
             {
                 let sentence = format!(
-                    "The brokers' {name} is {ours} here, and {theirs} at the source. It is not copied."
+                    "The brokers' {name} is {local} here, and {remote} at the source. It is not copied."
                 );
                 findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
             }
@@ -131,8 +132,8 @@ impl Target {
         findings
     }
 
-    /// What is to be said of the room on the disks, for the topics that are not here yet.
-    pub(super) async fn room(
+    /// Checks that the target has enough disk space for the topics that it does not have yet.
+    pub(super) async fn check_disk_space(
         &self,
         topics: &[TopicSize],
         is_tiered: impl Fn(&str) -> bool,
@@ -167,14 +168,14 @@ impl Target {
             DescribeLogDirsRequest { topics: Some(Vec::new()), ..DescribeLogDirsRequest::default() };
         let mut least = u64::MAX;
         for broker in self.reader.cluster().brokers().into_keys() {
-            let answer = self.reader.cluster().send_to(broker, &request).await.ok()?;
-            least = least.min(u64::try_from(answer.results.first()?.usable_bytes).ok()?);
+            let response = self.reader.cluster().send_to(broker, &request).await.ok()?;
+            least = least.min(u64::try_from(response.results.first()?.usable_bytes).ok()?);
         }
         Some(least.saturating_mul(self.brokers as u64))
     }
 }
 
-/// What becomes of the topics' settings in a cluster of so many replicas that has changed no default.
+/// Returns the findings on topic settings for a target with default settings and the given replication factor.
 pub(super) fn by_usual_defaults(
     catalog: &SourceCatalog,
     options: &MirrorOptions,
@@ -186,25 +187,25 @@ pub(super) fn by_usual_defaults(
     catalog.topics.iter().flat_map(|topic| copy.translate(topic).findings).collect()
 }
 
-/// The same where our cluster cannot be asked.
+/// Returns the findings based on default settings when the target is unavailable.
 pub(super) fn without_target(
-    why: &str,
+    reason: &str,
     catalog: &SourceCatalog,
     options: &MirrorOptions,
 ) -> Vec<MirrorFinding> {
     let sentence = format!(
-        "It is unknown which of these topics exist here already, and whether they fit ({why}); -b HOST:PORT names your Highwater."
+        "It is unknown which of these topics exist here already, and whether they fit ({reason}); -b HOST:PORT names your Highwater."
     );
     let mut findings = by_usual_defaults(catalog, options, USUAL_REPLICAS);
     findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
     findings
 }
 
-/// What is to be said of who may use a resource without an ACL, there and here.
-pub(super) fn access_findings(theirs: DefaultAccess, ours: DefaultAccess) -> Vec<MirrorFinding> {
+/// Reports how each cluster authorizes access to resources without ACLs.
+pub(super) fn access_findings(remote: DefaultAccess, local: DefaultAccess) -> Vec<MirrorFinding> {
     const SETTING: &str = "allow.everyone.if.no.acl.found";
     const WARNING: &str = "The first ACL on a topic or a group locks all its other clients out, so add none for the mirror's user there";
-    let of_source = match theirs {
+    let of_source = match remote {
         DefaultAccess::Open => Some(format!("The source has {SETTING}=true. {WARNING}.")),
         DefaultAccess::OpenOrSuperUser => Some(format!(
             "The source lets this user use a resource without any ACL. So it has {SETTING}=true, unless this is a super user. {WARNING}."
@@ -217,7 +218,7 @@ pub(super) fn access_findings(theirs: DefaultAccess, ours: DefaultAccess) -> Vec
         }
         DefaultAccess::NoAuthorizer => None,
     };
-    let of_move = match (theirs, ours) {
+    let of_move = match (remote, local) {
         (DefaultAccess::Closed, DefaultAccess::Open) => Some(format!(
             "This cluster has {SETTING}=true, and the source has not. Topics and groups without an ACL are open to everybody here."
         )),

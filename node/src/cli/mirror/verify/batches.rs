@@ -1,6 +1,6 @@
-//! Compares one partition batch by batch. Only the leader epoch may differ, and what a cleaner has removed on one side.
+//! Compares one partition batch by batch. Only leader epochs and the effects of compaction may differ.
 
-use super::Both;
+use super::Clusters;
 use super::keys::{Keys, Side, Unreadable};
 use crate::cli::mirror::reading;
 use bytes::Bytes;
@@ -16,25 +16,25 @@ use std::error::Error;
 
 const FETCH_BYTES: i32 = 2 << 20;
 
-/// A partition of both clusters, and the offsets that they should have alike.
-pub(super) struct Pair {
-    pub(super) lane: Lane,
+/// A partition of both clusters, and the offset range in which they should match.
+pub(super) struct PartitionPair {
+    pub(super) topic_partition: Lane,
     pub(super) from: Offset,
     pub(super) to: Offset,
-    pub(super) our_end: Offset,
+    pub(super) target_end: Offset,
     pub(super) source_end: Offset,
     pub(super) is_compacted: bool,
-    /// Whether batches of our own producers may lie before `to`. The copy then ends at the first of them.
+    /// Whether batches produced to the target may precede `to`. The copy then ends at the first of them.
     pub(super) ends_at_promotion: bool,
-    /// Whether our own producers write to it.
-    pub(super) takes_writes: bool,
+    /// Whether the target partition accepts writes from producers.
+    pub(super) is_writable_locally: bool,
 }
 
-/// What was found alike.
+/// Statistics of the matching data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Counts {
     pub(super) batches: u64,
-    /// Without the markers of transactions.
+    /// The number of records, excluding transaction markers.
     pub(super) records: u64,
     /// The records of a compacted topic that only one cluster still has.
     pub(super) compacted_away: u64,
@@ -56,8 +56,8 @@ pub(super) enum Mismatch {
 }
 
 impl From<Unreadable> for Mismatch {
-    fn from(why: Unreadable) -> Self {
-        Self::NotCompared(match why {
+    fn from(reason: Unreadable) -> Self {
+        Self::NotCompared(match reason {
             Unreadable::Damaged => "the records of a batch cannot be read".to_owned(),
             Unreadable::TooMany => {
                 "too many keys are compacted on one side only; try again after the cleaners have run"
@@ -76,7 +76,7 @@ struct Batch {
 /// The batches of one cluster, in order.
 struct Reader<'a> {
     cluster: &'a SourceClient,
-    lane: &'a Lane,
+    topic_partition: &'a Lane,
     /// Which cluster it is, for messages.
     side: &'static str,
     next: Offset,
@@ -84,7 +84,7 @@ struct Reader<'a> {
     fetched: VecDeque<Batch>,
 }
 
-impl Pair {
+impl PartitionPair {
     pub(super) fn offsets(&self) -> u64 {
         self.to.max(self.from).0.abs_diff(self.from.0)
     }
@@ -105,7 +105,7 @@ impl Batch {
 }
 
 impl Reader<'_> {
-    /// The next batch that has an offset from `floor` on. Raises `floor` if retention has deleted it meanwhile.
+    /// Returns the next batch with an offset at or above `floor`. Raises `floor` if retention has deleted that offset.
     async fn peek(&mut self, floor: &mut Offset) -> Result<Option<Batch>, Mismatch> {
         loop {
             self.fetched.retain(|batch| batch.header.next_offset() > *floor);
@@ -114,20 +114,22 @@ impl Reader<'_> {
                 return Ok(self.fetched.front().filter(|batch| batch.header.base_offset < self.end).cloned());
             }
             let filled = self.fill(floor).await;
-            filled.map_err(|why| {
+            filled.map_err(|reason| {
                 Mismatch::NotCompared(format!(
-                    "from offset {} on it cannot be read {}: {why}",
+                    "from offset {} on it cannot be read {}: {reason}",
                     self.next, self.side
                 ))
             })?;
         }
     }
 
-    /// Each success moves `self.next` or `floor` on.
+    /// Fetches more batches. On success, either `self.next` or `floor` advances.
     async fn fill(&mut self, floor: &mut Offset) -> Result<(), Box<dyn Error>> {
-        let Some(bytes) = reading::fetch(self.cluster, self.lane, self.next, FETCH_BYTES).await? else {
-            let logs = reading::logs(self.cluster, std::slice::from_ref(self.lane)).await?;
-            let start = logs.get(self.lane).map(|log| log.start).filter(|start| *start > self.next);
+        let Some(bytes) = reading::fetch(self.cluster, self.topic_partition, self.next, FETCH_BYTES).await?
+        else {
+            let logs = reading::logs(self.cluster, std::slice::from_ref(self.topic_partition)).await?;
+            let start =
+                logs.get(self.topic_partition).map(|log| log.start).filter(|start| *start > self.next);
             *floor = start.ok_or("the log has lost that offset meanwhile")?;
             return Ok(());
         };
@@ -138,75 +140,86 @@ impl Reader<'_> {
     }
 }
 
-pub(super) async fn compare(both: &Both, pair: &Pair, bar: &ProgressBar) -> Outcome {
+pub(super) async fn compare(clusters: &Clusters, pair: &PartitionPair, bar: &ProgressBar) -> Outcome {
     let mut outcome = Outcome { counts: Counts::default(), end: pair.to, mismatch: None };
-    outcome.mismatch = walk(both, pair, bar, &mut outcome).await.err();
+    outcome.mismatch = walk(clusters, pair, bar, &mut outcome).await.err();
     outcome
 }
 
-async fn walk(both: &Both, pair: &Pair, bar: &ProgressBar, outcome: &mut Outcome) -> Result<(), Mismatch> {
+async fn walk(
+    clusters: &Clusters,
+    pair: &PartitionPair,
+    bar: &ProgressBar,
+    outcome: &mut Outcome,
+) -> Result<(), Mismatch> {
     let reader = |cluster, side, end: Offset| Reader {
         cluster,
-        lane: &pair.lane,
+        topic_partition: &pair.topic_partition,
         side,
         next: pair.from,
         end: end.min(pair.to),
         fetched: VecDeque::new(),
     };
-    let mut ours = reader(&both.ours, "here", pair.our_end);
-    let mut theirs = reader(&both.theirs, "at the source", pair.source_end);
+    let mut local = reader(&clusters.local, "here", pair.target_end);
+    let mut remote = reader(&clusters.remote, "at the source", pair.source_end);
     // Everything before this offset is compared, or deleted.
     let mut floor = pair.from;
     let mut keys = pair.is_compacted.then(Keys::default);
     loop {
         let before = floor;
-        let our = ours.peek(&mut floor).await?;
-        let their = theirs.peek(&mut floor).await?;
+        let next_local = local.peek(&mut floor).await?;
+        let next_remote = remote.peek(&mut floor).await?;
         if floor > before {
-            // Retention has taken records on one side, which says nothing of their keys.
+            // Retention has deleted records with unknown keys on one side, so restart the key comparison.
             keys = keys.map(|_| Keys::default());
             continue;
         }
-        if let Some(own) = our.as_ref().filter(|our| pair.ends_at_promotion && is_own(our)) {
+        if let Some(own) =
+            next_local.as_ref().filter(|next_local| pair.ends_at_promotion && is_own(next_local))
+        {
             outcome.end = own.header.base_offset;
             break;
         }
-        let Some((next, counts)) = step(our.as_ref(), their.as_ref(), keys.as_mut())? else { break };
+        let Some((next, counts)) = step(next_local.as_ref(), next_remote.as_ref(), keys.as_mut())? else {
+            break;
+        };
         outcome.counts.add(counts);
         bar.inc(next.0.abs_diff(floor.0));
         floor = next;
     }
     if pair.source_end < outcome.end {
-        let why = format!("the copy ends at offset {}, and the source at {}", outcome.end, pair.source_end);
-        return Err(Mismatch::Differs(why));
+        let reason =
+            format!("the copy ends at offset {}, and the source at {}", outcome.end, pair.source_end);
+        return Err(Mismatch::Differs(reason));
     }
     let Some(mut keys) = keys else { return Ok(()) };
-    keys.keep_differences(pair.takes_writes);
-    forget_later_keys(both, pair, outcome.end, &mut keys).await?;
-    let way_out = if pair.takes_writes {
+    keys.keep_differences(pair.is_writable_locally);
+    forget_later_keys(clusters, pair, outcome.end, &mut keys).await?;
+    let remedy = if pair.is_writable_locally {
         ""
     } else {
         "; after `highwater topic delete` the mirror copies the topic anew"
     };
-    keys.difference().map_or(Ok(()), |why| Err(Mismatch::Differs(why + way_out)))
+    keys.difference().map_or(Ok(()), |reason| Err(Mismatch::Differs(reason + remedy)))
 }
 
-/// The source's cleaner removes a value for one that lies behind the end of the copy, too.
+/// Drops the keys that the source has written again beyond the end of the copy, because its cleaner may have removed
+/// their earlier values.
 async fn forget_later_keys(
-    both: &Both,
-    pair: &Pair,
+    clusters: &Clusters,
+    pair: &PartitionPair,
     mut floor: Offset,
     keys: &mut Keys,
 ) -> Result<(), Mismatch> {
     if keys.is_empty() {
         return Ok(());
     }
-    let logs = reading::logs(&both.theirs, std::slice::from_ref(&pair.lane)).await.ok();
-    let log = logs.and_then(|mut logs| logs.remove(&pair.lane));
+    let logs = reading::logs(&clusters.remote, std::slice::from_ref(&pair.topic_partition)).await.ok();
+    let log = logs.and_then(|mut logs| logs.remove(&pair.topic_partition));
     let end = log.ok_or_else(|| Mismatch::NotCompared("no leader at the source answers".to_owned()))?.end;
     let mut later = Reader {
-        cluster: &both.theirs,
-        lane: &pair.lane,
+        cluster: &clusters.remote,
+        topic_partition: &pair.topic_partition,
         side: "at the source",
         next: floor,
         end,
@@ -227,30 +240,33 @@ fn is_own(batch: &Batch) -> bool {
 
 /// Compares the next batch of each side. Returns the offset up to which the logs agree then; `None` at the end of both.
 ///
-/// A compacted partition has `keys`, which take all its records.
+/// For a compacted partition, `keys` tracks all records.
 fn step(
-    ours: Option<&Batch>,
-    theirs: Option<&Batch>,
+    local: Option<&Batch>,
+    remote: Option<&Batch>,
     keys: Option<&mut Keys>,
 ) -> Result<Option<(Offset, Counts)>, Mismatch> {
-    let (alone, side) = match (ours, theirs) {
+    let (alone, side) = match (local, remote) {
         (None, None) => return Ok(None),
-        (Some(ours), None) => (ours, Side::Ours),
-        (None, Some(theirs)) => (theirs, Side::Theirs),
-        (Some(ours), Some(theirs)) if ours.header.last_offset() < theirs.header.base_offset => {
-            (ours, Side::Ours)
+        (Some(local), None) => (local, Side::Target),
+        (None, Some(remote)) => (remote, Side::Source),
+        (Some(local), Some(remote)) if local.header.last_offset() < remote.header.base_offset => {
+            (local, Side::Target)
         }
-        (Some(ours), Some(theirs)) if theirs.header.last_offset() < ours.header.base_offset => {
-            (theirs, Side::Theirs)
+        (Some(local), Some(remote)) if remote.header.last_offset() < local.header.base_offset => {
+            (remote, Side::Source)
         }
-        (Some(ours), Some(theirs)) => {
-            let at = ours.header.base_offset.min(theirs.header.base_offset);
+        (Some(local), Some(remote)) => {
+            let at = local.header.base_offset.min(remote.header.base_offset);
             let differ = || Mismatch::Differs(format!("the batches at offset {at} differ"));
-            return Ok(Some((ours.header.next_offset(), alike(ours, theirs, keys)?.ok_or_else(differ)?)));
+            return Ok(Some((
+                local.header.next_offset(),
+                compare_batches(local, remote, keys)?.ok_or_else(differ)?,
+            )));
         }
     };
     let Some(keys) = keys else {
-        let lacking = if side == Side::Ours { "source" } else { "copy" };
+        let lacking = if side == Side::Target { "source" } else { "copy" };
         return Err(Mismatch::Differs(format!(
             "the {lacking} lacks the batch at offset {}",
             alone.header.base_offset
@@ -260,48 +276,57 @@ fn step(
     Ok(Some((alone.header.next_offset(), Counts { compacted_away: alone.records(), ..Counts::default() })))
 }
 
-/// `None` if the two differ.
-fn alike(ours: &Batch, theirs: &Batch, keys: Option<&mut Keys>) -> Result<Option<Counts>, Unreadable> {
+/// Compares two overlapping batches. Returns `None` if they differ.
+fn compare_batches(
+    local: &Batch,
+    remote: &Batch,
+    keys: Option<&mut Keys>,
+) -> Result<Option<Counts>, Unreadable> {
     let header = |batch: &Batch| BatchHeader { leader_epoch: LeaderEpoch::NONE, ..batch.header };
-    if header(ours) == header(theirs) && ours.bytes.get(HEADER_BYTES..) == theirs.bytes.get(HEADER_BYTES..) {
-        keys.map(|keys| keys.take_batch(&ours.header, &ours.bytes, Side::Both)).transpose()?;
-        return Ok(Some(Counts { batches: 1, records: ours.records(), compacted_away: 0 }));
+    if header(local) == header(remote) && local.bytes.get(HEADER_BYTES..) == remote.bytes.get(HEADER_BYTES..)
+    {
+        keys.map(|keys| keys.take_batch(&local.header, &local.bytes, Side::Both)).transpose()?;
+        return Ok(Some(Counts { batches: 1, records: local.records(), compacted_away: 0 }));
     }
-    // A cleaner keeps these, whichever records it removes.
+    // Compaction preserves these header fields.
     let identity = |Batch { header, .. }: &Batch| {
         let producer = (header.producer_id, header.producer_epoch, header.base_sequence);
         (header.base_offset, header.last_offset_delta, producer, header.attributes.is_control())
     };
-    let Some(keys) = keys.filter(|_| identity(ours) == identity(theirs)) else { return Ok(None) };
-    if !ours.header.attributes.is_control() {
-        return shared_records(ours, theirs, |record, side| keys.take(&ours.header, record, side));
+    let Some(keys) = keys.filter(|_| identity(local) == identity(remote)) else { return Ok(None) };
+    if !local.header.attributes.is_control() {
+        return shared_records(local, remote, |record, side| keys.take(&local.header, record, side));
     }
     // A cleaner may have emptied the marker on one side.
-    for marker in [ours, theirs] {
+    for marker in [local, remote] {
         keys.take_batch(&marker.header, &marker.bytes, Side::Both)?;
     }
-    Ok(shared_records(ours, theirs, |_, _| Ok(()))?.map(|_| Counts { batches: 1, ..Counts::default() }))
+    Ok(shared_records(local, remote, |_, _| Ok(()))?.map(|_| Counts { batches: 1, ..Counts::default() }))
 }
 
-/// `None` unless the records are equal that both batches still have. Each record goes to `take`.
+/// Compares the records that both batches retain, and returns `None` if any differ. Passes each record to `take`.
 fn shared_records(
-    ours: &Batch,
-    theirs: &Batch,
+    local: &Batch,
+    remote: &Batch,
     mut take: impl FnMut(&batch::Record, Side) -> Result<(), Unreadable>,
 ) -> Result<Option<Counts>, Unreadable> {
     let open = |it: &Batch| batch::records(&it.bytes).map_err(|_| Unreadable::Damaged);
     let next = |records: &mut batch::RecordIter| records.next().transpose().map_err(|_| Unreadable::Damaged);
-    let (mut ours, mut theirs) = (open(ours)?, open(theirs)?);
-    let (mut our, mut their) = (next(&mut ours)?, next(&mut theirs)?);
+    let (mut local, mut remote) = (open(local)?, open(remote)?);
+    let (mut next_local, mut next_remote) = (next(&mut local)?, next(&mut remote)?);
     let mut counts = Counts { batches: 1, ..Counts::default() };
     loop {
-        let (record, side) = match (&our, &their) {
+        let (record, side) = match (&next_local, &next_remote) {
             (None, None) => return Ok(Some(counts)),
-            (Some(our), Some(their)) if our == their => (our, Side::Both),
-            (Some(our), Some(their)) if our.offset == their.offset => return Ok(None),
-            (Some(our), Some(their)) if their.offset < our.offset => (their, Side::Theirs),
-            (Some(our), _) => (our, Side::Ours),
-            (None, Some(their)) => (their, Side::Theirs),
+            (Some(next_local), Some(next_remote)) if next_local == next_remote => (next_local, Side::Both),
+            (Some(next_local), Some(next_remote)) if next_local.offset == next_remote.offset => {
+                return Ok(None);
+            }
+            (Some(next_local), Some(next_remote)) if next_remote.offset < next_local.offset => {
+                (next_remote, Side::Source)
+            }
+            (Some(next_local), _) => (next_local, Side::Target),
+            (None, Some(next_remote)) => (next_remote, Side::Source),
         };
         take(record, side)?;
         if side == Side::Both {
@@ -309,11 +334,11 @@ fn shared_records(
         } else {
             counts.compacted_away += 1;
         }
-        if side != Side::Theirs {
-            our = next(&mut ours)?;
+        if side != Side::Source {
+            next_local = next(&mut local)?;
         }
-        if side != Side::Ours {
-            their = next(&mut theirs)?;
+        if side != Side::Target {
+            next_remote = next(&mut remote)?;
         }
     }
 }
@@ -341,11 +366,11 @@ mod tests {
 
     #[test]
     fn only_the_leader_epoch_may_differ() {
-        let ours = stored(4, 0, &["a", "b"]);
-        let against = |theirs: &Batch| {
-            step(Some(&ours), Some(theirs), None).map_err(|why| match why {
-                Mismatch::Differs(why) => why,
-                Mismatch::NotCompared(why) => panic!("{why}"),
+        let local = stored(4, 0, &["a", "b"]);
+        let against = |remote: &Batch| {
+            step(Some(&local), Some(remote), None).map_err(|reason| match reason {
+                Mismatch::Differs(reason) => reason,
+                Mismatch::NotCompared(reason) => panic!("{reason}"),
             })
         };
         assert_eq!(against(&stored(4, 7, &["a", "b"])), Ok(Some((Offset(6), counts(1, 2, 0)))));
@@ -361,8 +386,8 @@ mod tests {
 
     #[test]
     fn a_cleaner_may_remove_records_but_not_change_them() {
-        let ours = stored(4, 0, &["a", "b"]);
-        let against = |theirs: &Batch| step(Some(&ours), Some(theirs), Some(&mut Keys::default()));
+        let local = stored(4, 0, &["a", "b"]);
+        let against = |remote: &Batch| step(Some(&local), Some(remote), Some(&mut Keys::default()));
         assert_eq!(against(&stored(4, 0, &["a"])), Ok(Some((Offset(6), counts(1, 1, 1)))));
         assert_eq!(against(&stored(6, 0, &["c", "d"])), Ok(Some((Offset(6), counts(0, 0, 2)))));
         assert!(against(&stored(4, 0, &["x"])).is_err());

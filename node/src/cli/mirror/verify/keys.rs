@@ -1,24 +1,24 @@
 //! Compares the last value of each key in a compacted partition.
 //!
-//! Each cluster's cleaner removes old records when it likes, so a record that only one side has is no difference by itself. It is
-//! one if it is that side's last of its key, and no tombstone. Only keys with such a record are remembered.
+//! The clusters compact independently, so a record that only one side has counts as a difference only if it is that
+//! side's latest for its key and is not a tombstone. Only keys with one-sided records are tracked.
 
 use bytes::Bytes;
 use highwater_core::batch::{self, BatchContent, BatchHeader, TransactionMarker};
 use highwater_core::ids::{Offset, ProducerId};
 use highwater_core::sorted::SortedMap;
 
-/// The most memory for one partition's keys, and what a key needs beside its bytes.
+/// The memory limit for one partition's keys. `KEY_BYTES` is the overhead per key.
 const BYTES_MAX: usize = 256 << 20;
 const KEY_BYTES: usize = 96;
-/// So much of a key is shown.
+/// The longest key prefix that messages display.
 const SHOWN_BYTES_MAX: usize = 60;
 
 /// Which clusters have a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
-    Ours,
-    Theirs,
+    Target,
+    Source,
     Both,
 }
 
@@ -38,7 +38,7 @@ struct Version {
 
 type Key = Box<[u8]>;
 
-/// The last committed record of a key: here, and at the source.
+/// The last committed record of a key in the target and in the source, in that order.
 type Last = [Option<Version>; 2];
 
 #[derive(Debug, Default)]
@@ -46,13 +46,13 @@ pub(super) struct Keys {
     last: SortedMap<Key, Last>,
     /// The records of transactions that have no marker yet.
     open: SortedMap<ProducerId, Vec<(Key, Version)>>,
-    /// How many of those only one side has.
+    /// The number of records in `open` that only one side has.
     open_one_sided: usize,
     bytes: usize,
 }
 
 impl Keys {
-    /// Takes a batch that one side has, or both.
+    /// Tracks the records of a batch that `side` has.
     pub(super) fn take_batch(
         &mut self,
         header: &BatchHeader,
@@ -76,7 +76,7 @@ impl Keys {
         Ok(())
     }
 
-    /// Takes one record of a batch.
+    /// Tracks one record of a batch.
     pub(super) fn take(
         &mut self,
         header: &BatchHeader,
@@ -114,7 +114,7 @@ impl Keys {
             self.last.insert(key.into(), Last::default());
         }
         let Some(last) = self.last.get_mut(key) else { return };
-        for (known, other_side) in last.iter_mut().zip([Side::Theirs, Side::Ours]) {
+        for (known, other_side) in last.iter_mut().zip([Side::Source, Side::Target]) {
             if version.side != other_side && known.is_none_or(|known| known.offset < version.offset) {
                 *known = Some(version);
             }
@@ -124,16 +124,17 @@ impl Keys {
         }
     }
 
-    /// Ends the comparison. With `only_ours`, a value that the copy lacks is no difference: its own producers may have deleted it.
-    pub(super) fn keep_differences(&mut self, only_ours: bool) {
-        self.last.retain(|_, last| differs(last) && (!only_ours || value_at(last[0]).is_some()));
+    /// Retains only the keys that differ. With `only_target`, ignores values that the target lacks, because its
+    /// producers may have deleted them.
+    pub(super) fn keep_differences(&mut self, only_target: bool) {
+        self.last.retain(|_, last| differs(last) && (!only_target || value_at(last[0]).is_some()));
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.last.is_empty()
     }
 
-    /// The source has a later record of this key, which the copy has yet to get.
+    /// Stops tracking a key, for example because the source has a later record that is not copied yet.
     pub(super) fn forget(&mut self, key: &[u8]) {
         if self.last.remove(key).is_some() {
             self.bytes -= KEY_BYTES + key.len();
@@ -143,7 +144,7 @@ impl Keys {
     /// The keys that differ, in a sentence.
     pub(super) fn difference(&self) -> Option<String> {
         let (key, last) = self.last.first_key_value()?;
-        let told = |version| {
+        let describe = |version| {
             value_at(version).map_or("no value".to_owned(), |offset| format!("the value of offset {offset}"))
         };
         let key = String::from_utf8_lossy(&key[..key.len().min(SHOWN_BYTES_MAX)]);
@@ -153,8 +154,8 @@ impl Keys {
         };
         Some(format!(
             "the key {key:?} has {} here and {} at the source{others}",
-            told(last[0]),
-            told(last[1])
+            describe(last[0]),
+            describe(last[1])
         ))
     }
 }
@@ -163,8 +164,8 @@ fn value_at(version: Option<Version>) -> Option<Offset> {
     version.filter(|it| !it.is_tombstone).map(|it| it.offset)
 }
 
-fn differs([ours, theirs]: &Last) -> bool {
-    value_at(*ours) != value_at(*theirs)
+fn differs([local, remote]: &Last) -> bool {
+    value_at(*local) != value_at(*remote)
 }
 
 #[cfg(test)]
@@ -174,8 +175,8 @@ mod tests {
     use highwater_core::ids::{LeaderEpoch, ProducerEpoch, Sequence};
     use highwater_core::time::Timestamp;
 
-    /// Each word is a batch: its side (`<` ours, `>` theirs, `=` both), and then `v` for a value of the one key, `t` for a
-    /// tombstone, `x` for a value in a transaction, or `C` and `A` for that one's markers.
+    /// Each word is a batch: its side (`<` target, `>` source, `=` both), then `v` for a value of the only key, `t` for
+    /// a tombstone, `x` for a transactional value, or `C` and `A` for commit and abort markers.
     fn difference(log: &str) -> Option<String> {
         let (mut keys, producer) = (Keys::default(), (ProducerId(1), ProducerEpoch(0)));
         for (offset, word) in (0..).zip(log.split(' ')) {
@@ -195,7 +196,7 @@ mod tests {
                 _ => builder.build(),
             };
             let stamped = stamp(&valid, Offset(offset), LeaderEpoch(0), None);
-            let side = [Side::Ours, Side::Theirs, Side::Both]["<>=".find(side).unwrap()];
+            let side = [Side::Target, Side::Source, Side::Both]["<>=".find(side).unwrap()];
             keys.take_batch(&stamped.header, &[stamped.head(), stamped.rest()].concat().into(), side)
                 .unwrap();
         }

@@ -3,11 +3,11 @@
 mod batches;
 mod keys;
 
-use super::findings::{self, Found};
-use super::reading::{self, Logs, place};
+use super::findings::{self, FindingsReport};
+use super::reading::{self, Logs, partition_label};
 use super::source::SourceArgs;
 use super::{ScopeArgs, controller};
-use batches::{Counts, Mismatch, Pair};
+use batches::{Counts, Mismatch, PartitionPair};
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use highwater_command_support::Output;
@@ -38,8 +38,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const PARTITIONS_AT_ONCE: usize = 8;
-/// For how long a difference is waited out that passes by itself.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// How long to wait for transient differences to disappear.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Flags of `highwater mirror verify`.
@@ -65,10 +65,10 @@ struct Verified {
     topics: Vec<TopicCounts>,
     /// The groups whose offsets were compared.
     groups: Vec<String>,
-    /// The groups that work here.
+    /// The groups that have moved to the target.
     moved_groups: Vec<String>,
     #[serde(flatten)]
-    found: Found,
+    found: FindingsReport,
 }
 
 #[derive(Serialize)]
@@ -78,7 +78,7 @@ struct TopicCounts {
     result: TopicResult,
     #[serde(flatten)]
     counts: Counts,
-    /// The source's offsets behind the end of the copy.
+    /// The number of source offsets beyond the end of the copy.
     not_copied: i64,
 }
 
@@ -89,21 +89,21 @@ impl TopicCounts {
     }
 }
 
-/// The later ones weigh more.
+/// A topic's result, in order of increasing severity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum TopicResult {
     Equal,
-    /// The copy lacks old records of the source, by a retention that is intended.
+    /// The copy lacks old source records because of an intentional retention setting.
     StartsLater,
     NotCompared,
     Differs,
 }
 
 /// The two clusters.
-struct Both {
-    ours: SourceClient,
-    theirs: SourceClient,
+struct Clusters {
+    local: SourceClient,
+    remote: SourceClient,
 }
 
 /// Compares both clusters.
@@ -112,19 +112,19 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
     let verified = args.connect.run(|client| async move {
         let known = controller::status(&client, "verify", scope).await?.mirror;
-        let both = Both {
-            ours: reading::own_reader(&args.connect, &client)?,
-            theirs: access.reader(&access.bootstrap(&known.bootstrap)?)?,
+        let clusters = Clusters {
+            local: reading::own_reader(&args.connect, &client)?,
+            remote: access.reader(&access.bootstrap(&known.bootstrap)?)?,
         };
-        let source_id = both.theirs.metadata(Some(&[]), false).await.map_err(unreadable)?.cluster_id;
+        let source_id = clusters.remote.metadata(Some(&[]), false).await.map_err(unreadable)?.cluster_id;
         check_cluster(&known.cluster_id, &source_id.unwrap_or_default()).map_err(CliError::new)?;
-        let (status, catalog, findings) = settled_comparison(&client, &both, scope).await?;
+        let (status, catalog, findings) = settled_comparison(&client, &clusters, scope).await?;
         let mut verified = Verified::of(&status, &findings);
         if status.mirror.schemas_url.is_some() {
             verified.found.notes.push(findings::UNLISTED_SUBJECTS.to_owned());
         }
-        let pairs = verified.pair_up(&both, &status, &catalog).await?;
-        verified.compare(&both, &status, &pairs).await;
+        let pairs = verified.pair_up(&clusters, &status, &catalog).await?;
+        verified.compare(&clusters, &status, &pairs).await;
         Ok(verified)
     })?;
     output.print(&verified, human)?;
@@ -137,19 +137,20 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
     }
 }
 
-fn unreadable(why: SourceError) -> CliError {
+fn unreadable(reason: SourceError) -> CliError {
     let hint =
         "the nodes do not hand out a mirror's credentials: --source-config FILE gives them to this command";
-    CliError::new(format!("the source cannot be read: {why}\n  {hint}"))
+    CliError::new(format!("the source cannot be read: {reason}\n  {hint}"))
 }
 
-/// Has the controller compare, until nothing is left that passes by itself. Returns the source's topics as this user sees them, too.
+/// Repeats the controller's comparison until no transient difference remains or `SETTLE_TIMEOUT` expires. Also returns
+/// the source's topics as this user sees them.
 async fn settled_comparison(
     client: &Client,
-    both: &Both,
+    clusters: &Clusters,
     scope: &MirrorScope,
 ) -> Result<(MirrorStatus, SourceCatalog, Vec<MirrorFinding>), CliError> {
-    let (begun, mut rarely) = (Instant::now(), Rarely::new());
+    let (started, mut rarely) = (Instant::now(), Rarely::new());
     let mut unseen_before = Vec::new();
     loop {
         let status = controller::compared(client, "verify", scope).await?;
@@ -157,29 +158,31 @@ async fn settled_comparison(
             MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
         selection.copy_acls_and_quotas = false;
         let copies = SortedSet::from_iter(status.topics.iter().map(|topic| topic.name.clone()));
-        let catalog = both.theirs.catalog(&selection, &copies).await.map_err(unreadable)?;
+        let catalog = clusters.remote.catalog(&selection, &copies).await.map_err(unreadable)?;
         let mut findings = findings::within(&status.findings(), &scope.topics);
 
-        // What was created a moment ago is known to the controller the next time.
-        let groups = both.theirs.groups(&selection, &[], false).await.map_err(unreadable)?.groups;
+        // The controller discovers newly created topics and groups in its next comparison.
+        let groups = clusters.remote.groups(&selection, &[], false).await.map_err(unreadable)?.groups;
         let unseen = unseen(&status, &findings, scope, &catalog, &groups);
         let is_settled = (unseen.is_empty() || unseen == unseen_before)
             && findings.iter().all(|finding| finding.verdict != FindingVerdict::Pending);
-        if is_settled || begun.elapsed() >= PATIENCE {
+        if is_settled || started.elapsed() >= SETTLE_TIMEOUT {
             findings.extend(unseen);
             return Ok((status, catalog, findings));
         }
-        if let Some(pending) =
-            findings.iter().find(|it| it.verdict == FindingVerdict::Pending && rarely.is_due(begun.elapsed()))
+        if let Some(pending) = findings
+            .iter()
+            .find(|it| it.verdict == FindingVerdict::Pending && rarely.is_due(started.elapsed()))
         {
-            note(format!("waiting up to {} s: {pending}", PATIENCE.as_secs()));
+            note(format!("waiting up to {} s: {pending}", SETTLE_TIMEOUT.as_secs()));
         }
         unseen_before = unseen;
         sleep(PAUSE).await;
     }
 }
 
-/// The topics and groups that this user sees at the source, and of which the controller says nothing. Its user may see less.
+/// Reports the source topics and groups that this user sees but the controller does not mention. The mirror's user may
+/// have fewer permissions.
 fn unseen(
     status: &MirrorStatus,
     findings: &[MirrorFinding],
@@ -199,7 +202,7 @@ fn unseen(
     let mut unseen = merge_findings(
         topics.map(|topic| MirrorFinding::for_topic(FindingVerdict::Differs, &topic.name, text)),
     );
-    // Then the controller may not have read all groups, and says so.
+    // With such a finding, the controller already reports that it may not have read all groups.
     if findings.iter().any(|finding| finding.verdict == FindingVerdict::Unknown && finding.topics.is_empty())
     {
         return unseen;
@@ -227,8 +230,8 @@ fn unseen(
 
 impl Verified {
     fn topic(&mut self, name: &str) -> &mut TopicCounts {
-        let place = self.topics.binary_search_by_key(&name, |topic| topic.name.as_str());
-        &mut self.topics[place.expect("a status has its topics by name, and all are listed first")]
+        let index = self.topics.binary_search_by_key(&name, |topic| topic.name.as_str());
+        &mut self.topics[index.expect("a status has its topics by name, and all are listed first")]
     }
 
     fn of(status: &MirrorStatus, findings: &[MirrorFinding]) -> Self {
@@ -253,51 +256,52 @@ impl Verified {
             topics: status.topics.iter().map(counts).collect(),
             groups: status.copied_groups.clone(),
             moved_groups: status.moved_groups.clone(),
-            found: Found::of(findings),
+            found: FindingsReport::of(findings),
         }
     }
 
-    /// Notes what is wrong with a topic, or with the partition of it that `place` names.
-    fn note(&mut self, name: &str, place: &str, mismatch: Mismatch) {
-        let (result, sentences, why) = match mismatch {
-            Mismatch::Differs(why) => (TopicResult::Differs, &mut self.found.differences, why),
-            Mismatch::NotCompared(why) => (TopicResult::NotCompared, &mut self.found.not_compared, why),
+    /// Records a mismatch in a topic. `location` names the topic or partition in the message.
+    fn note(&mut self, name: &str, location: &str, mismatch: Mismatch) {
+        let (result, sentences, reason) = match mismatch {
+            Mismatch::Differs(reason) => (TopicResult::Differs, &mut self.found.differences, reason),
+            Mismatch::NotCompared(reason) => (TopicResult::NotCompared, &mut self.found.not_compared, reason),
         };
-        sentences.push(format!("{place}: {why}"));
+        sentences.push(format!("{location}: {reason}"));
         self.topic(name).worsen(result);
     }
 
-    /// The source does not show a topic. People delete those of an earlier wave there, and then exclude them.
+    /// Records that the source does not list a topic. Operators often delete already migrated topics there, then
+    /// exclude them.
     fn note_unlisted(&mut self, topic: &TopicStatus, selection: &MirrorSelection) {
         let name = &topic.name;
-        let mut why = "the source has no such topic, or this user may not read it".to_owned();
+        let mut reason = "the source has no such topic, or this user may not read it".to_owned();
         if topic.phase.is_writable() && selection.is_topic_excluded(name) {
-            self.found.excluded.push(format!("{name}: {why}"));
+            self.found.excluded.push(format!("{name}: {reason}"));
             self.topic(name).worsen(TopicResult::NotCompared);
             return;
         }
         if topic.phase.is_writable() {
-            why +=
+            reason +=
                 &format!("; `highwater mirror create {} --exclude-topics {name}` leaves it out", self.mirror);
         }
-        self.note(name, name, Mismatch::NotCompared(why));
+        self.note(name, name, Mismatch::NotCompared(reason));
     }
 
-    fn note_later_start(&mut self, pair: &Pair, source_start: Offset) {
+    fn note_later_start(&mut self, pair: &PartitionPair, source_start: Offset) {
         self.found.notes.push(deleted_here(pair, source_start));
         // A compacted topic is judged by the last values of its keys.
         if !pair.is_compacted {
-            self.topic(&pair.lane.topic).worsen(TopicResult::StartsLater);
+            self.topic(&pair.topic_partition.topic).worsen(TopicResult::StartsLater);
         }
     }
 
-    /// Finds the offsets that both clusters should have alike.
+    /// Finds the offset ranges in which both clusters should match.
     async fn pair_up(
         &mut self,
-        both: &Both,
+        clusters: &Clusters,
         status: &MirrorStatus,
         catalog: &SourceCatalog,
-    ) -> Result<Vec<Pair>, CliError> {
+    ) -> Result<Vec<PartitionPair>, CliError> {
         let selection =
             MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
         let mut shared = Vec::new();
@@ -307,82 +311,95 @@ impl Verified {
                 self.note_unlisted(topic, &selection);
                 continue;
             };
-            let ours = topic.partitions.len();
-            let theirs = usize::try_from(source.partitions).unwrap_or_default();
-            if ours != theirs && !topic.phase.is_writable() {
+            let local = topic.partitions.len();
+            let remote = usize::try_from(source.partitions).unwrap_or_default();
+            if local != remote && !topic.phase.is_writable() {
                 self.note(
                     name,
                     name,
-                    Mismatch::Differs(format!("it has {theirs} partitions at the source, and {ours} here")),
+                    Mismatch::Differs(format!("it has {remote} partitions at the source, and {local} here")),
                 );
             }
-            shared.extend(reading::partitions(name, ours.min(theirs)).map(|lane| (lane, topic, source)));
+            shared.extend(
+                reading::partitions(name, local.min(remote))
+                    .map(|topic_partition| (topic_partition, topic, source)),
+            );
         }
-        let lanes = Vec::from_iter(shared.iter().map(|(lane, ..)| lane.clone()));
-        // The copy follows the source. In this order it is never seen ahead of it, at either end of a log.
-        let ours = reading::logs(&both.ours, &lanes).await;
-        let ours = ours.map_err(|why| CliError::new(format!("this cluster cannot be read: {why}")))?;
-        let theirs = reading::logs(&both.theirs, &lanes).await;
-        let theirs = theirs.map_err(|why| CliError::new(format!("the source cannot be read: {why}")))?;
+        let topic_partitions =
+            Vec::from_iter(shared.iter().map(|(topic_partition, ..)| topic_partition.clone()));
+        // Read the target first, so that neither its start nor its end offset can appear ahead of the source's.
+        let local = reading::logs(&clusters.local, &topic_partitions).await;
+        let local =
+            local.map_err(|reason| CliError::new(format!("this cluster cannot be read: {reason}")))?;
+        let remote = reading::logs(&clusters.remote, &topic_partitions).await;
+        let remote =
+            remote.map_err(|reason| CliError::new(format!("the source cannot be read: {reason}")))?;
 
-        let shortened = shortened_topics(both, status, &selection, catalog).await?;
+        let shortened = shortened_topics(clusters, status, &selection, catalog).await?;
         let mut pairs = Vec::new();
-        for (lane, topic, source) in shared {
-            match pair(status, topic, source, &lane, [&ours, &theirs]) {
+        for (topic_partition, topic, source) in shared {
+            match pair(status, topic, source, &topic_partition, [&local, &remote]) {
                 Ok(pair) => {
-                    let start = theirs.get(&lane).map_or(pair.from, |log| log.start);
+                    let start = remote.get(&topic_partition).map_or(pair.from, |log| log.start);
                     if start < pair.from {
                         let is_shortened = shortened.contains(&topic.name);
                         let checked = if is_shortened {
                             Ok(())
                         } else {
-                            check_start(both, status, source, &pair).await
+                            check_start(clusters, status, source, &pair).await
                         };
                         match checked {
                             Ok(()) => self.note_later_start(&pair, start),
-                            Err(why) => self.note(&topic.name, &place(&lane), why),
+                            Err(reason) => self.note(&topic.name, &partition_label(&topic_partition), reason),
                         }
                     }
                     pairs.push(pair);
                 }
-                Err(why) => self.note(&topic.name, &place(&lane), why),
+                Err(reason) => self.note(&topic.name, &partition_label(&topic_partition), reason),
             }
         }
         Ok(pairs)
     }
 
-    async fn compare(&mut self, both: &Both, status: &MirrorStatus, pairs: &[Pair]) {
-        let all = pairs.iter().map(Pair::offsets).fold(0, u64::saturating_add);
+    async fn compare(&mut self, clusters: &Clusters, status: &MirrorStatus, pairs: &[PartitionPair]) {
+        let all = pairs.iter().map(PartitionPair::offsets).fold(0, u64::saturating_add);
         let bar = &progress(Some(all), "{wide_bar} {human_pos} of {human_len} records, {eta} left");
-        let comparing =
-            stream::iter(pairs).map(|pair| async move { (pair, batches::compare(both, pair, bar).await) });
+        let comparing = stream::iter(pairs)
+            .map(|pair| async move { (pair, batches::compare(clusters, pair, bar).await) });
         let comparing = comparing.buffer_unordered(PARTITIONS_AT_ONCE).collect::<Vec<_>>();
         let mut outcomes = tokio::select! {
             biased;
             outcomes = comparing => outcomes,
-            () = tell_progress(bar, all) => unreachable!("it goes on for ever"),
+            () = report_progress(bar, all) => unreachable!("it goes on for ever"),
         };
         bar.finish_and_clear();
-        outcomes.sort_by_key(|(pair, _)| pair.lane.clone());
+        outcomes.sort_by_key(|(pair, _)| pair.topic_partition.clone());
         for (pair, outcome) in outcomes {
-            let topic = self.topic(&pair.lane.topic);
+            let topic = self.topic(&pair.topic_partition.topic);
             topic.counts.add(outcome.counts);
             let not_copied = pair.source_end.0.saturating_sub(outcome.end.max(pair.from).0).max(0);
             topic.not_copied += not_copied;
-            // The controller names the late records of a topic that takes writes, unless it does not know where the copy ended.
-            let is_named = pair.takes_writes && !pair.ends_at_promotion;
-            let standstill = standstill(status, &pair.lane).filter(|_| not_copied > 0 && !is_named);
-            let left = standstill
-                .map(|why| Mismatch::Differs(format!("{not_copied} offsets are not copied, and {why}")));
+            // The controller reports late source records of a writable topic, provided that it knows where the copy
+            // ended.
+            let is_reported = pair.is_writable_locally && !pair.ends_at_promotion;
+            let stall_reason =
+                stall_reason(status, &pair.topic_partition).filter(|_| not_copied > 0 && !is_reported);
+            let left = stall_reason.map(|reason| {
+                Mismatch::Differs(format!("{not_copied} offsets are not copied, and {reason}"))
+            });
             // A tiered copy may have served all its records from the object store.
             if outcome.mismatch.is_some()
-                && let Some(CopyState::Waiting(failure)) = copy_state(status, &pair.lane)
+                && let Some(CopyState::Waiting(failure)) = copy_state(status, &pair.topic_partition)
                 && failure.loss().is_some()
             {
-                self.note(&pair.lane.topic, &place(&pair.lane), Mismatch::Differs(failure.reason.clone()));
+                self.note(
+                    &pair.topic_partition.topic,
+                    &partition_label(&pair.topic_partition),
+                    Mismatch::Differs(failure.reason.clone()),
+                );
             }
             if let Some(mismatch) = outcome.mismatch.or(left) {
-                self.note(&pair.lane.topic, &place(&pair.lane), mismatch);
+                self.note(&pair.topic_partition.topic, &partition_label(&pair.topic_partition), mismatch);
             }
         }
         // The controller also counts the partitions that the source has added since the promotion.
@@ -393,31 +410,31 @@ impl Verified {
     }
 }
 
-fn copy_state<'a>(status: &'a MirrorStatus, lane: &Lane) -> Option<&'a CopyState> {
-    let topic = status.topics.iter().find(|topic| *topic.name == *lane.topic)?;
-    let partition = topic.partitions.iter().find(|it| it.index == lane.partition)?;
+fn copy_state<'a>(status: &'a MirrorStatus, topic_partition: &Lane) -> Option<&'a CopyState> {
+    let topic = status.topics.iter().find(|topic| *topic.name == *topic_partition.topic)?;
+    let partition = topic.partitions.iter().find(|it| it.index == topic_partition.partition)?;
     partition.report.as_ref().map(|report| &report.state)
 }
 
-/// Why a partition will not get the rest of the source's records by itself.
-fn standstill(status: &MirrorStatus, lane: &Lane) -> Option<String> {
-    let topic = status.topics.iter().find(|topic| *topic.name == *lane.topic)?;
-    match copy_state(status, lane) {
+/// Returns why a partition cannot catch up without intervention.
+fn stall_reason(status: &MirrorStatus, topic_partition: &Lane) -> Option<String> {
+    let topic = status.topics.iter().find(|topic| *topic.name == *topic_partition.topic)?;
+    match copy_state(status, topic_partition) {
         _ if topic.phase.is_writable() => Some("the topic takes writes here".to_owned()),
         Some(CopyState::Stopped(stop)) => Some(format!("the copy has stopped: {stop}")),
         _ if topic.is_paused => Some("the copy is paused; `highwater mirror resume` goes on".to_owned()),
-        Some(CopyState::Waiting(trouble)) => Some(format!("the copy waits: {}", trouble.reason)),
+        Some(CopyState::Waiting(failure)) => Some(format!("the copy waits: {}", failure.reason)),
         _ => None,
     }
 }
 
-/// Does in sentences what the bar does on a terminal.
-async fn tell_progress(bar: &ProgressBar, all: u64) {
-    let begun = Instant::now();
+/// Prints progress messages while the progress bar is hidden.
+async fn report_progress(bar: &ProgressBar, all: u64) {
+    let started = Instant::now();
     let mut rarely = Rarely::new();
     loop {
         sleep(Duration::from_millis(500)).await;
-        if bar.is_hidden() && rarely.is_due(begun.elapsed()) {
+        if bar.is_hidden() && rarely.is_due(started.elapsed()) {
             note(format!("{} of {all} records are compared", bar.position()));
         }
     }
@@ -427,52 +444,53 @@ fn pair(
     status: &MirrorStatus,
     topic: &TopicStatus,
     source: &SourceTopic,
-    lane: &Lane,
-    [ours, theirs]: [&Logs; 2],
-) -> Result<Pair, Mismatch> {
+    topic_partition: &Lane,
+    [local, remote]: [&Logs; 2],
+) -> Result<PartitionPair, Mismatch> {
     let silent = |whose: &str| Mismatch::NotCompared(format!("no leader {whose} answers"));
-    let ours = ours.get(lane).ok_or_else(|| silent("here"))?;
-    let theirs = theirs.get(lane).ok_or_else(|| silent("at the source"))?;
+    let local = local.get(topic_partition).ok_or_else(|| silent("here"))?;
+    let remote = remote.get(topic_partition).ok_or_else(|| silent("at the source"))?;
     let is_compacted = source.is_compacted();
     let has_own_retention = topic.phase.is_writable() || status.mirror.has_local_retention;
-    if ours.start > theirs.start && !has_own_retention && !is_compacted {
+    if local.start > remote.start && !has_own_retention && !is_compacted {
         return Err(Mismatch::Differs(format!(
             "the copy starts at offset {}, and the source at {}",
-            ours.start, theirs.start
+            local.start, remote.start
         )));
     }
-    let place = usize::try_from(lane.partition.0).unwrap_or_default();
-    let recorded = promoted_end(&topic.phase, place).map(Offset);
+    let index = usize::try_from(topic_partition.partition.0).unwrap_or_default();
+    let recorded = promoted_end(&topic.phase, index).map(Offset);
     let to = match recorded {
         Some(end) => end,
         // A partition that was added after the promotion has no copied records.
         None if matches!(topic.phase, MirrorPhase::Promoted(_)) => Offset::ZERO,
-        None => ours.end,
+        None => local.end,
     };
-    Ok(Pair {
-        lane: lane.clone(),
-        from: ours.start.max(theirs.start),
+    Ok(PartitionPair {
+        topic_partition: topic_partition.clone(),
+        from: local.start.max(remote.start),
         to,
-        our_end: ours.end,
-        source_end: theirs.end,
+        target_end: local.end,
+        source_end: remote.end,
         is_compacted,
         ends_at_promotion: recorded.is_none(),
-        takes_writes: topic.phase.is_writable(),
+        is_writable_locally: topic.phase.is_writable(),
     })
 }
 
-fn deleted_here(pair: &Pair, first: Offset) -> String {
-    let place = place(&pair.lane);
+fn deleted_here(pair: &PartitionPair, first: Offset) -> String {
+    let location = partition_label(&pair.topic_partition);
     let last = pair.from.0 - 1;
-    format!("{place}: the offsets {first} to {last} were deleted here, and the source still has them")
+    format!("{location}: the offsets {first} to {last} were deleted here, and the source still has them")
 }
 
-/// The copies whose excluded retention is shorter than the source's. The controller objects unless it is set for the topic itself.
+/// Returns the copies whose retention setting is excluded from mirroring and shorter than the source's. The controller
+/// reports such a setting unless it is a topic-level override.
 async fn shortened_topics(
-    both: &Both,
+    clusters: &Clusters,
     status: &MirrorStatus,
     selection: &MirrorSelection,
-    theirs: &SourceCatalog,
+    remote: &SourceCatalog,
 ) -> Result<SortedSet<String>, CliError> {
     let excluded = status.details.options.excluded_settings.iter();
     let limits = Vec::from_iter(excluded.filter(|name| name.starts_with("retention.")));
@@ -482,32 +500,35 @@ async fn shortened_topics(
     let mut selection = selection.clone();
     selection.copy_acls_and_quotas = false;
     let copies = SortedSet::from_iter(status.topics.iter().map(|topic| topic.name.clone()));
-    let ours = both.ours.catalog(&selection, &copies).await;
-    let ours = ours.map_err(|why| CliError::new(format!("this cluster cannot be read: {why}")))?;
+    let local = clusters.local.catalog(&selection, &copies).await;
+    let local = local.map_err(|reason| CliError::new(format!("this cluster cannot be read: {reason}")))?;
     let is_shorter = |copy: &SourceTopic, limit: &str| {
-        let at_source = theirs.topic(&copy.name).and_then(|topic| topic.setting(limit));
-        copy.setting(limit).zip(at_source).is_some_and(|(here, there)| is_lower_limit(here, there))
+        let at_source = remote.topic(&copy.name).and_then(|topic| topic.setting(limit));
+        copy.setting(limit)
+            .zip(at_source)
+            .is_some_and(|(target_limit, source_limit)| is_lower_limit(target_limit, source_limit))
     };
-    let shortened = ours.topics.iter().filter(|copy| limits.iter().any(|limit| is_shorter(copy, limit)));
+    let shortened = local.topics.iter().filter(|copy| limits.iter().any(|limit| is_shorter(copy, limit)));
     Ok(shortened.map(|copy| copy.name.clone()).collect())
 }
 
 /// A copy with its own retention may start later than the source, but only by records that are due for deletion there.
 async fn check_start(
-    both: &Both,
+    clusters: &Clusters,
     status: &MirrorStatus,
     source: &SourceTopic,
-    pair: &Pair,
+    pair: &PartitionPair,
 ) -> Result<(), Mismatch> {
     let limit =
         |name| source.setting(name).and_then(|value| value.parse::<i64>().ok()).filter(|limit| *limit >= 0);
-    if pair.takes_writes || pair.is_compacted || limit("retention.bytes").is_some() {
+    if pair.is_writable_locally || pair.is_compacted || limit("retention.bytes").is_some() {
         return Ok(());
     }
     let kept_since =
         limit("retention.ms").map_or(0, |retention_ms| status.now.0.saturating_sub(retention_ms).max(0));
-    let first_kept = reading::first_since(&both.theirs, &pair.lane, Timestamp(kept_since)).await;
-    match first_kept.map_err(|why| Mismatch::NotCompared(why.to_string()))? {
+    let first_kept =
+        reading::first_since(&clusters.remote, &pair.topic_partition, Timestamp(kept_since)).await;
+    match first_kept.map_err(|reason| Mismatch::NotCompared(reason.to_string()))? {
         Some(first) if first < pair.from => Err(Mismatch::Differs(format!(
             "the offsets {first} to {} were deleted here, and the source keeps them. To copy them again, end any exclusion \
              of its retention, and run `highwater topic delete`. To do without them, give --exclude-settings retention.ms, \
