@@ -1,4 +1,4 @@
-//! `highwater config`: what every setting is, what it is set to and by whom, and changes of it while brokers run.
+//! `highwater config`: explains settings, shows their values and sources, and changes them on running brokers.
 
 mod running;
 
@@ -74,7 +74,7 @@ enum ClassFilter {
 }
 
 impl ClassFilter {
-    fn holds(self, class: &str) -> bool {
+    fn matches_class(self, class: &str) -> bool {
         match self {
             Self::Implemented => matches!(class, "implemented" | "honoured"),
             Self::Accepted => class == "accepted",
@@ -90,7 +90,7 @@ enum Explanations {
     Topic { settings: Vec<TopicSetting> },
 }
 
-/// Runs one of them.
+/// Runs the subcommand.
 pub(super) fn run(command: &ConfigCommand, output: Output) -> Result<(), CliError> {
     match command {
         ConfigCommand::Explain(args) => run_explain(args, output),
@@ -101,13 +101,13 @@ pub(super) fn run(command: &ConfigCommand, output: Output) -> Result<(), CliErro
 }
 
 fn run_explain(args: &ExplainArgs, output: Output) -> Result<(), CliError> {
-    let is_wanted = |name: &str, class: &str| {
+    let is_selected = |name: &str, class: &str| {
         args.filter.as_ref().is_none_or(|filter| name.contains(filter.as_str()))
-            && args.class.is_none_or(|wanted| wanted.holds(class))
+            && args.class.is_none_or(|filter| filter.matches_class(class))
     };
     let explanations = if args.topics || args.groups {
         let mut settings = if args.groups { group_settings() } else { topic_settings() };
-        settings.retain(|setting| is_wanted(setting.name, setting.class));
+        settings.retain(|setting| is_selected(setting.name, setting.class));
         Explanations::Topic { settings }
     } else {
         let mut config = settings::load(&args.settings)?;
@@ -115,13 +115,13 @@ fn run_explain(args: &ExplainArgs, output: Output) -> Result<(), CliError> {
         config.warnings.extend(settings::refused_by_directory(&config));
         let mut settings = explain(&config);
         settings.retain(|setting| {
-            is_wanted(setting.name, setting.class) && (!args.changed || setting.source != "default")
+            is_selected(setting.name, setting.class) && (!args.changed || setting.source != "default")
         });
         Explanations::Broker { settings, doors: config.access.rows, warnings: config.warnings }
     };
-    // Who looks for one setting does not want the table of doors below it.
-    let shows_doors = args.filter.is_none() && args.class.is_none();
-    output.print(&explanations, |explanations| human(explanations, shows_doors))?;
+    // A search for particular settings omits the table of listeners.
+    let show_listeners = args.filter.is_none() && args.class.is_none();
+    output.print(&explanations, |explanations| human(explanations, show_listeners))?;
     let file = args.filter.as_ref().filter(|filter| Path::new(filter).is_file());
     if let Some(file) = file.filter(|_| explanations.is_empty()) {
         note(format!("--config {file} reads settings from that file"));
@@ -138,7 +138,7 @@ impl Explanations {
     }
 }
 
-fn human(explanations: &Explanations, shows_doors: bool) -> String {
+fn human(explanations: &Explanations, show_listeners: bool) -> String {
     match explanations {
         Explanations::Broker { settings, doors, warnings } => {
             let mut table = table(["SETTING", "VALUE", "SOURCE", "CLASS", "MEANING"]);
@@ -147,7 +147,7 @@ fn human(explanations: &Explanations, shows_doors: bool) -> String {
                 table.add_row([setting.name, value, &setting.source, setting.class, setting.doc]);
             }
             let warnings: String = warnings.iter().map(|warning| format!("warning: {warning}\n")).collect();
-            let doors = if shows_doors { format!("\n{}", door_table(doors)) } else { String::new() };
+            let doors = if show_listeners { format!("\n{}", listener_table(doors)) } else { String::new() };
             format!("{}{doors}{warnings}", listing(settings.len(), &table))
         }
         Explanations::Topic { settings } => {
@@ -164,16 +164,16 @@ fn human(explanations: &Explanations, shows_doors: bool) -> String {
     }
 }
 
-fn door_table(doors: &[PortAccess]) -> String {
+fn listener_table(listeners: &[PortAccess]) -> String {
     let mut table = table(["LISTENER", "ADDRESS", "TLS", "WHO CAN CONNECT", "PERMISSIONS"]);
-    for door in doors {
-        let tls = if door.has_tls { "yes" } else { "no" };
+    for listener in listeners {
+        let tls = if listener.has_tls { "yes" } else { "no" };
         table.add_row([
-            door.port.to_string().as_str(),
-            &door.address,
+            listener.port.to_string().as_str(),
+            &listener.address,
             tls,
-            &door.allowed_callers,
-            door.permissions,
+            &listener.allowed_callers,
+            listener.permissions,
         ]);
     }
     text(&table)

@@ -1,6 +1,6 @@
-//! Flags of the connection that stand before their subcommand, as after `alias prod='highwater -b prod:9092'`.
+//! Connection flags that precede their subcommand, as after `alias prod='highwater -b prod:9092'`.
 //!
-//! They are not global flags, because a command that connects to nobody must refuse them.
+//! They are not global flags, because a command that opens no connection must reject them.
 
 use std::ffi::OsString;
 
@@ -17,31 +17,31 @@ const FLAGS: &[&str] = &[
     "--command-property",
 ];
 
-/// The same command line with those flags right behind the last word that names a subcommand.
-pub(super) fn behind_subcommand(mut command: &clap::Command, words: Vec<OsString>) -> Vec<OsString> {
-    let mut words = words.into_iter().peekable();
-    let mut path = Vec::from_iter(words.next());
+/// Moves the connection flags to directly after the last subcommand name.
+pub(super) fn move_after_subcommand(mut command: &clap::Command, args: Vec<OsString>) -> Vec<OsString> {
+    let mut args = args.into_iter().peekable();
+    let mut path = Vec::from_iter(args.next());
     let mut flags = Vec::new();
-    while let Some(word) = words.peek().and_then(|word| word.to_str()) {
-        if let Some(subcommand) = command.find_subcommand(word) {
+    while let Some(arg) = args.peek().and_then(|arg| arg.to_str()) {
+        if let Some(subcommand) = command.find_subcommand(arg) {
             command = subcommand;
-            path.extend(words.next());
-        } else if FLAGS.contains(&word) {
-            flags.extend(words.by_ref().take(2));
-        } else if word == "--json" || FLAGS.iter().any(|flag| has_value(word, flag)) {
-            flags.extend(words.next());
+            path.extend(args.next());
+        } else if FLAGS.contains(&arg) {
+            flags.extend(args.by_ref().take(2));
+        } else if arg == "--json" || FLAGS.iter().any(|flag| has_value(arg, flag)) {
+            flags.extend(args.next());
         } else {
             if command.has_subcommands() {
-                // The error shall be about this word.
-                path.extend(words.next());
+                // Keep the unknown subcommand before the flags, so that clap's error names it.
+                path.extend(args.next());
             }
             break;
         }
     }
-    path.into_iter().chain(flags).chain(words).collect()
+    path.into_iter().chain(flags).chain(args).collect()
 }
 
 /// Whether the word is the flag together with its value: `--bootstrap=a:1` or `-ba:1`.
-fn has_value(word: &str, flag: &str) -> bool {
-    word.strip_prefix(flag).is_some_and(|rest| rest.starts_with('=') || !flag.starts_with("--"))
+fn has_value(arg: &str, flag: &str) -> bool {
+    arg.strip_prefix(flag).is_some_and(|rest| rest.starts_with('=') || !flag.starts_with("--"))
 }

@@ -84,11 +84,11 @@ pub(super) struct FormatArgs {
     dry_run: DryRunArgs,
 }
 
-/// What was done.
+/// The result of `highwater format`.
 #[derive(Debug, Serialize)]
 struct Formatted {
     data_dir: String,
-    /// Whether it was done now; else it was there before.
+    /// False if the directory was already formatted.
     formatted: bool,
     cluster_id: Option<String>,
     node_id: Option<i32>,
@@ -110,14 +110,14 @@ pub(super) fn run(args: &FormatArgs, output: Output) -> Result<(), CliError> {
     let path = &config.data_dir;
     check(args, &config)?;
     let controllers = controllers(args, &config)?;
-    let users = first_users::of_flags(&args.add_scram)?;
+    let users = first_users::parse_flags(&args.add_scram)?;
     let mode = args.dry_run.mode();
     let result = match mode {
         ChangeMode::Apply => format(args, &config, path, &controllers),
         ChangeMode::DryRun => preview(args, &config, &controllers),
     };
     let formatted = match result {
-        Err(DataDirError::Formatted(_)) if args.ignore_formatted => found(path)?,
+        Err(DataDirError::Formatted(_)) if args.ignore_formatted => read_existing(path)?,
         Err(error @ DataDirError::Formatted(_)) => {
             return Err(CliError::new(format!("{error}; --ignore-formatted leaves it as it is")));
         }
@@ -137,7 +137,7 @@ pub(super) fn print_uuid(output: Output) -> Result<(), CliError> {
     output.print(&serde_json::json!({ "uuid": id }), |_| format!("{id}\n"))
 }
 
-/// As Kafka's: random, and none that a command line would take for a flag.
+/// Generates a random id that, like Kafka's, never starts with a dash and so cannot be mistaken for a flag.
 fn new_uuid() -> Result<Uuid, CliError> {
     let mut bytes: [u8; 16] = random()?;
     // Version 4, variant 1.
@@ -146,7 +146,7 @@ fn new_uuid() -> Result<Uuid, CliError> {
     Ok(Uuid(avoid_leading_dash(bytes)))
 }
 
-/// Refuses what could never start.
+/// Rejects arguments with which the node could never start.
 fn check(args: &FormatArgs, config: &NodeConfig) -> Result<(), CliError> {
     if let Some(id) = &args.cluster_id {
         settings::check_cluster_id(id)?;
@@ -165,7 +165,8 @@ fn check(args: &FormatArgs, config: &NodeConfig) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The first voters, as the flags or the settings name them; none if there are others to ask.
+/// Returns the initial voters from the flags or the settings. Empty for a standalone node, and for one that discovers
+/// the voters from other nodes.
 fn controllers(args: &FormatArgs, config: &NodeConfig) -> Result<Vec<InitialController>, CliError> {
     if args.standalone || args.no_initial_controllers || !args.initial_controllers.is_empty() {
         return Ok(args.initial_controllers.clone());
@@ -247,8 +248,8 @@ fn preview(
     })
 }
 
-/// What a directory that is formatted already says of itself.
-fn found(path: &Path) -> Result<Formatted, CliError> {
+/// Reads the ids of a directory that is already formatted.
+fn read_existing(path: &Path) -> Result<Formatted, CliError> {
     let owner = read_owner(&RealDisk, path).map_err(CliError::new)?.unwrap_or_default();
     Ok(Formatted {
         data_dir: path.display().to_string(),
@@ -265,13 +266,13 @@ fn human(formatted: &Formatted, mode: ChangeMode) -> String {
     let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "not known yet".to_owned());
     let node = formatted.node_id.map_or_else(|| "not known".to_owned(), |id| id.to_string());
     let Formatted { data_dir, cluster_id, directory_id, .. } = formatted;
-    let whose = format!(
+    let identity = format!(
         "cluster id   {}\nnode id      {node}\ndirectory id {}\n",
         text(cluster_id),
         text(directory_id)
     );
     if !formatted.formatted {
-        return format!("{data_dir} is formatted already and stays as it is\n{whose}");
+        return format!("{data_dir} is formatted already and stays as it is\n{identity}");
     }
     let controllers = match (formatted.standalone, formatted.initial_controllers.as_slice()) {
         (true, _) => "this node alone".to_owned(),
@@ -279,5 +280,5 @@ fn human(formatted: &Formatted, mode: ChangeMode) -> String {
         (false, named) => named.join(", "),
     };
     let verb = mode.wording("formatted", "would format");
-    format!("{verb} {data_dir}\n{whose}controllers  {controllers}\n")
+    format!("{verb} {data_dir}\n{identity}controllers  {controllers}\n")
 }

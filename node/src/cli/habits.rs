@@ -1,18 +1,17 @@
-//! What people type who know kcat, rpk and Kafka's own tools.
+//! Compatibility with the flags of kcat, rpk and Kafka's own tools.
 //!
-//! A flag that means one thing is taken for ours before the command line is read. One that means something that we do in
-//! another way gets an error that says how.
+//! A foreign flag with a direct equivalent is translated before parsing. Other known flags get an error with a hint.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::ffi::OsString;
 
-/// Commands (as the command line begins), a foreign flag, and what stands for it here. Nothing: its value stands alone, or
-/// it asks for what happens anyway.
-type Habit = (&'static [&'static str], &'static [&'static str], &'static [&'static str]);
+/// Command prefixes, foreign flags, and their replacement. An empty replacement means that the flag's value is a
+/// positional argument, or that the flag requests the default behaviour.
+type FlagAlias = (&'static [&'static str], &'static [&'static str], &'static [&'static str]);
 
 const ANY: &[&str] = &[""];
 
-const HABITS: &[Habit] = &[
+const FLAG_ALIASES: &[FlagAlias] = &[
     (ANY, &["--bootstrap-server", "--bootstrap-servers", "--brokers"], &["--bootstrap"]),
     (ANY, &["--consumer.config", "--producer.config"], &["--command-config"]),
     (ANY, &["--consumer-property", "--producer-property"], &["--command-property"]),
@@ -33,7 +32,7 @@ const HABITS: &[Habit] = &[
     (&["schema"], &["--schema", "--subject"], &[]),
     (&["schema show", "schema get", "schema delete"], &["--version", "--schema-version"], &[]),
     (&["schema"], &["--references"], &["--reference"]),
-    // Reading ends at the end, and what was read is written at once.
+    // By default, `consume` stops at the log end and prints records immediately.
     (&["consume"], &["-C", "-e", "-q", "-u"], &[]),
     (&["produce"], &["-l"], &["--file"]),
     (&["produce"], &["-P"], &[]),
@@ -56,7 +55,7 @@ const HABITS: &[Habit] = &[
     (&["config set", "config unset", "config get"], &["--entity-default"], &[]),
 ];
 
-/// Commands, foreign flags or subcommands, and how the same is done here.
+/// Command prefixes, foreign flags or subcommands, and a hint that names Highwater's equivalent.
 type Hint = (&'static [&'static str], &'static [&'static str], &'static str);
 
 const HINTS: &[Hint] = &[
@@ -153,44 +152,44 @@ const HINTS: &[Hint] = &[
     ),
 ];
 
-/// The same command line in our own words.
-pub(super) fn translate(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
-    let words: Vec<OsString> = words.into_iter().collect();
-    let command = command(&words);
-    let mut translated = Vec::with_capacity(words.len());
-    let mut words = words.into_iter().peekable();
-    while let Some(word) = words.next() {
-        if word == "--" {
-            translated.push(word);
+/// Replaces the foreign flags of a command line with their equivalents.
+pub(super) fn translate(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let args: Vec<OsString> = args.into_iter().collect();
+    let command = command(&args);
+    let mut translated = Vec::with_capacity(args.len());
+    let mut args = args.into_iter().peekable();
+    while let Some(arg) = args.next() {
+        if arg == "--" {
+            translated.push(arg);
             break;
         }
         let is_format = |next: &OsString| next.to_str().is_some_and(|next| next.contains(['%', '\\']));
-        if command == "consume" && word == "-f" && words.peek().is_some_and(is_format) {
+        if command == "consume" && arg == "-f" && args.peek().is_some_and(is_format) {
             // No topic has such a name, so this is kcat's and rpk's -f, not ours.
             translated.push("--format".into());
             continue;
         }
-        if let Some(inline) = client_file(&command, &word, words.peek()) {
+        if let Some(inline) = client_file(&command, &arg, args.peek()) {
             translated.push(format!("--command-config{inline}").into());
             continue;
         }
-        // As rpk has it, everywhere but where --format is ours.
-        let mut is_json = || {
-            word == "--format=json" || (word == "--format" && words.next_if(|next| next == "json").is_some())
-        };
+        // Accept rpk's `--format json`, except in `consume`, which has its own `--format`.
+        let mut is_json =
+            || arg == "--format=json" || (arg == "--format" && args.next_if(|next| next == "json").is_some());
         if command != "consume" && is_json() {
             translated.push("--json".into());
             continue;
         }
-        translate_word(&command, word, &mut translated);
+        translate_arg(&command, arg, &mut translated);
     }
-    translated.extend(words);
+    translated.extend(args);
     translated
 }
 
-/// What follows `--config` in the same word, if it names a client's file. Elsewhere it names a broker's file, or `NAME=VALUE`.
-fn client_file<'a>(command: &str, word: &'a OsString, next: Option<&OsString>) -> Option<&'a str> {
-    let inline = word.to_str()?.strip_prefix("--config")?;
+/// If `word` is a `--config` that names a client's file, returns its suffix: `=FILE` or an empty string. For some
+/// commands, `--config` names a broker's file or `NAME=VALUE` instead.
+fn client_file<'a>(command: &str, arg: &'a OsString, next: Option<&OsString>) -> Option<&'a str> {
+    let inline = arg.to_str()?.strip_prefix("--config")?;
     let value = if inline.is_empty() { next?.to_str()? } else { inline.strip_prefix('=')? };
     let looks_like_file = !value.contains('=')
         && (value.contains('/') || value.ends_with(".properties") || std::path::Path::new(value).is_file());
@@ -200,27 +199,28 @@ fn client_file<'a>(command: &str, word: &'a OsString, next: Option<&OsString>) -
     .then_some(inline)
 }
 
-fn translate_word(command: &str, word: OsString, translated: &mut Vec<OsString>) {
-    let Some(text) = word.to_str().filter(|text| text.starts_with('-')) else { return translated.push(word) };
+fn translate_arg(command: &str, arg: OsString, translated: &mut Vec<OsString>) {
+    let Some(text) = arg.to_str().filter(|text| text.starts_with('-')) else { return translated.push(arg) };
     let (flag, value) = match text.split_once('=') {
         Some((flag, value)) => (flag, Some(value)),
         None => (text, None),
     };
-    let habit = HABITS.iter().find(|(commands, flags, _)| flags.contains(&flag) && is_in(command, commands));
-    match habit {
-        Some((_, _, ours)) => {
-            translated.extend(ours.iter().map(OsString::from));
+    let alias =
+        FLAG_ALIASES.iter().find(|(commands, flags, _)| flags.contains(&flag) && is_in(command, commands));
+    match alias {
+        Some((_, _, native)) => {
+            translated.extend(native.iter().map(OsString::from));
             translated.extend(value.map(OsString::from));
         }
-        None => translated.push(word),
+        None => translated.push(arg),
     }
 }
 
 /// The first words, which name a command: `group describe`.
-fn command(words: &[OsString]) -> String {
-    let words = words.iter().skip(1).filter_map(|word| word.to_str()).skip_while(|word| *word == "--json");
-    let words: Vec<_> = words.take(2).take_while(|word| !word.starts_with('-')).collect();
-    match words.as_slice() {
+fn command(args: &[OsString]) -> String {
+    let args = args.iter().skip(1).filter_map(|arg| arg.to_str()).skip_while(|arg| *arg == "--json");
+    let args: Vec<_> = args.take(2).take_while(|arg| !arg.starts_with('-')).collect();
+    match args.as_slice() {
         [group @ ("cluster" | "config" | "group" | "log" | "schema" | "topic"), verb] => {
             format!("{group} {verb}")
         }
@@ -235,8 +235,8 @@ fn is_in(command: &str, commands: &[&str]) -> bool {
     })
 }
 
-/// Adds to an error how the same is done here, if somebody tried it as elsewhere.
-pub(super) fn explain(mut error: clap::Error, words: &[OsString]) -> clap::Error {
+/// Adds a hint to `error` if the unknown flag or subcommand belongs to another tool.
+pub(super) fn explain(mut error: clap::Error, args: &[OsString]) -> clap::Error {
     let kind = match error.kind() {
         ErrorKind::UnknownArgument => ContextKind::InvalidArg,
         ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
@@ -244,11 +244,11 @@ pub(super) fn explain(mut error: clap::Error, words: &[OsString]) -> clap::Error
     };
     let Some(ContextValue::String(unknown)) = error.get(kind) else { return error };
     let unknown = unknown.split('=').next().unwrap_or_default();
-    let command = command(words);
+    let command = command(args);
     let hint =
         HINTS.iter().find(|(commands, flags, _)| flags.contains(&unknown) && is_in(&command, commands));
     if let Some((_, _, hint)) = hint {
-        // What looks alike means something else.
+        // Remove clap's suggestions: they have a similar spelling, but a different meaning.
         error.remove(ContextKind::SuggestedArg);
         error.remove(ContextKind::SuggestedSubcommand);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![(*hint).into()]));
@@ -262,13 +262,13 @@ mod tests {
     use super::*;
     use clap::{CommandFactory, Parser};
 
-    fn words(line: &str) -> Vec<OsString> {
+    fn args(line: &str) -> Vec<OsString> {
         line.split(' ').map(OsString::from).collect()
     }
 
     #[test]
-    fn habits_are_taken_for_what_they_mean() {
-        for (typed, ours) in [
+    fn foreign_flags_are_translated() {
+        for (typed, native) in [
             ("consume bikes -f %s\\n", "consume bikes --format %s\\n"),
             ("consume bikes -f", "consume bikes -f"),
             (
@@ -304,14 +304,14 @@ mod tests {
             ),
             ("config set --add-config a=b --entity-default", "config set a=b"),
         ] {
-            let translated = translate(words(&format!("highwater {typed}")));
-            assert_eq!(translated, words(&format!("highwater {ours}")), "{typed}");
+            let translated = translate(args(&format!("highwater {typed}")));
+            assert_eq!(translated, args(&format!("highwater {native}")), "{typed}");
             Cli::try_parse_from(translated).unwrap_or_else(|error| panic!("{typed}: {error}"));
         }
     }
 
     #[test]
-    fn what_is_done_in_another_way_is_told() {
+    fn unsupported_flags_get_a_hint() {
         for (typed, hint) in [
             ("consume bikes --property print.key=true", "--format"),
             ("topic --create --topic bikes", "highwater topic create"),
@@ -319,22 +319,22 @@ mod tests {
             ("topic list --zookeeper a:2181", "--bootstrap"),
             ("serve -daemon a.properties", "foreground"),
         ] {
-            let typed = words(&format!("highwater {typed}"));
+            let typed = args(&format!("highwater {typed}"));
             let error = Cli::try_parse_from(translate(typed.clone())).expect_err("it is not ours");
             let error = explain(error, &typed).to_string();
             assert!(error.contains(hint), "{typed:?}: {error}");
         }
     }
 
-    /// A habit must not hide a flag of our own.
+    /// An alias must not shadow a native flag.
     #[test]
-    fn no_flag_of_ours_is_taken_for_another() {
+    fn no_alias_shadows_a_native_flag() {
         fn check(command: &clap::Command, path: &str) {
             for argument in command.get_arguments() {
                 let long = argument.get_long_and_visible_aliases().unwrap_or_default();
                 let long = long.into_iter().map(|name| format!("--{name}"));
                 for flag in long.chain(argument.get_short().map(|name| format!("-{name}"))) {
-                    let hidden = HABITS
+                    let hidden = FLAG_ALIASES
                         .iter()
                         .find(|(commands, flags, _)| flags.contains(&flag.as_str()) && is_in(path, commands));
                     assert!(hidden.is_none(), "{path} {flag}");

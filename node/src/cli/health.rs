@@ -1,6 +1,6 @@
 //! `highwater health`: for health checks that can run a program and nothing else, as in a container without a shell.
 
-use super::serve::usual_port;
+use super::serve::default_admin_port;
 use crate::cli::settings::{self, SettingsArgs};
 use clap::Args;
 use highwater_broker::config::{AdminListener, HostPort, NodeConfig};
@@ -18,11 +18,11 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How long a node may take to answer. A check that is given up by its runner says nothing.
-const ANSWER_MAX: Duration = Duration::from_secs(4);
+/// Short enough that the check can print a reason before its runner kills it.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The size limit of a response. That of `/riskz` grows with the number of nodes.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 
 /// Flags of `highwater health`.
 #[derive(Debug, Args)]
@@ -60,14 +60,14 @@ pub(super) struct HealthArgs {
 #[derive(Serialize)]
 struct Health<'a> {
     healthy: bool,
-    /// What the node says.
+    /// The node's response.
     answer: &'a str,
     /// Present with `--sync` and `--strict`.
     #[serde(flatten)]
     summary: Option<HealthSummary>,
 }
 
-/// Asks the node.
+/// Queries the node's admin port.
 pub(super) fn run(args: &HealthArgs, output: Output) -> Result<(), CliError> {
     let mut given = args.settings.clone();
     given.config = given.config.or_else(|| args.config_file.clone());
@@ -86,12 +86,14 @@ pub(super) fn run(args: &HealthArgs, output: Output) -> Result<(), CliError> {
         (_, true) => "/syncz",
         _ => "/readyz",
     };
-    let asked = block_on(async { Ok(tokio::time::timeout(ANSWER_MAX, ask(&at, tls.clone(), path)).await) })?
-        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let (status, answer) = asked.map_err(|error| {
+    let result = block_on(async {
+        Ok(tokio::time::timeout(RESPONSE_TIMEOUT, http_get(&at, tls.clone(), path)).await)
+    })?
+    .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let (status, answer) = result.map_err(|error| {
         CliError::new(format!("no node answers at {at}: {error}\n  --admin HOST:PORT names another address"))
     })?;
-    // A node that is not well says 503, and another program may say anything.
+    // An unhealthy node responds with 503. An unexpected status indicates another program.
     if !matches!(status, 200 | 500 | 503) {
         return Err(CliError::new(format!(
             "another program answers at {at}: HTTP status {status} for {path}\n  --admin HOST:PORT names the node's admin port"
@@ -120,8 +122,9 @@ async fn wait_until_stoppable(
     // A node that has just died counts as in sync until its session expires, so one success proves little.
     const SYNCED_PROBES_MIN: u32 = 10;
     let started_at = tokio::time::Instant::now();
-    let probe =
-        async |path: &str| tokio::time::timeout(ANSWER_MAX, ask(at, tls.clone(), path)).await.ok()?.ok();
+    let probe = async |path: &str| {
+        tokio::time::timeout(RESPONSE_TIMEOUT, http_get(at, tls.clone(), path)).await.ok()?.ok()
+    };
     let mut failed_probes = 0;
     let mut synced_probes = 0;
     loop {
@@ -155,7 +158,7 @@ fn human(health: &Health<'_>) -> String {
 }
 
 async fn fetch_summary(at: &HostPort, tls: Option<Arc<TlsContext>>) -> HealthSummary {
-    match tokio::time::timeout(COLLECTION_TIME_MAX + ANSWER_MAX, ask(at, tls, "/riskz")).await {
+    match tokio::time::timeout(COLLECTION_TIME_MAX + RESPONSE_TIMEOUT, http_get(at, tls, "/riskz")).await {
         Ok(Ok((status, body))) => serde_json::from_str(&body).unwrap_or_else(|_| {
             HealthSummary::unavailable(format!(
                 "/riskz has no report (HTTP status {status}); the node may run an older release"
@@ -166,45 +169,45 @@ async fn fetch_summary(at: &HostPort, tls: Option<Arc<TlsContext>>) -> HealthSum
     }
 }
 
-/// Where the node with these settings tells how it is.
+/// Derives the address of the node's admin port from its settings.
 fn admin_port(config: &NodeConfig) -> Result<HostPort, CliError> {
-    let here = |port| HostPort { host: "127.0.0.1".to_owned(), port };
-    let by_chance = || {
+    let loopback = |port| HostPort { host: "127.0.0.1".to_owned(), port };
+    let unknown_port = || {
         CliError::usage(
             "the node's admin port is a free one that it took at its start: use --admin with the port in its ready line, or set \
              highwater.admin.listener to HOST:PORT",
         )
     };
     match &config.admin {
-        AdminListener::At(at) if at.port == 0 => Err(by_chance()),
-        AdminListener::At(at) if at.is_wildcard() => Ok(here(at.port)),
+        AdminListener::At(at) if at.port == 0 => Err(unknown_port()),
+        AdminListener::At(at) if at.is_wildcard() => Ok(loopback(at.port)),
         AdminListener::At(at) => Ok(at.clone()),
         AdminListener::None => Err(CliError::usage(
             "this node has no admin port: highwater.admin.listener is none. Set it to HOST:PORT",
         )),
         AdminListener::Default => {
             let clients = config.listeners.first().map_or(0, |listener| listener.bind.port);
-            usual_port(clients).map(here).ok_or_else(by_chance)
+            default_admin_port(clients).map(loopback).ok_or_else(unknown_port)
         }
     }
 }
 
-/// Gets a page: its status and text.
-async fn ask(at: &HostPort, tls: Option<Arc<TlsContext>>, path: &str) -> io::Result<(u16, String)> {
+/// Returns the status and the body of the response.
+async fn http_get(at: &HostPort, tls: Option<Arc<TlsContext>>, path: &str) -> io::Result<(u16, String)> {
     let stream = TcpStream::connect((at.host.as_str(), at.port)).await?;
     let mut stream = match tls {
         Some(tls) => MaybeTlsStream::connect(&tls, None, stream).await?,
         None => MaybeTlsStream::plain(stream),
     };
-    // Without a version that keeps connections open the answer ends with the stream.
+    // HTTP/1.0 has no keep-alive, so the response ends with the stream.
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {at}\r\n\r\n").as_bytes()).await?;
     let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
-    parsed(&String::from_utf8_lossy(&answer))
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer).await?;
+    parse_response(&String::from_utf8_lossy(&answer))
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "that is no admin port"))
 }
 
-fn parsed(answer: &str) -> Option<(u16, String)> {
+fn parse_response(answer: &str) -> Option<(u16, String)> {
     let (head, body) = answer.split_once("\r\n\r\n")?;
     let status = head.strip_prefix("HTTP/1.")?.split(' ').nth(1)?.parse().ok()?;
     Some((status, body.to_owned()))
@@ -230,9 +233,9 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_a_status_and_a_text() {
+    fn a_response_has_a_status_and_a_body() {
         let answer = "HTTP/1.0 503 Service Unavailable\r\ncontent-length: 14\r\n\r\nshutting down\n";
-        assert_eq!(parsed(answer), Some((503, "shutting down\n".to_owned())));
-        assert_eq!(parsed("SSH-2.0-OpenSSH\r\n"), None);
+        assert_eq!(parse_response(answer), Some((503, "shutting down\n".to_owned())));
+        assert_eq!(parse_response("SSH-2.0-OpenSSH\r\n"), None);
     }
 }

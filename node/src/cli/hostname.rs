@@ -6,13 +6,13 @@ use tokio::sync::oneshot;
 /// How long a name server may take. Starting must not wait for one that is down.
 const LOOKUP_MAX: Duration = Duration::from_secs(3);
 
-/// The full name of this machine (`broker1.example.com`), or the short one if nobody knows more.
+/// Returns this machine's fully qualified name (`broker1.example.com`), or its short name if the lookup fails.
 pub(super) async fn full() -> String {
-    let (told, name) = oneshot::channel();
-    // The resolver blocks, and a runtime waits at its end for threads of its own.
+    let (sender, name) = oneshot::channel();
+    // The resolver blocks. Avoid `spawn_blocking`, because a runtime waits for its own threads at shutdown.
     std::thread::spawn(move || {
-        // Nobody waits any more after the time-out.
-        let _ = told.send(look_up());
+        // The receiver is dropped after the timeout.
+        let _ = sender.send(look_up());
     });
     match tokio::time::timeout(LOOKUP_MAX, name).await {
         Ok(Ok(name)) => name,
@@ -25,7 +25,7 @@ fn look_up() -> String {
     let hints = dns_lookup::AddrInfoHints { flags: libc::AI_CANONNAME, ..Default::default() };
     let found = dns_lookup::getaddrinfo(Some(&short), None, Some(hints)).ok();
     let first = found.and_then(|mut addresses| addresses.next()?.ok());
-    // "localhost" is every machine.
+    // "localhost" does not identify this machine to others.
     let full = first.and_then(|first| first.canonname).filter(|name| !name.starts_with("localhost"));
     full.unwrap_or(short)
 }

@@ -142,18 +142,19 @@ enum Command {
 }
 
 impl Cli {
-    /// Reads the command line of this process, or ends it with what is wrong.
+    /// Parses this process's command line, or exits with a usage error.
     pub fn of_process() -> Self {
-        let words: Vec<_> = std::env::args_os().collect();
-        Self::try_parse_from(habits::translate(words.clone())).unwrap_or_else(|_| {
-            let words = early_flags::behind_subcommand(&Self::command(), words);
-            Self::try_parse_from(habits::translate(words.clone()))
-                .unwrap_or_else(|error| habits::explain(error, &words).exit())
+        let args: Vec<_> = std::env::args_os().collect();
+        Self::try_parse_from(habits::translate(args.clone())).unwrap_or_else(|_| {
+            let args = early_flags::move_after_subcommand(&Self::command(), args);
+            Self::try_parse_from(habits::translate(args.clone()))
+                .unwrap_or_else(|error| habits::explain(error, &args).exit())
         })
     }
 }
 
-/// Runs the command and says how it ended: 0 is success, 1 a failure that was told, 2 wrong usage or settings.
+/// Runs the command and returns its exit code: 0 for success, 1 for a reported failure, 2 for invalid usage or
+/// settings.
 pub fn run(cli: &Cli) -> ExitCode {
     let output = Output::new(cli.json);
     let outcome = match &cli.command {
@@ -205,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_flags_contradict_each_other_nowhere() {
+    fn flag_definitions_are_consistent() {
         Cli::command().debug_assert();
     }
 }

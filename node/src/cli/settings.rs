@@ -10,7 +10,7 @@ use highwater_core::transport::CLUSTER_ID_BYTES_MAX;
 use highwater_operations::CliError;
 use std::path::PathBuf;
 
-/// Variables of the environment that begin like settings and are none.
+/// Environment variables that have the prefix of settings, but are not settings.
 const OTHER_VARIABLES: &[&str] = &[
     "HIGHWATER_BIN",
     "HIGHWATER_BOOTSTRAP",
@@ -66,7 +66,7 @@ pub(crate) struct SettingsArgs {
     pub(crate) set: Vec<String>,
 }
 
-/// Reads settings from everywhere. A node whose id nobody sets has the one in its data directory.
+/// Loads settings from the file, the environment and the flags. The node id defaults to that in the data directory.
 pub(crate) fn load(args: &SettingsArgs) -> Result<NodeConfig, CliError> {
     let collected = collect(args)?;
     let Some(default) = &args.default_data_dir else { return finish(collected) };
@@ -81,7 +81,7 @@ fn finish(collected: ConfigLoader) -> Result<NodeConfig, CliError> {
     if ["node.id", "broker.id"].iter().any(|name| config.origins.contains_key(*name)) {
         return Ok(config);
     }
-    // Whoever opens a directory that cannot be read tells why.
+    // The node reports an unreadable directory when it opens it.
     let owner = read_owner(&RealDisk, &config.data_dir).unwrap_or(None);
     let Some(id) = owner.and_then(|owner| owner.node_id) else { return Ok(config) };
     let source = config.data_dir.join("meta.properties").display().to_string();
@@ -140,14 +140,14 @@ pub(crate) fn environment(loader: ConfigLoader) -> Result<ConfigLoader, CliError
             Err(_) => {}
         }
     }
-    let of_commands =
+    let client_variables =
         Vec::from_iter(client_settings().filter(|name| BROKER.definition(name).is_none()).map(variable));
-    variables.retain(|(name, _)| !of_commands.contains(name));
+    variables.retain(|(name, _)| !client_variables.contains(name));
     Ok(loader.environment(variables, OTHER_VARIABLES))
 }
 
-/// The id that Kafka's images give a new data directory: Apache's by `CLUSTER_ID`, Bitnami's by the other two. As there, a
-/// directory that belongs to a cluster stays in it.
+/// Returns the cluster id that Kafka's container images give a new data directory. Apache's image reads `CLUSTER_ID`,
+/// Bitnami's the other two variables. As in those images, a formatted directory keeps its id.
 pub(crate) fn cluster_id_of_image(config: &NodeConfig) -> Result<Option<String>, CliError> {
     let is_of_image = |origin: &SettingOrigin| matches!(origin, SettingOrigin::Environment(name) if name.starts_with("KAFKA_"));
     // Without such settings CLUSTER_ID may mean any cluster.
@@ -160,7 +160,7 @@ pub(crate) fn cluster_id_of_image(config: &NodeConfig) -> Result<Option<String>,
     id.map(|id| check_cluster_id(&id).map(|()| id)).transpose()
 }
 
-/// Refuses what no cluster can be called.
+/// Rejects an invalid cluster id.
 pub(crate) fn check_cluster_id(id: &str) -> Result<(), CliError> {
     let is_good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if id.is_empty() || id.len() > CLUSTER_ID_BYTES_MAX || !id.chars().all(is_good) {
@@ -171,7 +171,7 @@ pub(crate) fn check_cluster_id(id: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Why `highwater serve` would not start with these settings on their data directory, if it would not.
+/// Returns the reason, if any, why `highwater serve` would not start with these settings on their data directory.
 pub(crate) fn refused_by_directory(config: &NodeConfig) -> Option<String> {
     let owner = read_owner(&RealDisk, &config.data_dir).unwrap_or(None);
     if let Some(id) = owner.and_then(|owner| owner.node_id) {
@@ -179,8 +179,8 @@ pub(crate) fn refused_by_directory(config: &NodeConfig) -> Option<String> {
         return (id != own)
             .then(|| format!("{dir} belongs to node {id}, so that node {own} cannot start there"));
     }
-    let knows_nobody = config.voters.is_empty() && config.bootstrap_servers.is_empty();
-    (!config.roles.controller && knows_nobody).then(|| {
+    let has_no_controllers = config.voters.is_empty() && config.bootstrap_servers.is_empty();
+    (!config.roles.controller && has_no_controllers).then(|| {
         format!(
             "process.roles={} needs the controllers of a cluster: set controller.quorum.bootstrap.servers, or start the \
              node with --initial-controllers",
@@ -189,7 +189,7 @@ pub(crate) fn refused_by_directory(config: &NodeConfig) -> Option<String> {
     })
 }
 
-/// Whether the data directory is nobody's yet.
+/// Whether the data directory is unformatted.
 fn is_new(config: &NodeConfig) -> bool {
     read_owner(&RealDisk, &config.data_dir).is_ok_and(|owner| owner.is_none())
 }

@@ -1,4 +1,4 @@
-//! `highwater sim`: starts the simulator, a binary of its own that lies beside this one.
+//! `highwater sim`: starts the simulator, a separate binary in the same directory as this one.
 
 use clap::Args;
 use std::io::Write;

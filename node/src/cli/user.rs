@@ -80,7 +80,7 @@ pub(super) struct RemoveArgs {
     connect: ConnectArgs,
 }
 
-/// Runs one of them.
+/// Runs the subcommand.
 pub(super) fn run(command: &UserCommand, output: Output) -> Result<(), CliError> {
     match command {
         UserCommand::Add(args) => add(args, output),
@@ -89,34 +89,36 @@ pub(super) fn run(command: &UserCommand, output: Output) -> Result<(), CliError>
     }
 }
 
-/// A user's name, also where somebody has typed its principal.
-fn bare(name: &str) -> &str {
+/// Strips the principal prefix `User:`, if present.
+fn strip_principal_prefix(name: &str) -> &str {
     name.strip_prefix("User:").unwrap_or(name)
 }
 
-/// Makes one change. Kafka takes no more for a user in one request.
+/// Sends one credential change. Kafka accepts only one per user and request.
 async fn alter(
     cluster: &Client,
     what: &str,
     request: AlterUserScramCredentialsRequest,
 ) -> Result<(), CliError> {
-    let answer = cluster.send_to_controller(&request).await.map_err(|error| CliError::call(what, &error))?;
-    answer
+    let response =
+        cluster.send_to_controller(&request).await.map_err(|error| CliError::call(what, &error))?;
+    response
         .results
         .into_iter()
         .try_for_each(|result| CliError::unless_ok(what, result.error_code, result.error_message))
 }
 
-fn read_password() -> Result<String, String> {
+fn read_password() -> Result<String, CliError> {
+    let invalid = |reason: &str| CliError::usage(format!("--password-stdin: {reason}"));
     if std::io::stdin().is_terminal() {
-        return Err("a terminal would show the password: pass it by a pipe or from a file".to_owned());
+        return Err(invalid("a terminal would show the password: pass it by a pipe or from a file"));
     }
     let mut bytes = Vec::new();
     std::io::stdin()
         .take(PASSWORD_BYTES_MAX + 1)
         .read_to_end(&mut bytes)
-        .map_err(|error| error.to_string())?;
-    let text = decode(&bytes, EncodingFallback::Reject).map_err(|error| error.to_string())?;
+        .map_err(|error| invalid(&error.to_string()))?;
+    let text = decode(&bytes, EncodingFallback::Reject).map_err(|error| invalid(&error.to_string()))?;
     match text.trim_end_matches(['\r', '\n']) {
         password
             if !password.is_empty()
@@ -125,22 +127,22 @@ fn read_password() -> Result<String, String> {
         {
             Ok(password.to_owned())
         }
-        _ => Err(format!("a password is one line of 1 to {PASSWORD_BYTES_MAX} bytes")),
+        _ => Err(invalid(&format!("a password is one line of 1 to {PASSWORD_BYTES_MAX} bytes"))),
     }
 }
 
 #[derive(Serialize)]
 struct Added<'a> {
     user: &'a str,
-    /// Only where it is written down nowhere else.
+    /// Present only if the password was generated and not saved to a file.
     password: Option<&'a str>,
     files: Vec<String>,
 }
 
 fn add(args: &AddArgs, output: Output) -> Result<(), CliError> {
-    let user = bare(&args.name);
+    let user = strip_principal_prefix(&args.name);
     let password = &match args.password_stdin {
-        true => read_password().map_err(|why| CliError::usage(format!("--password-stdin: {why}")))?,
+        true => read_password()?,
         false => random_text(),
     };
     let mode = args.dry_run.mode();
@@ -223,7 +225,7 @@ fn list(connect: &ConnectArgs, output: Output) -> Result<(), CliError> {
 }
 
 fn remove(args: &RemoveArgs, output: Output) -> Result<(), CliError> {
-    let user = bare(&args.name);
+    let user = strip_principal_prefix(&args.name);
     let mode = args.dry_run.mode();
     let removed = args.connect.run(|cluster| async move {
         let found = users(&cluster).await?.remove_entry(user);

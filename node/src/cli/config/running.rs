@@ -105,14 +105,14 @@ pub(in crate::cli) struct UnsetArgs {
 
 /// The resource that settings belong to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Whose {
+enum Resource {
     AllBrokers,
     Broker(i32),
     Topic(String),
     Group(String),
 }
 
-impl From<&WhoseArgs> for Whose {
+impl From<&WhoseArgs> for Resource {
     fn from(args: &WhoseArgs) -> Self {
         match (args.broker, &args.topic, &args.group) {
             (Some(id), ..) => Self::Broker(id),
@@ -123,7 +123,7 @@ impl From<&WhoseArgs> for Whose {
     }
 }
 
-impl Whose {
+impl Resource {
     /// Fails if the code says that there is no such topic.
     fn check_known(&self, code: ErrorCode) -> Result<(), CliError> {
         match (self, code) {
@@ -150,7 +150,7 @@ impl Whose {
     }
 }
 
-impl std::fmt::Display for Whose {
+impl std::fmt::Display for Resource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::AllBrokers => f.write_str("all brokers"),
@@ -161,10 +161,10 @@ impl std::fmt::Display for Whose {
     }
 }
 
-/// Sets.
+/// Runs `highwater config set`.
 pub(super) fn run_set(args: &SetArgs, output: Output) -> Result<(), CliError> {
     let settings = match args.settings.as_slice() {
-        // As some other tools have it
+        // Accept `NAME VALUE`, as some other tools do.
         [name, value] if !name.contains('=') => vec![(name.clone(), value.clone())],
         settings => {
             let parsed = settings.iter().map(|setting| parse_setting(setting));
@@ -172,13 +172,13 @@ pub(super) fn run_set(args: &SetArgs, output: Output) -> Result<(), CliError> {
         }
     };
     let changes: Vec<_> = settings.iter().map(|(name, value)| alter::set(name, value.as_str())).collect();
-    change(&args.connect, &Whose::from(&args.whose), changes, args.dry_run.mode(), output)
+    change(&args.connect, &Resource::from(&args.whose), changes, args.dry_run.mode(), output)
 }
 
-/// Takes back.
+/// Runs `highwater config unset`.
 pub(super) fn run_unset(args: &UnsetArgs, output: Output) -> Result<(), CliError> {
     let changes = args.settings.iter().map(|name| alter::unset(name)).collect();
-    change(&args.connect, &Whose::from(&args.whose), changes, args.dry_run.mode(), output)
+    change(&args.connect, &Resource::from(&args.whose), changes, args.dry_run.mode(), output)
 }
 
 #[derive(Serialize)]
@@ -187,35 +187,35 @@ struct Changed {
     dry_run: bool,
     set: SortedMap<String, String>,
     unset: Vec<String>,
-    /// What people may not expect of it.
+    /// Warnings about effects that the user may not expect.
     notes: Vec<String>,
 }
 
 fn change(
     connect: &ConnectArgs,
-    whose: &Whose,
+    target: &Resource,
     changes: Vec<IncrementalAlterConfigsRequestAlterableConfig>,
     mode: ChangeMode,
     output: Output,
 ) -> Result<(), CliError> {
     let dry_run = mode.is_dry_run();
     let changed = connect.run(|client| async move {
-        let (kind, name) = whose.resource();
-        let what = format!("the settings of {whose} were not changed");
+        let (kind, name) = target.resource();
+        let what = format!("the settings of {target} were not changed");
         let resources = vec![alter::resource(kind, name, changes.clone())];
         let answers = alter::alter(&client, &what, resources, dry_run).await?;
-        if let Some(refused) = answers.into_iter().find(|answer| answer.error_code.is_error()) {
-            whose.check_known(refused.error_code)?;
+        if let Some(refused) = answers.into_iter().find(|response| response.error_code.is_error()) {
+            target.check_known(refused.error_code)?;
             let error = CliError::refused(what, refused.error_code, refused.error_message);
-            return Err(error.with_suffix(advice(whose, &changes, refused.error_code)));
+            return Err(error.with_suffix(advice(target, &changes, refused.error_code)));
         }
         let names: Vec<&str> = changes.iter().map(|change| change.name.as_str()).collect();
-        let notes = surprises(&client, whose, &names).await;
+        let notes = collect_warnings(&client, target, &names).await;
         let (set, unset): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| change.value.is_some());
         Ok(Changed {
-            of: whose.to_string(),
+            of: target.to_string(),
             dry_run,
-            set: set.into_iter().map(|change| shown(whose, change)).collect(),
+            set: set.into_iter().map(|change| redact(target, change)).collect(),
             unset: unset.into_iter().map(|change| change.name).collect(),
             notes,
         })
@@ -232,26 +232,26 @@ fn change(
     Ok(())
 }
 
-/// A setting as it is printed. Output is often kept, so a secret is left out.
-fn shown(whose: &Whose, change: IncrementalAlterConfigsRequestAlterableConfig) -> (String, String) {
+/// Formats a setting for display. Redacts secrets, because output is often stored.
+fn redact(target: &Resource, change: IncrementalAlterConfigsRequestAlterableConfig) -> (String, String) {
     // A listener's own setting has a prefix before the name that the tables know.
     let mut suffixes =
         std::iter::successors(Some(change.name.as_str()), |name| Some(name.split_once('.')?.1));
     let is_secret =
-        suffixes.find_map(|name| whose.definition(name)).is_none_or(SettingDefinition::is_sensitive);
+        suffixes.find_map(|name| target.definition(name)).is_none_or(SettingDefinition::is_sensitive);
     (change.name, if is_secret { "[hidden]".to_owned() } else { change.value.unwrap_or_default() })
 }
 
 /// What to do about settings that were refused.
 fn advice(
-    whose: &Whose,
+    target: &Resource,
     changes: &[IncrementalAlterConfigsRequestAlterableConfig],
     code: ErrorCode,
 ) -> String {
     let names = || changes.iter().map(|change| change.name.as_str());
-    let of_brokers = matches!(whose, Whose::AllBrokers | Whose::Broker(_));
+    let of_brokers = matches!(target, Resource::AllBrokers | Resource::Broker(_));
     let has =
-        |name: &str, update: UpdateMode| whose.definition(name).is_some_and(|known| known.update == update);
+        |name: &str, update: UpdateMode| target.definition(name).is_some_and(|known| known.update == update);
     if of_brokers && let Some(name) = names().find(|name| has(name, UpdateMode::ReadOnly)) {
         // `log.retention.hours` is read at the start, and `log.retention.ms` at any time.
         let same = broker_synonyms(name).iter().find(|other| !has(other.name, UpdateMode::ReadOnly));
@@ -264,10 +264,10 @@ fn advice(
             variable(name)
         );
     }
-    if *whose == Whose::AllBrokers && names().any(|name| has(name, UpdateMode::PerBroker)) {
+    if *target == Resource::AllBrokers && names().any(|name| has(name, UpdateMode::PerBroker)) {
         return "\n  --broker ID names one".to_owned();
     }
-    if let Some(name) = names().find(|name| of_brokers && whose.definition(name).is_none()) {
+    if let Some(name) = names().find(|name| of_brokers && target.definition(name).is_none()) {
         if let Some(of_all) = topic_synonyms(name).first() {
             return format!("\n  --topic TOPIC sets it for a topic; for all topics it is {}", of_all.name);
         }
@@ -278,9 +278,9 @@ fn advice(
             return "\n  --group GROUP sets it for a group".to_owned();
         }
     }
-    match (code, whose) {
-        (ErrorCode::InvalidConfig, Whose::Topic(_)) => alter::advice("topic", code),
-        (ErrorCode::InvalidConfig, Whose::Group(_)) => alter::advice("group", code),
+    match (code, target) {
+        (ErrorCode::InvalidConfig, Resource::Topic(_)) => alter::advice("topic", code),
+        (ErrorCode::InvalidConfig, Resource::Group(_)) => alter::advice("group", code),
         (ErrorCode::InvalidConfig, _) => "\n  `highwater config explain` shows what there is".to_owned(),
         (ErrorCode::BrokerIdNotRegistered, _) => "\n  `highwater cluster nodes` shows the brokers".to_owned(),
         _ => String::new(),
@@ -293,29 +293,29 @@ fn variable(name: &str) -> String {
     if name.starts_with("HIGHWATER_") { name } else { format!("HIGHWATER_{name}") }
 }
 
-/// Why a change may not do what it looks like: a broker has its own value, or the setting does nothing here.
-async fn surprises(client: &Client, whose: &Whose, names: &[&str]) -> Vec<String> {
+/// Lists reasons why a change may have no effect: a broker overrides it, or Highwater ignores the setting.
+async fn collect_warnings(client: &Client, target: &Resource, names: &[&str]) -> Vec<String> {
     let mut notes = Vec::new();
-    let Ok(heard) = describe(client, whose, Some(names)).await else { return notes };
-    let is_ours = is_highwater(client).await;
-    let of_brokers = matches!(whose, Whose::AllBrokers | Whose::Broker(_));
+    let Ok(responses) = describe(client, target, Some(names)).await else { return notes };
+    let is_highwater_cluster = is_highwater(client).await;
+    let of_brokers = matches!(target, Resource::AllBrokers | Resource::Broker(_));
     for name in names {
-        let idle = whose.definition(name).is_some_and(|known| known.class == SupportLevel::Accepted);
-        if idle && is_ours {
+        let idle = target.definition(name).is_some_and(|known| known.class == SupportLevel::Accepted);
+        if idle && is_highwater_cluster {
             notes.push(format!("{name} is accepted, but has no effect yet"));
         }
         if of_brokers && let Err(unknown) = known::BROKER.lookup(name) {
-            // Kafka keeps whatever it is told.
+            // Kafka stores unknown settings without an error.
             notes.push(unknown.to_string());
         }
-        if *whose == Whose::AllBrokers {
+        if *target == Resource::AllBrokers {
             let own = |(id, configs): &(BrokerId, Vec<DescribeConfigsResourceResult>)| {
                 let config = configs.iter().find(|config| config.name == *name)?;
                 let is_own = config.config_source == ConfigSource::DynamicBroker as i8;
                 let value = config.value.as_deref().unwrap_or("a value that is not shown");
                 is_own.then(|| (*id, value.to_owned()))
             };
-            notes.extend(heard.answers.iter().filter_map(own).map(|(id, value)| {
+            notes.extend(responses.answers.iter().filter_map(own).map(|(id, value)| {
                 format!("broker {id} has its own {name}, {value}; `config unset {name} --broker {id}` takes it away")
             }));
         }
@@ -323,50 +323,51 @@ async fn surprises(client: &Client, whose: &Whose, names: &[&str]) -> Vec<String
     notes
 }
 
-/// Whether the cluster is one of ours: others give settings an effect that have none here.
+/// Whether the cluster runs Highwater. Other brokers implement settings that Highwater ignores.
 async fn is_highwater(client: &Client) -> bool {
-    let wanted = Some(&["highwater.acks.durable"][..]);
+    let names = Some(&["highwater.acks.durable"][..]);
     let id = client.brokers().into_keys().next();
-    let asked = async { Some(describe_one(client, id?, &Whose::Broker(id?.0), wanted).await.ok()?.len()) };
-    asked.await.is_some_and(|settings| settings > 0)
+    let request =
+        async { Some(describe_one(client, id?, &Resource::Broker(id?.0), names).await.ok()?.len()) };
+    request.await.is_some_and(|settings| settings > 0)
 }
 
-/// Settings as brokers tell them. Each broker knows its own; any knows those of topics and groups.
+/// Fetches settings. Each broker reports only its own, but any broker can report those of topics and groups.
 async fn describe(
     client: &Client,
-    whose: &Whose,
+    target: &Resource,
     names: Option<&[&str]>,
 ) -> Result<Heard<Vec<DescribeConfigsResourceResult>>, CliError> {
-    let id = match whose {
-        Whose::AllBrokers => {
-            let ask =
-                |id: BrokerId| async move { describe_one(client, id, &Whose::Broker(id.0), names).await };
-            return each_broker(client, ask).await;
+    let id = match target {
+        Resource::AllBrokers => {
+            let query =
+                |id: BrokerId| async move { describe_one(client, id, &Resource::Broker(id.0), names).await };
+            return each_broker(client, query).await;
         }
-        Whose::Broker(id) => BrokerId(*id),
-        Whose::Topic(_) | Whose::Group(_) => {
+        Resource::Broker(id) => BrokerId(*id),
+        Resource::Topic(_) | Resource::Group(_) => {
             let id = client.brokers().into_keys().next();
             id.ok_or_else(|| CliError::new("the cluster names no broker"))?
         }
     };
-    let settings = describe_one(client, id, whose, names).await?;
+    let settings = describe_one(client, id, target, names).await?;
     Ok(Heard { answers: vec![(id, settings)], unheard: Vec::new() })
 }
 
 async fn describe_one(
     client: &Client,
     at: BrokerId,
-    whose: &Whose,
+    target: &Resource,
     names: Option<&[&str]>,
 ) -> Result<Vec<DescribeConfigsResourceResult>, CliError> {
-    let (resource_type, resource_name) = whose.resource();
+    let (resource_type, resource_name) = target.resource();
     let configuration_keys = names.map(|names| names.iter().map(|&name| name.to_owned()).collect());
     let resource = DescribeConfigsResource { resource_type, resource_name, configuration_keys };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let what = format!("the settings of {whose} cannot be read");
-    let answer = client.send_to(at, &request).await.map_err(|error| CliError::call(&what, &error))?;
-    let result = answer.results.into_iter().next().unwrap_or_default();
-    whose.check_known(result.error_code)?;
+    let what = format!("the settings of {target} cannot be read");
+    let response = client.send_to(at, &request).await.map_err(|error| CliError::call(&what, &error))?;
+    let result = response.results.into_iter().next().unwrap_or_default();
+    target.check_known(result.error_code)?;
     match result.error_code.is_error() {
         true => Err(CliError::refused(what, result.error_code, result.error_message)),
         false => Ok(result.configs),
@@ -386,34 +387,34 @@ struct Setting {
     name: String,
     /// `null` if there is none, or if it is never shown.
     value: Option<String>,
-    /// Who says so: `broker`, `all brokers`, `start` (file, variable or flag), `topic`, `group` or `default`.
+    /// The value's source: `broker`, `all brokers`, `start` (file, variable or flag), `topic`, `group` or `default`.
     set_for: &'static str,
-    /// Whose value it is.
+    /// The brokers that have this value.
     brokers: Vec<i32>,
 }
 
-/// Shows.
+/// Runs `highwater config get`.
 pub(super) fn run_get(args: &GetArgs, output: Output) -> Result<(), CliError> {
-    let whose = Whose::from(&args.whose);
-    let heard = args.connect.run(|client| {
-        let whose = whose.clone();
-        async move { describe(&client, &whose, None).await }
+    let target = Resource::from(&args.whose);
+    let responses = args.connect.run(|client| {
+        let target = target.clone();
+        async move { describe(&client, &target, None).await }
     })?;
-    let Heard { answers, unheard } = heard;
+    let Heard { answers, unheard } = responses;
     let brokers = answers.len() + unheard.len();
-    let has_brokers = matches!(whose, Whose::AllBrokers | Whose::Broker(_));
+    let has_brokers = matches!(target, Resource::AllBrokers | Resource::Broker(_));
     let is_default =
         |config: &DescribeConfigsResourceResult| config.config_source == ConfigSource::Default as i8;
     let is_name = |filter: &str| answers.iter().flat_map(|(_, configs)| configs).any(|c| c.name == filter);
     let name = args.filter.as_deref().filter(|filter| is_name(filter)).map(str::to_owned);
-    let is_wanted = |config: &DescribeConfigsResourceResult| match &args.filter {
+    let is_selected = |config: &DescribeConfigsResourceResult| match &args.filter {
         Some(_) if name.is_some() => name.as_ref() == Some(&config.name),
         Some(filter) => config.name.contains(filter.as_str()),
         None => args.all || !is_default(config),
     };
     let mut settings: SortedMap<(String, Option<String>, &'static str), SortedSet<i32>> = SortedMap::new();
     for (id, configs) in answers {
-        for config in configs.into_iter().filter(is_wanted) {
+        for config in configs.into_iter().filter(is_selected) {
             let source = source(config.config_source);
             let of = settings.entry((config.name, config.value, source)).or_default();
             of.extend(has_brokers.then_some(id.0));
@@ -426,7 +427,7 @@ pub(super) fn run_get(args: &GetArgs, output: Output) -> Result<(), CliError> {
         brokers: brokers.into_iter().collect(),
     });
     let settings = Settings { settings: settings.collect(), unheard };
-    output.print(&settings, |settings| human(&whose, brokers, &settings.settings))?;
+    output.print(&settings, |settings| human(&target, brokers, &settings.settings))?;
     if !output.is_json() {
         settings
             .unheard
@@ -436,7 +437,7 @@ pub(super) fn run_get(args: &GetArgs, output: Output) -> Result<(), CliError> {
     Ok(())
 }
 
-/// By KIP-226's numbers.
+/// Returns the display name of a KIP-226 config source.
 fn source(number: i8) -> &'static str {
     const SOURCES: [(ConfigSource, &str); 5] = [
         (ConfigSource::Topic, "topic"),
@@ -448,11 +449,11 @@ fn source(number: i8) -> &'static str {
     SOURCES.iter().find(|(source, _)| *source as i8 == number).map_or("default", |(_, name)| name)
 }
 
-fn human(whose: &Whose, brokers: usize, settings: &[Setting]) -> String {
+fn human(target: &Resource, brokers: usize, settings: &[Setting]) -> String {
     if settings.is_empty() {
         return "no setting differs from the defaults, or has this text in its name\n".to_owned();
     }
-    let has_brokers = *whose == Whose::AllBrokers && brokers > 1;
+    let has_brokers = *target == Resource::AllBrokers && brokers > 1;
     let mut table = table(["SETTING", "VALUE", "SET FOR", if has_brokers { "BROKERS" } else { "" }]);
     for setting in settings {
         let value = setting.value.as_deref().unwrap_or("-");
@@ -472,18 +473,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_refused_is_answered_with_the_way_to_do_it() {
-        let told =
-            |whose: &Whose, name: &str| advice(whose, &[alter::set(name, "1")], ErrorCode::InvalidConfig);
-        let read_only = told(&Whose::AllBrokers, "node.id");
+    fn rejected_settings_get_advice() {
+        let advice_for = |target: &Resource, name: &str| {
+            advice(target, &[alter::set(name, "1")], ErrorCode::InvalidConfig)
+        };
+        let read_only = advice_for(&Resource::AllBrokers, "node.id");
         assert!(
             read_only.contains("HIGHWATER_NODE_ID") && read_only.contains("--set node.id="),
             "{read_only}"
         );
-        assert!(told(&Whose::AllBrokers, "retention.ms").contains("--topic TOPIC"));
-        assert!(told(&Whose::AllBrokers, "retention.ms").contains("log.retention.ms"));
-        assert!(told(&Whose::Broker(1), "share.delivery.count.limit").contains("--group GROUP"));
-        assert!(told(&Whose::Topic("t".into()), "retention.mss").contains("config explain --topics"));
+        assert!(advice_for(&Resource::AllBrokers, "retention.ms").contains("--topic TOPIC"));
+        assert!(advice_for(&Resource::AllBrokers, "retention.ms").contains("log.retention.ms"));
+        assert!(advice_for(&Resource::Broker(1), "share.delivery.count.limit").contains("--group GROUP"));
+        assert!(
+            advice_for(&Resource::Topic("t".into()), "retention.mss").contains("config explain --topics")
+        );
     }
 
     /// The inverse of how variables are read.

@@ -7,7 +7,7 @@
 //! DIR/1/out, log    what it prints, and its log
 //! ```
 
-use super::super::serve::PAGE_PORTS_BEHIND;
+use super::super::serve::WEB_UI_PORT_OFFSET;
 use highwater_broker::config::{CLIENT_PORT, ConfigLoader};
 use highwater_core::config::{BROKER, ConfigMap, SupportLevel};
 use highwater_operations::CliError;
@@ -16,19 +16,19 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Nodes beside the first five are no voters of the quorum: more voters only make it slower.
+/// Only the first five nodes vote, because more voters only slow the quorum down.
 const VOTERS_MAX: u16 = 5;
 
-/// How far the ports on which nodes talk to each other lie behind those of clients.
-const PEER_PORTS_BEHIND: u16 = 100;
+/// The offset from a node's client port to its peer port.
+const PEER_PORT_OFFSET: u16 = 100;
 
-/// How far the ports of the schema registry lie behind those of clients. The ports behind 8081 belong to Kafka's REST proxy and to
-/// Kafka Connect, so only the node on Kafka's own port gets the registry's usual one.
-const SCHEMAS_PORTS_BEHIND: u16 = 705;
+/// The offset from a node's client port to its schema registry. The ports after 8081 belong to Kafka's REST proxy and
+/// Kafka Connect, so only the node on Kafka's default port gets the registry's default.
+const SCHEMAS_PORT_OFFSET: u16 = 705;
 const SCHEMAS_PORT: u16 = 8081;
 
 /// The same for the ports that take records over HTTP.
-const HTTP_PORTS_BEHIND: u16 = 805;
+const HTTP_PORT_OFFSET: u16 = 805;
 const HTTP_PORT: u16 = 8082;
 
 const HOST: &str = "127.0.0.1";
@@ -44,10 +44,10 @@ pub(in crate::cli) struct Layout {
     pub(in crate::cli) config: Option<PathBuf>,
     /// Single settings of all nodes, as `KEY=VALUE`.
     pub(in crate::cli) set: Vec<String>,
-    /// Where it is; not written, for the directory may move.
+    /// The cluster's directory. Not persisted, because it may move.
     #[serde(skip)]
     pub(in crate::cli) dir: PathBuf,
-    /// The process whose end is to end the nodes.
+    /// The process whose exit stops the nodes.
     #[serde(skip)]
     pub(in crate::cli) parent: Option<u32>,
 }
@@ -69,7 +69,7 @@ impl Layout {
         Ok(Self { dir: absolute(dir)?, ..layout })
     }
 
-    /// Takes a directory for a cluster, or takes up the cluster that it has.
+    /// Initialises the cluster's directory, or reuses the cluster that it already holds.
     pub(in crate::cli) fn make(mut self) -> Result<Self, CliError> {
         let dir = self.dir.clone();
         if dir.join("dev.json").exists() {
@@ -88,9 +88,9 @@ impl Layout {
         self.dir = absolute(&dir)?;
         self.config = self.config.as_deref().map(absolute).transpose()?;
         for node in self.ids() {
-            let place = self.place(node);
-            std::fs::create_dir_all(&place)
-                .map_err(|error| CliError::new(format!("{} cannot be made: {error}", place.display())))?;
+            let node_dir = self.node_dir(node);
+            std::fs::create_dir_all(&node_dir)
+                .map_err(|error| CliError::new(format!("{} cannot be made: {error}", node_dir.display())))?;
         }
         let path = self.dir.join("dev.json");
         let text = serde_json::to_vec_pretty(&self).map_err(|error| CliError::new(error.to_string()))?;
@@ -105,7 +105,7 @@ impl Layout {
     }
 
     /// Where a node's files are.
-    pub(in crate::cli) fn place(&self, node: u16) -> PathBuf {
+    pub(in crate::cli) fn node_dir(&self, node: u16) -> PathBuf {
         self.dir.join(node.to_string())
     }
 
@@ -114,14 +114,14 @@ impl Layout {
         (HOST, self.port + node - 1)
     }
 
-    /// Where all of them do.
+    /// The client addresses of all nodes, separated by commas.
     pub(in crate::cli) fn bootstrap(&self) -> String {
         let addresses: Vec<_> = self.ids().map(|node| format!("{HOST}:{}", self.address(node).1)).collect();
         addresses.join(",")
     }
 
     fn peer_address(&self, node: u16) -> String {
-        format!("{HOST}:{}", self.port + PEER_PORTS_BEHIND + node - 1)
+        format!("{HOST}:{}", self.port + PEER_PORT_OFFSET + node - 1)
     }
 
     /// The arguments that start a node.
@@ -129,7 +129,7 @@ impl Layout {
         let voters = self.nodes.min(VOTERS_MAX);
         let controllers: Vec<_> = (1..=voters).map(|id| format!("{id}@{}", self.peer_address(id))).collect();
         let (host, port) = self.address(node);
-        let mut words: Vec<OsString> = vec![
+        let mut args: Vec<OsString> = vec![
             "serve".into(),
             "--node-id".into(),
             node.to_string().into(),
@@ -140,48 +140,48 @@ impl Layout {
             "--initial-controllers".into(),
             controllers.join(",").into(),
             "--data-dir".into(),
-            self.place(node).join("data").into(),
-            // Whatever a variable says of other brokers: each node has its own address.
+            self.node_dir(node).join("data").into(),
+            // Override any advertised address in the environment, because each node needs its own.
             "--advertise".into(),
             format!("{host}:{port}").into(),
         ];
-        if let Some(page) = port.checked_add(PAGE_PORTS_BEHIND) {
-            // A node that comes back has its page where browsers look for it.
-            words.extend(["--page-port".into(), page.to_string().into()]);
+        if let Some(page) = port.checked_add(WEB_UI_PORT_OFFSET) {
+            // A restarted node keeps the port of its web UI, so that browsers can reconnect.
+            args.extend(["--page-port".into(), page.to_string().into()]);
         }
-        for (flag, usual, behind) in [
-            ("--schemas-port", SCHEMAS_PORT, SCHEMAS_PORTS_BEHIND),
-            ("--http-port", HTTP_PORT, HTTP_PORTS_BEHIND),
+        for (flag, usual, offset) in [
+            ("--schemas-port", SCHEMAS_PORT, SCHEMAS_PORT_OFFSET),
+            ("--http-port", HTTP_PORT, HTTP_PORT_OFFSET),
         ] {
-            let wish = if port == CLIENT_PORT { Some(usual) } else { port.checked_add(behind) };
-            if let Some(wish) = wish {
-                words.extend([flag.into(), wish.to_string().into()]);
+            let preferred_port = if port == CLIENT_PORT { Some(usual) } else { port.checked_add(offset) };
+            if let Some(preferred_port) = preferred_port {
+                args.extend([flag.into(), preferred_port.to_string().into()]);
             }
         }
         if let Some(parent) = self.parent {
-            words.extend(["--parent".into(), parent.to_string().into()]);
+            args.extend(["--parent".into(), parent.to_string().into()]);
         }
         if let Some(config) = &self.config {
-            words.extend(["--config".into(), config.into()]);
+            args.extend(["--config".into(), config.into()]);
         }
         if node > voters {
-            words.extend(["--set".into(), "process.roles=broker".into()]);
+            args.extend(["--set".into(), "process.roles=broker".into()]);
         }
-        let said = self.said()?;
-        let mut settings = self.defaults(&said);
+        let configured = self.configured()?;
+        let mut settings = self.defaults(&configured);
         settings.extend_from_slice(&self.set);
-        for (listener, address) in self.own_listeners(&said, node)? {
+        for (listener, address) in self.own_listeners(&configured, node)? {
             settings.retain(|setting| setting.split('=').next().map(str::trim) != Some(listener));
             settings.push(format!("{listener}={address}"));
         }
         for setting in settings {
-            words.extend(["--set".into(), setting.into()]);
+            args.extend(["--set".into(), setting.into()]);
         }
-        Ok(words)
+        Ok(args)
     }
 
     /// The settings of `--config` and `--set`.
-    fn said(&self) -> Result<ConfigMap, CliError> {
+    fn configured(&self) -> Result<ConfigMap, CliError> {
         let mut loader = ConfigLoader::new();
         if let Some(config) = &self.config {
             loader = loader.file(config).map_err(CliError::usage)?;
@@ -192,9 +192,9 @@ impl Layout {
         Ok(loader.finish().map_err(CliError::usage)?.fixed)
     }
 
-    /// Three replicas of which two must have a record, as far as there are nodes, a schema registry, records over HTTP and
-    /// a web UI that acts, where nothing else is said.
-    fn defaults(&self, said: &ConfigMap) -> Vec<String> {
+    /// Returns defaults for settings that `configured` lacks: three replicas with a minimum ISR of two (fewer in a
+    /// smaller cluster), a schema registry, records over HTTP and a writable web UI.
+    fn defaults(&self, configured: &ConfigMap) -> Vec<String> {
         let (replicas, in_sync) = (self.nodes.min(3), self.nodes.min(2));
         let defaults = [
             ("default.replication.factor", replicas),
@@ -207,14 +207,15 @@ impl Layout {
         ];
         let has_effect =
             |name: &str| BROKER.definition(name).is_some_and(|d| d.class == SupportLevel::Implemented);
-        let unsaid = defaults.iter().filter(|(name, _)| has_effect(name) && !said.contains_key(*name));
-        let mut settings: Vec<String> = unsaid.map(|(name, value)| format!("{name}={value}")).collect();
+        let unset = defaults.iter().filter(|(name, _)| has_effect(name) && !configured.contains_key(*name));
+        let mut settings: Vec<String> = unset.map(|(name, value)| format!("{name}={value}")).collect();
         for listener in ["highwater.schemas.listener", "highwater.http.listener"] {
-            if !said.contains_key(listener) {
+            if !configured.contains_key(listener) {
                 settings.push(format!("{listener}={HOST}:0"));
             }
         }
-        if !said.contains_key("highwater.admin.write") && std::env::var_os("HIGHWATER_ADMIN_WRITE").is_none()
+        if !configured.contains_key("highwater.admin.write")
+            && std::env::var_os("HIGHWATER_ADMIN_WRITE").is_none()
         {
             settings.push("highwater.admin.write=true".to_owned());
         }
@@ -222,18 +223,23 @@ impl Layout {
     }
 
     /// A node's own addresses, where the settings name a port. That is the first node's, and the others take the ports after it.
-    fn own_listeners(&self, said: &ConfigMap, node: u16) -> Result<Vec<(&'static str, String)>, CliError> {
-        let mut taken = vec![("clients", self.port), ("other nodes", self.port + PEER_PORTS_BEHIND)];
+    fn own_listeners(
+        &self,
+        configured: &ConfigMap,
+        node: u16,
+    ) -> Result<Vec<(&'static str, String)>, CliError> {
+        let mut taken = vec![("clients", self.port), ("other nodes", self.port + PEER_PORT_OFFSET)];
         let mut own = Vec::new();
         for listener in ["highwater.admin.listener", "highwater.schemas.listener", "highwater.http.listener"]
         {
-            let Some((host, port)) = said.get(listener).and_then(|address| address.rsplit_once(':')) else {
+            let Some((host, port)) = configured.get(listener).and_then(|address| address.rsplit_once(':'))
+            else {
                 continue;
             };
             let Ok(first @ 1..) = port.parse::<u16>() else { continue };
-            let refusal = |why: &str| {
+            let refusal = |reason: &str| {
                 CliError::usage(format!(
-                    "{listener}: each node takes a port from {first} on, but {why}; choose another port"
+                    "{listener}: each node takes a port from {first} on, but {reason}; choose another port"
                 ))
             };
             if first.checked_add(self.nodes - 1).is_none() {
@@ -268,12 +274,12 @@ mod tests {
     }
 
     fn line(layout: &Layout, node: u16) -> String {
-        let words = layout.serve_arguments(node).unwrap();
-        words.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+        let args = layout.serve_arguments(node).unwrap();
+        args.iter().map(|arg| arg.to_string_lossy()).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn nodes_are_told_of_each_other() {
+    fn arguments_list_all_controllers() {
         let line = line(&layout(3, &[]), 2);
         for part in [
             "serve --node-id 2 --listen 127.0.0.1:9093 --peer-listen 127.0.0.1:9193 ",
@@ -287,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_wins_over_the_defaults() {
+    fn explicit_settings_override_the_defaults() {
         let line = line(&layout(3, &["min.insync.replicas=1"]), 1);
         assert!(!line.contains("min.insync.replicas=2"), "{line}");
         assert!(line.ends_with("--set min.insync.replicas=1"), "{line}");
@@ -308,11 +314,11 @@ mod tests {
     #[test]
     fn a_directory_keeps_its_cluster() {
         let dir = tempfile::tempdir().unwrap();
-        let asked = Layout { dir: dir.path().join("c"), ..layout(3, &["num.partitions=2"]) };
-        let made = asked.clone().make().unwrap();
+        let requested = Layout { dir: dir.path().join("c"), ..layout(3, &["num.partitions=2"]) };
+        let made = requested.clone().make().unwrap();
         assert_eq!(Layout::open(&made.dir).unwrap(), made);
-        assert!(made.place(3).is_dir());
-        let other = Layout { nodes: 4, ..asked };
+        assert!(made.node_dir(3).is_dir());
+        let other = Layout { nodes: 4, ..requested };
         assert!(other.make().unwrap_err().to_string().contains("holds a cluster of 3 nodes"));
         assert!(
             Layout::open(dir.path()).unwrap_err().to_string().contains("no directory of a local cluster")

@@ -1,6 +1,6 @@
-//! `highwater dev`: a cluster on this machine, one process a node; and `highwater dev-node`, which acts on them.
+//! `highwater dev` runs a local cluster with one process per node, and `highwater dev-node` controls the nodes.
 //!
-//! Not a supervisor: a node that dies is told of and stays dead until `highwater dev-node start`.
+//! `dev` is not a supervisor: it reports a dead node, which stays down until `highwater dev-node start`.
 
 mod layout;
 mod process;
@@ -31,11 +31,11 @@ use tokio::time::{Instant, sleep, timeout};
 /// How long all nodes together may take until the cluster serves.
 const READY_MAX: Duration = Duration::from_secs(90);
 
-/// How long a node may take to stop in good order.
+/// The timeout for a node's graceful shutdown.
 const STOP_MAX: Duration = Duration::from_secs(60);
 
-/// How often the nodes are looked at.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often `dev` polls its nodes.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Flags of `highwater dev`.
 #[derive(Debug, Args)]
@@ -74,7 +74,7 @@ struct Ready {
     bootstrap: String,
     nodes: u16,
     data_dir: PathBuf,
-    /// The first node's page, if it has one.
+    /// The URL of the first node's web UI, if it has one.
     page: Option<String>,
     /// The URL of the first node's schema registry.
     schemas: Option<String>,
@@ -84,7 +84,7 @@ struct Ready {
 
 /// Runs the cluster until Ctrl-C or SIGTERM.
 pub(super) fn run(args: &DevArgs, output: Output) -> Result<(), CliError> {
-    let asked = Layout {
+    let requested = Layout {
         nodes: args.nodes,
         port: args.port,
         config: args.config.clone(),
@@ -92,9 +92,9 @@ pub(super) fn run(args: &DevArgs, output: Output) -> Result<(), CliError> {
         dir: args.data_dir.clone(),
         parent: None,
     };
-    // Wrong settings are told of before anything is made.
-    asked.serve_arguments(1)?;
-    let layout = asked.make()?;
+    // Validate the settings before creating any file.
+    requested.serve_arguments(1)?;
+    let layout = requested.make()?;
     for node in nodes(&layout) {
         if let Some(Pid(pid)) = node.running() {
             let (id, dir) = (node.id, layout.dir.display());
@@ -115,9 +115,9 @@ fn nodes(layout: &Layout) -> Vec<NodeProcess> {
 struct Dev {
     layout: Layout,
     nodes: Vec<NodeProcess>,
-    /// The processes begun here that have not been buried; `dev-node start` begins others.
+    /// The child processes that have not been reaped. Excludes those that `dev-node start` spawns.
     children: Vec<(u16, Child)>,
-    /// Who ran at the last look.
+    /// Each node's process at the last poll.
     running: Vec<Option<Pid>>,
 }
 
@@ -139,9 +139,10 @@ impl Dev {
     }
 
     async fn run(mut self, output: Output) -> Result<(), CliError> {
-        let hear =
+        let subscribe =
             |kind| signal(kind).map_err(|error| CliError::new(format!("signals cannot be heard: {error}")));
-        let (mut interrupt, mut terminate) = (hear(SignalKind::interrupt())?, hear(SignalKind::terminate())?);
+        let (mut interrupt, mut terminate) =
+            (subscribe(SignalKind::interrupt())?, subscribe(SignalKind::terminate())?);
         let mut hangup = Hangup::hear().map_err(CliError::new)?;
         let stop = async {
             tokio::select! {
@@ -170,12 +171,12 @@ impl Dev {
         Ok(())
     }
 
-    /// Waits until the cluster serves, says so, and watches it. Returns only with an error.
+    /// Waits until the cluster serves, prints the `ready` line, and monitors the nodes. Returns only with an error.
     async fn serve(&mut self, output: Output) -> Result<(), CliError> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         while !view::is_serving(&self.layout).await && !self.has_lost_a_node() {
-            self.check_started(begun)?;
-            sleep(LOOK_INTERVAL).await;
+            self.check_started(started_at)?;
+            sleep(POLL_INTERVAL).await;
         }
         let Layout { nodes, dir, .. } = &self.layout;
         let page = self.nodes.iter().find_map(NodeProcess::page);
@@ -201,8 +202,8 @@ impl Dev {
             )
         })?;
         loop {
-            self.look();
-            sleep(LOOK_INTERVAL).await;
+            self.poll_nodes();
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -212,8 +213,8 @@ impl Dev {
         self.nodes.iter().all(NodeProcess::is_ready) && self.nodes.iter().any(|node| node.running().is_none())
     }
 
-    /// A cluster that does not come up is no cluster.
-    fn check_started(&mut self, begun: Instant) -> Result<(), CliError> {
+    /// Fails if a node exited during startup, or if `READY_MAX` has elapsed.
+    fn check_started(&mut self, started_at: Instant) -> Result<(), CliError> {
         for (id, child) in &mut self.children {
             let node = NodeProcess::of(&self.layout, *id);
             // One that was killed and started again by `dev-node` has another process.
@@ -227,7 +228,7 @@ impl Dev {
                 )));
             }
         }
-        if begun.elapsed() < READY_MAX {
+        if started_at.elapsed() < READY_MAX {
             return Ok(());
         }
         let unready: Vec<_> = self.nodes.iter().filter(|node| !node.is_ready()).collect();
@@ -240,12 +241,15 @@ impl Dev {
         )))
     }
 
-    /// Tells of nodes that died, and of those that were started again.
-    fn look(&mut self) {
+    /// Reports nodes that have died or restarted since the last poll.
+    fn poll_nodes(&mut self) {
         let dir = self.layout.dir.display();
         for (at, node) in self.nodes.iter().enumerate() {
-            let status =
-                self.children.iter_mut().find(|(id, _)| *id == node.id).and_then(|(_, child)| bury(child));
+            let status = self
+                .children
+                .iter_mut()
+                .find(|(id, _)| *id == node.id)
+                .and_then(|(_, child)| try_reap(child));
             if status.is_some() {
                 self.children.retain(|(id, _)| *id != node.id);
             }
@@ -268,7 +272,7 @@ impl Dev {
         }
     }
 
-    /// One after another while a majority is left, so that each hands its partitions over; then the rest at once.
+    /// Stops nodes one at a time while a majority remains, so that each transfers its leadership. Then stops the rest.
     async fn stop_all(&mut self) {
         let running = |nodes: &[NodeProcess]| -> Vec<(NodeProcess, Pid)> {
             nodes.iter().filter_map(|node| Some((node.clone(), node.running()?))).collect()
@@ -284,17 +288,17 @@ impl Dev {
 
     async fn stop(&mut self, nodes: &[(NodeProcess, Pid)]) {
         for (node, pid) in nodes {
-            // A paused node hears nothing before it is resumed.
-            for told in [ProcessSignal::Terminate, ProcessSignal::Continue] {
-                if let Err(error) = node.signal(*pid, told) {
+            // A paused node handles SIGTERM only after SIGCONT.
+            for process_signal in [ProcessSignal::Terminate, ProcessSignal::Continue] {
+                if let Err(error) = node.signal(*pid, process_signal) {
                     note(error);
                 }
             }
         }
         let gone = async {
             while nodes.iter().any(|(node, pid)| node.running() == Some(*pid)) {
-                self.children.retain_mut(|(_, child)| bury(child).is_none());
-                sleep(LOOK_INTERVAL).await;
+                self.children.retain_mut(|(_, child)| try_reap(child).is_none());
+                sleep(POLL_INTERVAL).await;
             }
         };
         if timeout(STOP_MAX, gone).await.is_err() {
@@ -320,7 +324,7 @@ impl Dev {
     }
 }
 
-/// How a child ended, if it has.
-fn bury(child: &mut Child) -> Option<ExitStatus> {
+/// Returns the child's exit status if it has exited.
+fn try_reap(child: &mut Child) -> Option<ExitStatus> {
     child.try_wait().ok().flatten()
 }

@@ -1,4 +1,4 @@
-//! One node's process: started, found again by whoever has the directory, and told to stop.
+//! Spawns a node's process, finds it again through its directory, and signals it.
 
 use super::layout::Layout;
 use highwater_broker::runtime::os::{self, ProcessSignal};
@@ -11,17 +11,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-/// How often a process is looked at while somebody waits for it.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// The polling interval while waiting for a process to exit.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How much of a log is told of a node that did not start.
+/// The number of log lines to show for a node that failed to start.
 const LOG_LINES_MAX: usize = 12;
 
-/// A node's place and whatever runs there.
+/// A node's directory, and the process that runs on it, if any.
 #[derive(Clone, Debug)]
 pub(in crate::cli) struct NodeProcess {
     pub(in crate::cli) id: u16,
-    place: PathBuf,
+    node_dir: PathBuf,
 }
 
 /// A process that is certainly the node's.
@@ -30,50 +30,51 @@ pub(in crate::cli) struct Pid(pub(in crate::cli) u32);
 
 impl NodeProcess {
     pub(in crate::cli) fn of(layout: &Layout, id: u16) -> Self {
-        Self { id, place: layout.place(id) }
+        Self { id, node_dir: layout.node_dir(id) }
     }
 
     /// The node's process, if it runs (or is paused).
     pub(in crate::cli) fn running(&self) -> Option<Pid> {
-        dev_cluster::process(&self.place).map(Pid).or_else(|| self.of_earlier_release())
+        dev_cluster::process(&self.node_dir).map(Pid).or_else(|| self.of_earlier_release())
     }
 
-    /// Earlier releases took no lock. They noted when the process began, which only Linux tells.
+    /// Earlier releases took no lock. They recorded the process's start time, which is available only on Linux.
     fn of_earlier_release(&self) -> Option<Pid> {
-        let pid: u32 = read(&self.place.join("pid"))?.parse().ok()?;
-        let began: u64 = read(&self.place.join("start"))?.parse().ok()?;
-        (began_at(pid)? == began).then_some(Pid(pid))
+        let pid: u32 = read(&self.node_dir.join("pid"))?.parse().ok()?;
+        let started_at: u64 = read(&self.node_dir.join("start"))?.parse().ok()?;
+        (start_time(pid)? == started_at).then_some(Pid(pid))
     }
 
-    /// Starts the node and notes its process. It goes on without whoever started it.
+    /// Spawns the node and records its process id. The node can outlive its parent.
     pub(in crate::cli) fn spawn(&self, layout: &Layout) -> Result<Child, CliError> {
         let failed = |error: io::Error| CliError::new(format!("node {} cannot be started: {error}", self.id));
         let binary = std::env::current_exe().map_err(failed)?;
-        // From here on nobody takes what the process before has said for this one's.
+        // Remove these files first, so that readers cannot confuse the previous process with the new one.
         for name in ["pid", "start"] {
-            match std::fs::remove_file(self.place.join(name)) {
+            match std::fs::remove_file(self.node_dir.join(name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
                 _ => {}
             }
         }
-        let out = File::create(self.place.join("out")).map_err(failed)?;
-        let log = File::options().append(true).create(true).open(self.place.join("log")).map_err(failed)?;
+        let out = File::create(self.node_dir.join("out")).map_err(failed)?;
+        let log =
+            File::options().append(true).create(true).open(self.node_dir.join("log")).map_err(failed)?;
         let mut command = Command::new(binary);
-        // Ctrl-C is for the command that started it, which stops the nodes in good order.
+        // Use a separate process group, so that Ctrl-C reaches only the parent, which stops the nodes gracefully.
         command.args(layout.serve_arguments(self.id)?).stdout(out).stderr(log).process_group(0);
         self.spawn_with_lock(command).map_err(failed)
     }
 
     /// The process inherits the locked file with its id as standard input, which a node never reads or closes.
     fn spawn_with_lock(&self, mut command: Command) -> io::Result<Child> {
-        let unfinished = self.place.join("pid.new");
+        let unfinished = self.node_dir.join("pid.new");
         let mut file = File::create(&unfinished)?;
         file.try_lock()?;
         let mut child = command.stdin(file.try_clone()?).spawn()?;
         let noted = writeln!(file, "{}", child.id())
-            .and_then(|()| std::fs::rename(unfinished, self.place.join("pid")));
+            .and_then(|()| std::fs::rename(unfinished, self.node_dir.join("pid")));
         if noted.is_err() {
-            // Nobody could find it to stop it.
+            // Without the pid file, no command could find the process to stop it.
             child.kill()?;
         }
         noted.map(|()| child)
@@ -81,43 +82,43 @@ impl NodeProcess {
 
     /// Whether this process was the last that was started here.
     pub(in crate::cli) fn is_newest(&self, pid: u32) -> bool {
-        read(&self.place.join("pid")) == Some(pid.to_string())
+        read(&self.node_dir.join("pid")) == Some(pid.to_string())
     }
 
-    /// Whether the node has said that it is ready since it was started.
+    /// Whether the node has printed its `ready` line since it was started.
     pub(in crate::cli) fn is_ready(&self) -> bool {
-        dev_cluster::is_ready(&self.place)
+        dev_cluster::is_ready(&self.node_dir)
     }
 
-    /// Where its page is, as it said when it was ready.
+    /// The URL of the web UI, from the `ready` line.
     pub(in crate::cli) fn page(&self) -> Option<String> {
-        self.told("page=")
+        self.ready_field("page=")
     }
 
-    /// The URL of its schema registry, as it said when it was ready.
+    /// The URL of the schema registry, from the `ready` line.
     pub(in crate::cli) fn schemas(&self) -> Option<String> {
-        self.told("schemas=")
+        self.ready_field("schemas=")
     }
 
-    /// The URL at which it takes records over HTTP, as it said when it was ready.
+    /// The URL for records over HTTP, from the `ready` line.
     pub(in crate::cli) fn http(&self) -> Option<String> {
-        self.told("http=")
+        self.ready_field("http=")
     }
 
-    fn told(&self, key: &str) -> Option<String> {
-        let line = read(&self.place.join("out"))?;
+    fn ready_field(&self, key: &str) -> Option<String> {
+        let line = read(&self.node_dir.join("out"))?;
         line.split_whitespace().find_map(|word| word.strip_prefix(key)).map(str::to_owned)
     }
 
     /// The end of its log.
     pub(in crate::cli) fn log_end(&self) -> String {
-        let text = std::fs::read(self.place.join("log")).unwrap_or_default();
+        let text = std::fs::read(self.node_dir.join("log")).unwrap_or_default();
         let text = String::from_utf8_lossy(&text[text.len().saturating_sub(16 << 10)..]);
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join("\n")
     }
 
-    /// Tells the process something.
+    /// Sends a signal to the process.
     pub(in crate::cli) fn signal(&self, pid: Pid, signal: ProcessSignal) -> Result<(), CliError> {
         match os::signal(pid.0, signal) {
             // It has just ended.
@@ -134,7 +135,7 @@ impl NodeProcess {
             if Instant::now() >= deadline {
                 return false;
             }
-            std::thread::sleep(LOOK_INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
         true
     }
@@ -144,49 +145,49 @@ fn read(path: &Path) -> Option<String> {
     std::fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
 }
 
-/// When a live process began, in the system's own count; `None` for one that is gone, or waits to be buried.
-fn began_at(pid: u32) -> Option<u64> {
-    life(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+/// Returns a live process's start time in clock ticks, or `None` if it has exited or is a zombie.
+fn start_time(pid: u32) -> Option<u64> {
+    parse_start_time(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
-/// The same of what `/proc/PID/stat` holds. A process whose first thread is dead holds its ports and its directory until
-/// the last of its threads is.
-fn life(stat: &str) -> Option<u64> {
-    // The name in front may hold anything, brackets too.
+/// Parses the start time from `/proc/PID/stat`. A process counts as live until its last thread exits, because it holds
+/// its ports and its directory until then.
+fn parse_start_time(stat: &str) -> Option<u64> {
+    // The command name may contain any character, including parentheses.
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
     let is_dead = matches!(fields.next()?, "Z" | "X" | "x");
     let threads: u32 = fields.nth(16)?.parse().ok()?;
-    let began = fields.nth(1)?.parse().ok()?;
-    (!is_dead || threads > 1).then_some(began)
+    let started_at = fields.nth(1)?.parse().ok()?;
+    (!is_dead || threads > 1).then_some(started_at)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn place() -> (tempfile::TempDir, NodeProcess) {
+    fn node_dir() -> (tempfile::TempDir, NodeProcess) {
         let dir = tempfile::tempdir().unwrap();
-        let place = dir.path().to_owned();
-        (dir, NodeProcess { id: 1, place })
+        let node_dir = dir.path().to_owned();
+        (dir, NodeProcess { id: 1, node_dir })
     }
 
     #[cfg(target_os = "linux")]
     #[test]
     fn a_process_of_an_earlier_release_is_the_nodes_only_if_it_began_when_the_node_did() {
-        let (_dir, node) = place();
+        let (_dir, node) = node_dir();
         assert_eq!(node.running(), None);
         let me = std::process::id();
-        std::fs::write(node.place.join("pid"), me.to_string()).unwrap();
-        std::fs::write(node.place.join("start"), began_at(me).unwrap().to_string()).unwrap();
+        std::fs::write(node.node_dir.join("pid"), me.to_string()).unwrap();
+        std::fs::write(node.node_dir.join("start"), start_time(me).unwrap().to_string()).unwrap();
         assert_eq!(node.running(), Some(Pid(me)));
         assert!(node.is_newest(me) && !node.is_newest(me + 1));
-        std::fs::write(node.place.join("start"), "1").unwrap();
+        std::fs::write(node.node_dir.join("start"), "1").unwrap();
         assert_eq!(node.running(), None, "somebody else's by now");
     }
 
     #[test]
-    fn a_dead_child_is_gone_before_it_is_buried() {
-        let (_dir, node) = place();
+    fn a_dead_child_is_gone_before_it_is_reaped() {
+        let (_dir, node) = node_dir();
         let mut command = Command::new("sleep");
         command.arg("1000");
         let mut child = node.spawn_with_lock(command).unwrap();
@@ -202,20 +203,24 @@ mod tests {
         let stat = |state: &str, threads: u32| {
             format!("7 (a (b) c) {state} 1 7 7 0 -1 4194304 9 0 0 0 1 2 0 0 20 0 {threads} 0 4711 0 0\n")
         };
-        assert_eq!(life(&stat("S", 3)), Some(4711));
-        assert_eq!(life(&stat("Z", 2)), Some(4711), "its first thread is dead, another one holds its ports");
-        assert_eq!(life(&stat("Z", 1)), None);
-        assert_eq!(life(&stat("X", 0)), None);
+        assert_eq!(parse_start_time(&stat("S", 3)), Some(4711));
+        assert_eq!(
+            parse_start_time(&stat("Z", 2)),
+            Some(4711),
+            "its first thread is dead, another one holds its ports"
+        );
+        assert_eq!(parse_start_time(&stat("Z", 1)), None);
+        assert_eq!(parse_start_time(&stat("X", 0)), None);
     }
 
     #[test]
     fn readiness_and_the_end_of_the_log_are_read_from_files() {
-        let (_dir, node) = place();
+        let (_dir, node) = node_dir();
         assert!(!node.is_ready());
-        std::fs::write(node.place.join("out"), "ready listen=127.0.0.1:1\n").unwrap();
+        std::fs::write(node.node_dir.join("out"), "ready listen=127.0.0.1:1\n").unwrap();
         assert!(node.is_ready());
         let lines: String = (0..100).map(|n| format!("line {n}\n")).collect();
-        std::fs::write(node.place.join("log"), lines).unwrap();
+        std::fs::write(node.node_dir.join("log"), lines).unwrap();
         assert!(node.log_end().starts_with("line 88\n") && node.log_end().ends_with("line 99"));
     }
 }

@@ -19,12 +19,12 @@ use tokio::time::{Instant, sleep};
 
 /// How long a killed process may take to be gone.
 const KILL_MAX: Duration = Duration::from_secs(10);
-/// How long a node may take to stop in good order, before it is killed.
+/// How long a graceful shutdown may take before the node is killed.
 const STOP_MAX: Duration = Duration::from_secs(60);
-/// How long a node may take from its start until the cluster counts on it.
+/// How long a started node may take to become an active broker.
 const START_MAX: Duration = Duration::from_secs(90);
-/// How long `highwater dev` may take to begin its nodes.
-const BEGIN_MAX: Duration = Duration::from_secs(2);
+/// How long `highwater dev` may take to spawn its nodes.
+const SPAWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a leader is looked for.
 const LEADER_MAX: Duration = Duration::from_secs(30);
 /// How long all nodes may lack a topic that was just created.
@@ -32,7 +32,7 @@ const UNKNOWN_MAX: Duration = Duration::from_secs(2);
 /// How long a restarted node may take to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(300);
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Flags of `highwater dev-node`.
 #[derive(Debug, Args)]
@@ -102,11 +102,11 @@ struct NodeStatus {
     address: String,
     /// `null` if it does not run.
     pid: Option<u32>,
-    /// Its URL for records over HTTP, as it said when it was ready.
+    /// The URL for records over HTTP, from the node's `ready` line.
     http: Option<String>,
 }
 
-/// Does what the verb says.
+/// Runs the subcommand.
 pub(in crate::cli) fn run(args: &NodeArgs, output: Output) -> Result<(), CliError> {
     if matches!(args.verb, Verb::Wait) {
         wait_for_start(&args.data_dir);
@@ -123,8 +123,8 @@ pub(in crate::cli) fn run(args: &NodeArgs, output: Output) -> Result<(), CliErro
         Verb::Kill(id) => kill(&node(id)?),
         Verb::Stop(id) => stop(&node(id)?),
         Verb::Start(id) => block_on(start(&layout, &node(id)?)),
-        Verb::Pause(id) => tell_running(&node(id)?, ProcessSignal::Stop),
-        Verb::Resume(id) => tell_running(&node(id)?, ProcessSignal::Continue),
+        Verb::Pause(id) => signal_running(&node(id)?, ProcessSignal::Stop),
+        Verb::Resume(id) => signal_running(&node(id)?, ProcessSignal::Continue),
         Verb::Leader { topic, partition } => {
             let leader = block_on(leader(&layout, topic, *partition))?;
             output.print(&Leader { leader }, |found| format!("{}\n", found.leader))
@@ -147,7 +147,7 @@ fn kill(node: &NodeProcess) -> Result<(), CliError> {
 fn stop(node: &NodeProcess) -> Result<(), CliError> {
     let Some(pid) = node.running() else { return Ok(()) };
     node.signal(pid, ProcessSignal::Terminate)?;
-    // A paused node hears nothing before it is resumed.
+    // A paused node handles SIGTERM only after SIGCONT.
     node.signal(pid, ProcessSignal::Continue)?;
     if node.wait_gone(pid, STOP_MAX) {
         return Ok(());
@@ -156,29 +156,29 @@ fn stop(node: &NodeProcess) -> Result<(), CliError> {
     kill(node)
 }
 
-/// Gives a `highwater dev` that was started a moment ago the time to begin its nodes.
+/// Waits for a `highwater dev` that has just started to spawn its nodes.
 fn wait_for_start(dir: &Path) {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let is_running = |layout: Layout| layout.ids().all(|id| NodeProcess::of(&layout, id).running().is_some());
-    while !Layout::open(dir).is_ok_and(is_running) && begun.elapsed() < BEGIN_MAX {
-        std::thread::sleep(LOOK_INTERVAL);
+    while !Layout::open(dir).is_ok_and(is_running) && started_at.elapsed() < SPAWN_TIMEOUT {
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Waits until all nodes serve, while all of them run.
 async fn wait(layout: &Layout) -> Result<(), CliError> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     while !view::is_serving(layout).await {
         if let Some(id) = layout.ids().find(|id| NodeProcess::of(layout, *id).running().is_none()) {
             return Err(CliError::new(format!(
                 "node {id} is not running; `highwater dev-node start {id}` starts it"
             )));
         }
-        if begun.elapsed() >= START_MAX {
+        if started_at.elapsed() >= START_MAX {
             let seconds = START_MAX.as_secs();
             return Err(CliError::new(format!("the cluster does not serve after {seconds} s")));
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -208,11 +208,11 @@ async fn start(layout: &Layout, node: &NodeProcess) -> Result<(), CliError> {
                 node.log_end()
             )));
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-fn tell_running(node: &NodeProcess, signal: ProcessSignal) -> Result<(), CliError> {
+fn signal_running(node: &NodeProcess, signal: ProcessSignal) -> Result<(), CliError> {
     match node.running() {
         Some(pid) => node.signal(pid, signal),
         None => Err(CliError::new(format!("node {} is not running", node.id))),
@@ -221,13 +221,13 @@ fn tell_running(node: &NodeProcess, signal: ProcessSignal) -> Result<(), CliErro
 
 /// Asks the nodes in turn until one of them knows a leader.
 async fn leader(layout: &Layout, topic: &str, partition: i32) -> Result<i32, CliError> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut names: SortedSet<String> = SortedSet::new();
     loop {
         for id in layout.ids().filter(|id| NodeProcess::of(layout, *id).running().is_some()) {
-            let Ok(answer) = view::metadata(layout, id, None).await else { continue };
-            names.extend(answer.topics.iter().filter_map(|known| known.name.clone()));
-            let named = answer.topics.iter().filter(|known| known.name.as_deref() == Some(topic));
+            let Ok(response) = view::metadata(layout, id, None).await else { continue };
+            names.extend(response.topics.iter().filter_map(|known| known.name.clone()));
+            let named = response.topics.iter().filter(|known| known.name.as_deref() == Some(topic));
             let partitions = named.flat_map(|topic| &topic.partitions);
             let mut led = partitions.filter(|p| p.partition_index == partition && p.leader_id >= 0);
             if let Some(found) = led.next() {
@@ -235,13 +235,13 @@ async fn leader(layout: &Layout, topic: &str, partition: i32) -> Result<i32, Cli
             }
         }
         let is_unknown = !names.is_empty() && !names.contains(topic);
-        if is_unknown && begun.elapsed() >= UNKNOWN_MAX {
+        if is_unknown && started_at.elapsed() >= UNKNOWN_MAX {
             return Err(CliError::no_topic(topic).suggesting(topic, names.iter().map(String::as_str)));
         }
-        if begun.elapsed() >= LEADER_MAX {
+        if started_at.elapsed() >= LEADER_MAX {
             return Err(CliError::new(format!("no node knows a leader of {topic}-{partition}")));
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -249,8 +249,8 @@ async fn leader(layout: &Layout, topic: &str, partition: i32) -> Result<i32, Cli
 async fn roll(layout: &Layout) -> Result<(), CliError> {
     let mut controller = None;
     for id in layout.ids() {
-        if let Ok(answer) = view::metadata(layout, id, Some(&[])).await {
-            controller = u16::try_from(answer.controller_id).ok();
+        if let Ok(response) = view::metadata(layout, id, Some(&[])).await {
+            controller = u16::try_from(response.controller_id).ok();
             break;
         }
     }
@@ -266,7 +266,7 @@ async fn roll(layout: &Layout) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Waits until no partition misses a replica: only then may the next node go.
+/// Waits until all replicas are in sync. Only then may the next node stop.
 async fn caught_up(layout: &Layout, node: u16) -> Result<(), CliError> {
     let deadline = Instant::now() + CATCH_UP_MAX;
     loop {
@@ -281,7 +281,7 @@ async fn caught_up(layout: &Layout, node: u16) -> Result<(), CliError> {
             Err(error) if Instant::now() >= deadline => {
                 return Err(CliError::call(format!("node {node} does not answer"), &error));
             }
-            _ => sleep(LOOK_INTERVAL).await,
+            _ => sleep(POLL_INTERVAL).await,
         }
     }
 }

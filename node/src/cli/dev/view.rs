@@ -1,4 +1,4 @@
-//! What the nodes of a local cluster say of it, each asked by itself: one that is paused must not hold up the rest.
+//! Queries each node of a local cluster separately, so that a paused node cannot block the others.
 
 use super::layout::Layout;
 use super::process::NodeProcess;
@@ -7,8 +7,8 @@ use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use std::time::Duration;
 
-/// How long one node may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// The connect and request timeout for one node.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks one node for metadata: of these topics, or of all.
 pub(in crate::cli) async fn metadata(
@@ -18,8 +18,8 @@ pub(in crate::cli) async fn metadata(
 ) -> Result<MetadataResponse, ClientError> {
     let options = ClientOptions {
         client_id: "highwater-dev".into(),
-        connect_max: ANSWER_MAX,
-        request_max: ANSWER_MAX,
+        connect_max: REQUEST_TIMEOUT,
+        request_max: REQUEST_TIMEOUT,
         ..ClientOptions::default()
     };
     let (host, port) = layout.address(node);
@@ -36,7 +36,7 @@ pub(in crate::cli) async fn metadata(
 /// The brokers that a node knows to be serving.
 pub(in crate::cli) async fn brokers(layout: &Layout, node: u16) -> SortedSet<i32> {
     match metadata(layout, node, Some(&[])).await {
-        Ok(answer) => answer.brokers.into_iter().map(|broker| broker.node_id).collect(),
+        Ok(response) => response.brokers.into_iter().map(|broker| broker.node_id).collect(),
         Err(_) => SortedSet::new(),
     }
 }
@@ -55,9 +55,9 @@ pub(in crate::cli) async fn is_serving(layout: &Layout) -> bool {
     true
 }
 
-/// How many partitions miss replicas, as seen by a node: all of its brokers' in sync, and led.
+/// Counts the partitions that are leaderless or under-replicated in the metadata of `node`.
 pub(in crate::cli) async fn partitions_behind(layout: &Layout, node: u16) -> Result<usize, ClientError> {
-    let answer = metadata(layout, node, None).await?;
-    let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let response = metadata(layout, node, None).await?;
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(partitions.filter(|p| p.leader_id < 0 || p.isr_nodes.len() < p.replica_nodes.len()).count())
 }

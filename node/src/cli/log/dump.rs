@@ -1,7 +1,7 @@
 //! `highwater log dump`
 
-use super::places::{LogDir, Place, Segment};
-use super::walk::{Found, Next, Walk};
+use super::places::{LogDir, Segment, Target};
+use super::walk::{Next, SegmentReader, StoredBatch};
 use bytes::Bytes;
 use clap::Args;
 use highwater_command_support::Output;
@@ -65,14 +65,14 @@ struct BatchJson<'a> {
     error: Option<String>,
 }
 
-/// Prints what is there. Ends with an error if some of it is damaged.
+/// Prints the batches. Fails if any of them is damaged.
 pub(super) fn run(args: &DumpArgs, output: Output) -> Result<(), CliError> {
     let out = BufWriter::new(io::stdout());
     let mut dump = Dump { args, output, out, left: args.count, faults: 0 };
-    match Place::find(&args.path)? {
-        Place::DataDir(logs) => logs.iter().try_for_each(|log| dump.log(log))?,
-        Place::Log(log) => dump.log(&log)?,
-        Place::Segment(segment) => dump.segment(&segment)?,
+    match Target::find(&args.path)? {
+        Target::DataDir(logs) => logs.iter().try_for_each(|log| dump.log(log))?,
+        Target::Log(log) => dump.log(&log)?,
+        Target::Segment(segment) => dump.segment(&segment)?,
     }
     dump.out.flush()?;
     match dump.faults {
@@ -106,7 +106,7 @@ impl Dump<'_> {
 
     fn segment(&mut self, segment: &Segment) -> Result<(), CliError> {
         let failed = |error| CliError::new(format!("{} cannot be read: {error}", segment.path.display()));
-        let mut walk = Walk::open(&segment.path).map_err(failed)?;
+        let mut walk = SegmentReader::open(&segment.path).map_err(failed)?;
         if !self.output.is_json() {
             writeln!(self.out, "{} ({})", segment.path.display(), bytes(segment.len))?;
         }
@@ -121,7 +121,7 @@ impl Dump<'_> {
                 Next::Batch(found) if found.header.last_offset().0 < self.args.from => {}
                 Next::Batch(found) => {
                     self.left -= 1;
-                    self.faults += u64::from(!found.crc_holds());
+                    self.faults += u64::from(!found.has_valid_crc());
                     self.batch(segment, &found)?;
                 }
             }
@@ -140,7 +140,7 @@ impl Dump<'_> {
         )
     }
 
-    fn batch(&mut self, segment: &Segment, found: &Found) -> Result<(), CliError> {
+    fn batch(&mut self, segment: &Segment, found: &StoredBatch) -> Result<(), CliError> {
         let (content, error) = match self.args.records {
             true => read(found),
             false => (Vec::new(), None),
@@ -165,7 +165,7 @@ impl Dump<'_> {
 }
 
 /// The records up to the first that cannot be read.
-fn read(found: &Found) -> (Vec<Record>, Option<String>) {
+fn read(found: &StoredBatch) -> (Vec<Record>, Option<String>) {
     let mut content = Vec::new();
     let reader = match records(&found.bytes) {
         Ok(reader) => reader,
@@ -212,7 +212,7 @@ fn record_json(record: &Record) -> RecordJson<'_> {
 }
 
 impl BatchJson<'_> {
-    fn new(segment: &Segment, found: &Found) -> Self {
+    fn new(segment: &Segment, found: &StoredBatch) -> Self {
         let header = &found.header;
         let attributes = header.attributes;
         Self {
@@ -235,14 +235,14 @@ impl BatchJson<'_> {
             base_sequence: header.base_sequence.0,
             transactional: attributes.is_transactional(),
             control: attributes.is_control(),
-            crc_ok: found.crc_holds(),
+            crc_ok: found.has_valid_crc(),
             records: None,
             error: None,
         }
     }
 }
 
-fn line(found: &Found) -> String {
+fn line(found: &StoredBatch) -> String {
     let header = &found.header;
     let attributes = header.attributes;
     let mut line = format!(
@@ -262,13 +262,13 @@ fn line(found: &Found) -> String {
             header.producer_id, header.producer_epoch, header.base_sequence
         ));
     }
-    for (is_so, word) in [
+    for (is_set, label) in [
         (attributes.is_transactional(), ", transactional"),
         (attributes.is_control(), ", control"),
-        (!found.crc_holds(), ", CHECKSUM WRONG"),
+        (!found.has_valid_crc(), ", CHECKSUM WRONG"),
     ] {
-        if is_so {
-            line.push_str(word);
+        if is_set {
+            line.push_str(label);
         }
     }
     line

@@ -1,4 +1,4 @@
-//! `highwater log`: look at data as they lie on the disk, without a broker. Nothing here writes.
+//! `highwater log`: read-only inspection of data on disk, without a broker.
 
 mod dump;
 mod places;
@@ -18,7 +18,7 @@ pub(super) enum LogCommand {
     Verify(verify::VerifyArgs),
 }
 
-/// Runs one of them.
+/// Runs the subcommand.
 pub(super) fn run(command: &LogCommand, output: Output) -> Result<(), CliError> {
     match command {
         LogCommand::Dump(args) => dump::run(args, output),

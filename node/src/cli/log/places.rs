@@ -1,4 +1,4 @@
-//! Which logs and segments a path means.
+//! Resolves a path to logs and segments.
 
 use highwater_broker::runtime::os;
 use highwater_broker::storage::log::{TailCopy, parse_dir_name};
@@ -33,9 +33,9 @@ pub(super) struct Segment {
     pub(super) len: u64,
 }
 
-/// What a path is.
+/// The data that a path refers to.
 #[derive(Clone, Debug)]
-pub(super) enum Place {
+pub(super) enum Target {
     /// A data directory with its logs.
     DataDir(Vec<LogDir>),
     /// One partition.
@@ -44,7 +44,7 @@ pub(super) enum Place {
     Segment(Segment),
 }
 
-impl Place {
+impl Target {
     pub(super) fn find(path: &Path) -> Result<Self, CliError> {
         let metadata = fs::metadata(path).map_err(|error| failed(path, &error))?;
         if metadata.is_file() {
@@ -87,7 +87,7 @@ fn logs(path: &Path) -> Result<Vec<LogDir>, CliError> {
 
 /// A partition's directory, if its name says that it is one.
 fn log_dir(path: &Path) -> Result<Option<LogDir>, CliError> {
-    // "." has a name, too.
+    // Canonicalise, so that a path such as "." has a file name.
     let full = fs::canonicalize(path).map_err(|error| failed(path, &error))?;
     let name = full.file_name().unwrap_or_default().to_string_lossy();
     let Some((topic, partition)) = parse_dir_name(&name) else { return Ok(None) };
@@ -115,7 +115,7 @@ fn tail_copy(path: &Path, len: u64) -> Option<Segment> {
     Some(Segment { base, path: path.to_owned(), len })
 }
 
-/// The data directory that a path lies in, if it lies in one.
+/// Returns the data directory that contains `path`, if any.
 pub(super) fn data_dir(path: &Path) -> Option<PathBuf> {
     let full = fs::canonicalize(path).ok()?;
     full.ancestors().take(3).find(|dir| dir.join("meta.properties").is_file()).map(Path::to_owned)
@@ -124,13 +124,13 @@ pub(super) fn data_dir(path: &Path) -> Option<PathBuf> {
 /// The lock of a data directory.
 #[derive(Debug)]
 pub(super) enum Lock {
-    /// Ours: no broker starts on it before this is dropped.
+    /// This process holds the lock. No broker can start on the directory until it is dropped.
     Held(#[expect(dead_code, reason = "it is held, not read")] Option<File>),
-    /// A broker's.
+    /// A broker holds the lock.
     Taken,
 }
 
-/// Takes the lock without writing anything. A directory without a lock file is nobody's.
+/// Acquires the lock without writing anything. A directory without a lock file is not in use.
 pub(super) fn lock(data_dir: &Path) -> Result<Lock, CliError> {
     let path = data_dir.join(".lock");
     let file = match File::open(&path) {

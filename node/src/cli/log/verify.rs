@@ -1,10 +1,10 @@
-//! `highwater log verify`: a verdict on data as they lie on the disk.
+//! `highwater log verify`: checks the integrity of data on disk.
 //!
-//! What is behind a log's recovery point was never promised to survive a power cut: damage there is a torn tail,
-//! which the next start cuts off. Everywhere else damage is corruption, and what is missing is, too.
+//! Data after a log's recovery point need not survive a power cut. Damage there is a torn tail, which the next start
+//! truncates. Anywhere else, damaged or missing data count as corruption.
 
-use super::places::{self, Lock, LogDir, Place, Segment};
-use super::walk::{Next, Walk};
+use super::places::{self, Lock, LogDir, Segment, Target};
+use super::walk::{Next, SegmentReader};
 use clap::Args;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{
@@ -77,7 +77,7 @@ struct Finding {
     cause: String,
 }
 
-/// Looks at everything and tells. Corruption is a failure.
+/// Verifies the data and prints the verdict. Fails on corruption.
 pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
     let data_dir = places::data_dir(&args.path);
     let lock = data_dir.as_deref().map(places::lock).transpose()?;
@@ -88,10 +88,10 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
             data_dir.unwrap_or_default().display()
         )));
     }
-    let place = Place::find(&args.path)?;
+    let target = Target::find(&args.path)?;
     let mut verify =
         Verify { args, is_live, points: SortedMap::new(), was_clean: false, bar: ProgressBar::hidden() };
-    let verdict = verify.run(place, data_dir.as_deref())?;
+    let verdict = verify.run(target, data_dir.as_deref())?;
     output.print(&verdict, |verdict| human(&args.path, verdict))?;
     match verdict.verdict {
         "corrupt" => Err(CliError::new(format!("{} is CORRUPT", args.path.display()))),
@@ -107,9 +107,9 @@ struct Verify<'a> {
     bar: ProgressBar,
 }
 
-/// How far a log has been followed.
+/// The state of the scan through one log.
 struct Progress {
-    /// Whose batches they should be; unknown for a file by itself.
+    /// The partition that the batches should belong to. Unknown for a standalone segment.
     id: Option<TopicPartition>,
     /// The least offset that may come next; unknown before the first batch.
     next: Option<Offset>,
@@ -118,7 +118,7 @@ struct Progress {
 }
 
 impl Verify<'_> {
-    fn run(&mut self, place: Place, data_dir: Option<&Path>) -> Result<Verdict, CliError> {
+    fn run(&mut self, target: Target, data_dir: Option<&Path>) -> Result<Verdict, CliError> {
         let mut damaged_points = None;
         if let Some(dir) = data_dir {
             match RecoveryPoints::read(&RealDisk, dir) {
@@ -126,11 +126,11 @@ impl Verify<'_> {
                 Err(error) => damaged_points = Some(error.to_string()),
             }
         }
-        let is_whole_dir = matches!(place, Place::DataDir(_));
-        let logs = match place {
-            Place::DataDir(logs) => logs,
-            Place::Log(log) => vec![log],
-            Place::Segment(segment) => return self.lone_segment(&segment),
+        let is_whole_dir = matches!(target, Target::DataDir(_));
+        let logs = match target {
+            Target::DataDir(logs) => logs,
+            Target::Log(log) => vec![log],
+            Target::Segment(segment) => return self.lone_segment(&segment),
         };
         let len = logs.iter().flat_map(|log| &log.segments).map(|segment| segment.len).sum();
         self.bar = progress(
@@ -141,8 +141,8 @@ impl Verify<'_> {
         let mut ids = Vec::new();
         for log in &logs {
             self.bar.set_message(log.name());
-            let (judged, id) = self.log(log)?;
-            verdict.logs.push(judged);
+            let (report, id) = self.log(log)?;
+            verdict.logs.push(report);
             ids.extend(id.map(|topic_id| TopicPartition { topic_id, partition: log.partition }));
         }
         self.bar.finish_and_clear();
@@ -164,29 +164,29 @@ impl Verify<'_> {
         if let (Some(dir), false) = (data_dir, self.is_live) {
             verdict.add_journal(dir)?;
         }
-        Ok(verdict.judged())
+        Ok(verdict.conclude())
     }
 
-    /// A file by itself is followed from its own beginning.
+    /// Verifies a standalone segment, starting at its base offset.
     fn lone_segment(&self, segment: &Segment) -> Result<Verdict, CliError> {
         let mut progress = Progress { id: None, next: None, epoch: LeaderEpoch::NONE, point: None };
         let name = segment.path.display().to_string();
-        let mut judged =
+        let mut report =
             LogVerdict { log: name, segments: 1, log_start_offset: segment.base.0, ..Default::default() };
-        self.segment(segment, None, &mut progress, &mut judged)?;
-        judged.log_end_offset = progress.next.unwrap_or(segment.base).0;
-        Ok(Verdict { logs: vec![judged], ..Verdict::default() }.judged())
+        self.segment(segment, None, &mut progress, &mut report)?;
+        report.log_end_offset = progress.next.unwrap_or(segment.base).0;
+        Ok(Verdict { logs: vec![report], ..Verdict::default() }.conclude())
     }
 
     fn log(&self, log: &LogDir) -> Result<(LogVerdict, Option<TopicId>), CliError> {
-        let mut judged = LogVerdict { log: log.name(), segments: log.segments.len(), ..Default::default() };
+        let mut report = LogVerdict { log: log.name(), segments: log.segments.len(), ..Default::default() };
         let metadata = log.path.join(METADATA_FILE);
         let topic_id = std::fs::read(&metadata).ok().and_then(|text| decode_partition_metadata(&text));
         if topic_id.is_none() {
             let cause = "the file that tells the topic's id is missing or damaged".to_owned();
             // The broker syncs that file with a log's first records, and otherwise writes it again after a crash.
             let is_corruption = log.segments.iter().any(|segment| segment.len > 0);
-            judged.find(is_corruption, &metadata, 0, -1, cause);
+            report.add_finding(is_corruption, &metadata, 0, -1, cause);
         }
         let partition = log.partition;
         let id = topic_id.map(|topic_id| TopicPartition { topic_id, partition });
@@ -197,29 +197,29 @@ impl Verify<'_> {
             && !self.is_live
         {
             let cause = format!("the log begins here, but offset {} was not deleted", point.log_start);
-            judged.find(true, &first.path, 0, first.base.0, cause);
+            report.add_finding(true, &first.path, 0, first.base.0, cause);
         }
-        let mut is_followed = true;
+        let mut is_contiguous = true;
         for (i, segment) in log.segments.iter().enumerate() {
-            // Behind damage nothing can be said about what is missing, but each file can be looked at.
-            if !is_followed {
+            // After damage, gaps cannot be detected, but each remaining segment can still be verified.
+            if !is_contiguous {
                 progress.next = None;
             }
             let next_base = log.segments.get(i + 1).map(|next| next.base);
-            is_followed = self.segment(segment, next_base, &mut progress, &mut judged)?;
+            is_contiguous = self.segment(segment, next_base, &mut progress, &mut report)?;
         }
         let start = log.segments.first().map_or(Offset::ZERO, |segment| segment.base);
-        judged.log_start_offset = point.map_or(start, |point| point.log_start).0;
-        judged.log_end_offset = progress.next.unwrap_or(start).0.max(judged.log_start_offset);
-        let has_damage = judged.findings.iter().any(|finding| finding.is_corruption);
+        report.log_start_offset = point.map_or(start, |point| point.log_start).0;
+        report.log_end_offset = progress.next.unwrap_or(start).0.max(report.log_start_offset);
+        let has_damage = report.findings.iter().any(|finding| finding.is_corruption);
         if let Some(point) = point
-            && judged.log_end_offset < point.flushed.0
+            && report.log_end_offset < point.flushed.0
             && !has_damage
         {
             let cause = format!("the log ends here, but everything below {} was flushed", point.flushed);
-            judged.find(true, &log.path, 0, judged.log_end_offset, cause);
+            report.add_finding(true, &log.path, 0, report.log_end_offset, cause);
         }
-        Ok((judged, topic_id))
+        Ok((report, topic_id))
     }
 
     /// Verifies one file, which the segment at `next_base` follows. Returns whether all of it could be read.
@@ -228,25 +228,25 @@ impl Verify<'_> {
         segment: &Segment,
         next_base: Option<Offset>,
         progress: &mut Progress,
-        judged: &mut LogVerdict,
+        report: &mut LogVerdict,
     ) -> Result<bool, CliError> {
         let is_last = next_base.is_none();
         // The broker no longer reads a segment below the log start, and is about to remove it.
         let is_deleted = next_base.zip(progress.point).is_some_and(|(end, point)| end <= point.log_start);
         let failed = |error| CliError::new(format!("{} cannot be read: {error}", segment.path.display()));
-        let mut walk = match Walk::open(&segment.path) {
+        let mut walk = match SegmentReader::open(&segment.path) {
             Ok(walk) => walk,
             // Retention or compaction has removed it meanwhile.
             Err(error) if self.is_live && error.kind() == std::io::ErrorKind::NotFound => return Ok(true),
             Err(error) => return Err(failed(error)),
         };
-        judged.bytes += walk.len;
+        report.bytes += walk.len;
         let mut next = progress.next.unwrap_or(segment.base).max(segment.base);
         if progress.next.is_some_and(|next| next > segment.base) {
             let cause = format!("the file begins at {}, inside the one before", segment.base);
-            judged.find(true, &segment.path, 0, segment.base.0, cause);
+            report.add_finding(true, &segment.path, 0, segment.base.0, cause);
         }
-        let mut index = self.index(segment, is_last, progress, judged);
+        let mut index = self.index(segment, is_last, progress, report);
         let id = progress.id;
         // A power loss can shorten a segment that was not flushed.
         let flushed_end = next_base.filter(|end| progress.point.is_none_or(|point| *end <= point.flushed));
@@ -260,27 +260,29 @@ impl Verify<'_> {
         });
         loop {
             let position = walk.position;
-            let mut hold = |end: u64, header: Option<&BatchHeader>, next: Offset, judged: &mut LogVerdict| {
-                let Some((from, false)) = index.as_mut().and_then(|index| index.observe(end, header)) else {
-                    return;
+            let mut check_index =
+                |end: u64, header: Option<&BatchHeader>, next: Offset, report: &mut LogVerdict| {
+                    let Some((from, false)) = index.as_mut().and_then(|index| index.observe(end, header))
+                    else {
+                        return;
+                    };
+                    // Unflushed batches may have been replaced since the index was written.
+                    if progress.point.is_none_or(|point| next <= point.flushed) || self.was_clean {
+                        let cause =
+                            "the batches up to the index's next entry are not those that were appended here";
+                        report.add_finding(true, &segment.path, from, next.0, cause.to_owned());
+                    }
                 };
-                // What was never flushed may have been replaced since the index was written.
-                if progress.point.is_none_or(|point| next <= point.flushed) || self.was_clean {
-                    let cause =
-                        "the batches up to the index's next entry are not those that were appended here";
-                    judged.find(true, &segment.path, from, next.0, cause.to_owned());
-                }
-            };
             let cause = match walk.next().map_err(failed)? {
                 Next::End => {
                     let Some((loss, end)) =
                         loss.filter(|(loss, end)| loss.is_confirmed(next, *end) && !is_deleted)
                     else {
-                        hold(position, None, next, judged);
+                        check_index(position, None, next, report);
                         break;
                     };
                     let lost = loss.to_corruption(&segment.path, position, next, end);
-                    judged.find(true, &lost.path, lost.position, next.0, lost.cause);
+                    report.add_finding(true, &lost.path, lost.position, next.0, lost.cause);
                     return Ok(false);
                 }
                 Next::Fault(cause) => cause,
@@ -288,11 +290,11 @@ impl Verify<'_> {
                     Some(cause) => cause,
                     None => {
                         let header = &found.header;
-                        hold(position, Some(header), next, judged);
+                        check_index(position, Some(header), next, report);
                         let gap = header.base_offset.0 - next.0;
-                        judged.gaps += if progress.next.is_some() { gap.unsigned_abs() } else { 0 };
-                        judged.batches += 1;
-                        judged.records += i64::from(header.record_count);
+                        report.gaps += if progress.next.is_some() { gap.unsigned_abs() } else { 0 };
+                        report.batches += 1;
+                        report.records += i64::from(header.record_count);
                         next = header.next_offset();
                         progress.next = Some(next);
                         progress.epoch = header.leader_epoch;
@@ -304,22 +306,22 @@ impl Verify<'_> {
             let was_flushed = progress.point.is_none_or(|point| next < point.flushed) || self.was_clean;
             let is_corruption = !is_last || was_flushed;
             progress.next = Some(next);
-            // A running broker is just writing there.
+            // A running broker may be in the middle of appending to the tail.
             if !is_deleted && (is_corruption || !self.is_live) {
-                judged.find(is_corruption, &segment.path, position, next.0, cause);
+                report.add_finding(is_corruption, &segment.path, position, next.0, cause);
             }
             return Ok(false);
         }
         Ok(true)
     }
 
-    /// The index beside a file, if it is there and the file's own.
+    /// Reads the segment's index, if it exists and belongs to this segment.
     fn index(
         &self,
         segment: &Segment,
         is_last: bool,
         progress: &Progress,
-        judged: &mut LogVerdict,
+        report: &mut LogVerdict,
     ) -> Option<IndexFile> {
         let path = segment.path.with_extension("index");
         if self.is_live {
@@ -330,17 +332,17 @@ impl Verify<'_> {
             IndexFileMatch::Foreign(other) if !is_last || self.was_clean => {
                 let cause =
                     format!("this is the index of partition {} of topic {}", other.partition, other.topic_id);
-                judged.find(true, &path, 0, segment.base.0, cause);
+                report.add_finding(true, &path, 0, segment.base.0, cause);
                 None
             }
             IndexFileMatch::Foreign(_) | IndexFileMatch::Missing => None,
         }
     }
 
-    /// What is wrong with a batch that should continue a log at `next` in `epoch`.
-    fn check(&self, found: &super::walk::Found, next: Offset, epoch: LeaderEpoch) -> Option<String> {
+    /// Returns the defect, if any, of a batch that should continue a log at `next` in `epoch`.
+    fn check(&self, found: &super::walk::StoredBatch, next: Offset, epoch: LeaderEpoch) -> Option<String> {
         let header = &found.header;
-        if !found.crc_holds() {
+        if !found.has_valid_crc() {
             return Some("the batch's bytes do not have its checksum".to_owned());
         }
         if header.base_offset < next {
@@ -379,12 +381,12 @@ impl Verify<'_> {
 
 impl LogVerdict {
     fn of_dir(dir: &Path, cause: String) -> Self {
-        let mut judged = Self { log: "data directory".to_owned(), ..Self::default() };
-        judged.find(true, dir, 0, -1, cause);
-        judged
+        let mut report = Self { log: "data directory".to_owned(), ..Self::default() };
+        report.add_finding(true, dir, 0, -1, cause);
+        report
     }
 
-    fn find(&mut self, is_corruption: bool, path: &Path, position: u64, offset: i64, cause: String) {
+    fn add_finding(&mut self, is_corruption: bool, path: &Path, position: u64, offset: i64, cause: String) {
         let path = path.display().to_string();
         self.findings.push(Finding { is_corruption, path, position, offset, cause });
     }
@@ -403,7 +405,7 @@ impl Verdict {
         Ok(())
     }
 
-    fn judged(mut self) -> Self {
+    fn conclude(mut self) -> Self {
         let mut findings =
             self.logs.iter().flat_map(|log| &log.findings).map(|finding| finding.is_corruption);
         self.verdict = match findings.clone().count() {
@@ -422,7 +424,7 @@ fn human(path: &Path, verdict: &Verdict) -> String {
     let is_shown = |log: &&LogVerdict| log.batches > 0 || !log.findings.is_empty();
     for log in verdict.logs.iter().filter(is_shown) {
         let corrupt = log.findings.iter().any(|finding| finding.is_corruption);
-        let word = match log.findings.is_empty() {
+        let label = match log.findings.is_empty() {
             true => "ok",
             false if corrupt => "CORRUPT",
             false => "torn tail",
@@ -436,7 +438,7 @@ fn human(path: &Path, verdict: &Verdict) -> String {
             log.log_start_offset.to_string(),
             log.log_end_offset.to_string(),
             log.gaps.to_string(),
-            word.to_owned(),
+            label.to_owned(),
         ]);
     }
     let empty = verdict.logs.len() - verdict.logs.iter().filter(is_shown).count();

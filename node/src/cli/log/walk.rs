@@ -1,4 +1,4 @@
-//! Reads a segment file batch by batch. What is read may be damaged in any way.
+//! Reads a segment file batch by batch, and tolerates arbitrary damage.
 
 use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, HEADER_BYTES, is_crc_valid};
@@ -6,16 +6,16 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
-/// A batch with its place.
+/// A batch and its byte position in the file.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct StoredBatch {
     pub(super) position: u64,
     pub(super) header: BatchHeader,
     pub(super) bytes: Bytes,
 }
 
-impl Found {
-    pub(super) fn crc_holds(&self) -> bool {
+impl StoredBatch {
+    pub(super) fn has_valid_crc(&self) -> bool {
         is_crc_valid(&self.bytes)
     }
 }
@@ -23,21 +23,21 @@ impl Found {
 /// What comes next in a file.
 #[derive(Debug)]
 pub(super) enum Next {
-    Batch(Found),
+    Batch(StoredBatch),
     /// No batch, for this reason. There is no way to tell where the next one begins.
     Fault(String),
     End,
 }
 
-/// The batches of a file as long as it was when it was opened: a broker may append to it meanwhile.
+/// Reads batches up to the length that the file had when it was opened, because a broker may be appending.
 #[derive(Debug)]
-pub(super) struct Walk {
+pub(super) struct SegmentReader {
     reader: BufReader<File>,
     pub(super) position: u64,
     pub(super) len: u64,
 }
 
-impl Walk {
+impl SegmentReader {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
         let len = file.metadata()?.len();
@@ -70,6 +70,6 @@ impl Walk {
         self.reader.read_exact(&mut bytes[HEADER_BYTES..])?;
         let position = self.position;
         self.position += size as u64;
-        Ok(Next::Batch(Found { position, header, bytes: bytes.into() }))
+        Ok(Next::Batch(StoredBatch { position, header, bytes: bytes.into() }))
     }
 }

@@ -1,4 +1,4 @@
-//! What to do about a broker that does not start, where the cause lies around it.
+//! Advice for startup failures that the broker's environment causes.
 
 use highwater_broker::node::StartError;
 use highwater_broker::storage::log::DataDirError;
@@ -7,10 +7,10 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Why a port cannot be had, and what to do.
-pub(super) struct NoPort(pub(super) io::Error);
+/// Displays a bind error with a remedy.
+pub(super) struct BindFailure(pub(super) io::Error);
 
-impl fmt::Display for NoPort {
+impl fmt::Display for BindFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let advice = match self.0.kind() {
             io::ErrorKind::AddrInUse => {
@@ -27,10 +27,10 @@ impl fmt::Display for NoPort {
     }
 }
 
-/// Why a node does not start, and what to do.
-pub(super) struct NoStart(pub(super) StartError);
+/// Displays a startup error with a remedy.
+pub(super) struct StartFailure(pub(super) StartError);
 
-impl fmt::Display for NoStart {
+impl fmt::Display for StartFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)?;
         match &self.0 {
@@ -54,17 +54,17 @@ impl fmt::Display for NoStart {
     }
 }
 
-/// Who owns a directory, and who wants to write there: the usual trouble with a container's volume.
+/// Explains a mismatch between the directory's owner and the process's user, which is common with container volumes.
 fn ownership(path: &Path) -> String {
-    // Of what is not there yet, or cannot be seen, whoever owns the directory above decides.
-    let owner = path.ancestors().find_map(|place| {
-        let place = if place.as_os_str().is_empty() { Path::new(".") } else { place };
-        Some((place.display().to_string(), std::fs::metadata(place).ok()?.uid()))
+    // If the path is missing or inaccessible, the owner of its nearest ancestor counts.
+    let owner = path.ancestors().find_map(|dir| {
+        let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+        Some((dir.display().to_string(), std::fs::metadata(dir).ok()?.uid()))
     });
     let own = highwater_broker::runtime::os::user_id();
     match owner {
-        Some((place, owner)) if owner != own => format!(
-            "{place} belongs to user {owner}, and this process is user {own}: start the broker as user {owner}, \
+        Some((dir, owner)) if owner != own => format!(
+            "{dir} belongs to user {owner}, and this process is user {own}: start the broker as user {owner}, \
              give the data directory to user {own}, or choose another with --data-dir"
         ),
         _ => {

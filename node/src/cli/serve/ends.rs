@@ -1,4 +1,4 @@
-//! What ends a broker from outside: a signal, or the end of whoever started it.
+//! External shutdown triggers: a signal, or the exit of the parent process.
 
 use super::CliError;
 use highwater_broker::runtime::os;
@@ -7,24 +7,24 @@ use std::os::unix::process::parent_id;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// How often a throw-away broker looks whether its parent is still there.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often an ephemeral broker checks that its parent is alive.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What may end the broker. Heard from the moment this is made.
+/// Receives shutdown triggers from the moment of its creation.
 #[derive(Debug)]
-pub(in crate::cli) struct Ends {
+pub(in crate::cli) struct ShutdownSignals {
     terminate: Signal,
     interrupt: Signal,
     hangup: Hangup,
     parent: Option<u32>,
 }
 
-impl Ends {
-    /// With `follows_parent` the end of the process that started this one counts, too, unless that put it into the
-    /// background. The end of a `parent` that was named counts in any case.
-    pub(in crate::cli) fn hear(follows_parent: bool, parent: Option<u32>) -> Result<Self, CliError> {
+impl ShutdownSignals {
+    /// Installs the signal handlers. With `follows_parent`, the parent's exit also triggers a shutdown, unless this
+    /// process runs in the background. The exit of an explicit `parent` always does.
+    pub(in crate::cli) fn install(follows_parent: bool, parent: Option<u32>) -> Result<Self, CliError> {
         let failed = |error| CliError::new(format!("signals cannot be heard: {error}"));
-        // Before handlers take the place of what was there.
+        // Read the inherited signal dispositions before the handlers replace them.
         let parent = parent.or_else(|| (follows_parent && !is_in_background()).then(parent_id));
         Ok(Self {
             terminate: signal(SignalKind::terminate()).map_err(failed)?,
@@ -34,7 +34,7 @@ impl Ends {
         })
     }
 
-    /// Waits for one of them, and says which.
+    /// Waits for the next trigger and returns its description.
     pub(in crate::cli) async fn next(&mut self) -> &'static str {
         tokio::select! {
             biased;
@@ -50,12 +50,12 @@ async fn parent_gone(parent: Option<u32>) {
     let Some(parent) = parent else { return std::future::pending().await };
     // Not PR_SET_PDEATHSIG: that fires when the parent's thread ends, and test runners start brokers from threads.
     while parent_id() == parent {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Whether the process was started to go on without its parent: `&` in a script (where a shell has SIGINT ignored), `&` at a
-/// prompt (where it leads a group of its own), `nohup`, `setsid`.
+/// Whether the process is meant to outlive its parent: `&` in a script (the shell ignores SIGINT for it), `&` at a
+/// prompt (it leads its own process group), `nohup` or `setsid`.
 fn is_in_background() -> bool {
     os::is_signal_ignored(libc::SIGINT)
         || os::is_signal_ignored(libc::SIGHUP)

@@ -1,8 +1,8 @@
-//! The directory of a throw-away broker (`--ephemeral`), which goes with it.
+//! The temporary data directory of an `--ephemeral` broker.
 //!
-//! A process that is killed cannot tidy up. So each holds a lock on its directory, which the kernel gives back however the
-//! process ends, and the next throw-away broker removes the directories that nobody holds. The lock also keeps
-//! systemd-tmpfiles away from a broker that runs for weeks (tmpfiles.d(5)).
+//! A killed process cannot clean up. Each broker therefore locks its directory, the kernel releases the lock on any
+//! exit, and the next ephemeral broker removes unlocked directories. The lock also stops systemd-tmpfiles from cleaning
+//! the directory of a broker that runs for weeks (tmpfiles.d(5)).
 
 use super::CliError;
 use highwater_operations::random::random;
@@ -17,8 +17,8 @@ const PREFIX: &str = "highwater-";
 /// The lock that a node takes within its data directory. Releases that did not lock the directory itself have only this.
 const INNER_LOCK: &str = ".lock";
 
-/// A directory without any lock that is this young may be one that such a release is just making.
-const YOUNG: Duration = Duration::from_secs(60);
+/// An older release may still be initialising a directory that has no lock and is younger than this.
+const ABANDONED_AGE_MIN: Duration = Duration::from_secs(60);
 
 /// A directory that is removed when this is dropped, or by a later broker.
 #[derive(Debug)]
@@ -28,24 +28,24 @@ pub(in crate::cli) struct EphemeralDir {
 }
 
 impl EphemeralDir {
-    /// Makes one in `parent`.
+    /// Creates and locks a new directory in `parent`.
     pub(in crate::cli) fn make(parent: &Path) -> Result<Self, CliError> {
         loop {
             let tag = u32::from_le_bytes(random()?);
             let path = parent.join(format!("{PREFIX}{}-{tag:08x}", std::process::id()));
             let failed = |error| {
-                let place = parent.display();
+                let dir = parent.display();
                 CliError::new(format!(
-                    "no directory for a throw-away broker can be made in {place}: {error}\n  TMPDIR names another place"
+                    "no directory for a throw-away broker can be made in {dir}: {error}\n  TMPDIR names another place"
                 ))
             };
             fs::DirBuilder::new().mode(0o700).create(&path).map_err(failed)?;
             let lock = File::open(&path).map_err(failed)?;
             let is_locked = match lock.try_lock() {
                 Ok(()) => is_same(&lock, &path),
-                // Another broker took it for a left one before it was locked.
+                // Another broker considered the directory abandoned before this one could lock it.
                 Err(TryLockError::WouldBlock) => false,
-                // A file system without locks; nobody else can lock it either, and so nobody removes it.
+                // The file system has no locks. Other brokers cannot lock the directory either, so they keep it.
                 Err(TryLockError::Error(_)) => true,
             };
             if is_locked {
@@ -58,12 +58,12 @@ impl EphemeralDir {
         &self.path
     }
 
-    /// Removes, on a thread of its own, what brokers left beside it that were killed.
+    /// Removes, on a background thread, the sibling directories that killed brokers left behind.
     pub(in crate::cli) fn sweep_beside(&self) {
         let own = self.path.clone();
-        // Without a thread to spare the next broker does it.
+        // If the thread cannot be spawned, the next broker cleans up.
         let _ = std::thread::Builder::new().name("hw-sweeper".to_owned()).spawn(move || {
-            for (path, _lock) in left_beside(&own) {
+            for (path, _lock) in abandoned_siblings(&own) {
                 match fs::remove_dir_all(&path) {
                     Ok(()) => tracing::info!("removed {}, which a killed broker left", path.display()),
                     Err(error) => tracing::debug!(%error, "{} stays", path.display()),
@@ -83,46 +83,46 @@ impl Drop for EphemeralDir {
     }
 }
 
-/// Whether `path` still leads to what was opened.
+/// Whether `path` still refers to the open file.
 fn is_same(open: &File, path: &Path) -> bool {
     let id = |metadata: io::Result<fs::Metadata>| metadata.map(|found| (found.dev(), found.ino())).ok();
     id(open.metadata()) == id(fs::symlink_metadata(path))
 }
 
-/// The directories beside `own` that are like it and have lost their broker, each with its lock.
-fn left_beside(own: &Path) -> impl Iterator<Item = (PathBuf, File)> {
+/// Locks and yields the siblings of `own` whose ephemeral broker has died.
+fn abandoned_siblings(own: &Path) -> impl Iterator<Item = (PathBuf, File)> {
     let user = fs::symlink_metadata(own).map(|metadata| metadata.uid()).ok();
     let entries = own.parent().and_then(|parent| fs::read_dir(parent).ok());
     let own = own.to_owned();
     entries.into_iter().flatten().flatten().filter_map(move |entry| {
         let path = entry.path();
-        if path == own || !is_name(entry.file_name().to_str()?) {
+        if path == own || !is_ephemeral_name(entry.file_name().to_str()?) {
             return None;
         }
-        // Anybody may put anything into a temporary directory.
+        // The temporary directory is world-writable, so check the entry's type and owner.
         let metadata = fs::symlink_metadata(&path).ok()?;
         if !metadata.is_dir() || Some(metadata.uid()) != user {
             return None;
         }
-        let lock = lock_left(&path, metadata.modified().ok()?)?;
+        let lock = lock_abandoned(&path, metadata.modified().ok()?)?;
         Some((path, lock))
     })
 }
 
-/// Locks a directory that no process has.
-fn lock_left(path: &Path, modified: SystemTime) -> Option<File> {
+/// Locks the directory if no process uses it.
+fn lock_abandoned(path: &Path, modified: SystemTime) -> Option<File> {
     let lock = File::open(path).ok()?;
     lock.try_lock().ok()?;
     match File::open(path.join(INNER_LOCK)) {
         Ok(inner) => inner.try_lock().ok()?,
-        Err(_) if modified.elapsed().is_ok_and(|age| age > YOUNG) => {}
+        Err(_) if modified.elapsed().is_ok_and(|age| age > ABANDONED_AGE_MIN) => {}
         Err(_) => return None,
     }
     Some(lock)
 }
 
-/// `highwater-PID-RANDOM`, and nothing that a person would choose.
-fn is_name(name: &str) -> bool {
+/// Whether `name` has the form `highwater-PID-RANDOM`, which a user is unlikely to choose.
+fn is_ephemeral_name(name: &str) -> bool {
     let parts = name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('-'));
     parts.is_some_and(|(pid, tag)| {
         pid.parse::<u32>().is_ok() && tag.len() == 8 && tag.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_lost_its_broker_is_found_and_nothing_else() {
+    fn only_abandoned_directories_are_found() {
         let parent = tempfile::tempdir().unwrap();
         let parent = parent.path();
         let running = EphemeralDir::make(parent).unwrap();
@@ -158,7 +158,7 @@ mod tests {
 
         let own = parent.join("highwater-19-0123abcd");
         fs::create_dir(&own).unwrap();
-        assert_eq!(left_beside(&own).map(|(path, _)| path).collect::<Vec<_>>(), [killed]);
+        assert_eq!(abandoned_siblings(&own).map(|(path, _)| path).collect::<Vec<_>>(), [killed]);
         let path = running.path().to_owned();
         drop(running);
         assert!(!path.exists());

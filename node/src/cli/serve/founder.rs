@@ -1,6 +1,6 @@
 //! Before a node founds a cluster, listens for the calls of a cluster in which it has lost its disk.
 
-use super::advice::NoStart;
+use super::advice::StartFailure;
 use highwater_broker::node::{NodeSetup, Platform};
 use highwater_broker::start::founder::Founder;
 use highwater_operations::CliError;
@@ -35,6 +35,6 @@ pub(super) async fn join_calling_cluster(
     let Some(call) = listener.listen_for_cluster(&founder, pending_max).await else {
         return Ok(CallOutcome::NotCalledYet);
     };
-    founder.join(&call, setup).map_err(|error| CliError::new(NoStart(error)))?;
+    founder.join(&call, setup).map_err(|error| CliError::new(StartFailure(error)))?;
     Ok(CallOutcome::Joining)
 }

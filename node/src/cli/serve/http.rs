@@ -26,14 +26,14 @@ impl RecordsPort {
     /// Binds the port, if the settings name one.
     pub(super) async fn bind(
         config: &NodeConfig,
-        wish: Option<u16>,
+        preferred_port: Option<u16>,
     ) -> Result<Option<HttpListener>, CliError> {
         let options =
             SocketOptions { send_buffer_bytes: Some(SEND_BUFFER_BYTES), ..SocketOptions::default() };
-        HttpListener::open("records over HTTP", config.http.as_ref(), wish, options).await
+        HttpListener::open("records over HTTP", config.http.as_ref(), preferred_port, options).await
     }
 
-    /// Lets clients in. `peer` is the node's listener for nodes.
+    /// Starts accepting clients. `peer` is the address of the node's peer listener.
     pub(super) fn serve(
         bound: HttpListener,
         config: &NodeConfig,
@@ -63,7 +63,7 @@ impl RecordsPort {
         Ok(Self { url, gateway, runtime: Some(runtime) })
     }
 
-    /// Finishes the requests under way, for which the broker must still run.
+    /// Completes the requests in flight. The broker must still be running.
     pub(super) async fn stop(self) {
         self.gateway.stop().await;
     }

@@ -1,8 +1,8 @@
-//! Where log lines go: to standard error, written by a thread of their own.
+//! Writes log lines to standard error on a dedicated thread.
 //!
-//! Whoever reads the log may be gone (`2>&1 | head`) or stand still (a paused terminal, a stopped journal), and the disk
-//! under a log file may be full. Each would fail or hold up the task that logs, and with it the broker. So lines are
-//! queued; those that find no room, or cannot be written, are counted, and the log tells of its gaps as soon as it can.
+//! The log's reader may exit (`2>&1 | head`) or stall (a paused terminal, a stopped journal), and a log file's disk may
+//! be full. A direct write would then fail or block the logging task, and with it the broker. Lines are therefore
+//! queued. The writer counts those that overflow the queue or fail to write, and reports the gap as soon as it can.
 
 use super::LogFormat;
 use highwater_core::sync::{Condvar, Mutex, MutexGuard};
@@ -12,58 +12,63 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Text that may wait for its reader.
+/// The limit on bytes that are queued or being written.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
 
 /// How long a process that ends waits for its last lines to be written.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Begins to log to standard error, as much as `HIGHWATER_LOG` says.
+/// Starts logging to standard error with the filter in `HIGHWATER_LOG`.
 pub(super) fn start_log(format: LogFormat) -> io::Result<LogOutput> {
     let log = LogOutput::start(io::stderr())?;
-    let filter = tracing_subscriber::EnvFilter::builder().parse(directives(&wanted()));
-    let (filter, wrong) = match filter {
+    let filter = tracing_subscriber::EnvFilter::builder().parse(directives(&requested_filter()));
+    let (filter, parse_error) = match filter {
         Ok(filter) => (filter, None),
-        Err(error) => (tracing_subscriber::EnvFilter::new(format!("{QUIET},{USUAL}")), Some(error)),
+        Err(error) => (tracing_subscriber::EnvFilter::new(format!("{QUIET},{DEFAULT_FILTER}")), Some(error)),
     };
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(log.clone())
-        // It would tell of its own failures by a way that panics.
+        // The subscriber reports its own errors with `eprintln!`, which can panic.
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal());
     match format {
         LogFormat::Text => lines.with_target(false).init(),
         LogFormat::Json => lines.json().init(),
     }
-    if let Some(error) = wrong {
-        tracing::warn!("{VARIABLE} is not understood and counts as {USUAL}: {error}");
+    if let Some(error) = parse_error {
+        tracing::warn!("{VARIABLE} is not understood and counts as {DEFAULT_FILTER}: {error}");
     }
     Ok(log)
 }
 
-/// What chooses the lines, and what is chosen where it is silent.
+/// The environment variable that holds the log filter, and its default.
 const VARIABLE: &str = "HIGHWATER_LOG";
-const USUAL: &str = "info";
+const DEFAULT_FILTER: &str = "info";
 /// `object_store` logs every retry, although the node reports a failing store once. After a power loss, sled warns
 /// of a "corrupt configuration file", which it recreates. `HIGHWATER_LOG` can name either target to enable it.
 const QUIET: &str = "object_store=off,sled::config=error";
 
 /// A level such as `warn` leaves the audit log on. Only `off` and `audit=off` end it.
-fn directives(wanted: &str) -> String {
-    let audit_level = if wanted.trim().eq_ignore_ascii_case("off") { "off" } else { USUAL };
-    format!("{QUIET},{}={audit_level},{}", highwater_broker::audit::TARGET, with_moved_modules(wanted))
+fn directives(requested_filter: &str) -> String {
+    let audit_level =
+        if requested_filter.trim().eq_ignore_ascii_case("off") { "off" } else { DEFAULT_FILTER };
+    format!(
+        "{QUIET},{}={audit_level},{}",
+        highwater_broker::audit::TARGET,
+        with_moved_modules(requested_filter)
+    )
 }
 
-fn wanted() -> String {
+fn requested_filter() -> String {
     std::env::var(VARIABLE)
         .ok()
-        .filter(|wanted| !wanted.trim().is_empty())
-        .unwrap_or_else(|| USUAL.to_owned())
+        .filter(|requested_filter| !requested_filter.trim().is_empty())
+        .unwrap_or_else(|| DEFAULT_FILTER.to_owned())
 }
 
-/// Filters name modules as the library `highwater` offers them, but a line carries the name of the crate that has its module.
-/// This adds a directive for each place to which a named module may have moved.
+/// Filters use the module paths that the `highwater` library exports, but an event's target names the defining crate.
+/// Adds a directive for each path to which a named module may have moved.
 fn with_moved_modules(filter: &str) -> String {
     const MOVES: [(&str, &str); 14] = [
         ("highwater::", "highwater_broker::"),
@@ -92,7 +97,7 @@ fn with_moved_modules(filter: &str) -> String {
     extended
 }
 
-/// The way to the log. Cheap to clone; clones are the same.
+/// A handle to the log queue. Clones are cheap and share the queue.
 #[derive(Clone, Debug, Default)]
 pub struct LogOutput {
     shared: Arc<Shared>,
@@ -108,7 +113,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Queue {
     text: Vec<u8>,
-    /// Bytes that were taken from here and are not written yet.
+    /// The number of bytes that the writer has dequeued but not yet written.
     writing: usize,
 }
 
@@ -126,18 +131,18 @@ impl LogOutput {
         self.shared.lines_lost.load(Relaxed)
     }
 
-    /// The same number, as it rises.
+    /// Returns the shared counter of lost lines.
     pub fn losses(&self) -> Arc<AtomicU64> {
         self.shared.lines_lost.clone()
     }
 
-    /// Writes a text that is no log line behind those that wait.
-    pub fn say(&self, text: &str) {
-        // It cannot fail: what finds no room is counted.
+    /// Enqueues raw text after the pending log lines.
+    pub fn write_raw(&self, text: &str) {
+        // The write cannot fail: overflowing lines are counted as lost.
         let _ = (&*self).write_all(text.as_bytes());
     }
 
-    /// Waits until everything so far is written, but not for ever.
+    /// Waits until all queued text is written, for at most `FLUSH_TIME_MAX`.
     pub fn flush(&self) {
         let deadline = Instant::now() + FLUSH_TIME_MAX;
         let mut queue = self.queue();
@@ -155,22 +160,26 @@ impl LogOutput {
     }
 
     fn write_to(&self, mut out: impl Write) {
-        let (mut lost_told, mut is_torn) = (0, false);
+        let (mut lost_reported, mut is_torn) = (0, false);
         loop {
             let text = self.next_text();
-            // What stands behind half a line begins a line of its own.
-            let begun = if is_torn { out.write_all(b"\n") } else { Ok(()) };
-            let written = if begun.is_ok() { write_some(&mut out, &text) } else { 0 };
+            // Terminate a partially written line first.
+            let newline_result = if is_torn { out.write_all(b"\n") } else { Ok(()) };
+            let written = if newline_result.is_ok() { write_some(&mut out, &text) } else { 0 };
             let rest = &text[written..];
-            is_torn = begun.is_err() || !rest.is_empty() && written > 0 && text[written - 1] != b'\n';
+            is_torn =
+                newline_result.is_err() || !rest.is_empty() && written > 0 && text[written - 1] != b'\n';
             self.shared.lines_lost.fetch_add(count_lines(rest), Relaxed);
             self.queue().writing = 0;
             self.shared.changed.notify_all();
 
             let lost = self.lines_lost();
-            if rest.is_empty() && lost > lost_told {
-                tracing::warn!(lines = lost - lost_told, "the log has a gap: its reader took no more lines");
-                lost_told = lost;
+            if rest.is_empty() && lost > lost_reported {
+                tracing::warn!(
+                    lines = lost - lost_reported,
+                    "the log has a gap: its reader took no more lines"
+                );
+                lost_reported = lost;
             }
         }
     }
@@ -186,7 +195,7 @@ impl LogOutput {
     }
 }
 
-/// Writes until something fails; answers how many bytes were taken.
+/// Writes until the first error, and returns the number of bytes written.
 fn write_some(out: &mut impl Write, text: &[u8]) -> usize {
     let mut written = 0;
     while written < text.len() {
@@ -251,17 +260,17 @@ mod tests {
     use super::*;
     use std::sync::mpsc;
 
-    /// A reader that takes as much as it is told to, and fails beyond.
+    /// A reader that accepts `capacity` bytes and then fails.
     struct Reader {
-        room: Arc<Mutex<usize>>,
+        capacity: Arc<Mutex<usize>>,
         read: mpsc::Sender<Vec<u8>>,
     }
 
     impl Write for Reader {
         fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-            let mut room = self.room.lock();
-            let taken = text.len().min(*room);
-            *room -= taken;
+            let mut capacity = self.capacity.lock();
+            let taken = text.len().min(*capacity);
+            *capacity -= taken;
             if taken == 0 {
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -291,21 +300,21 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_cannot_be_written_are_counted_and_the_next_one_begins_anew() {
+    fn failed_lines_are_counted_and_a_torn_line_is_terminated() {
         let (read, lines) = mpsc::channel();
-        let room = Arc::new(Mutex::new(10));
-        let log = LogOutput::start(Reader { room: room.clone(), read }).unwrap();
-        let say = |text: &str| {
+        let capacity = Arc::new(Mutex::new(10));
+        let log = LogOutput::start(Reader { capacity: capacity.clone(), read }).unwrap();
+        let write_raw = |text: &str| {
             (&log).write_all(text.as_bytes()).unwrap();
             log.flush();
         };
-        say("first\n");
-        say("second\nthird\n");
+        write_raw("first\n");
+        write_raw("second\nthird\n");
         assert_eq!(log.lines_lost(), 2, "one of them in the middle");
-        say("fourth\n");
+        write_raw("fourth\n");
         assert_eq!(log.lines_lost(), 3);
-        *room.lock() = 100;
-        say("fifth\n");
+        *capacity.lock() = 100;
+        write_raw("fifth\n");
         assert_eq!(log.lines_lost(), 3);
         let read: Vec<u8> = lines.try_iter().flatten().collect();
         assert_eq!(String::from_utf8(read).unwrap(), "first\nseco\nfifth\n");
@@ -318,10 +327,10 @@ mod tests {
         assert_eq!(log.queue().text, b"group a\n  b\r  c\n");
     }
 
-    /// A reader that stands still.
-    struct Still(mpsc::Receiver<()>);
+    /// A reader that blocks.
+    struct StalledReader(mpsc::Receiver<()>);
 
-    impl Write for Still {
+    impl Write for StalledReader {
         fn write(&mut self, text: &[u8]) -> io::Result<usize> {
             // Until the test is over.
             let _ = self.0.recv();
@@ -334,9 +343,9 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_stands_still_holds_nobody_up() {
-        let (go_on, still) = mpsc::channel();
-        let log = LogOutput::start(Still(still)).unwrap();
+    fn a_stalled_reader_does_not_block_writers() {
+        let (resume, stalled) = mpsc::channel();
+        let log = LogOutput::start(StalledReader(stalled)).unwrap();
         let line = [&[b'x'; 1023][..], b"\n"].concat();
         let lines = 2 * QUEUE_BYTES_MAX / line.len();
         for _ in 0..lines {
@@ -344,7 +353,7 @@ mod tests {
         }
         let lost = log.lines_lost();
         assert!(lost >= lines as u64 / 2 - 1, "{lost} of {lines} lines were lost");
-        drop(go_on);
+        drop(resume);
         log.flush();
         assert_eq!(log.lines_lost(), lost, "what waited is written");
     }

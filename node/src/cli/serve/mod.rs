@@ -22,9 +22,9 @@ pub use log_output::LogOutput;
 pub use panics::end_on_panic;
 
 use crate::cli::settings::{self, SettingsArgs};
-use advice::NoStart;
+use advice::StartFailure;
 use clap::{Args, ValueEnum};
-pub(super) use ends::Ends;
+pub(super) use ends::ShutdownSignals;
 pub(super) use ephemeral::EphemeralDir;
 use highwater_broker::config::{HostPort, NodeConfig, PortKind};
 use highwater_broker::controller::InitialController;
@@ -42,7 +42,7 @@ use http::RecordsPort;
 use log_output::start_log;
 use open_files::OpenFiles;
 use ports::{AdminPort, ClientPorts, HttpListener, PeerPort};
-pub(super) use ports::{PAGE_PORTS_BEHIND, usual_port};
+pub(super) use ports::{WEB_UI_PORT_OFFSET, default_admin_port};
 use ready::Addresses;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -118,8 +118,8 @@ pub fn run(args: &ServeArgs, output: Output) -> Result<(), CliError> {
     let log = start_log(format).map_err(|error| CliError::new(format!("no thread for the log: {error}")))?;
     end_on_panic(log.clone());
     let ended = run_logged(args, &log).map_err(|error| {
-        // By the same way as the log, which may be stuck, and behind it.
-        log.say(&format!("highwater: {error}\n"));
+        // Use the log queue, so that the error follows earlier lines and a stalled reader cannot block the exit.
+        log.write_raw(&format!("highwater: {error}\n"));
         error.told()
     });
     log.flush();
@@ -131,7 +131,7 @@ fn run_logged(args: &ServeArgs, log: &LogOutput) -> Result<(), CliError> {
     let mut given = args.settings.clone();
     given.config = given.config.or_else(|| args.config_file.clone());
     if args.ephemeral {
-        // What the settings say of directories means nothing here.
+        // An ephemeral broker ignores the configured directories.
         given.data_dir = Some(std::env::temp_dir().join("highwater"));
     }
     let config = settings::load(&given)?;
@@ -144,17 +144,17 @@ fn run_logged(args: &ServeArgs, log: &LogOutput) -> Result<(), CliError> {
     let time_slice = time_slice(&config);
     let control = runtime("hw-control", Some(1), time_slice)?;
     let io = runtime("hw-io", None, time_slice)?;
-    // Heard from here on: a signal that comes while logs are opened ends the broker as cleanly as a later one.
-    let ends = {
+    // Install the handlers now, so that a signal during log recovery also causes a clean shutdown.
+    let shutdown_signals = {
         let _inside = io.enter();
-        Ends::hear(args.ephemeral, args.parent)?
+        ShutdownSignals::install(args.ephemeral, args.parent)?
     };
     let data_dir = match args.ephemeral {
         true => DataDir::Ephemeral(ephemeral_dir()?),
-        false => DataDir::Lasting(config.data_dir.clone()),
+        false => DataDir::Persistent(config.data_dir.clone()),
     };
-    let ended = io.block_on(serve(args, &config, data_dir.path(), control.handle(), ends, log));
-    // A task may be stuck, in a name that is looked up or worse: it is not waited for.
+    let ended = io.block_on(serve(args, &config, data_dir.path(), control.handle(), shutdown_signals, log));
+    // Limit the wait, because a task may be stuck, for example in a name lookup.
     io.shutdown_timeout(TASKS_END_MAX);
     control.shutdown_timeout(TASKS_END_MAX);
     ended
@@ -196,20 +196,20 @@ fn time_slice(config: &NodeConfig) -> Option<Duration> {
 
 /// Where this run keeps its data.
 enum DataDir {
-    Lasting(PathBuf),
+    Persistent(PathBuf),
     Ephemeral(EphemeralDir),
 }
 
 impl DataDir {
     fn path(&self) -> &Path {
         match self {
-            Self::Lasting(path) => path,
+            Self::Persistent(path) => path,
             Self::Ephemeral(dir) => dir.path(),
         }
     }
 }
 
-/// A new directory. Those that killed brokers left are removed on the way.
+/// Creates an ephemeral directory, and starts removing those that killed brokers left behind.
 fn ephemeral_dir() -> Result<EphemeralDir, CliError> {
     let dir = EphemeralDir::make(&std::env::temp_dir())?;
     dir.sweep_beside();
@@ -221,18 +221,18 @@ async fn serve(
     config: &NodeConfig,
     data_dir: &Path,
     control: &Handle,
-    mut ends: Ends,
+    mut shutdown_signals: ShutdownSignals,
     log: &LogOutput,
 ) -> Result<(), CliError> {
     let open_files = OpenFiles::take(config)?;
     let systemd = Systemd::from_environment();
-    control.spawn(systemd.clone().ask_for_patience());
-    tokio::spawn(orphans::bury());
+    control.spawn(systemd.clone().keep_extending_timeout());
+    tokio::spawn(orphans::reap());
     let keys = Arc::new(NodeCredentials::load(config, &args.initial_controllers).map_err(CliError::usage)?);
     let store_check = StoreCheck::run(config, !data_dir.join("meta").exists()).await?;
     let mut clients = ClientPorts::open(config).await?;
     let peers = PeerPort::open(config, control).await?;
-    let door = PeerListener::new(peers.listener, control.clone())
+    let peer_listener = PeerListener::new(peers.listener, control.clone())
         .map_err(CliError::new)?
         .with_credentials(keys.clone());
     let listens_at = clients.bound.first().map(|(_, address)| *address);
@@ -245,7 +245,7 @@ async fn serve(
         (PortKind::Schemas, schemas.as_ref().map(|port| port.address)),
         (PortKind::Http, records.as_ref().map(|port| port.address)),
     ];
-    let (open_peers, visitors) = door.open(open_files.peer_callers, open_files.peer_links);
+    let (open_peers, internal_clients) = peer_listener.open(open_files.peer_callers, open_files.peer_links);
     let mut setup = NodeSetup {
         endpoints: clients.endpoints.clone(),
         peer_address: Some(peers.advertised.clone()),
@@ -259,17 +259,18 @@ async fn serve(
         open_peers,
         move_door: (config.peer.port == 0).then(|| {
             let is_named = config.origins.contains_key("highwater.peer.listener");
-            door.rebinder(is_named.then(|| config.peer.host.clone()))
+            peer_listener.rebinder(is_named.then(|| config.peer.host.clone()))
         }),
         control: control.clone(),
     };
     // Only `highwater dev` passes --page-port. Its nodes, like ephemeral ones, have no earlier cluster.
     let is_disposable = args.ephemeral || args.page_port.is_some();
     let may_be_called = !is_disposable
-        && founder::join_calling_cluster(&door, open_files.peer_callers, &mut setup, &mut platform).await?
+        && founder::join_calling_cluster(&peer_listener, open_files.peer_callers, &mut setup, &mut platform)
+            .await?
             == founder::CallOutcome::NotCalledYet;
     let started = start_broker(setup, platform, store::opener(), open_registry);
-    let mut broker = started.map_err(|error| CliError::new(NoStart(error)))?;
+    let mut broker = started.map_err(|error| CliError::new(StartFailure(error)))?;
     if may_be_called {
         broker.node().yield_to_calling_cluster();
     }
@@ -279,23 +280,30 @@ async fn serve(
     clients.serve(&mut broker, &keys);
     disk_stall::watch(broker.node(), clients.bound.iter().map(|(_, address)| *address).collect())
         .map_err(|error| CliError::new(format!("threads cannot be started: {error}")))?;
-    serve_internal_clients(&mut broker, visitors);
+    serve_internal_clients(&mut broker, internal_clients);
     let records = records
         .map(|port| {
-            RecordsPort::serve(port, config, broker.node(), &keys, door.local_addr(), open_files.http)
+            RecordsPort::serve(
+                port,
+                config,
+                broker.node(),
+                &keys,
+                peer_listener.local_addr(),
+                open_files.http,
+            )
         })
         .transpose()?;
     let addresses = Addresses {
         clients: clients.bound,
-        peer: door.local_addr(),
+        peer: peer_listener.local_addr(),
         admin: admin.address,
-        told: clients.endpoints,
+        advertised: clients.endpoints,
         schemas: schemas.map(|port| port.serve_schemas(config, broker.node(), &keys, open_files.schemas)),
         http: records.as_ref().map(|port| port.url.clone()),
         page: admin.page.map(|at| format!("{}://{at}/", if keys.admin.is_some() { "https" } else { "http" })),
     };
-    admin.pages.show_doors(ports::log_doors(config, &addresses.clients, addresses.peer, &optional_ports));
-    admin.pages.running(broker.node(), broker.server(), door.local_addr());
+    admin.pages.show_doors(ports::log_listeners(config, &addresses.clients, addresses.peer, &optional_ports));
+    admin.pages.running(broker.node(), broker.server(), peer_listener.local_addr());
     let serving = async {
         ready::registered(broker.node()).await;
         if let Err(refusal) = store_check.confirm(broker.node()).await {
@@ -303,13 +311,13 @@ async fn serve(
         }
         admin.pages.ready();
         systemd.ready();
-        ready::say(broker.node(), &addresses);
+        ready::announce(broker.node(), &addresses);
         std::future::pending().await
     };
     let ended = tokio::select! {
         biased;
-        why = broker.node().halted() => Err(CliError::new(why)),
-        why = ends.next() => Ok(why),
+        reason = broker.node().halted() => Err(CliError::new(reason)),
+        reason = shutdown_signals.next() => Ok(reason),
         refusal = serving => return Err(store::give_up(broker, refusal).await),
     };
     admin.pages.stopping();
@@ -323,7 +331,7 @@ async fn serve(
     })
 }
 
-/// What the configuration says of the node, before its ports are known.
+/// Builds the part of the node's setup that does not depend on its bound ports.
 fn node_setup(args: &ServeArgs, config: &NodeConfig, data_dir: &Path) -> Result<NodeSetup, CliError> {
     let address = |HostPort { host, port }: &HostPort| PeerAddress { host: host.clone(), port: *port };
     let mut fixed = config.fixed.clone();
@@ -349,8 +357,11 @@ fn node_setup(args: &ServeArgs, config: &NodeConfig, data_dir: &Path) -> Result<
 
 fn open_meta_store(data_dir: &Path) -> Result<Arc<dyn MetaStore>, MetaStoreError> {
     let store = SledMeta::open(&data_dir.join("meta"))?;
-    if let Some(why) = store.thrown_away() {
-        tracing::warn!(why, "the checkpoints were unreadable and are begun anew; logs are read in full once");
+    if let Some(reason) = store.thrown_away() {
+        tracing::warn!(
+            why = reason,
+            "the checkpoints were unreadable and are begun anew; logs are read in full once"
+        );
     }
     Ok(Arc::new(store))
 }

@@ -1,16 +1,16 @@
-//! The shares of the file descriptors.
+//! The file descriptor budget.
 
 use super::CliError;
 use highwater_broker::config::NodeConfig;
 
-/// How the files that the process may have open are shared out. A log that finds none left would be given up for lost, so
-/// clients wait instead.
+/// Divides the process's file descriptors among their uses. A log that cannot open a file would be treated as failed,
+/// so clients wait instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OpenFiles {
     pub(super) logs: usize,
     /// Connections of the admin port.
     pub(super) admin: usize,
-    /// Connections to the peer listener that are on their way in, and those that it has accepted as nodes.
+    /// Connections to the peer listener: those in the handshake, and those accepted as nodes.
     pub(super) peer_callers: usize,
     pub(super) peer_links: usize,
     pub(super) clients: usize,
@@ -29,11 +29,11 @@ impl OpenFiles {
 
     fn share(limit: u64) -> Self {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        // The store, listeners, other nodes, files that are written anew.
+        // Reserved for the store, listeners, peers and files being rewritten.
         let others = (limit / 8).clamp(48, 1024);
         let logs = (limit / 2).min(limit.saturating_sub(others + 8)).clamp(8, 16_384);
         let peer_links = (limit / 16).clamp(24, 2048);
-        // The share of the others has room for the links of a usual cluster.
+        // `others` already covers the peer links of a typical cluster.
         let more_links = peer_links.saturating_sub(others / 2);
         let connections = limit.saturating_sub(logs + others + more_links);
         let admin = (connections / 16).clamp(2, 1024);
@@ -55,7 +55,7 @@ impl OpenFiles {
         Self { schemas, clients: (self.clients - schemas).max(1), ..self }
     }
 
-    /// Takes as many as there are to have.
+    /// Raises the limit on open files to its maximum, and divides it.
     pub(super) fn take(config: &NodeConfig) -> Result<Self, CliError> {
         let limit = highwater_broker::runtime::os::raise_open_files_limit()
             .map_err(|error| CliError::new(format!("the limit of open files cannot be read: {error}")))?;

@@ -1,18 +1,17 @@
-//! Orphans of a container.
+//! Reaps orphaned processes in a container.
 //!
-//! Where the broker is a container's first process, the kernel gives it the children of others that have ended: of a probe
-//! that was run in the container and killed, say. Nobody else buries them, and dead ones fill the container's table of
-//! processes. The broker itself starts no process that it would wait for.
+//! If the broker is PID 1, it inherits the children of processes that exit, such as a killed probe. Unless it reaps
+//! them, zombies fill the container's process table. The broker has no children of its own to wait for.
 
 use highwater_broker::runtime::os;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The first process, which orphans are given to.
-const FIRST: u32 = 1;
+/// The id of the process that inherits orphans.
+const INIT_PID: u32 = 1;
 
-/// Buries orphans for as long as the broker runs, if that falls to it.
-pub(super) async fn bury() {
-    if std::process::id() != FIRST {
+/// Reaps orphans for as long as the broker runs, if it is PID 1.
+pub(super) async fn reap() {
+    if std::process::id() != INIT_PID {
         return;
     }
     let Ok(mut children) = signal(SignalKind::child()) else { return };

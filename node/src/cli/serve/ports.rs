@@ -1,8 +1,8 @@
-//! Where a broker listens: for clients, for other nodes, for whoever measures it.
+//! The broker's listeners for clients, peers and monitoring.
 
 use super::super::hostname;
 use super::CliError;
-use super::advice::NoPort;
+use super::advice::BindFailure;
 use super::log_output::LogOutput;
 use highwater_admin::{Admin, PageSettings};
 use highwater_broker::broker::Broker;
@@ -23,9 +23,9 @@ use tokio::runtime::Handle;
 /// The listeners for clients.
 pub(super) struct ClientPorts {
     listeners: Vec<TcpListen>,
-    /// Where they really are, in the same order.
+    /// The bound addresses, in the order of `listeners`.
     pub(super) bound: Vec<(String, SocketAddr)>,
-    /// What clients are told, in the same order.
+    /// The advertised endpoints, in the order of `listeners`.
     pub(super) endpoints: Vec<Endpoint>,
 }
 
@@ -60,7 +60,7 @@ impl ClientPorts {
         Ok(ports)
     }
 
-    /// Lets clients in.
+    /// Starts accepting clients.
     pub(super) fn serve(&mut self, broker: &mut Broker, keys: &NodeCredentials) {
         for (listener, Endpoint { listener: name, host, .. }) in self.listeners.drain(..).zip(&self.endpoints)
         {
@@ -76,12 +76,12 @@ impl ClientPorts {
 /// The listener for other nodes.
 pub(super) struct PeerPort {
     pub(super) listener: TcpListen,
-    /// Where they are told to connect.
+    /// The address that peers connect to.
     pub(super) advertised: PeerAddress,
 }
 
 impl PeerPort {
-    /// Listens on the runtime that hears them.
+    /// Binds on the control runtime, which serves peer connections.
     pub(super) async fn open(config: &NodeConfig, control: &Handle) -> Result<Self, CliError> {
         let at = config.peer.clone();
         let binding = control.spawn(async move { bind(PEER_LISTENER, &at, SocketOptions::default()).await });
@@ -96,26 +96,26 @@ impl PeerPort {
     }
 }
 
-/// The admin port, if one is wanted. It answers while logs are still being opened, too.
+/// The admin port, if enabled. It already responds while the node opens its logs.
 pub(super) struct AdminPort {
     pub(super) pages: Admin,
-    /// If somebody said where.
+    /// The bound address, only if it was configured explicitly.
     pub(super) address: Option<SocketAddr>,
-    /// Where people find the page.
+    /// The address of the web UI.
     pub(super) page: Option<SocketAddr>,
 }
 
-/// How far the port of a page lies behind that of its broker, where that can be known beforehand.
-pub(in crate::cli) const PAGE_PORTS_BEHIND: u16 = 605;
-/// So many brokers from Kafka's port on have such a page.
-const PAGES_MAX: u16 = 100;
+/// The offset from a broker's client port to the default port of its web UI.
+pub(in crate::cli) const WEB_UI_PORT_OFFSET: u16 = 605;
+/// The number of client ports, starting at Kafka's default, to which that offset applies.
+const WEB_UI_PORTS_MAX: u16 = 100;
 
 impl AdminPort {
-    /// `clients` is where the broker listens for them, and `wish` a port that is taken if it is free.
+    /// `clients` is the address of the client listener. The default listener uses `preferred_port` if it is free.
     pub(super) async fn open(
         config: &NodeConfig,
         clients: Option<SocketAddr>,
-        wish: Option<u16>,
+        preferred_port: Option<u16>,
         log: &LogOutput,
         keys: &Arc<NodeCredentials>,
         connections_max: usize,
@@ -126,7 +126,7 @@ impl AdminPort {
         let runtime = admin_runtime()
             .map_err(|error| CliError::new(format!("no thread for the admin port: {error}")))?;
         // A socket belongs to the runtime on which it was made.
-        let binding = runtime.spawn(bind_admin(config.admin.clone(), clients, wish));
+        let binding = runtime.spawn(bind_admin(config.admin.clone(), clients, preferred_port));
         let listener = binding.await.map_err(CliError::new)??;
         let Some(listener) = listener else { return Ok(Self { pages, address: None, page: None }) };
         let page = Some(listener.local_addr().map_err(CliError::new)?);
@@ -148,17 +148,17 @@ fn admin_runtime() -> io::Result<Handle> {
 }
 
 async fn bind_admin(
-    wanted: AdminListener,
+    configured: AdminListener,
     clients: Option<SocketAddr>,
-    wish: Option<u16>,
+    preferred_port: Option<u16>,
 ) -> Result<Option<TcpListen>, CliError> {
-    match wanted {
+    match configured {
         AdminListener::None => Ok(None),
-        AdminListener::Default => Ok(usual(clients, wish).await),
+        AdminListener::Default => Ok(bind_default_admin(clients, preferred_port).await),
         AdminListener::At(at) => {
             let failed = |error| {
-                let why = NoPort(error);
-                CliError::new(format!("the web UI, metrics and health cannot be served on {at}: {why}"))
+                let reason = BindFailure(error);
+                CliError::new(format!("the web UI, metrics and health cannot be served on {at}: {reason}"))
             };
             listen(&at, SocketOptions::default()).await.map(Some).map_err(failed)
         }
@@ -172,20 +172,21 @@ pub(super) struct HttpListener {
 }
 
 impl HttpListener {
-    /// `wish` is a port that is taken, if it is free, in the place of any free one.
+    /// If the configured port is 0, tries `preferred_port` before any other free port.
     pub(super) async fn open(
         what: &str,
         at: Option<&HostPort>,
-        wish: Option<u16>,
+        preferred_port: Option<u16>,
         options: SocketOptions,
     ) -> Result<Option<Self>, CliError> {
         let Some(at) = at else { return Ok(None) };
-        let failed = |error| CliError::new(format!("{what} cannot be served on {at}: {}", NoPort(error)));
-        let wished = match wish {
+        let failed =
+            |error| CliError::new(format!("{what} cannot be served on {at}: {}", BindFailure(error)));
+        let preferred = match preferred_port {
             Some(port) if at.port == 0 => listen(&HostPort { port, ..at.clone() }, options).await.ok(),
             _ => None,
         };
-        let listener = match wished {
+        let listener = match preferred {
             Some(listener) => listener,
             None => listen(at, options).await.map_err(failed)?,
         };
@@ -194,8 +195,12 @@ impl HttpListener {
     }
 
     /// Binds the schema registry's port, if the settings name one.
-    pub(super) async fn of_schemas(config: &NodeConfig, wish: Option<u16>) -> Result<Option<Self>, CliError> {
-        Self::open("the schema registry", config.schemas.as_ref(), wish, SocketOptions::default()).await
+    pub(super) async fn of_schemas(
+        config: &NodeConfig,
+        preferred_port: Option<u16>,
+    ) -> Result<Option<Self>, CliError> {
+        Self::open("the schema registry", config.schemas.as_ref(), preferred_port, SocketOptions::default())
+            .await
     }
 
     pub(super) fn entry(&self, access: &HttpAccess) -> Entry {
@@ -206,7 +211,7 @@ impl HttpListener {
         format!("{}://{}", if has_tls { "https" } else { "http" }, self.address)
     }
 
-    /// Lets the schema registry's clients in, and returns its URL.
+    /// Starts serving the schema registry, and returns its URL.
     pub(super) fn serve_schemas(
         self,
         config: &NodeConfig,
@@ -223,38 +228,39 @@ impl HttpListener {
     }
 }
 
-/// Logs the table of doors with the addresses that were really bound, and returns it.
-pub(super) fn log_doors(
+/// Logs and returns the listener table with the bound addresses.
+pub(super) fn log_listeners(
     config: &NodeConfig,
     clients: &[(String, SocketAddr)],
     peer: SocketAddr,
     optional: &[(PortKind, Option<SocketAddr>)],
 ) -> ListenerAccessTable {
-    let mut doors = config.access.clone();
+    let mut table = config.access.clone();
     for (name, address) in clients {
-        doors.set_bound_address(&PortKind::Clients(name.clone()), address);
+        table.set_bound_address(&PortKind::Clients(name.clone()), address);
     }
-    doors.set_bound_address(&PortKind::Nodes, peer);
+    table.set_bound_address(&PortKind::Nodes, peer);
     for (port, address) in optional {
         if let Some(address) = address {
-            doors.set_bound_address(port, address);
+            table.set_bound_address(port, address);
         }
     }
-    for door in &doors.rows {
-        tracing::info!("port: {door}");
+    for row in &table.rows {
+        tracing::info!("port: {row}");
     }
-    doors
+    table
 }
 
-/// The usual port of the page beside a listener for clients; `None` where any free port is taken.
-pub(in crate::cli) fn usual_port(clients: u16) -> Option<u16> {
-    (CLIENT_PORT..CLIENT_PORT + PAGES_MAX).contains(&clients).then(|| clients + PAGE_PORTS_BEHIND)
+/// Returns the web UI's default port for a client port, or `None` if the web UI takes any free port.
+pub(in crate::cli) fn default_admin_port(clients: u16) -> Option<u16> {
+    (CLIENT_PORT..CLIENT_PORT + WEB_UI_PORTS_MAX).contains(&clients).then(|| clients + WEB_UI_PORT_OFFSET)
 }
 
-/// The usual port on loopback, else a free one. Nobody asked for it, so a broker starts without it, too.
-async fn usual(clients: Option<SocketAddr>, wish: Option<u16>) -> Option<TcpListen> {
-    let known = clients.and_then(|at| usual_port(at.port()));
-    for port in wish.or(known).into_iter().chain([0]) {
+/// Binds the default admin port on loopback, or else a free one. The user did not configure this listener, so a failure
+/// does not stop the broker.
+async fn bind_default_admin(clients: Option<SocketAddr>, preferred_port: Option<u16>) -> Option<TcpListen> {
+    let known = clients.and_then(|at| default_admin_port(at.port()));
+    for port in preferred_port.or(known).into_iter().chain([0]) {
         let at = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         match TcpListen::bind(at, SocketOptions::default()).await {
             Ok(listener) => return Some(listener),
@@ -272,14 +278,15 @@ async fn bind(
     at: &HostPort,
     options: SocketOptions,
 ) -> Result<(TcpListen, SocketAddr), CliError> {
-    let failed = |error| CliError::new(format!("listener {name} cannot listen on {at}: {}", NoPort(error)));
+    let failed =
+        |error| CliError::new(format!("listener {name} cannot listen on {at}: {}", BindFailure(error)));
     let listener = listen(at, options).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     Ok((listener, address))
 }
 
-/// Listens on the first address of a name that can be had, those of IPv4 first, as Java and so Kafka does: a client that is
-/// told 127.0.0.1 finds a broker on localhost.
+/// Listens on the host's first address that can be bound. Prefers IPv4, like Java and thus Kafka, so that a client that
+/// connects to 127.0.0.1 finds a broker on localhost.
 async fn listen(at: &HostPort, options: SocketOptions) -> io::Result<TcpListen> {
     if at.host.is_empty() {
         return TcpListen::bind_all(at.port, options).await;
@@ -296,10 +303,10 @@ async fn listen(at: &HostPort, options: SocketOptions) -> io::Result<TcpListen> 
     Err(refused)
 }
 
-/// How clients of a listener reach it: as advertised, with the port that was really given where that is 0.
+/// Returns the listener's advertised endpoint, with port 0 replaced by the bound port.
 async fn endpoint(listener: &Listener, bound: SocketAddr) -> Endpoint {
     let (host, port) = match &listener.advertised {
-        // "All addresses" cannot be connected to.
+        // Clients cannot connect to a wildcard address.
         Some(advertised) if advertised.is_wildcard() => (hostname::full().await, advertised.port),
         Some(advertised) => (advertised.host.clone(), advertised.port),
         None if bound.ip().is_unspecified() => (hostname::full().await, 0),

@@ -1,4 +1,4 @@
-//! The moment from which on clients are served, and the line that tells of it.
+//! Waits until the node serves clients, and prints the `ready` line.
 
 use highwater_broker::config::HostPort;
 use highwater_broker::node::Node;
@@ -10,35 +10,35 @@ use std::io::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How often a node looks, while it starts, whether its metadata tell what the controller does already.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a starting node checks whether its metadata have caught up with the controller.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a node waits for its cluster before it says for what. That is usual while the other nodes start.
-const WAIT_NOTED_AFTER: Duration = Duration::from_millis(1500);
+/// The delay before a node logs what it is waiting for. Waiting is normal while the other nodes start.
+const WAIT_INFO_DELAY: Duration = Duration::from_millis(1500);
 
-/// How much longer it waits before it warns, and between two such lines.
-const WAIT_TOLD_AFTER: Duration = Duration::from_millis(8500);
-const WAIT_TOLD_AGAIN: Duration = Duration::from_secs(60);
+/// The further delay before the first warning, and the interval between warnings.
+const WAIT_WARNING_DELAY: Duration = Duration::from_millis(8500);
+const WAIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Waits until the cluster counts on this node: at once if it is the cluster.
+/// Waits until this node is an active member of its cluster. A single node is one immediately.
 pub(super) async fn registered(node: &Node) {
     tokio::select! {
         biased;
-        () = let_in(node) => {}
-        never = tell_of_waiting(node) => match never {},
+        () = wait_until_active(node) => {}
+        never = log_while_waiting(node) => match never {},
     }
 }
 
-async fn tell_of_waiting(node: &Node) -> Infallible {
-    tokio::time::sleep(WAIT_NOTED_AFTER).await;
+async fn log_while_waiting(node: &Node) -> Infallible {
+    tokio::time::sleep(WAIT_INFO_DELAY).await;
     match node.controller().active_controller() {
         Some(controller) => tracing::info!("waiting for controller {controller} to let this node in"),
         None => tracing::info!("waiting for a majority of the controllers to elect an active one"),
     }
     tokio::select! {
         biased;
-        () = other_cluster_answers(node) => {}
-        () = tokio::time::sleep(WAIT_TOLD_AFTER) => {}
+        () = wait_for_foreign_cluster(node) => {}
+        () = tokio::time::sleep(WAIT_WARNING_DELAY) => {}
     }
     loop {
         match node.controller().active_controller() {
@@ -68,28 +68,28 @@ async fn tell_of_waiting(node: &Node) -> Infallible {
                 tracing::warn!("not ready: controller {controller} has not let this node in yet");
             }
         }
-        tokio::time::sleep(WAIT_TOLD_AGAIN).await;
+        tokio::time::sleep(WAIT_WARNING_INTERVAL).await;
     }
 }
 
-async fn other_cluster_answers(node: &Node) {
+async fn wait_for_foreign_cluster(node: &Node) {
     while node.peers().foreign_cluster_id().is_none() {
-        tokio::time::sleep(LOOK_INTERVAL * 10).await;
+        tokio::time::sleep(POLL_INTERVAL * 10).await;
     }
 }
 
-async fn let_in(node: &Node) {
+async fn wait_until_active(node: &Node) {
     if !node.roles().broker {
         while node.controller().active_controller().is_none() {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         return;
     }
-    let mut standing = node.membership().subscribe();
-    // The node goes on for as long as it is waited for.
-    let _ = standing.wait_for(|standing| matches!(standing, RegistrationState::Active)).await;
-    // The controller knows it before this node does; only then clients are told of this node here, too, and what it is
-    // to lead is led.
+    let mut state = node.membership().subscribe();
+    // The sender cannot be dropped while `node` is borrowed.
+    let _ = state.wait_for(|state| matches!(state, RegistrationState::Active)).await;
+    // The controller activates the broker before the local metadata show it. Only once that record is applied does this
+    // node advertise itself to clients and lead its partitions.
     let listed = || {
         let image = node.image();
         let registration = image.broker(node.id()).filter(|registration| registration.is_active());
@@ -98,21 +98,21 @@ async fn let_in(node: &Node) {
     loop {
         match listed() {
             Some(offset) => return node.wait_until_applied(offset).await,
-            None => tokio::time::sleep(LOOK_INTERVAL).await,
+            None => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-/// Where the node is.
+/// The addresses for the `ready` line.
 #[derive(Debug)]
 pub(super) struct Addresses {
     /// By listener, in the order configured.
     pub(super) clients: Vec<(String, SocketAddr)>,
     pub(super) peer: SocketAddr,
     pub(super) admin: Option<SocketAddr>,
-    /// What clients are told, in the same order.
-    pub(super) told: Vec<Endpoint>,
-    /// Where people find the page.
+    /// The advertised endpoints, in the order of `clients`.
+    pub(super) advertised: Vec<Endpoint>,
+    /// The URL of the web UI.
     pub(super) page: Option<String>,
     /// The URL of the schema registry.
     pub(super) schemas: Option<String>,
@@ -121,17 +121,17 @@ pub(super) struct Addresses {
 }
 
 /// Prints the line that scripts wait for.
-pub(super) fn say(node: &Node, addresses: &Addresses) {
+pub(super) fn announce(node: &Node, addresses: &Addresses) {
     let cluster_id = node.image().cluster_id().unwrap_or_default().to_owned();
     let line = addresses.line(node.id().0, &cluster_id);
     tracing::info!("{line}");
-    // Nobody reads it: no reason to stop serving.
+    // A closed standard output is no reason to stop serving.
     let _ = writeln!(std::io::stdout(), "{line}");
     let _ = std::io::stdout().flush();
 }
 
 impl Addresses {
-    /// What is new goes to the end: scripts take the line apart.
+    /// Scripts parse this line, so add new fields at its end.
     fn line(&self, node_id: i32, cluster_id: &str) -> String {
         /// The first listener needs no name.
         fn key(kind: &str, at: usize, name: &str) -> String {
@@ -150,7 +150,7 @@ impl Addresses {
         }
         add("node_id", &node_id);
         add("cluster_id", &cluster_id);
-        for (at, Endpoint { listener, host, port }) in self.told.iter().enumerate() {
+        for (at, Endpoint { listener, host, port }) in self.advertised.iter().enumerate() {
             add(&key("advertised", at, listener), &HostPort { host: host.clone(), port: *port });
         }
         if let Some(page) = &self.page {
@@ -171,9 +171,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_line_tells_where_the_broker_listens_and_what_clients_are_told() {
+    fn the_line_has_bound_and_advertised_addresses() {
         let at = |text: &str| text.parse().unwrap();
-        let told = |listener: &str, host: &str, port| Endpoint {
+        let advertised = |listener: &str, host: &str, port| Endpoint {
             listener: listener.to_owned(),
             host: host.to_owned(),
             port,
@@ -185,7 +185,10 @@ mod tests {
             ],
             peer: at("127.0.0.1:40000"),
             admin: Some(at("127.0.0.1:9644")),
-            told: vec![told("PLAINTEXT", "fd00::7", 9092), told("OUTSIDE", "broker.example", 443)],
+            advertised: vec![
+                advertised("PLAINTEXT", "fd00::7", 9092),
+                advertised("OUTSIDE", "broker.example", 443),
+            ],
             page: Some("http://127.0.0.1:9644/".to_owned()),
             schemas: Some("http://127.0.0.1:8081".to_owned()),
             http: Some("http://127.0.0.1:8082".to_owned()),

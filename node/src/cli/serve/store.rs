@@ -12,27 +12,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// How long the `ready` line waits for the node to learn whose the store is.
-const CLAIM_TIME_MAX: Duration = Duration::from_secs(2);
-const CLAIM_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// How long the `ready` line waits for the node to learn which cluster owns the store.
+const OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(2);
+const OWNERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) fn opener() -> OpenStore {
     Arc::new(highwater_store::open)
 }
 
-/// What the store has said to the settings of the node's file, variables and flags.
+/// The result of checking the object store with the node's static settings (file, variables and flags).
 pub(super) enum StoreCheck {
     /// There is no store, or it fails.
     Unknown,
-    /// Nothing speaks against it.
+    /// The check found no problem.
     Works,
-    /// The settings cannot be right, whatever the store would say.
+    /// The settings are invalid, regardless of the store's state.
     Refused(Box<StoreSettings>, StoreError),
 }
 
 impl StoreCheck {
-    /// Wrong settings end a new node at once. A node with data serves its clients whatever the store does, and reports that later.
-    /// It may have newer settings in its metadata, which go first: see [`StoreCheck::confirm`].
+    /// Invalid settings stop a new node immediately. A node with data serves clients even if the store fails, and
+    /// reports that later. Newer settings in its metadata take precedence: see [`StoreCheck::confirm`].
     pub(super) async fn run(config: &NodeConfig, is_new_node: bool) -> Result<Self, CliError> {
         let Some(settings) = &config.broker.tiering.store else { return Ok(Self::Unknown) };
         let store = match highwater_store::open(settings) {
@@ -46,7 +46,7 @@ impl StoreCheck {
                 return Ok(Self::Refused(Box::new(settings.clone()), error));
             }
         };
-        // Only now: a URL that does not open may be a secret in the wrong place.
+        // Log the URL only after it has opened, because an invalid one may be a misplaced secret.
         tracing::info!(url = settings.url, "checking the object store");
         let Err(error) = try_store(&*store).await else { return Ok(Self::Works) };
         if error.kind == StoreErrorKind::Rejected && !is_in_use(&*store).await {
@@ -72,10 +72,10 @@ impl StoreCheck {
                 };
                 let known = async {
                     while is_unknown() {
-                        sleep(CLAIM_CHECK_INTERVAL).await;
+                        sleep(OWNERSHIP_POLL_INTERVAL).await;
                     }
                 };
-                let _ = timeout(CLAIM_TIME_MAX, known).await;
+                let _ = timeout(OWNERSHIP_TIMEOUT, known).await;
                 Ok(())
             }
             _ => Ok(()),
@@ -83,7 +83,7 @@ impl StoreCheck {
     }
 }
 
-/// Stops in order, so that the cluster still trusts the node's logs when it comes back with the right settings.
+/// Shuts down cleanly, so that the cluster still trusts the node's logs when it restarts with valid settings.
 pub(super) async fn give_up(broker: Broker, refusal: CliError) -> CliError {
     if let Err(error) = broker.shutdown().await {
         tracing::warn!("not everything was closed in order, the next start recovers: {error}");
@@ -91,7 +91,7 @@ pub(super) async fn give_up(broker: Broker, refusal: CliError) -> CliError {
     refusal
 }
 
-/// Whether the settings lead to a store that a cluster uses. If that refuses a write, it is the store that has a fault.
+/// Whether a cluster already uses this store. If so, a rejected write indicates a faulty store, not wrong settings.
 async fn is_in_use(store: &dyn Store) -> bool {
     matches!(timeout(probe::PROBE_TIMEOUT, ownership::newest(store, None)).await, Ok(Ok(Some(_))))
 }

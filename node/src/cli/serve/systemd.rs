@@ -1,25 +1,25 @@
-//! What systemd is told of a service with `Type=notify`: sd_notify(3).
+//! Notifications for a systemd service with `Type=notify`: sd_notify(3).
 //!
-//! Opening logs after a power cut, joining a cluster and handing leadership over may take longer than systemd waits by
-//! default, so it is asked for patience until each is done.
+//! Recovering logs after a power cut, joining a cluster and transferring leadership may exceed systemd's default
+//! timeout, so the node extends the timeout until each is done.
 
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-/// Where to tell it.
+/// The environment variable that names systemd's socket.
 const VARIABLE: &str = "NOTIFY_SOCKET";
 
-/// How often it is asked for patience, and for how much more: it forgives a request or two that came late.
-const ASK_INTERVAL: Duration = Duration::from_secs(10);
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How often the node extends the timeout, and by how much. The margin tolerates a few late requests.
+const EXTENSION_INTERVAL: Duration = Duration::from_secs(10);
+const TIMEOUT_EXTENSION: Duration = Duration::from_secs(60);
 
-/// The service manager, if there is one that wants to know. Cheap to clone; clones are the same.
+/// A handle to the service manager, if it expects notifications. Clones are cheap and share their state.
 #[derive(Clone, Debug)]
 pub(super) struct Systemd {
     socket: Option<Arc<(UnixDatagram, SocketAddr)>>,
-    /// Whether the service starts or stops, which may take its time.
+    /// Whether the service is starting or stopping, and so needs timeout extensions.
     is_busy: Arc<AtomicBool>,
 }
 
@@ -30,29 +30,29 @@ impl Systemd {
         Self { socket, is_busy: Arc::new(AtomicBool::new(true)) }
     }
 
-    /// The service can be used.
+    /// Reports that the service is ready.
     pub(super) fn ready(&self) {
         self.is_busy.store(false, Relaxed);
-        self.tell("READY=1\nSTATUS=Serves clients");
+        self.notify("READY=1\nSTATUS=Serves clients");
     }
 
-    /// The orderly end has begun.
+    /// Reports that a graceful shutdown has started.
     pub(super) fn stopping(&self) {
         self.is_busy.store(true, Relaxed);
-        self.tell(&format!("STOPPING=1\nSTATUS=Hands over and closes its logs\n{}", patience()));
+        self.notify(&format!("STOPPING=1\nSTATUS=Hands over and closes its logs\n{}", extension_message()));
     }
 
-    /// Asks for patience, whenever that is needed, for as long as the process runs.
-    pub(super) async fn ask_for_patience(self) {
+    /// Periodically extends the timeout during startup and shutdown. Runs until the process exits.
+    pub(super) async fn keep_extending_timeout(self) {
         while self.socket.is_some() {
             if self.is_busy.load(Relaxed) {
-                self.tell(&patience());
+                self.notify(&extension_message());
             }
-            tokio::time::sleep(ASK_INTERVAL).await;
+            tokio::time::sleep(EXTENSION_INTERVAL).await;
         }
     }
 
-    fn tell(&self, state: &str) {
+    fn notify(&self, state: &str) {
         let Some((socket, address)) = self.socket.as_deref() else { return };
         if let Err(error) = socket.send_to_addr(state.as_bytes(), address) {
             tracing::warn!(%error, "systemd cannot be told of this service; is NOTIFY_SOCKET right?");
@@ -60,8 +60,8 @@ impl Systemd {
     }
 }
 
-fn patience() -> String {
-    format!("EXTEND_TIMEOUT_USEC={}", PATIENCE.as_micros())
+fn extension_message() -> String {
+    format!("EXTEND_TIMEOUT_USEC={}", TIMEOUT_EXTENSION.as_micros())
 }
 
 fn address(path: &str) -> Option<SocketAddr> {

@@ -7,12 +7,13 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const GRACE: Duration = Duration::from_secs(2);
 /// As timeout(1).
 const TIMED_OUT: u8 = 124;
 
-/// Leads the command's process group, and ends it when its input ends: also after `kill -9` of this process.
+/// A script that leads the command's process group and kills the group when its standard input closes, even after `kill
+/// -9` of this process.
 const WATCHDOG: &str = "trap '' TERM HUP; read _; kill 0; sleep 1; kill -9 0";
 
 /// How the command ended.
@@ -23,7 +24,7 @@ pub(super) enum End {
 }
 
 impl End {
-    /// As a shell would give it.
+    /// The exit code, by the shell's convention.
     pub(super) fn code(self) -> u8 {
         match self {
             Self::Exited(status) => {
@@ -43,13 +44,13 @@ impl fmt::Display for End {
     }
 }
 
-/// Ends with all its processes when it is dropped.
-pub(super) struct Family {
+/// The command and its descendants. Dropping it kills them all.
+pub(super) struct ProcessGroup {
     command: Child,
     watchdog: Option<Child>,
 }
 
-impl Family {
+impl ProcessGroup {
     /// A command that reads the terminal, such as a debugger, has to stay in the terminal's process group.
     pub(super) fn start(mut command: Command, has_terminal: bool) -> Result<Self, CliError> {
         let mut shell = Command::new("/bin/sh");
@@ -76,14 +77,14 @@ impl Family {
     }
 
     async fn exit_within(&mut self, limit: Duration) -> Result<Option<ExitStatus>, CliError> {
-        let began = Instant::now();
-        while self.command.try_wait()?.is_none() && began.elapsed() < limit {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+        let started_at = Instant::now();
+        while self.command.try_wait()?.is_none() && started_at.elapsed() < limit {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(self.command.try_wait()?)
     }
 
-    /// No id here can belong to another process: neither child has been waited for.
+    /// The process ids cannot have been reused, because this signals only children that have not been reaped.
     fn signal(&mut self, signal: ProcessSignal) {
         let _ = match &self.watchdog {
             Some(watchdog) => os::signal_group(watchdog.id(), signal),
@@ -93,7 +94,7 @@ impl Family {
     }
 }
 
-impl Drop for Family {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         self.signal(ProcessSignal::Kill);
         for child in self.watchdog.iter_mut().chain([&mut self.command]) {

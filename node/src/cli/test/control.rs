@@ -49,7 +49,7 @@ const SERVICE_WAIT_MAX: Duration = Duration::from_secs(20);
 
 struct Control {
     cluster: Arc<Cluster>,
-    /// Those that fixtures run. This port starts and kills no process.
+    /// The services that fixtures run. This port never starts or kills a process.
     services: Mutex<SortedMap<u64, Arc<Service>>>,
 }
 
@@ -99,15 +99,15 @@ async fn command(
     Path(name): Path<String>,
     body: Bytes,
 ) -> Result<Response, (StatusCode, String)> {
-    let refusal = |why: &dyn std::fmt::Display| (StatusCode::BAD_REQUEST, format!("{name}: {why}\n"));
+    let refusal = |error: &dyn std::fmt::Display| (StatusCode::BAD_REQUEST, format!("{name}: {error}\n"));
     let fields: Value =
-        serde_json::from_slice(&body).map_err(|why| refusal(&format!("the body is not JSON: {why}")))?;
-    let command = serde_json::from_value(json!({ &name: fields })).map_err(|why| refusal(&why))?;
-    carry_out(&control, command).await.map_err(|why| refusal(&why))
+        serde_json::from_slice(&body).map_err(|error| refusal(&format!("the body is not JSON: {error}")))?;
+    let command = serde_json::from_value(json!({ &name: fields })).map_err(|error| refusal(&error))?;
+    execute(&control, command).await.map_err(|error| refusal(&error))
 }
 
-async fn carry_out(control: &Control, command: Command) -> Result<Response, Error> {
-    let (cluster, answer) = (&*control.cluster, |json: Value| Ok(Json(json).into_response()));
+async fn execute(control: &Control, command: Command) -> Result<Response, Error> {
+    let (cluster, reply) = (&*control.cluster, |json: Value| Ok(Json(json).into_response()));
     let world: &World = cluster;
     match command {
         Command::CreateTopic { name, partitions, settings } => {
@@ -117,7 +117,7 @@ async fn carry_out(control: &Control, command: Command) -> Result<Response, Erro
         }
         Command::Leader { topic, partition } => {
             let node = world.leader(&topic, partition).await?;
-            return answer(json!({ "node": node }));
+            return reply(json!({ "node": node }));
         }
         Command::Kill { node } => world.kill(node)?,
         Command::Restart { node } => world.restart(node).await?,
@@ -132,27 +132,27 @@ async fn carry_out(control: &Control, command: Command) -> Result<Response, Erro
         Command::BeginTest { test } => world.begin_test(&test),
         Command::EndTest { test, failed } => {
             let unmet = world.end_test(&test, failed.unwrap_or(false));
-            return answer(json!({ "unmet": unmet.iter().map(Fault::to_string).collect::<Vec<_>>() }));
+            return reply(json!({ "unmet": unmet.iter().map(Fault::to_string).collect::<Vec<_>>() }));
         }
-        Command::Service {} => return answer(control.add_service()),
+        Command::Service {} => return reply(control.add_service()),
         Command::ServiceWait { id } => {
             let service = control.service(id)?;
-            return answer(
+            return reply(
                 json!({ "kill": tokio::time::timeout(SERVICE_WAIT_MAX, service.doomed()).await.is_ok() }),
             );
         }
         Command::ServiceDied { id } => control.service(id)?.died(),
         Command::ServiceEnd { id } => control.services.lock().remove(&id).iter().for_each(|it| it.withdraw()),
     }
-    answer(json!({}))
+    reply(json!({}))
 }
 
 impl Control {
     fn add_service(&self) -> Value {
         let service = self.cluster.service();
-        let answer = json!({ "id": service.id(), "bootstrap": service.bootstrap() });
+        let reply = json!({ "id": service.id(), "bootstrap": service.bootstrap() });
         self.services.lock().insert(service.id(), Arc::new(service));
-        answer
+        reply
     }
 
     fn service(&self, id: u64) -> Result<Arc<Service>, Error> {

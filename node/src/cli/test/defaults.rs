@@ -15,17 +15,18 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 const KEYS: &str = "nodes, first-node-id, port, topic, env, service, without, keep-going, no-shrink, jobs, timeout, timeline, out, junit, \
                     spare, only, beyond-client-limits, tls, credentials and set";
 
-/// Adds what the project's file says. The flags and the replay file win over it.
+/// Applies the defaults from the project's file. The flags and the replay file take precedence.
 pub(super) fn fill(args: &mut TestArgs, replay: Option<&Setup>) -> Result<(), CliError> {
     let Some(path) = find() else { return Ok(()) };
-    let bad = |why: &dyn std::fmt::Display| CliError::usage(format!("{}: {why}", path.display()));
-    let text =
-        text::read_file(&path, FILE_BYTES_MAX, text::EncodingFallback::Reject).map_err(|why| bad(&why))?;
-    let table: Table = text.parse().map_err(|why| bad(&why))?;
+    let bad = |error: &dyn std::fmt::Display| CliError::usage(format!("{}: {error}", path.display()));
+    let text = text::read_file(&path, FILE_BYTES_MAX, text::EncodingFallback::Reject)
+        .map_err(|error| bad(&error))?;
+    let table: Table = text.parse().map_err(|error| bad(&error))?;
     let typed = args.clone();
     let directory = path.parent().unwrap_or(Path::new(""));
     for (key, value) in &table {
-        take(args, &key.replace('_', "-"), value, directory).map_err(|why| bad(&format!("{key}: {why}")))?;
+        take(args, &key.replace('_', "-"), value, directory)
+            .map_err(|error| bad(&format!("{key}: {error}")))?;
     }
     if let Some(replay) = replay {
         (args.nodes, args.first_node_id) =
@@ -37,7 +38,8 @@ pub(super) fn fill(args: &mut TestArgs, replay: Option<&Setup>) -> Result<(), Cl
     Ok(())
 }
 
-/// In the current directory, or above it within its repository. The file can name programs, so none outside of that counts.
+/// Searches the current directory and its ancestors up to the repository's root. The file can name programs to run, so
+/// one outside the repository is ignored.
 fn find() -> Option<PathBuf> {
     let here = std::env::current_dir().ok()?;
     let levels_to_root = here.ancestors().position(|directory| directory.join(".git").exists()).unwrap_or(0);
@@ -45,10 +47,10 @@ fn find() -> Option<PathBuf> {
     candidates.into_iter().find(|path| path.exists())
 }
 
-/// Lists begin with the file's entries, so that those of the flags override them.
+/// Applies one key of the file. Lists begin with the file's entries, so that the flags override them.
 fn take(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Result<(), String> {
     let path = || Ok::<_, String>(directory.join(scalar(value)?));
-    let selector = |text: &str| text.parse::<Selector>().map_err(|why| why.to_string());
+    let selector = |text: &str| text.parse::<Selector>().map_err(|error| error.to_string());
     match key {
         "nodes" => args.nodes = args.nodes.or(Some(number(value)?)),
         "first-node-id" => args.first_node_id = args.first_node_id.or(Some(number(value)?)),
@@ -72,7 +74,7 @@ fn take(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Resu
         "spare" => prepend(&mut args.spare, &list(value, None)?, selector)?,
         "only" if !args.only.is_empty() => {}
         "only" => prepend(&mut args.only, &list(value, None)?, selector)?,
-        // A service that the flags name is meant in the place of the file's, not beside it.
+        // Services on the command line replace those of the file.
         "service" | "services" if !args.services.is_empty() => {}
         "service" | "services" => {
             let service = |text: &str| Ok(ServiceCommand::parse(text)?.in_directory(directory));
@@ -91,7 +93,7 @@ fn prepend<T>(
     texts: &[String],
     read: impl Fn(&str) -> Result<T, String>,
 ) -> Result<(), String> {
-    let read = |text: &String| read(text).map_err(|why| format!("{text:?}: {why}"));
+    let read = |text: &String| read(text).map_err(|error| format!("{text:?}: {error}"));
     let first = texts.iter().map(read).collect::<Result<Vec<_>, _>>()?;
     all.splice(..0, first);
     Ok(())
@@ -133,7 +135,7 @@ fn scalar(value: &Value) -> Result<String, String> {
 
 fn number<T: FromStr<Err: std::fmt::Display>>(value: &Value) -> Result<T, String> {
     let text = scalar(value)?;
-    text.trim().parse().map_err(|why| format!("{text:?} is not a number that fits: {why}"))
+    text.trim().parse().map_err(|error| format!("{text:?} is not a number that fits: {error}"))
 }
 
 fn switch(value: &Value) -> Result<bool, String> {

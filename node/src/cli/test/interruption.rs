@@ -6,7 +6,7 @@ use std::io;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
-/// Has the number of the signal, once it has come.
+/// Holds the signal's number once it has been received.
 pub(super) struct Interruption(watch::Receiver<Option<i32>>);
 
 impl Interruption {
@@ -31,7 +31,7 @@ impl Interruption {
         Ok(Self(receiver))
     }
 
-    /// As a shell gives it for a process that the signal has ended.
+    /// The shell's exit code for a process that the received signal has terminated.
     pub(super) fn exit_code(&self) -> Option<u8> {
         self.0.borrow().map(|number| 128 + number as u8)
     }

@@ -40,8 +40,8 @@ impl Case {
         Self { name: "the sweep".to_owned(), took: Duration::ZERO, outcome }
     }
 
-    pub(super) fn skipped(name: &str, why: &'static str, took: Duration) -> Self {
-        Self { name: name.to_owned(), took, outcome: Outcome::Skipped(why) }
+    pub(super) fn skipped(name: &str, reason: &'static str, took: Duration) -> Self {
+        Self { name: name.to_owned(), took, outcome: Outcome::Skipped(reason) }
     }
 }
 
@@ -73,7 +73,7 @@ impl fmt::Display for Report<'_> {
             )?;
             match outcome {
                 Outcome::Passed => {}
-                Outcome::Skipped(why) => write!(f, r#"<skipped message="{}"/>"#, Xml(why))?,
+                Outcome::Skipped(reason) => write!(f, r#"<skipped message="{}"/>"#, Xml(reason))?,
                 Outcome::Failed { message, text } => {
                     write!(f, r#"<failure message="{}">{}</failure>"#, Xml(message), Xml(text))?;
                 }

@@ -1,4 +1,4 @@
-//! `highwater test`: runs a command against a fresh cluster, with troubles that can be repeated.
+//! `highwater test`: runs a command against a fresh cluster, with faults that can be repeated.
 
 mod advice;
 mod child;
@@ -40,7 +40,7 @@ use values::Limit;
 use variables::Variable;
 use verdict::{Verdict, quoted};
 
-/// For a run of which nobody knows how long it takes.
+/// The timeout for a run whose normal duration is unknown.
 const FIRST_LIMIT: Duration = Duration::from_secs(3600);
 
 /// Flags of `highwater test`.
@@ -213,7 +213,7 @@ pub(super) fn run(typed: &TestArgs, output: Output) -> Result<ExitCode, CliError
         args,
         limit,
         interruption: interruption.as_ref(),
-        keeps_output: args.seeds.is_some() || output.is_json(),
+        capture_output: args.seeds.is_some() || output.is_json(),
     };
     let (verdict, code, page) = match args.seeds.clone() {
         Some(seeds) => {
@@ -244,11 +244,11 @@ pub(super) fn run(typed: &TestArgs, output: Output) -> Result<ExitCode, CliError
 
 fn once(trials: Trials<'_>, setup: &Setup) -> Result<(Verdict, u8, Option<Page>), CliError> {
     let trial = trials.run(setup)?;
-    let met = trial.all_troubles();
-    let mut unmet: Vec<_> = setup.troubles.iter().filter(|trouble| !met.contains(trouble)).cloned().collect();
+    let met = trial.all_faults();
+    let mut unmet: Vec<_> = setup.troubles.iter().filter(|fault| !met.contains(fault)).cloned().collect();
     unmet.extend(trial.unmet_of_tests());
-    for trouble in &unmet {
-        note(trouble.as_unmet());
+    for fault in &unmet {
+        note(fault.as_unmet());
     }
     let mut verdict = Verdict::of(trials.args, &trial, None, "timeline")?;
     verdict.cases = vec![junit::Case::of("the command", &verdict, trial.took)];

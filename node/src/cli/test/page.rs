@@ -11,14 +11,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
-/// How soon the page moves to another node when its own dies.
+/// How soon the web UI switches to another node when its node dies.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The page, with metrics and health, at one address for the cluster's whole life. It ends when this is dropped.
+/// Serves the web UI, metrics and health at one address for the cluster's lifetime, until it is dropped.
 pub(super) struct Page {
     pub(super) url: String,
     _runtime: Runtime,
-    /// It ends after the page that looks at it.
+    /// Declared last, so that the cluster outlives the web UI.
     cluster: Arc<Cluster>,
 }
 
@@ -37,7 +37,7 @@ impl Page {
         Ok(Self { url, _runtime: runtime, cluster: cluster.clone() })
     }
 
-    /// Returns when the user has seen enough of a failed run's cluster. Ctrl-C ends the whole process.
+    /// Keeps a failed run's cluster until the user presses Enter. Ctrl-C ends the whole process.
     pub(super) fn keep_open(self) -> Result<(), CliError> {
         let (bootstrap, url) = (self.cluster.bootstrap(), &self.url);
         note(format!("the cluster stays at {bootstrap}, and its page at {url}\n  press Enter to end them"));

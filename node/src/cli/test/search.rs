@@ -1,8 +1,8 @@
-//! A sweep: learns what the command does without troubles, and then looks for seeds that make it fail.
+//! A sweep: learns what the command does without faults, and then looks for seeds that make it fail.
 
 use super::CliError;
 use super::junit::Case;
-use super::shrink::{REPLAYS, Shrinker, tell};
+use super::shrink::{REPLAYS, Shrinker, report_trial};
 use super::tally::Tally;
 use super::trial::{Trial, Trials};
 use super::values::Limit;
@@ -20,14 +20,14 @@ use std::time::Duration;
 
 const LIMIT_BASE: Duration = Duration::from_secs(120);
 const LIMIT_FACTOR: u32 = 10;
-/// How many failures are looked at in the hope of one that every replay repeats.
+/// The maximum number of failures to examine in search of one that every replay reproduces.
 const FAILURES_MAX: u32 = 3;
 
 pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result<Verdict, CliError> {
     let args = trials.args;
     note("running the command without faults to learn what it does, and then again to see what is random");
-    let plain = match run_without_troubles(trials, base)? {
-        Ok(plain) => plain,
+    let baseline = match run_without_faults(trials, base)? {
+        Ok(baseline) => baseline,
         Err(failure) => {
             note("the command fails without any fault, so no seed is tried");
             let mut verdict = Verdict::of(args, &failure, None, "timeline")?;
@@ -35,7 +35,7 @@ pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result
             return Ok(verdict);
         }
     };
-    let mut survey = Survey::of(&plain[0].reports, &plain[1].reports);
+    let mut survey = Survey::of(&baseline[0].reports, &baseline[1].reports);
     let misses_services = args.aims_at_services() && !base.only.is_empty() && !survey.has_service();
     if misses_services {
         note("no request is known to come from a service, so faults hit all clients");
@@ -46,10 +46,10 @@ pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result
     if args.beyond_client_limits {
         survey.forget_client_limits();
     }
-    let unmet = plain[0].unmet_of_tests();
-    check_and_warn(trials, &plain[0], &survey)?;
-    let took = plain[0].took.max(plain[1].took);
-    drop(plain);
+    let unmet = baseline[0].unmet_of_tests();
+    check_and_warn(trials, &baseline[0], &survey)?;
+    let took = baseline[0].took.max(baseline[1].took);
+    drop(baseline);
     note(format!(
         "it passes in {:.1} s; trying {}",
         took.as_secs_f32(),
@@ -66,8 +66,8 @@ pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result
     Ok(Verdict { unmet, ..verdict })
 }
 
-/// The inner error is a run that has failed. The runs take turns, since the first may build the tests.
-fn run_without_troubles(trials: Trials<'_>, base: &Setup) -> Result<Result<[Trial; 2], Trial>, CliError> {
+/// The inner error is a failed run. The runs are sequential, since the first may build the tests.
+fn run_without_faults(trials: Trials<'_>, base: &Setup) -> Result<Result<[Trial; 2], Trial>, CliError> {
     let first = trials.run(base)?;
     if !first.has_passed() {
         return Ok(Err(first));
@@ -82,9 +82,9 @@ fn run_without_troubles(trials: Trials<'_>, base: &Setup) -> Result<Result<[Tria
     Ok(Ok([first, second]))
 }
 
-/// Says what would make the sweep test less than its user expects.
-fn check_and_warn(trials: Trials<'_>, plain: &Trial, survey: &Survey) -> Result<(), CliError> {
-    if plain.shown_reports().is_empty() {
+/// Reports conditions under which the sweep would test less than its user expects.
+fn check_and_warn(trials: Trials<'_>, baseline: &Trial, survey: &Survey) -> Result<(), CliError> {
+    if baseline.shown_reports().is_empty() {
         return Err(CliError::new(
             "the command wrote and read no record, so seeds would test nothing\n  \
              its clients must take their address from KAFKA_BOOTSTRAP_SERVERS, or from a variable that --env names, or use --port;\n  \
@@ -99,12 +99,12 @@ fn check_and_warn(trials: Trials<'_>, plain: &Trial, survey: &Survey) -> Result<
         ));
     }
     for selector in trials.args.spare.iter().chain(&trials.args.only) {
-        if !plain.reports.iter().any(|report| report.has_match(selector)) {
+        if !baseline.reports.iter().any(|report| report.has_match(selector)) {
             note(format!("{selector} matches no request; a run with --timeline shows the names"));
         }
     }
-    for trouble in plain.unmet_of_tests() {
-        note(trouble.as_unmet());
+    for fault in baseline.unmet_of_tests() {
+        note(fault.as_unmet());
     }
     if trials.args.aims_at_services() && !survey.has_service() {
         note(
@@ -141,7 +141,7 @@ struct Sweep<'a> {
     without: &'a [String],
 }
 
-/// What a seed came to. The run itself is too large to keep.
+/// The result of one seed. The `Trial` itself is too large to retain.
 struct Outcome {
     seed: u64,
     took: Duration,
@@ -150,7 +150,7 @@ struct Outcome {
 }
 
 impl Sweep<'_> {
-    /// Tries seeds and explains their failures, until one repeats well.
+    /// Tries seeds and shrinks their failures, until one reproduces reliably.
     fn search(&self, mut seeds: Range<u64>) -> Result<Vec<Outcome>, CliError> {
         let (args, mut outcomes) = (self.trials.args, Vec::new());
         for attempt in 1..=FAILURES_MAX {
@@ -182,7 +182,7 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    /// Seeds begin in order, and those under way are finished. So the result does not depend on the number of jobs.
+    /// Seeds start in order, and running ones always finish, so the result does not depend on the number of jobs.
     fn try_seeds(&self, seeds: &Range<u64>) -> Result<Vec<Outcome>, CliError> {
         let (args, next, outcomes) = (self.trials.args, AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
         let job = || {
@@ -222,23 +222,24 @@ impl Sweep<'_> {
         setup.troubles = self.survey.draw(seed, self.without);
         let older = Options { seed: Some(seed), ..self.base.nearest_options() };
         let mut trial = self.trials.run_with(&setup, &older)?;
-        let has_missed = trial.has_passed() && trial.all_troubles().is_empty();
-        if has_missed && setup.troubles.iter().any(|trouble| trouble.nth > 1) {
-            // This run has packed its records into fewer requests than those before. It surely sends a first one.
-            setup.troubles.iter_mut().for_each(|trouble| trouble.nth = 1);
+        let has_missed = trial.has_passed() && trial.all_faults().is_empty();
+        if has_missed && setup.troubles.iter().any(|fault| fault.nth > 1) {
+            // This run batched its records into fewer requests than the baseline. Target the first, which always
+            // exists.
+            setup.troubles.iter_mut().for_each(|fault| fault.nth = 1);
             trial = self.trials.run_with(&setup, &older)?;
         }
-        tell(&format!("seed {seed}"), &trial);
+        report_trial(&format!("seed {seed}"), &trial);
         let verdict = if trial.has_passed() {
             Verdict::of(self.trials.args, &trial, Some(seed), &format!("seed-{seed}"))?
         } else {
-            // At once, so that Ctrl-C loses nothing.
+            // Save immediately, so that Ctrl-C loses nothing.
             self.shrinker(seed).save(&trial, &setup.troubles)?
         };
         if let Some(path) = verdict.replay.as_ref().or(verdict.timeline.as_ref()) {
             note(format!("it is saved as {path}"));
         }
-        Ok(Outcome { seed, took: trial.took, met: trial.all_troubles(), verdict })
+        Ok(Outcome { seed, took: trial.took, met: trial.all_faults(), verdict })
     }
 
     const fn shrinker(&self, seed: u64) -> Shrinker<'_> {
@@ -259,7 +260,7 @@ impl Sweep<'_> {
             cases.push(Case::of(&name, &verdict, took));
             if verdict.passed { seeds_passed += 1 } else { failures.push(verdict) }
         }
-        // The one that repeats best comes first. Otherwise they stay in the order of their seeds.
+        // The most reproducible failure comes first. Ties stay in the order of their seeds.
         failures.sort_by_key(|failure: &Verdict| std::cmp::Reverse(failure.replays_failed));
         let mut failures = failures.into_iter();
         let first = failures.next().unwrap_or(Verdict { passed: seeds_passed > 0, ..Verdict::default() });

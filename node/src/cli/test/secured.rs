@@ -1,4 +1,4 @@
-//! `--tls` and `--login`: a certificate made on the fly, and the settings with which clients get in.
+//! `--tls` and `--login`: a generated certificate, and the settings that clients need to connect.
 
 use super::CliError;
 use crate::cli::secure::files::{jaas_entry, lines};
@@ -30,7 +30,7 @@ pub(super) struct ClientSettings {
 /// Reads the value of `--login`.
 pub(super) fn account(text: &str) -> Result<Account, String> {
     let (user, password) = text.split_once(':').ok_or("write a user, a colon and a password")?;
-    Account::new(user, password).map_err(|why| why.to_string())
+    Account::new(user, password).map_err(|error| error.to_string())
 }
 
 /// Returns what the cluster demands, and what its clients need for it.
@@ -60,12 +60,12 @@ pub(super) fn prepare(has_tls: bool, login: Option<&Account>) -> Result<(Access,
 /// Returns the server's side of TLS, and the certificate of its authority. The keys never leave the memory.
 fn certify() -> Result<(TlsAcceptor, String), CliError> {
     let failed =
-        |why: &dyn std::fmt::Display| CliError::new(format!("--tls: no certificate can be made: {why}"));
+        |error: &dyn std::fmt::Display| CliError::new(format!("--tls: no certificate can be made: {error}"));
     let valid = SystemTime::now() - DAY..SystemTime::now() + 365 * DAY;
-    let (authority, key) = CertificateAuthority::create(valid.clone()).map_err(|why| failed(&why))?;
+    let (authority, key) = CertificateAuthority::create(valid.clone()).map_err(|error| failed(&error))?;
     let own = CertificateAuthority::open(&authority, &key)
         .and_then(|authority| authority.issue("localhost", &HOSTS.map(str::to_owned), valid))
-        .map_err(|why| failed(&why))?;
+        .map_err(|error| failed(&error))?;
     let store = [
         ("ssl.keystore.type", "PEM"),
         ("ssl.keystore.key", &own),
@@ -73,7 +73,7 @@ fn certify() -> Result<(TlsAcceptor, String), CliError> {
     ];
     let store = ConfigMap::from_iter(store.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let tls = TlsContext::load(ListenerSettings::from_static_config(&store, ""), TlsRole::Listener)
-        .map_err(|why| failed(&why))?;
+        .map_err(|error| failed(&error))?;
     let acceptor = TlsAcceptor(Arc::new(move |stream| {
         let mut socket = MaybeTlsStream::accept(tls.clone(), stream);
         Box::pin(async move {
@@ -107,7 +107,7 @@ impl ClientSettings {
         set(&mut self.java, "sasl.jaas.config", &entry);
     }
 
-    /// Each setting as a variable, and each dialect as a file.
+    /// Exports each setting as a variable, and writes configuration files for Java and librdkafka.
     fn fill_variables(&mut self) -> Result<(), CliError> {
         for (prefix, settings) in [("HIGHWATER_", &self.librdkafka), ("SPRING_KAFKA_PROPERTIES_", &self.java)]
         {

@@ -3,7 +3,7 @@
 use super::page::Page;
 use super::secured::ClientSettings;
 use super::{CliError, control, variables};
-use crate::cli::serve::Ends;
+use crate::cli::serve::ShutdownSignals;
 use highwater_command_support::output::json_line;
 use highwater_test::{Cluster, Setup};
 use serde_json::json;
@@ -21,7 +21,7 @@ pub(super) fn run(setup: Setup, clients: &ClientSettings) -> Result<(), CliError
     let (ended, input) = oneshot::channel();
     std::thread::Builder::new().spawn(|| ended.send(io::copy(&mut io::stdin(), &mut io::sink())))?;
     control::serve(&cluster, async |url| {
-        let mut ends = Ends::hear(true, Some(parent))?;
+        let mut shutdown_signals = ShutdownSignals::install(true, Some(parent))?;
         let mut variables = clients.variables.clone();
         variables.extend(variables::of_http_ports(&cluster));
         let ready = json!({
@@ -38,7 +38,7 @@ pub(super) fn run(setup: Setup, clients: &ClientSettings) -> Result<(), CliError
         tokio::select! {
             biased;
             _ = input => Ok(()),
-            _ = ends.next() => Ok(()),
+            _ = shutdown_signals.next() => Ok(()),
         }
     })
 }

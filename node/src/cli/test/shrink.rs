@@ -1,4 +1,4 @@
-//! Leaves out the troubles of a failure until each of the rest is needed, and saves the failure after every step.
+//! Shrinks a failure to a minimal set of faults, and saves it after every step.
 
 use super::CliError;
 use super::trial::{Trial, Trials};
@@ -7,7 +7,7 @@ use highwater_command_support::output::note;
 use highwater_operations::words::count;
 use highwater_test::{Fault, Setup};
 
-/// How often the result is replayed, to tell how well it repeats.
+/// The number of replays that measure how reproducible the result is.
 pub(super) const REPLAYS: u32 = 3;
 
 pub(super) struct Shrinker<'a> {
@@ -17,11 +17,11 @@ pub(super) struct Shrinker<'a> {
 }
 
 impl Shrinker<'_> {
-    /// Saves a failed run with its replay file. `planned` are the troubles with which it began.
+    /// Saves a failed run with its replay file. `planned` are the faults with which it began.
     pub(super) fn save(&self, trial: &Trial, planned: &[Fault]) -> Result<Verdict, CliError> {
-        // A cluster that was killed with its test has not told which of them happened.
-        let troubles = if trial.reports_lost > 0 { planned.to_vec() } else { trial.troubles() };
-        Verdict::with_replay(self.trials.args, trial, self.seed, &self.setup(troubles))
+        // A cluster that was killed with its test has not reported which faults fired.
+        let faults = if trial.reports_lost > 0 { planned.to_vec() } else { trial.faults() };
+        Verdict::with_replay(self.trials.args, trial, self.seed, &self.setup(faults))
     }
 
     /// After an error, `failure` still agrees with its saved files.
@@ -37,53 +37,54 @@ impl Shrinker<'_> {
                 *failure = self.save(&trial, &fewer)?;
                 Ok::<_, CliError>(Some(failure.troubles.clone()))
             };
-            // Troubles of other tests are hardly ever needed, and a large suite has many.
+            // Faults of other tests are hardly ever needed, and a large suite has many.
             let is_near = |fault: &&Fault| fault.test.as_ref().is_none_or(|test| tests.first() == Some(test));
             let near: Vec<_> = all.iter().filter(is_near).cloned().collect();
             let smaller = if (1..all.len()).contains(&near.len()) { still_fails(near)? } else { None };
-            fewest(smaller.unwrap_or(all), still_fails)?;
+            minimize(smaller.unwrap_or(all), still_fails)?;
         }
         let (replay, mut replays_failed) = (self.setup(failure.troubles.clone()), 0);
         for _ in 0..REPLAYS {
             let again = self.trials.run(&replay)?;
-            tell("a replay", &again);
+            report_trial("a replay", &again);
             replays_failed += u32::from(!again.has_passed());
         }
         failure.replays_failed = Some(replays_failed);
         // Something else may have broken since the sweep began, such as a database.
         if replays_failed == REPLAYS {
-            let plain = self.trials.run(&self.setup(Vec::new()))?;
-            tell("a control run", &plain);
-            failure.fails_without_faults = !plain.has_passed();
+            let baseline = self.trials.run(&self.setup(Vec::new()))?;
+            report_trial("a control run", &baseline);
+            failure.fails_without_faults = !baseline.has_passed();
         }
         Ok(())
     }
 
-    /// One failure may be luck, and would leave a replay that seldom fails. A failure of other tests is another failure.
-    fn fails_twice(&self, troubles: &[Fault], tests: &[String]) -> Result<Option<Trial>, CliError> {
-        let setup = self.setup(troubles.to_vec());
+    /// A single failure may be chance, and would yield a replay that seldom fails. Failures of other tests do not
+    /// count.
+    fn fails_twice(&self, faults: &[Fault], tests: &[String]) -> Result<Option<Trial>, CliError> {
+        let setup = self.setup(faults.to_vec());
         let fails = || {
             let trial = self.trials.run(&setup)?;
-            tell("a part", &trial);
+            report_trial("a part", &trial);
             let is_same = tests.is_empty() || trial.failed_tests().iter().any(|test| tests.contains(test));
-            let had_trouble = trial.reports_lost > 0 || !trial.troubles().is_empty();
-            Ok((!trial.has_passed() && is_same && had_trouble).then_some(trial))
+            let had_fault = trial.reports_lost > 0 || !trial.faults().is_empty();
+            Ok((!trial.has_passed() && is_same && had_fault).then_some(trial))
         };
         if fails()?.is_some() { fails() } else { Ok(None) }
     }
 
-    fn setup(&self, troubles: Vec<Fault>) -> Setup {
+    fn setup(&self, faults: Vec<Fault>) -> Setup {
         let mut setup = self.base.clone();
-        setup.troubles = troubles;
+        setup.troubles = faults;
         setup.timeout_ms =
             self.trials.limit.time().map(|time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX) as u64);
         setup
     }
 }
 
-/// Leaves out halves, then quarters, and at last single ones, until none can be left out. `still_fails` answers with those of its
-/// argument that the failure has used.
-fn fewest<T: Clone, E>(
+/// Removes halves, then quarters, and finally single elements, until none can be removed. `still_fails` returns the
+/// elements that the failure used, or `None` if the run no longer fails.
+fn minimize<T: Clone, E>(
     mut needed: Vec<T>,
     mut still_fails: impl FnMut(Vec<T>) -> Result<Option<Vec<T>>, E>,
 ) -> Result<Vec<T>, E> {
@@ -106,21 +107,21 @@ fn fewest<T: Clone, E>(
     }
 }
 
-pub(super) fn tell(what: &str, trial: &Trial) {
+pub(super) fn report_trial(what: &str, trial: &Trial) {
     let outcome = if trial.has_passed() { "passes" } else { "fails" };
-    let troubles = match trial.all_troubles().len() {
+    let faults = match trial.all_faults().len() {
         0 => "without meeting a fault".to_owned(),
         many => format!("with {}", count(many as u64, "fault", "faults")),
     };
-    note(format!("{what} {outcome} {troubles} ({:.1} s)", trial.took.as_secs_f32()));
+    note(format!("{what} {outcome} {faults} ({:.1} s)", trial.took.as_secs_f32()));
 }
 
 #[cfg(test)]
 mod tests {
-    use super::fewest;
+    use super::minimize;
 
     fn shrunk(count: u32, fails: impl Fn(&[u32]) -> bool) -> Vec<u32> {
-        fewest((0..count).collect(), |fewer| Ok::<_, ()>(fails(&fewer).then_some(fewer))).unwrap()
+        minimize((0..count).collect(), |fewer| Ok::<_, ()>(fails(&fewer).then_some(fewer))).unwrap()
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! `--service`: runs a service beside the command, kills it when a trouble says so, and starts it again.
+//! `--service`: runs a service alongside the command, kills it when a fault requires that, and restarts it.
 
 use super::CliError;
-use super::child::{End, Family};
+use super::child::{End, ProcessGroup};
 use super::variables::{self, Variable};
 use highwater_command_support::output::note;
 use highwater_operations::words::count;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Between a failure of the service and its next start.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
-/// A shell ends so if it cannot find or run its command. Another start would not help.
+/// The shell's exit codes if it cannot run or find the command. A restart would not help.
 const CANNOT_RUN: [u8; 2] = [126, 127];
 
 /// A line for the shell.
@@ -45,7 +45,7 @@ impl fmt::Display for ServiceCommand {
     }
 }
 
-/// How a service has ended by itself during one run.
+/// Records the exits of a service that no fault caused, during one run.
 #[derive(Clone, Default)]
 pub(super) struct Exits {
     crashes: Cell<u64>,
@@ -71,11 +71,11 @@ impl Exits {
 pub(super) struct Supervisor<'a> {
     pub(super) command: &'a ServiceCommand,
     pub(super) variables: &'a [Variable],
-    /// What the command under test has in its environment, too.
+    /// The variables that the service shares with the command under test.
     pub(super) environment: &'a [(String, String)],
     pub(super) service: Service,
     pub(super) exits: &'a Exits,
-    /// Without it, the service writes where this process does.
+    /// If `None`, the service inherits this process's output.
     pub(super) output: Option<&'a File>,
 }
 
@@ -83,7 +83,7 @@ impl Supervisor<'_> {
     /// Returns only if the service cannot be started. Dropping the future kills the service.
     pub(super) async fn run(self) -> CliError {
         loop {
-            match self.one_life().await {
+            match self.run_once().await {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) => return error,
@@ -94,26 +94,26 @@ impl Supervisor<'_> {
         std::future::pending().await
     }
 
-    /// Returns whether the service is to start again.
-    async fn one_life(&self) -> Result<bool, CliError> {
-        let mut family = Family::start(self.shell()?, false)?;
+    /// Runs the service until it exits or is killed. Returns whether to restart it.
+    async fn run_once(&self) -> Result<bool, CliError> {
+        let mut processes = ProcessGroup::start(self.shell()?, false)?;
         let end = tokio::select! {
             biased;
             () = self.service.doomed() => None,
-            end = family.wait(None) => Some(end?),
+            end = processes.wait(None) => Some(end?),
         };
-        drop(family);
+        drop(processes);
         if end.is_some_and(|end| end.code() == 0) {
             self.exits.has_finished.set(true);
             return Ok(false);
         }
         self.service.died();
         match end {
-            None => self.tell("is killed by a fault, and starts again"),
+            None => self.report("is killed by a fault, and starts again"),
             Some(end) if CANNOT_RUN.contains(&end.code()) => return Err(self.cannot_run(end)),
             Some(end) => {
                 self.exits.crashes.set(self.exits.crashes.get() + 1);
-                self.tell(&format!("has failed with {end}, and starts again"));
+                self.report(&format!("has failed with {end}, and starts again"));
                 tokio::time::sleep(RESTART_PAUSE).await;
             }
         }
@@ -137,7 +137,7 @@ impl Supervisor<'_> {
         CliError::usage(format!("the shell cannot find or run the service `{}` ({end})", self.command))
     }
 
-    fn tell(&self, what: &str) {
+    fn report(&self, what: &str) {
         let text = format!("the service `{}` {what}", self.command);
         match self.output {
             // The same file has the service's output, so a full disk shows there.

@@ -11,25 +11,25 @@ const NAMES_SHOWN: usize = 5;
 
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Tally {
-    /// How many troubles of each kind happened.
+    /// How many faults of each kind happened.
     troubles: SortedMap<&'static str, u64>,
     /// Empty if the command does not say where its tests begin, or has only one.
-    tests: Reach,
+    tests: Coverage,
     tests_without_requests: usize,
-    topics: Reach,
-    groups: Reach,
+    topics: Coverage,
+    groups: Coverage,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
-struct Reach {
+struct Coverage {
     all: usize,
     without_trouble: Vec<String>,
 }
 
-impl Reach {
-    fn add(&mut self, name: String, has_met_trouble: bool) {
+impl Coverage {
+    fn add(&mut self, name: String, has_fault: bool) {
         self.all += 1;
-        if !has_met_trouble {
+        if !has_fault {
             self.without_trouble.push(name);
         }
     }
@@ -57,7 +57,8 @@ impl Tally {
             tests_met.extend(fault.test.as_deref());
             subjects_met.extend(Subject::of(fault));
         }
-        let (mut tests, mut topics, mut groups) = (Reach::default(), Reach::default(), Reach::default());
+        let (mut tests, mut topics, mut groups) =
+            (Coverage::default(), Coverage::default(), Coverage::default());
         for test in survey.tests() {
             tests.add(test.to_owned(), tests_met.contains(test));
         }
@@ -66,8 +67,8 @@ impl Tally {
                 .test
                 .as_ref()
                 .map_or(subject.name.clone(), |test| format!("{} in {test}", subject.name));
-            let reach = if subject.is_group { &mut groups } else { &mut topics };
-            reach.add(name, subjects_met.contains(&subject));
+            let coverage = if subject.is_group { &mut groups } else { &mut topics };
+            coverage.add(name, subjects_met.contains(&subject));
         }
         Self { troubles, tests, tests_without_requests: survey.tests_without_requests, topics, groups }
     }

@@ -1,6 +1,6 @@
 //! One run of the command against one fresh cluster.
 
-use super::child::{End, Family};
+use super::child::{End, ProcessGroup};
 use super::interruption::Interruption;
 use super::page::Page;
 use super::supervisor::{Exits, Supervisor};
@@ -29,8 +29,8 @@ pub(super) struct Trials<'a> {
     pub(super) limit: Limit,
     /// Only a sweep has one.
     pub(super) interruption: Option<&'a Interruption>,
-    /// If not, the command has this process's input and output.
-    pub(super) keeps_output: bool,
+    /// Whether to capture the command's output. Otherwise it inherits this process's standard streams.
+    pub(super) capture_output: bool,
 }
 
 pub(super) struct Trial {
@@ -39,7 +39,7 @@ pub(super) struct Trial {
     pub(super) output: Option<String>,
     /// What may explain a silent `--service`, in sentences.
     pub(super) service_notes: Vec<String>,
-    /// Of our cluster, and of those that the command has started for itself.
+    /// The reports of the runner's cluster, and of the clusters that the command started itself.
     pub(super) reports: Vec<Report>,
     /// How many clusters were killed before they could report.
     pub(super) reports_lost: usize,
@@ -68,7 +68,7 @@ impl Trials<'_> {
     /// Clusters that the command starts with release 547a25a of our packages get `older`.
     pub(super) fn run_with(&self, setup: &Setup, older: &Options) -> Result<Trial, CliError> {
         self.check_interruption()?;
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut cluster = Cluster::start_from(setup.clone()).map_err(CliError::new)?;
         cluster.keep_quiet();
         let cluster = Arc::new(cluster);
@@ -82,7 +82,7 @@ impl Trials<'_> {
             for_fixtures.only.clear();
         }
         let collector = Collector::start(&for_fixtures, older).map_err(CliError::new)?;
-        let output = self.keeps_output.then(tempfile::tempfile).transpose()?;
+        let output = self.capture_output.then(tempfile::tempfile).transpose()?;
         let addresses = collector.variables().map(|(name, address)| (name.to_owned(), address.to_string()));
         let exits = vec![Exits::default(); self.args.services.len()];
         let (end, (mut reports, reports_lost)) = control::serve(&cluster, async |url| {
@@ -90,7 +90,8 @@ impl Trials<'_> {
             environment.extend(self.args.client_variables.clone());
             environment.extend(variables::of_http_ports(&cluster));
             environment.push(("HIGHWATER_TEST_URL".to_owned(), url));
-            let (end, _family) = self.run_processes(&cluster, &environment, &exits, output.as_ref()).await?;
+            let (end, _processes) =
+                self.run_processes(&cluster, &environment, &exits, output.as_ref()).await?;
             // The command's other processes are killed only after their clusters have reported.
             Ok((end, collector.finish()))
         })?;
@@ -107,7 +108,7 @@ impl Trials<'_> {
         if has_own_clusters && !self.args.services.is_empty() {
             service_notes.push(OTHER_CLUSTER.to_owned());
         }
-        Ok(Trial { end, took: began.elapsed(), output, service_notes, reports, reports_lost, page })
+        Ok(Trial { end, took: started_at.elapsed(), output, service_notes, reports, reports_lost, page })
     }
 
     async fn run_processes(
@@ -116,7 +117,7 @@ impl Trials<'_> {
         environment: &[(String, String)],
         exits: &[Exits],
         output: Option<&File>,
-    ) -> Result<(End, Family), CliError> {
+    ) -> Result<(End, ProcessGroup), CliError> {
         let args = self.args;
         let mut command = Command::new(&args.command[0]);
         command.args(&args.command[1..]).envs(environment.iter().cloned());
@@ -132,7 +133,7 @@ impl Trials<'_> {
             )
         };
         let supervisors: Vec<_> = args.services.iter().zip(exits).map(supervise).collect();
-        let mut family = Family::start(command, output.is_none() && io::stdin().is_terminal())?;
+        let mut processes = ProcessGroup::start(command, output.is_none() && io::stdin().is_terminal())?;
         let interrupted = async {
             match self.interruption {
                 Some(interruption) => interruption.wait().await,
@@ -141,12 +142,12 @@ impl Trials<'_> {
         };
         let end = tokio::select! {
             biased;
-            () = interrupted => family.wait(Some(Duration::ZERO)).await,
+            () = interrupted => processes.wait(Some(Duration::ZERO)).await,
             (error, ..) = async { select_all(supervisors).await }, if !args.services.is_empty() => Err(error),
-            end = family.wait(self.limit.time()) => end,
+            end = processes.wait(self.limit.time()) => end,
         };
         self.check_interruption()?;
-        Ok((end?, family))
+        Ok((end?, processes))
     }
 }
 
@@ -155,14 +156,14 @@ impl Trial {
         self.end.code() == 0
     }
 
-    /// The tests that have said that they failed. A run that passes has none, also if a test needed a second try.
+    /// The tests that reported a failure. Empty if the run passed, even if a test needed a retry.
     pub(super) fn failed_tests(&self) -> Vec<String> {
         let reports = self.reports.iter().filter(|_| !self.has_passed());
         let all: SortedSet<_> = reports.flat_map(|report| &report.failed_tests).collect();
         all.into_iter().cloned().collect()
     }
 
-    /// The reports of the clusters that were used. If tests have said that they failed, only theirs.
+    /// The reports of the clusters that were used. If tests reported failures, only those of their clusters.
     pub(super) fn shown_reports(&self) -> Vec<&Report> {
         let used = || self.reports.iter().filter(|report| report.has_requests());
         let of_failures: Vec<_> =
@@ -170,12 +171,12 @@ impl Trial {
         if of_failures.is_empty() { used().collect() } else { of_failures }
     }
 
-    /// The troubles that happened in the [shown](Self::shown_reports) clusters.
-    pub(super) fn troubles(&self) -> Vec<Fault> {
-        once_each(self.shown_reports().into_iter().flat_map(|report| &report.met))
+    /// The faults that happened in the [shown](Self::shown_reports) clusters.
+    pub(super) fn faults(&self) -> Vec<Fault> {
+        deduplicate(self.shown_reports().into_iter().flat_map(|report| &report.met))
     }
 
-    /// The findings of the shown clusters, without those of tests that have passed beside a failed one.
+    /// The findings of the shown clusters. If some tests failed, omits the findings of those that passed.
     pub(super) fn findings_of_failure(&self) -> Vec<Finding> {
         let failed_tests = self.failed_tests();
         let mut findings = Vec::new();
@@ -193,18 +194,18 @@ impl Trial {
         all.min_by_key(|it| it.cause).cloned().unwrap_or_default()
     }
 
-    /// The troubles that happened in any cluster.
-    pub(super) fn all_troubles(&self) -> Vec<Fault> {
-        once_each(self.reports.iter().flat_map(|report| &report.met))
+    /// The faults that happened in any cluster.
+    pub(super) fn all_faults(&self) -> Vec<Fault> {
+        deduplicate(self.reports.iter().flat_map(|report| &report.met))
     }
 
-    /// The troubles that tests have set themselves, and that met no request.
+    /// The faults that tests injected themselves and that matched no request.
     pub(super) fn unmet_of_tests(&self) -> Vec<Fault> {
-        once_each(self.reports.iter().flat_map(|report| &report.unmet))
+        deduplicate(self.reports.iter().flat_map(|report| &report.unmet))
     }
 }
 
-fn once_each<'a>(faults: impl Iterator<Item = &'a Fault>) -> Vec<Fault> {
+fn deduplicate<'a>(faults: impl Iterator<Item = &'a Fault>) -> Vec<Fault> {
     let mut seen = SortedSet::new();
     faults.filter(|fault| seen.insert(*fault)).cloned().collect()
 }

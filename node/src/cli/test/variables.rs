@@ -4,10 +4,10 @@ use highwater_test::Cluster;
 use std::fmt;
 use std::process::Command;
 
-/// Ours; Quarkus and Micronaut; Spring Boot; a habit of services in Node.js and Go.
+/// The bootstrap variables of Highwater, Quarkus and Micronaut, Spring Boot, and many Node.js and Go services.
 const USUAL: [&str; 4] =
     ["HIGHWATER_BOOTSTRAP", "KAFKA_BOOTSTRAP_SERVERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS", "KAFKA_BROKERS"];
-/// The schema registry: a habit of most projects; Spring Boot.
+/// The schema registry's variables: the conventional one, and Spring Boot's.
 const SCHEMA_REGISTRY: [&str; 2] = ["SCHEMA_REGISTRY_URL", "SPRING_KAFKA_PROPERTIES_SCHEMA_REGISTRY_URL"];
 /// Records over HTTP. A broker would take a name with `KAFKA_` or `HIGHWATER_` for one of its settings.
 const REST_PROXY: &str = "REST_PROXY_URL";

@@ -22,10 +22,10 @@ pub(super) struct Verdict {
     pub(super) passed: bool,
     /// Whether a signal has ended the sweep early.
     pub(super) interrupted: bool,
-    /// Only those in which a trouble happened.
+    /// Counts only seeds in which a fault fired.
     pub(super) seeds_passed: u64,
     pub(super) seeds_without_trouble: Vec<u64>,
-    /// The first that fails, or a later one whose replays fail more often.
+    /// The first failing seed, or a later one whose replays fail more often.
     pub(super) seed: Option<u64>,
     pub(super) end: Option<String>,
     pub(super) failed_tests: Vec<String>,
@@ -33,7 +33,7 @@ pub(super) struct Verdict {
     #[serde(skip)]
     pub(super) service_notes: Vec<String>,
     pub(super) troubles: Vec<Fault>,
-    /// The troubles of the replay file or of tests that met no request.
+    /// The faults of the replay file or of tests that met no request.
     pub(super) unmet: Vec<Fault>,
     pub(super) findings: Vec<Finding>,
     #[serde(skip)]
@@ -56,7 +56,7 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    /// Saves the files of a run under `name`, if they are wanted.
+    /// Builds a run's verdict. Saves its files under `name` if it failed or `--timeline` is set.
     pub(super) fn of(
         args: &TestArgs,
         trial: &Trial,
@@ -101,7 +101,7 @@ impl Verdict {
             failed_tests: trial.failed_tests(),
             last_lines: last_lines.iter().map(|line| (*line).to_owned()).collect(),
             service_notes: trial.service_notes.clone(),
-            troubles: trial.troubles(),
+            troubles: trial.faults(),
             diagnosis: (!trial.has_passed()).then(|| trial.diagnosis()),
             findings_of_failure: trial.findings_of_failure(),
             findings: trial.shown_reports().iter().flat_map(|it| it.timeline.findings.clone()).collect(),
@@ -133,10 +133,10 @@ impl Verdict {
         Ok(())
     }
 
-    /// Whether a trouble can have met a test that failed.
-    fn is_near_failure(&self, trouble: &Fault) -> bool {
+    /// Whether the fault may have affected a failed test.
+    fn is_near_failure(&self, fault: &Fault) -> bool {
         self.failed_tests.is_empty()
-            || trouble.test.as_ref().is_none_or(|test| self.failed_tests.contains(test))
+            || fault.test.as_ref().is_none_or(|test| self.failed_tests.contains(test))
     }
 
     fn write_paths(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -192,8 +192,8 @@ impl fmt::Display for Failure<'_> {
         }
         write_some(f, "Failed: ", &verdict.failed_tests)?;
         if let Some(failed) = verdict.replays_failed {
-            let doubt = if failed < REPLAYS { " The failure also depends on timing." } else { "" };
-            writeln!(f, "{failed} of {REPLAYS} replays fail.{doubt}")?;
+            let caveat = if failed < REPLAYS { " The failure also depends on timing." } else { "" };
+            writeln!(f, "{failed} of {REPLAYS} replays fail.{caveat}")?;
         }
         if verdict.fails_without_faults {
             writeln!(
@@ -208,7 +208,7 @@ impl fmt::Display for Failure<'_> {
             }
         }
         write_some(f, "", &verdict.service_notes)?;
-        // A hint about the service's mistake must not stand beside an excuse for it.
+        // Do not suggest disabling the fault if a hint points at a bug in the service.
         let has_hint = verdict.findings_of_failure.iter().any(|finding| !finding.hint.is_empty());
         if !has_hint && near.iter().any(|it| it.kind() == REFUSE_FOR_GOOD) {
             writeln!(
@@ -264,7 +264,7 @@ fn failed_output(trial: &Trial) -> Option<&String> {
 
 fn save(args: &TestArgs, name: &str, text: &str) -> Result<String, CliError> {
     let path = args.out().join(name);
-    // Ctrl-C must not leave half of a file in the place of a whole one.
+    // Write atomically, so that Ctrl-C cannot replace a complete file with a partial one.
     let unfinished = args.out().join(format!(".{name}.new"));
     let written = fs::create_dir_all(args.out())
         .and_then(|()| fs::write(&unfinished, text))
