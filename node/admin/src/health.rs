@@ -1,4 +1,4 @@
-//! Whether clients should be sent here, and whether the next broker may be restarted.
+//! The readiness and sync probes: whether this node can serve clients, and whether the next broker may restart.
 
 use crate::page::Viewer;
 use crate::{Running, Stage};
@@ -11,46 +11,47 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// How long other brokers may take to say whether they have room. Whoever asks for our health waits for it.
-const ROOM_ANSWER_MAX: Duration = Duration::from_millis(800);
+/// Timeout of the query for another broker's free space. The readiness probe waits for this query.
+const FREE_SPACE_QUERY_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// `Ok` if clients can use this node, else the reason for an operator.
+/// Returns `Ok` if clients can use this node, or else the reason for an operator.
 ///
-/// A partition that cannot be used is no reason: the others can, and whoever takes the node out of service takes them
-/// away, too. [`sync`] and the metrics tell of it.
+/// An unavailable partition does not fail the probe, because taking the node out of service would also remove its other
+/// partitions. [`sync`] and the metrics report such a partition.
 pub(crate) fn readiness(stage: &Stage) -> Result<(), String> {
     match stage {
         Stage::Starting => Err("starting: logs are being opened".to_owned()),
         Stage::Joining(Running { node, .. }) => {
-            let why = no_controller(node).filter(|_| node.controller().staleness().is_some());
-            let why = why.map_or_else(String::new, |why| format!("; {why}"));
-            Err(format!("starting: the cluster has not let this node in yet{why}"))
+            let reason = no_controller(node).filter(|_| node.controller().staleness().is_some());
+            let reason = reason.map_or_else(String::new, |reason| format!("; {reason}"));
+            Err(format!("starting: the cluster has not let this node in yet{reason}"))
         }
         Stage::Ready(Running { node, .. }) => match node.halt_reason() {
-            Some(why) => Err(why),
+            Some(reason) => Err(reason),
             None => membership(node),
         },
         Stage::Stopping => Err("shutting down".to_owned()),
     }
 }
 
-/// As [`readiness`], and `Err` also if this broker's disk is full while another one takes records.
+/// Like [`readiness`], but also fails if this broker's disk is full while another broker accepts records.
 ///
-/// If none does, sending clients elsewhere would only take away what can still be read here.
+/// If no broker accepts records, redirecting clients would only prevent reads from this one.
 pub(crate) async fn service(stage: &Stage) -> Result<(), String> {
     readiness(stage)?;
     let Stage::Ready(Running { node, viewer, .. }) = stage else { return Ok(()) };
-    let takes_records = !node.roles().broker || node.data_dir().spare_space().has_free_space();
-    if takes_records || !has_room_elsewhere(node, viewer).await {
+    let accepts_records = !node.roles().broker || node.data_dir().spare_space().has_free_space();
+    if accepts_records || !has_free_space_elsewhere(node, viewer).await {
         return Ok(());
     }
     Err("the disk is full: this broker takes no records, and others do".to_owned())
 }
 
-/// Why HTTP clients should go elsewhere. Their port can refuse while Kafka clients are served, and needs no room on this disk.
+/// Returns the reason why this node cannot serve HTTP clients. The HTTP port can reject requests while the node serves
+/// Kafka clients, and it needs no free space on the local disk.
 pub(crate) fn http_obstacle(stage: &Stage) -> Option<String> {
-    if let Err(why) = readiness(stage) {
-        return Some(why);
+    if let Err(reason) = readiness(stage) {
+        return Some(reason);
     }
     let Stage::Ready(Running { node, .. }) = stage else { return None };
     if node.counters().http().is_none() {
@@ -60,19 +61,20 @@ pub(crate) fn http_obstacle(stage: &Stage) -> Option<String> {
     Some(format!("broker {broker} checks ACLs: set authorizer.class.name here, too"))
 }
 
-async fn has_room_elsewhere(node: &Node, viewer: &Viewer) -> bool {
+async fn has_free_space_elsewhere(node: &Node, viewer: &Viewer) -> bool {
     let Ok(client) = viewer.client() else { return false };
     let spare_bytes = SpareBytes::from_config(&node.broker_config());
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     let image = node.image();
     let others =
         image.brokers().filter(|(id, broker)| *id != node.id() && broker.state == BrokerState::Active);
     for (id, _) in others {
         let client = client.clone();
-        asked.spawn(async move {
+        requests.spawn(async move {
             let request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
-            let answer = timeout(ROOM_ANSWER_MAX, client.send_to(id, &request)).await.ok()?.ok()?;
-            let dir = answer.results.into_iter().next()?;
+            let response =
+                timeout(FREE_SPACE_QUERY_TIMEOUT, client.send_to(id, &request)).await.ok()?.ok()?;
+            let dir = response.results.into_iter().next()?;
             let bytes = |bytes| u64::try_from(bytes).ok();
             Some(
                 spare_bytes.can_fit_into(Space {
@@ -82,8 +84,8 @@ async fn has_room_elsewhere(node: &Node, viewer: &Viewer) -> bool {
             )
         });
     }
-    while let Some(answer) = asked.join_next().await {
-        if matches!(answer, Ok(Some(true))) {
+    while let Some(response) = requests.join_next().await {
+        if matches!(response, Ok(Some(true))) {
             return true;
         }
     }
@@ -99,10 +101,10 @@ fn no_controller(node: &Node) -> Option<String> {
     if stale.is_none() && node.controller().active_controller().is_some() {
         return None;
     }
-    let heard = stale.map_or_else(String::new, |silence| {
+    let staleness_note = stale.map_or_else(String::new, |silence| {
         format!(", and nothing was heard of one for {} s", silence.as_secs())
     });
-    let why = match node.peers().foreign_cluster_id() {
+    let reason = match node.peers().foreign_cluster_id() {
         Some(other) => {
             let own = node.data_dir().cluster_id().unwrap_or_default();
             format!(
@@ -111,19 +113,19 @@ fn no_controller(node: &Node) -> Option<String> {
         }
         None => "is this node cut off, or is a majority of the controllers down?".to_owned(),
     };
-    Some(format!("no active controller is known{heard}: {why}"))
+    Some(format!("no active controller is known{staleness_note}: {reason}"))
 }
 
-/// Whether the cluster counts on the node, and the node knows the cluster.
+/// Checks that the node knows an active controller and, if it is a broker, that its registration is active.
 fn membership(node: &Node) -> Result<(), String> {
-    if let Some(why) = no_controller(node) {
-        return Err(why);
+    if let Some(reason) = no_controller(node) {
+        return Err(reason);
     }
     match node.membership().registration_state() {
         _ if !node.roles().broker => Ok(()),
         RegistrationState::Active => Ok(()),
-        RegistrationState::Rejected(why) => {
-            Err(format!("the controller refuses to register this broker: {why}"))
+        RegistrationState::Rejected(reason) => {
+            Err(format!("the controller refuses to register this broker: {reason}"))
         }
         RegistrationState::Unregistered => {
             Err("an operator has taken this broker out of the cluster".to_owned())
@@ -135,8 +137,8 @@ fn membership(node: &Node) -> Result<(), String> {
     }
 }
 
-/// `Ok` if the node is ready and everything it has a replica of is complete on all brokers that are to have it, the
-/// metadata included. Containers use this as a probe, so it ignores the lasting risks that `/riskz` reports.
+/// Returns `Ok` if the node is ready and all replicas of its partitions and of the metadata log are in sync. Containers
+/// use this as a probe, so it ignores the lasting risks that `/riskz` reports.
 pub(crate) fn sync(stage: &Stage) -> Result<(), String> {
     readiness(stage)?;
     let Stage::Ready(Running { node, .. }) = stage else { return Ok(()) };

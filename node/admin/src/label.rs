@@ -1,11 +1,11 @@
-//! The value of a label: what users name their topics and groups, in a form that every reader of metrics takes.
+//! Escapes the names of topics and groups for use as label values.
 //!
-//! The encoder writes a value as it is, so that one quote in the name of a group would make the whole page unreadable.
+//! The encoder writes values verbatim, so one quote in a group's name would make the whole scrape unparsable.
 
 use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
 use std::fmt::{self, Write};
 
-/// Longer values are cut: a group's name may have 32 KiB, and stands in many lines. Names of topics are never as long.
+/// Longer values are truncated: a group's name can have 32 KiB and appears in many series. Topic names always fit.
 const BYTES_MAX: usize = 256;
 
 /// Any text as the value of a label.
@@ -20,22 +20,22 @@ impl EncodeLabelValue for LabelValue<'_> {
 
 impl LabelValue<'_> {
     fn write(self, to: &mut impl Write) -> fmt::Result {
-        let kept = &self.0[..self.0.floor_char_boundary(BYTES_MAX)];
-        for c in kept.chars() {
+        let prefix = &self.0[..self.0.floor_char_boundary(BYTES_MAX)];
+        for c in prefix.chars() {
             match c {
                 '\\' => to.write_str("\\\\")?,
                 '"' => to.write_str("\\\"")?,
                 '\n' => to.write_str("\\n")?,
-                // Prometheus takes a zero byte for the end of the page, others take these for the end of a line, and a
-                // terminal obeys them. The value shows their number.
+                // Prometheus treats a zero byte as the end of the input, other parsers treat these characters as line
+                // breaks, and terminals interpret them. Write the code point instead.
                 c if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') => {
                     write!(to, "\\\\u{{{:x}}}", u32::from(c))?;
                 }
                 c => to.write_char(c)?,
             }
         }
-        if kept.len() < self.0.len() {
-            // Names that begin alike are still told apart: the same line twice would be an error.
+        if prefix.len() < self.0.len() {
+            // The checksum distinguishes names with a common prefix, because a duplicate series is an error.
             let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, self.0.as_bytes());
             write!(to, "…{sum:08x}")?;
         }
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn long_names_are_cut_and_stay_different() {
+    fn truncated_names_stay_distinct() {
         let name = |end: &str| "ü".repeat(200) + end;
         let (one, other) = (written(&name("1")), written(&name("2")));
         assert!(one.len() < 300 && one.starts_with(&"ü".repeat(128)), "{one}");

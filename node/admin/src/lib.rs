@@ -1,10 +1,10 @@
-//! The admin port: metrics for Prometheus, health for whoever restarts or routes around a broker, and a page for people.
+//! The admin port: Prometheus metrics, health probes for orchestrators and load balancers, and the web UI.
 //!
-//! It is served from the moment its listener is bound, so that a long recovery shows as "not ready" and not as a dead
-//! process. What people change on the page goes to the brokers by Kafka's protocol.
+//! The port responds as soon as its listener is bound, so that a long recovery appears as "not ready" rather than as a
+//! dead process. The web UI sends changes to the brokers through the Kafka protocol.
 //!
-//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
-//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they
+//! change without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
@@ -34,7 +34,7 @@ use highwater_core::sync::Mutex;
 use highwater_net_tcp::{Listen, Server, TcpListen, contain_task};
 use highwater_platform::{NodeCredentials, TlsListen};
 use highwater_registry_client::Remote;
-use page::{Entrance, Viewer};
+use page::{ClientEndpoint, Viewer};
 use process::Process;
 use scrape::Scrapes;
 use std::io;
@@ -45,7 +45,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-/// What the port tells of. Cheap to clone; clones are the same.
+/// A handle to the admin port's state. Clones are cheap and share that state.
 #[derive(Clone, Debug)]
 pub struct Admin {
     inner: Arc<Inner>,
@@ -59,26 +59,26 @@ pub struct Admin {
 struct Inner {
     process: Process,
     stage: Mutex<Stage>,
-    doors: Mutex<ListenerAccessTable>,
+    listeners: Mutex<ListenerAccessTable>,
     scrapes: Scrapes,
     /// Locked for the duration of a collection.
     health_report: tokio::sync::Mutex<Option<risks::CachedReport>>,
 }
 
-/// Where the broker is in its life.
+/// The node's lifecycle stage.
 #[derive(Clone, Debug)]
 enum Stage {
-    /// The data directory is being opened, logs are recovered.
+    /// The node is opening its data directory and recovering its logs.
     Starting,
-    /// The node runs, and waits until its cluster counts on it.
+    /// The node is running, and waits for the cluster to admit it.
     Joining(Running),
-    /// Clients can use it.
+    /// The node serves clients.
     Ready(Running),
-    /// The orderly end has begun.
+    /// A graceful shutdown has started.
     Stopping,
 }
 
-/// A node that runs.
+/// Handles to a running node.
 #[derive(Clone, Debug)]
 struct Running {
     node: Arc<Node>,
@@ -87,7 +87,7 @@ struct Running {
 }
 
 impl Stage {
-    /// The node with its server, while there is one.
+    /// Returns the node's handles, unless it is starting or stopping.
     fn running(&self) -> Option<&Running> {
         match self {
             Self::Joining(running) | Self::Ready(running) => Some(running),
@@ -97,14 +97,14 @@ impl Stage {
 }
 
 impl Admin {
-    /// For a broker that is about to start. `log_lines_lost` rises with each line that its log lacks.
+    /// Creates the state for a node that is about to start. `log_lines_lost` counts the log lines that it drops.
     pub fn new(log_lines_lost: Arc<AtomicU64>) -> Self {
         let process = Process::started(log_lines_lost);
         Self {
             inner: Arc::new(Inner {
                 process,
                 stage: Mutex::new(Stage::Starting),
-                doors: Mutex::default(),
+                listeners: Mutex::default(),
                 scrapes: Scrapes::new(),
                 health_report: tokio::sync::Mutex::default(),
             }),
@@ -114,47 +114,48 @@ impl Admin {
         }
     }
 
-    /// The same for a node with TLS, logins or ACLs.
-    pub fn secured(self, keys: Arc<NodeCredentials>, doors: ListenerAccessTable) -> Self {
-        self.show_doors(doors);
+    /// Configures the port for a node with TLS, authentication or ACLs.
+    pub fn secured(self, keys: Arc<NodeCredentials>, listeners: ListenerAccessTable) -> Self {
+        self.show_doors(listeners);
         Self { keys, ..self }
     }
 
-    /// The same with a page that reads schemas from this registry, if one is given, and not from the cluster's own.
+    /// Makes the web UI read schemas from `other_registry`, if given, instead of the cluster's own registry.
     pub fn with_schema_registry(self, other_registry: Option<Remote>) -> Self {
         Self { other_registry, ..self }
     }
 
-    /// The same for a port that is served on another runtime than the node's, whose threads may all wait for the disk.
+    /// Sets the node's runtime, for a port that has a separate one because the disk can block all of the node's
+    /// threads.
     pub fn apart_from(self, node_runtime: Handle) -> Self {
         Self { node_runtime: Some(node_runtime), ..self }
     }
 
-    /// Takes the table of doors again, once it has the addresses that were really bound.
-    pub fn show_doors(&self, doors: ListenerAccessTable) {
-        *self.inner.doors.lock() = doors;
+    /// Replaces the listener table. Call this once the bound addresses are known.
+    pub fn show_doors(&self, listeners: ListenerAccessTable) {
+        *self.inner.listeners.lock() = listeners;
     }
 
-    fn doors(&self) -> ListenerAccessTable {
-        self.inner.doors.lock().clone()
+    fn listeners(&self) -> ListenerAccessTable {
+        self.inner.listeners.lock().clone()
     }
 
-    /// The node runs, and listens at this address for other nodes.
+    /// Records that the node is running and accepts connections from other nodes at `peer_port`.
     pub fn running(&self, node: &Arc<Node>, server: &Server<NodeService>, peer_port: SocketAddr) {
-        self.join(node, server, Entrance::PeerPort(peer_port));
+        self.join(node, server, ClientEndpoint::PeerPort(peer_port));
     }
 
-    /// The same for a node of a test cluster. The page's client connects to `bootstrap`, in plain text.
+    /// Like [`Self::running`], for a test cluster. The web UI's client connects to `bootstrap` in plain text.
     pub fn running_in_test(&self, node: &Arc<Node>, server: &Server<NodeService>, bootstrap: String) {
-        self.join(node, server, Entrance::Bootstrap(bootstrap));
+        self.join(node, server, ClientEndpoint::Bootstrap(bootstrap));
     }
 
-    fn join(&self, node: &Arc<Node>, server: &Server<NodeService>, entrance: Entrance) {
-        let viewer = Viewer::new(node, entrance, self.keys.clone(), self.other_registry.clone());
+    fn join(&self, node: &Arc<Node>, server: &Server<NodeService>, endpoint: ClientEndpoint) {
+        let viewer = Viewer::new(node, endpoint, self.keys.clone(), self.other_registry.clone());
         self.enter(Stage::Joining(Running { node: node.clone(), server: server.clone(), viewer }));
     }
 
-    /// Its cluster counts on it: clients may come.
+    /// Marks the node as ready for clients, after the cluster has admitted it.
     pub fn ready(&self) {
         let stage = self.stage();
         if let Some(running) = stage.running() {
@@ -162,7 +163,7 @@ impl Admin {
         }
     }
 
-    /// The broker begins to end: no longer ready. Lets go of the node.
+    /// Marks the node as shutting down, which fails the readiness probe, and releases the handles to it.
     pub fn stopping(&self) {
         self.enter(Stage::Stopping);
     }
@@ -175,7 +176,7 @@ impl Admin {
         self.inner.stage.lock().clone()
     }
 
-    /// What the page looks through, while the node runs.
+    /// Returns the node's own [`Viewer`] while the node is running.
     fn viewer(&self) -> Option<Arc<Viewer>> {
         self.stage().running().map(|running| running.viewer.clone())
     }
@@ -199,9 +200,10 @@ impl Admin {
         page: PageSettings,
         connections_max: usize,
     ) -> io::Result<()> {
-        let doors = self.doors();
-        let admits_nobody = doors.ui_needs_password && page.password.is_none() && doors.ui_users.is_none();
-        let page = match admits_nobody {
+        let listeners = self.listeners();
+        let rejects_all =
+            listeners.ui_needs_password && page.password.is_none() && listeners.ui_users.is_none();
+        let page = match rejects_all {
             true => Router::new().fallback(async || (StatusCode::FORBIDDEN, NEEDS_PASSWORD)),
             false => page::routes(self.clone(), page, listener.local_addr()?),
         };
@@ -215,7 +217,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Everything that is measured, in Prometheus' text form.
+    /// Renders all metrics in the Prometheus text format.
     async fn metrics(&self) -> Result<String, std::fmt::Error> {
         self.inner.scrapes.page(&self.inner.process, self.stage(), &self.node_runtime()).await
     }
@@ -231,13 +233,13 @@ async fn on_node_runtime(State(admin): State<Admin>, request: Request, next: Nex
     if request.uri().path() == METRICS_PATH {
         return next.run(request).await;
     }
-    // The set ends the task if the client goes away.
+    // Dropping the set aborts the task if the client disconnects.
     let mut task = JoinSet::new();
     task.spawn_on(next.run(request), &admin.node_runtime());
     match task.join_next().await.expect("the set has one task") {
         Ok(response) => response,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        Err(_) => told(health::readiness(&Stage::Stopping)),
+        Err(_) => probe_response(health::readiness(&Stage::Stopping)),
     }
 }
 
@@ -246,11 +248,11 @@ const METRICS_PATH: &str = "/metrics";
 const NEEDS_PASSWORD: &str = "This cluster is secured, and the web UI shows every record. So it needs a password: set \
                               highwater.admin.password and restart the node. Metrics and health need none.\n";
 
-/// What a panic in a page is told to have ended.
+/// The task name under which a handler's panic is logged.
 const PAGE: &str = "a page of the admin port";
 
 async fn metrics_page(State(admin): State<Admin>) -> Response {
-    // Nobody but its reader misses a page that panics.
+    // A panic fails only this request.
     contain_task(PAGE, async {
         match admin.metrics().await {
             Ok(page) => ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response(),
@@ -265,29 +267,30 @@ async fn live_page() -> &'static str {
 }
 
 async fn ready_page(State(admin): State<Admin>) -> Response {
-    contain_task(PAGE, async { told(health::service(&admin.stage()).await) }).await
+    contain_task(PAGE, async { probe_response(health::service(&admin.stage()).await) }).await
 }
 
 async fn http_ready_page(State(admin): State<Admin>) -> Response {
-    contain_task(PAGE, async { told(health::http_obstacle(&admin.stage()).map_or(Ok(()), Err)) }).await
+    contain_task(PAGE, async { probe_response(health::http_obstacle(&admin.stage()).map_or(Ok(()), Err)) })
+        .await
 }
 
 async fn sync_page(State(admin): State<Admin>) -> Response {
-    contain_task(PAGE, async { told(health::sync(&admin.stage())) }).await
+    contain_task(PAGE, async { probe_response(health::sync(&admin.stage())) }).await
 }
 
 async fn risk_page(State(admin): State<Admin>) -> Response {
     // The route needs no authentication, so it names no topic of a secured cluster.
-    let is_secured = admin.doors().ui_needs_password;
+    let is_secured = admin.listeners().ui_needs_password;
     let summary = contain_task(PAGE, admin.health_summary(Duration::ZERO, |_| !is_secured)).await;
     let status = if summary.is_clear() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, page::json(&summary)).into_response()
 }
 
-fn told(health: Result<(), String>) -> Response {
+fn probe_response(health: Result<(), String>) -> Response {
     match health {
         Ok(()) => "ok\n".into_response(),
-        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }
 }
 
@@ -296,7 +299,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_broker_that_starts_or_stops_is_not_ready_and_still_tells_of_its_process() {
+    async fn a_starting_or_stopping_broker_is_not_ready_but_reports_process_metrics() {
         let admin = Admin::new(Arc::new(AtomicU64::new(3)));
         assert_eq!(health::readiness(&admin.stage()), Err("starting: logs are being opened".to_owned()));
         let page = admin.metrics().await.expect("a page");

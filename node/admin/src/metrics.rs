@@ -1,5 +1,5 @@
-//! The figures of `/metrics`, read from their owners when somebody asks. What users name (topics, groups) has a line
-//! each up to a limit, so that a page does not grow with them.
+//! The metrics of `/metrics`, which each scrape reads from the node's components. The number of series for topics and
+//! groups is limited, which bounds the size of a scrape.
 
 mod healing;
 mod health;
@@ -38,11 +38,11 @@ use std::time::Duration;
 /// The text form that [`prometheus_client`] writes.
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// So many topics, and groups, have a line of their own: those with the highest figures.
+/// Maximum number of topics or groups with their own series in a metric. Those with the highest values are selected.
 const NAMED_MAX: usize = 200;
 
-/// The name of the sum of those that have no line of their own. Counters have none: one that leaves it would seem
-/// to be a reset.
+/// The label for the sum of all values without their own series. Counters omit this sum, because it would appear to
+/// reset when a name leaves it.
 const OTHERS: &str = "(others)";
 
 /// One part of a scrape.
@@ -55,9 +55,9 @@ pub(crate) struct Metrics {
 /// The two parts of a scrape.
 #[derive(Debug)]
 pub(crate) enum Part {
-    /// What can be read without the disk, and without a lock that is held during a write.
+    /// Metrics that need neither the disk nor a lock that is held during a write.
     Counters { process: Process, partitions_age: Duration },
-    /// All else.
+    /// All other metrics.
     Partitions(GroupLags),
 }
 
@@ -69,7 +69,7 @@ impl Metrics {
 
 impl Collector for Metrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = Page { encoder };
+        let mut page = MetricsWriter { encoder };
         match &self.part {
             Part::Counters { process, partitions_age } => {
                 page.build()?;
@@ -108,11 +108,11 @@ impl Collector for Metrics {
     }
 }
 
-struct Page<'a> {
+struct MetricsWriter<'a> {
     encoder: DescriptorEncoder<'a>,
 }
 
-impl Page<'_> {
+impl MetricsWriter<'_> {
     fn build(&mut self) -> fmt::Result {
         let info = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         let metric = self.encoder.encode_descriptor(
@@ -162,11 +162,11 @@ impl Page<'_> {
             pauses,
         )?;
         self.counter("highwater_fetch_pauses", "Always 0: no fetch is held back for its consumer", 0_u64)?;
-        let letters = counters.dead_letters.load(Relaxed);
+        let dead_letters = counters.dead_letters.load(Relaxed);
         self.counter(
             "highwater_dead_letters",
             "Records that share groups gave up and that were stored in a dead-letter queue",
-            letters,
+            dead_letters,
         )
     }
 
@@ -193,47 +193,48 @@ impl Page<'_> {
     }
 
     fn connections(&mut self, server: &Server<NodeService>) -> fmt::Result {
-        let seen = server.counters().snapshot();
-        let open = as_gauge(seen.connections_open());
+        let snapshot = server.counters().snapshot();
+        let open = as_gauge(snapshot.connections_open());
         self.gauge("highwater_connections_open", "Client connections that are open", open)?;
         self.counter(
             "highwater_connections_accepted",
             "Client connections that were accepted",
-            seen.connections_accepted,
+            snapshot.connections_accepted,
         )?;
-        let refused = seen.connections_refused;
+        let refused = snapshot.connections_refused;
         self.counter(
             "highwater_connections_refused",
             "Client connections closed at once because of max.connections.per.ip",
             refused,
         )?;
-        let throttled = seen.connections_throttled;
+        let throttled = snapshot.connections_throttled;
         self.counter(
             "highwater_connections_throttled",
             "Client connections closed because their address made too many new ones",
             throttled,
         )?;
-        let by_reason = (0..CloseReason::KINDS).map(|kind| (CloseReason::kind_name(kind), seen.closed[kind]));
+        let by_reason =
+            (0..CloseReason::KINDS).map(|kind| (CloseReason::kind_name(kind), snapshot.closed[kind]));
         self.counters("highwater_connections_closed", "Client connections that ended", "reason", by_reason)?;
         self.counter(
             "highwater_accept_errors",
             "Connections that could not be accepted, such as for lack of free file descriptors",
-            seen.accept_errors,
+            snapshot.accept_errors,
         )?;
-        self.counter("highwater_network_received_bytes", "Bytes read from clients", seen.bytes_in)?;
-        self.counter("highwater_network_sent_bytes", "Bytes written to clients", seen.bytes_out)?;
+        self.counter("highwater_network_received_bytes", "Bytes read from clients", snapshot.bytes_in)?;
+        self.counter("highwater_network_sent_bytes", "Bytes written to clients", snapshot.bytes_out)?;
         self.counter(
             "highwater_replies_throttled",
             "Responses after which a client had to pause because of a quota",
-            seen.throttles,
+            snapshot.throttles,
         )
     }
 
     fn peers(&mut self, node: &Node) -> fmt::Result {
-        let seen = node.peers().counters().snapshot();
-        let open = as_gauge(seen.links_open());
+        let snapshot = node.peers().counters().snapshot();
+        let open = as_gauge(snapshot.links_open());
         self.gauge("highwater_peer_connections_open", "Connections with other nodes that are open", open)?;
-        let made = [("dialed", seen.links_dialed), ("accepted", seen.links_accepted)];
+        let made = [("dialed", snapshot.links_dialed), ("accepted", snapshot.links_accepted)];
         self.counters(
             "highwater_peer_connections_made",
             "Connections that were made with other nodes",
@@ -241,19 +242,19 @@ impl Page<'_> {
             made,
         )?;
         let help = "Failed attempts to connect to another node";
-        self.counter("highwater_peer_dials_failed", help, seen.dials_failed)?;
+        self.counter("highwater_peer_dials_failed", help, snapshot.dials_failed)?;
         let help = "Connections between nodes that either side refused";
-        self.counter("highwater_peer_hellos_refused", help, seen.hellos_refused)?;
+        self.counter("highwater_peer_hellos_refused", help, snapshot.hellos_refused)?;
         let help = "Connections with other nodes that ended because of damaged data";
-        self.counter("highwater_peer_frames_corrupt", help, seen.frames_corrupt)?;
-        let frames = [("received", seen.frames_in), ("sent", seen.frames_out)];
+        self.counter("highwater_peer_frames_corrupt", help, snapshot.frames_corrupt)?;
+        let frames = [("received", snapshot.frames_in), ("sent", snapshot.frames_out)];
         self.counters("highwater_peer_frames", "Messages between nodes", "direction", frames)?;
-        let not_sent = [("refused", seen.frames_not_sent), ("lost", seen.frames_lost)];
+        let not_sent = [("refused", snapshot.frames_not_sent), ("lost", snapshot.frames_lost)];
         let help =
             "Messages to other nodes that found no room in the queue, or were lost with their connection";
         self.counters("highwater_peer_frames_not_sent", help, "why", not_sent)?;
-        self.counter("highwater_peer_received_bytes", "Bytes read from other nodes", seen.bytes_in)?;
-        self.counter("highwater_peer_sent_bytes", "Bytes written to other nodes", seen.bytes_out)
+        self.counter("highwater_peer_received_bytes", "Bytes read from other nodes", snapshot.bytes_in)?;
+        self.counter("highwater_peer_sent_bytes", "Bytes written to other nodes", snapshot.bytes_out)
     }
 
     fn node(&mut self, node: &Node) -> fmt::Result {
@@ -267,7 +268,7 @@ impl Page<'_> {
         self.gauge("highwater_fetch_session_partitions", help, as_gauge(partitions))
     }
 
-    /// What was found of the records on the disks.
+    /// Writes the results of the integrity checks of stored records.
     fn integrity(&mut self, integrity: &IntegrityStats) -> fmt::Result {
         let help = "Damaged places found in logs when they were read";
         self.counter("highwater_log_damages", help, integrity.damaged_ranges.load(Relaxed))?;
@@ -275,13 +276,13 @@ impl Page<'_> {
         self.gauge("highwater_lost_records_partitions", help, as_gauge(integrity.lost_ranges().len()))?;
         let help = "Bytes of finished segments that were read again to find damage";
         self.counter("highwater_scrubbed_bytes", help, integrity.scrubbed_bytes.load(Relaxed))?;
-        // Nothing is said of a pass that has not ended yet.
+        // The timestamp is absent until a pass has completed.
         let Some(at) = integrity.last_scrub_pass() else { return Ok(()) };
         let help = "When all finished segments had last been read again, in seconds since 1970";
         self.gauge("highwater_scrub_last_pass_timestamp_seconds", help, at.0 / 1000)
     }
 
-    /// What leaders here see of their followers, and what goes between brokers.
+    /// Writes the state of the local leaders' followers, and the replication traffic.
     fn replication(&mut self, node: &Node) -> fmt::Result {
         let (mut leads, mut under_replicated, mut under_min_isr, mut lag_records) = (0, 0, 0, 0);
         for view in node.partition_table().all().iter().filter_map(|partition| partition.replication_stats())
@@ -361,7 +362,7 @@ impl Page<'_> {
         self.counters("highwater_group_rebalances", help, "group", highest(rebalances).0)
     }
 
-    /// Only the leader of the schema registry tells how much it holds.
+    /// Only the leader of the schema registry reports the numbers of subjects and versions.
     fn schemas(&mut self, node: &Node) -> fmt::Result {
         let responses =
             node.schemas().response_counts().into_iter().map(|(status, count)| (status.to_string(), count));
@@ -415,7 +416,7 @@ impl Page<'_> {
         self.gauge("highwater_oldest_open_transaction_seconds", help, age_ms as f64 / 1000.0)
     }
 
-    /// How late the groups are that this broker coordinates.
+    /// Writes the lag of the groups that this broker coordinates.
     fn lags(&mut self, lags: &GroupLags) -> fmt::Result {
         let records = lags.iter().filter_map(|(group, lag)| {
             let records = u64::try_from(lag.records?).ok()?;
@@ -434,54 +435,54 @@ impl Page<'_> {
         Ok(())
     }
 
-    /// What share groups do with the partitions that this broker leads, so that a sum over all nodes is the group's figure.
+    /// Writes share group metrics for the partitions that this broker leads. The sum over all nodes is a group's total.
     fn share_groups(&mut self, node: &Node) -> fmt::Result {
-        let figures = node.shares().stats();
+        let stats = node.shares().stats();
         type Of<T> = fn(&ShareStats) -> T;
         let counts: [(&str, &str, Of<usize>); 3] = [
             (
                 "highwater_share_group_in_flight_records",
                 "Records of this broker's partitions that members of a share group have",
-                |figures| figures.acquired,
+                |stats| stats.acquired,
             ),
             (
                 "highwater_share_group_retrying_records",
                 "Records of this broker's partitions that wait for another attempt",
-                |figures| figures.backing_off,
+                |stats| stats.backing_off,
             ),
             (
                 "highwater_share_group_letters_due",
                 "Records of this broker's partitions that are given up, and whose dead-letter records are not stored yet",
-                |figures| figures.dead_lettering,
+                |stats| stats.dead_lettering,
             ),
         ];
         for (name, help, of) in counts {
-            let by_group = figures.iter().map(|(group, figures)| (group.as_str().into(), of(figures) as u64));
+            let by_group = stats.iter().map(|(group, stats)| (group.as_str().into(), of(stats) as u64));
             self.gauges(name, help, "group", highest(by_group.collect()).0)?;
         }
         let times: [(&str, &str, Of<Option<Duration>>); 2] = [
             (
                 "highwater_share_group_in_flight_seconds_max",
                 "How long a member of a share group has had one of these records, 0 if there is none",
-                |figures| figures.oldest_lock_age,
+                |stats| stats.oldest_lock_age,
             ),
             (
                 "highwater_share_group_paused_seconds",
                 "How long a share group still pauses because it gave up too many records, 0 if it does not",
-                |figures| figures.pause_remaining,
+                |stats| stats.pause_remaining,
             ),
         ];
         for (name, help, of) in times {
             let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            for (group, figures) in figures.iter().take(NAMED_MAX) {
-                let seconds = of(figures).map_or(0.0, |time| time.as_secs_f64());
+            for (group, stats) in stats.iter().take(NAMED_MAX) {
+                let seconds = of(stats).map_or(0.0, |time| time.as_secs_f64());
                 line(&mut metric, ("group", group), |line| line.encode_gauge(&seconds))?;
             }
         }
         Ok(())
     }
 
-    /// What only the active controller tells, so that a sum over all nodes is the cluster's figure.
+    /// Only the active controller reports cluster-wide gauges, so that a sum over all nodes gives the cluster's value.
     fn cluster(&mut self, node: &Node) -> fmt::Result {
         let is_active = node.controller().is_active();
         let help = "Whether this node is the active controller";
@@ -527,7 +528,7 @@ impl Page<'_> {
     }
 
     fn disk(&mut self, node: &Node) -> fmt::Result {
-        // A disk that does not answer shows as a gap, not as a scrape that fails.
+        // A disk error omits these metrics instead of failing the scrape.
         let Ok(space) = node.data_dir().space() else { return Ok(()) };
         self.gauge(
             "highwater_disk_total_bytes",
@@ -579,7 +580,7 @@ impl Page<'_> {
     }
 }
 
-/// Writes a metric's line for one value of its label. Everything that users name gets here, and nowhere else.
+/// Writes the series for one label value. Escapes the value, because it may be a name that a user has chosen.
 fn line(
     metric: &mut MetricEncoder<'_>,
     (label, value): (&str, &str),
@@ -588,19 +589,19 @@ fn line(
     write(&mut metric.encode_family(&[(label, LabelValue(value))])?)
 }
 
-/// The highest figures with their names, and the sum of all others if there are more.
-fn highest(figures: SortedMap<Arc<str>, u64>) -> (Vec<(Arc<str>, u64)>, Option<u64>) {
-    highest_of_list(figures.into_iter().collect())
+/// Returns the [`NAMED_MAX`] highest values with their names, and the sum of the remaining values if there are any.
+fn highest(stats: SortedMap<Arc<str>, u64>) -> (Vec<(Arc<str>, u64)>, Option<u64>) {
+    highest_of_list(stats.into_iter().collect())
 }
 
 /// As [`highest`], for a list that has each name once.
-fn highest_of_list(mut figures: Vec<(Arc<str>, u64)>) -> (Vec<(Arc<str>, u64)>, Option<u64>) {
-    if figures.len() <= NAMED_MAX {
-        return (figures, None);
+fn highest_of_list(mut stats: Vec<(Arc<str>, u64)>) -> (Vec<(Arc<str>, u64)>, Option<u64>) {
+    if stats.len() <= NAMED_MAX {
+        return (stats, None);
     }
-    figures.sort_by_key(|(_, figure)| Reverse(*figure));
-    let others = figures.drain(NAMED_MAX..).map(|(_, figure)| figure).sum();
-    (figures, Some(others))
+    stats.sort_by_key(|(_, value)| Reverse(*value));
+    let others = stats.drain(NAMED_MAX..).map(|(_, value)| value).sum();
+    (stats, Some(others))
 }
 
 fn as_gauge(value: impl TryInto<i64>) -> i64 {
@@ -612,10 +613,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_does_not_grow_with_what_users_name() {
-        let figures = |count: u64| (0..count).map(|n| (n.to_string().into(), n)).collect();
-        assert_eq!(highest(figures(3)).0.len(), 3);
-        let (named, others) = highest(figures(1000));
+    fn the_number_of_series_is_bounded() {
+        let stats = |count: u64| (0..count).map(|n| (n.to_string().into(), n)).collect();
+        assert_eq!(highest(stats(3)).0.len(), 3);
+        let (named, others) = highest(stats(1000));
         assert_eq!(named.len(), NAMED_MAX);
         assert_eq!(named[0], ("999".into(), 999), "the highest have lines of their own");
         assert_eq!(others, Some((0..800).sum()));

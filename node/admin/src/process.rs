@@ -1,4 +1,4 @@
-//! What the operating system knows of this process, and how its log fares.
+//! Process statistics from the operating system, and the number of dropped log lines.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -11,12 +11,12 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// As of now.
+    /// Records the current time as the start of the process.
     pub(crate) fn started(log_lines_lost: Arc<AtomicU64>) -> Self {
         Self { started: SystemTime::now(), log_lines_lost }
     }
 
-    /// Lines that the log lacks because its reader took no more.
+    /// The number of log lines that were dropped because the log's reader stalled.
     pub(crate) fn log_lines_lost(&self) -> u64 {
         self.log_lines_lost.load(Relaxed)
     }
@@ -26,7 +26,7 @@ impl Process {
         self.started.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs_f64()
     }
 
-    /// Bytes of memory that are really used; `None` where the system does not tell in this form.
+    /// The resident set size, or `None` on systems without `/proc/self/status`.
     pub(crate) fn resident_bytes(&self) -> Option<u64> {
         resident_bytes_of(&std::fs::read_to_string("/proc/self/status").ok()?)
     }
@@ -35,7 +35,7 @@ impl Process {
     pub(crate) fn open_fds(&self) -> Option<u64> {
         let count =
             std::fs::read_dir("/dev/fd").or_else(|_| std::fs::read_dir("/proc/self/fd")).ok()?.count();
-        // The listing itself holds one.
+        // Exclude the descriptor of the directory listing itself.
         u64::try_from(count).ok().map(|n| n.saturating_sub(1))
     }
 

@@ -1,7 +1,8 @@
-//! One scrape of `/metrics`. It answers in time also while the disk is slow or stalls, because that is when it matters.
+//! Serves a scrape of `/metrics` in bounded time, even while the disk is slow or stalled, when metrics matter most.
 //!
-//! A write holds its partition's lock, and a thread of the node's runtime. So the figures of partitions are collected by a task on
-//! that runtime, one collection at a time. If that takes too long, the scrape shows those of the last one beside fresh counters.
+//! A write holds its partition's lock and a thread of the node's runtime. A task on that runtime therefore collects the
+//! partition metrics, one collection at a time. After a timeout, the scrape combines the previous collection with
+//! current counters.
 
 use crate::lag::{self, GroupLags};
 use crate::metrics::{Metrics, Part};
@@ -20,31 +21,31 @@ use tokio::time::{Instant, timeout};
 /// Half of the time that Prometheus gives a scrape by default.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Older figures are left out, and the alert `HighwaterNodeStalled` fires.
+/// A scrape omits older partition metrics, and the alert `HighwaterNodeStalled` fires.
 const AGE_MAX: Duration = Duration::from_secs(120);
 
 /// The scrapes of one node.
 #[derive(Debug)]
 pub(crate) struct Scrapes {
-    /// Held by the collection that runs.
+    /// Locked for the duration of a collection.
     turn: Arc<tokio::sync::Mutex<()>>,
     last: Arc<Mutex<Collected>>,
 }
 
-/// The figures of the partitions, as lines of the page.
+/// The encoded partition metrics of one collection.
 #[derive(Clone, Debug)]
 struct Collected {
-    began: Instant,
+    started_at: Instant,
     lines: String,
 }
 
 impl Scrapes {
     pub(crate) fn new() -> Self {
-        let nothing = Collected { began: Instant::now(), lines: String::new() };
+        let nothing = Collected { started_at: Instant::now(), lines: String::new() };
         Self { turn: Arc::default(), last: Arc::new(Mutex::new(nothing)) }
     }
 
-    /// Everything that is measured, in Prometheus' text form.
+    /// Renders all metrics in the Prometheus text format.
     pub(crate) async fn page(
         &self,
         process: &Process,
@@ -58,7 +59,7 @@ impl Scrapes {
                 collected?;
             }
             let last = self.last.lock().clone();
-            age = last.began.elapsed();
+            age = last.started_at.elapsed();
             if age <= AGE_MAX {
                 partitions = last.lines;
             }
@@ -69,19 +70,19 @@ impl Scrapes {
         Ok(page)
     }
 
-    /// Collects anew. Once begun, the collection goes on also if nobody waits for it.
+    /// Runs a new collection. Once started, it completes even if the caller is cancelled.
     async fn collect(&self, stage: Stage, node_runtime: &Handle) -> fmt::Result {
         let turn = self.turn.clone().lock_owned().await;
         let last = self.last.clone();
         let collection = async move {
             let _turn = turn;
-            let began = Instant::now();
+            let started_at = Instant::now();
             let lags = match stage.running() {
                 Some(running) => lag::of_coordinator(&running.node).await,
                 None => GroupLags::new(),
             };
             let lines = lines(stage, Part::Partitions(lags))?;
-            *last.lock() = Collected { began, lines };
+            *last.lock() = Collected { started_at, lines };
             Ok(())
         };
         // A collection that panics fails this scrape, and nothing else.

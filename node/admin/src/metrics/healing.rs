@@ -1,11 +1,11 @@
 //! The metrics of healing, from the active controller's last round. All other nodes report zero.
 
-use super::{Page, as_gauge};
+use super::{MetricsWriter, as_gauge};
 use highwater_broker::node::Node;
 use highwater_core::healing::Obstacle;
 use std::fmt;
 
-impl Page<'_> {
+impl MetricsWriter<'_> {
     pub(super) fn healing(&mut self, node: &Node) -> fmt::Result {
         let status = node.healing().last_status();
         let totals = status.as_ref().map(|status| status.totals).unwrap_or_default();

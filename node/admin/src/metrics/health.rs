@@ -1,11 +1,11 @@
 //! The metrics of the cluster's risks and of this node's findings.
 
-use super::Page;
+use super::MetricsWriter;
 use highwater_broker::node::Node;
 use highwater_core::health::{Consequence, FailureDomain, FindingKind};
 use std::fmt;
 
-impl Page<'_> {
+impl MetricsWriter<'_> {
     pub(super) fn findings(&mut self, node: &Node) -> fmt::Result {
         let findings = node.health_findings();
         let counts = FindingKind::DETECTED_BY_NODES

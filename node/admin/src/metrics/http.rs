@@ -1,6 +1,6 @@
-//! Records over HTTP. A node without that port has none of these figures.
+//! The metrics of the HTTP port for records. A node without that port omits them.
 
-use super::{Page, as_gauge};
+use super::{MetricsWriter, as_gauge};
 use highwater_broker::node::Node;
 use highwater_broker::runtime::counters::HttpCounters;
 use prometheus_client::encoding::NoLabelSet;
@@ -8,7 +8,7 @@ use prometheus_client::metrics::MetricType;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
-impl Page<'_> {
+impl MetricsWriter<'_> {
     pub(super) fn http(&mut self, node: &Node) -> fmt::Result {
         let Some(http) = node.counters().http() else { return Ok(()) };
         self.http_responses(&http)?;

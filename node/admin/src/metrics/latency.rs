@@ -1,6 +1,6 @@
 //! How long requests and the disk take.
 
-use super::Page;
+use super::MetricsWriter;
 use highwater_broker::node::Node;
 use highwater_broker::runtime::latency::LatencyHistogram;
 use prometheus_client::encoding::NoLabelSet;
@@ -10,7 +10,7 @@ use std::fmt;
 /// The bound that the encoder writes as `+Inf`.
 const UNBOUNDED: f64 = f64::MAX;
 
-impl Page<'_> {
+impl MetricsWriter<'_> {
     pub(super) fn latencies(&mut self, node: &Node) -> fmt::Result {
         let requests = node.request_latencies();
         let help = "Time from reading a produce request to its response, with the wait for replicas";

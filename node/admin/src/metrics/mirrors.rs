@@ -1,6 +1,6 @@
-//! The figures of mirrors, as the active controller saw them in its last round. A scrape asks no other node.
+//! The metrics of mirrors, from the active controller's last round. A scrape queries no other node.
 
-use super::{OTHERS, Page, as_gauge, highest};
+use super::{MetricsWriter, OTHERS, as_gauge, highest};
 use crate::label::LabelValue;
 use highwater_broker::node::Node;
 use highwater_operations::mirrors::{FindingVerdict, MirrorView, State, TopicView};
@@ -8,7 +8,7 @@ use prometheus_client::metrics::MetricType;
 use std::fmt;
 use std::sync::Arc;
 
-impl Page<'_> {
+impl MetricsWriter<'_> {
     pub(super) fn mirrors(&mut self, node: &Node) -> fmt::Result {
         let mirrors = Vec::from_iter(node.mirrors().last_statuses().iter().map(MirrorView::of));
         if mirrors.is_empty() {
@@ -88,17 +88,17 @@ impl Page<'_> {
         Ok(())
     }
 
-    /// A figure that can be summed over topics.
+    /// Writes a gauge whose values can be summed over topics.
     fn by_mirror_topic(
         &mut self,
         name: &str,
         help: &str,
         mirrors: &[MirrorView],
-        figure: fn(&TopicView) -> Option<i64>,
+        value_of: fn(&TopicView) -> Option<i64>,
     ) -> fmt::Result {
         let mut lines = Vec::new();
         for mirror in mirrors {
-            let (mut named, others) = highest_topics(mirror, figure);
+            let (mut named, others) = highest_topics(mirror, value_of);
             named.extend(others.map(|sum| (OTHERS.into(), sum)));
             lines.extend(
                 named.into_iter().map(|(topic, value)| (mirror.name.as_str(), topic, as_gauge(value))),
@@ -107,7 +107,7 @@ impl Page<'_> {
         self.by_mirror(name, help, "topic", lines)
     }
 
-    /// Each line has its mirror, the value of `label`, and its figure.
+    /// Each entry of `lines` holds the mirror's name, the value of `label`, and the gauge's value.
     fn by_mirror(
         &mut self,
         name: &str,
@@ -125,18 +125,18 @@ impl Page<'_> {
     }
 }
 
-/// As [`highest`], among the topics whose figure is known.
+/// Like [`highest`], for the topics whose value is known.
 fn highest_topics(
     mirror: &MirrorView,
-    figure: fn(&TopicView) -> Option<i64>,
+    value_of: fn(&TopicView) -> Option<i64>,
 ) -> (Vec<(Arc<str>, u64)>, Option<u64>) {
-    // A source chooses its offsets. This bound keeps their sum from overflowing.
+    // The source can report arbitrary offsets. This bound keeps their sum from overflowing.
     let bounded = |value: i64| value.unsigned_abs().min(u64::MAX / mirror.topics.len() as u64);
     highest(
         mirror
             .topics
             .iter()
-            .filter_map(|topic| Some((topic.name.as_str().into(), bounded(figure(topic)?))))
+            .filter_map(|topic| Some((topic.name.as_str().into(), bounded(value_of(topic)?))))
             .collect(),
     )
 }

@@ -1,12 +1,12 @@
-//! The metadata quorum as this node sees it. Only its leader knows how far the others are.
+//! The metrics of the metadata quorum. Only its leader knows the progress of the other voters.
 
-use super::{Page, as_gauge};
+use super::{MetricsWriter, as_gauge};
 use highwater_broker::node::Node;
 use highwater_core::quorum::{QuorumStatus, ReplicaStatus};
 use highwater_core::sorted::SortedSet;
 use std::fmt;
 
-impl Page<'_> {
+impl MetricsWriter<'_> {
     pub(super) fn quorum(&mut self, node: &Node) -> fmt::Result {
         let Some(status) = node.controller().status() else { return Ok(()) };
         self.gauge("highwater_quorum_epoch", "Epoch of the metadata quorum", i64::from(status.epoch.0))?;
@@ -30,7 +30,7 @@ impl Page<'_> {
         self.voters(node, &status)
     }
 
-    /// By the same rule as `/syncz`. A node whose vote is on its way to a new disk counts as a voter that is missing.
+    /// Counts voters by the same rule as `/syncz`. A voter that is migrating to a new disk counts as missing.
     fn voters(&mut self, node: &Node, status: &QuorumStatus) -> fmt::Result {
         let missing = node.controller().missing_votes();
         let listed = status.voters.iter().map(|voter| voter.replica.id);
@@ -42,7 +42,7 @@ impl Page<'_> {
                 "Voters that the leader of the quorum has heard within 2 seconds, and that are caught up";
             self.gauge("highwater_quorum_voters_caught_up", help, as_gauge(voters.len() - missing.len()))?;
         }
-        // Every node may be a controller by default, so only the list of voters tells that this one is meant to vote.
+        // By default every node may be a controller, so only the voter set shows whether this node should vote.
         if voters.contains(&node.id()) {
             let help = "Whether this node has its vote, 0 if the voter of its id had another disk; absent if no voter has its id";
             self.gauge("highwater_quorum_has_vote", help, i64::from(!missing.contains(&node.id())))?;

@@ -1,6 +1,6 @@
-//! The figures of the object store. A node without one has none, and a scrape sends it no request.
+//! The metrics of the object store, if the node has one. A scrape sends no request to the store.
 
-use super::{OTHERS, Page, as_gauge, highest, line};
+use super::{MetricsWriter, OTHERS, as_gauge, highest, line};
 use highwater_broker::node::Node;
 use highwater_broker::tiering::{Bucket, StoreOperation, is_uploaded};
 use highwater_core::sorted::SortedMap;
@@ -9,14 +9,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-impl Page<'_> {
+impl MetricsWriter<'_> {
     pub(super) fn store(&mut self, node: &Node) -> fmt::Result {
         let bucket = &node.shell().bucket;
         if !bucket.is_configured() {
             return Ok(());
         }
         self.store_requests(bucket)?;
-        self.store_claim(bucket)?;
+        self.store_ownership(bucket)?;
         self.uploads(node)?;
         self.cold_reads(node)?;
         if node.controller().is_active() {
@@ -43,23 +43,23 @@ impl Page<'_> {
         self.counter("highwater_store_received_bytes", help, counters.bytes_received.load(Relaxed))
     }
 
-    fn store_claim(&mut self, bucket: &Bucket) -> fmt::Result {
+    fn store_ownership(&mut self, bucket: &Bucket) -> fmt::Result {
         let help =
             "Whether this node knows that its cluster owns the object store; if not, it writes nothing there";
         self.gauge("highwater_store_owned", help, i64::from(bucket.generation().is_some()))?;
-        let standing = bucket.ownership();
-        let Some(claim) = standing.as_ref().and_then(|standing| standing.marker()) else { return Ok(()) };
+        let ownership = bucket.ownership();
+        let Some(marker) = ownership.as_ref().and_then(|ownership| ownership.marker()) else { return Ok(()) };
         let help =
             "How often the object store was taken over by a restore, with the id of the cluster that owns it";
         self.gauges(
             "highwater_store_generation",
             help,
             "cluster",
-            [(&claim.owner.cluster_id, claim.generation)],
+            [(&marker.owner.cluster_id, marker.generation)],
         )
     }
 
-    /// How far the partitions that this broker leads are behind. Topics whose uploads are paused do not count.
+    /// Writes the upload lag of the partitions that this broker leads, except for topics whose uploads are paused.
     fn uploads(&mut self, node: &Node) -> fmt::Result {
         let (image, config) = (node.image(), node.broker_config());
         let mut bytes: SortedMap<Arc<str>, u64> = SortedMap::new();

@@ -1,6 +1,6 @@
-//! What the replicas on this node hold, and the bytes that clients move in each topic.
+//! The sizes of the local replicas, and the client traffic of each topic.
 
-use super::{OTHERS, Page, as_gauge, highest, highest_of_list};
+use super::{MetricsWriter, OTHERS, as_gauge, highest, highest_of_list};
 use highwater_broker::node::Node;
 use highwater_broker::partition::Partition;
 use highwater_broker::runtime::traffic::TopicTraffic;
@@ -8,7 +8,7 @@ use highwater_core::sorted::SortedMap;
 use std::fmt;
 use std::sync::Arc;
 
-impl Page<'_> {
+impl MetricsWriter<'_> {
     pub(super) fn topics(&mut self, node: &Node) -> fmt::Result {
         let partitions = node.partition_table().all();
         self.logs(&partitions)?;
@@ -18,7 +18,7 @@ impl Page<'_> {
         self.traffic("highwater_topic_fetched_bytes", help, &partitions, TopicTraffic::fetched_bytes)
     }
 
-    /// A short look into every partition's cell; at 10,000 of them that takes some milliseconds.
+    /// Briefly locks every partition's cell, which takes a few milliseconds for 10,000 partitions.
     fn logs(&mut self, partitions: &[Arc<Partition>]) -> fmt::Result {
         let mut by_topic: SortedMap<Arc<str>, u64> = SortedMap::new();
         let mut producer_ids = 0;
@@ -43,7 +43,7 @@ impl Page<'_> {
         partitions: &[Arc<Partition>],
         total: fn(&TopicTraffic) -> u64,
     ) -> fmt::Result {
-        // The partitions of a topic share their totals, so any one of them speaks for all.
+        // The partitions of a topic share their counters, so reading the first is sufficient.
         let topics = partitions.chunk_by(|one, next| one.id().topic_id == next.id().topic_id);
         let by_topic = topics.map(|topic| (topic[0].topic().clone(), total(topic[0].traffic())));
         self.counters(name, help, "topic", highest_of_list(by_topic.collect()).0)

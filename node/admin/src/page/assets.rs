@@ -1,13 +1,13 @@
-//! The files of the page. They are part of the binary, so it works without a network and without a build step.
+//! The web UI's static files. The binary embeds them, so the UI needs no network and no build step.
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
-/// Scripts and styles come from the binary alone; text of users that a mistake made into markup could not run.
+/// Allows only the embedded scripts and styles, so user data cannot execute even if a bug renders it as markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// A file under its path.
+/// A file's path and content.
 type Asset = (&'static str, &'static str);
 
 macro_rules! assets {
@@ -24,7 +24,7 @@ const ASSETS: &[Asset] = assets! {
     "records.css" "search.js" "send.js" "record-actions.js"
 };
 
-/// One of the files.
+/// Responds with the embedded file `name`, or with 404.
 pub fn asset(name: &str) -> Response {
     let Some((_, text)) = ASSETS.iter().find(|(known, _)| *known == name) else {
         return secured((StatusCode::NOT_FOUND, "there is no such page\n").into_response());
@@ -39,7 +39,7 @@ pub fn asset(name: &str) -> Response {
     secured(([(header::CONTENT_TYPE, kind)], *text).into_response())
 }
 
-/// Adds what protects whoever looks. Nothing is kept by browsers: another version may answer next time.
+/// Adds the security headers. Also disables caching, because another version may serve the next request.
 pub fn secured(mut response: Response) -> Response {
     let headers = response.headers_mut();
     for (name, value) in [

@@ -1,8 +1,8 @@
-//! The cluster at one moment: the node's own metadata, and what each broker says that it does. One request a broker and
-//! second, however many browsers look.
+//! A snapshot of the cluster: the local metadata and each broker's activity. It costs one request per broker and
+//! second, regardless of the number of browsers.
 
-use super::sums::Sums;
-use super::viewer::{ANSWER_MAX, Viewer};
+use super::sums::PartitionCounts;
+use super::viewer::{RESPONSE_TIMEOUT, Viewer};
 use highwater_broker::node::Node;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::ids::{BrokerId, TopicId};
@@ -16,29 +16,29 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-/// Rates are those of the last so many looks.
-const RATED_LOOKS: usize = 5;
+/// The number of snapshots over which rates are averaged.
+const RATE_WINDOW_SNAPSHOTS: usize = 5;
 
-/// How many looks the charts go back.
+/// Maximum number of points in a chart.
 pub(super) const HISTORY_MAX: usize = 300;
 
 /// The cluster at one moment.
 #[derive(Debug)]
 pub(super) struct Snapshot {
     pub(super) image: Arc<MetadataImage>,
-    /// For how long no controller was heard from, if that is so long that the image may be wrong.
+    /// The time since the last contact with a controller, if it is so long that `image` may be outdated.
     pub(super) stale: Option<Duration>,
-    pub(super) sums: Arc<Sums>,
+    pub(super) sums: Arc<PartitionCounts>,
     pub(super) controller: Option<BrokerId>,
     pub(super) voters: Vec<BrokerId>,
-    /// By broker; those that did not answer are not here.
+    /// The activity of each broker that responded.
     pub(super) brokers: SortedMap<BrokerId, Activity>,
-    pub(super) flows: SortedMap<TopicId, Flow>,
+    pub(super) topic_stats: SortedMap<TopicId, TopicStats>,
     pub(super) history: VecDeque<Point>,
     totals: VecDeque<Totals>,
 }
 
-/// What a broker told of itself.
+/// The statistics that a broker reports about itself.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Activity {
     pub(super) connections: Option<i64>,
@@ -46,19 +46,19 @@ pub(super) struct Activity {
     pub(super) disk_available_bytes: Option<i64>,
     pub(super) produced_bytes_per_second: f64,
     pub(super) fetched_bytes_per_second: f64,
-    /// Why it cannot use the object store.
+    /// The reason why the broker cannot use the object store.
     pub(super) store_trouble: Option<String>,
 }
 
-/// What goes through a topic.
+/// A topic's throughput and size.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Flow {
+pub(super) struct TopicStats {
     pub(super) records_per_second: f64,
-    /// On one replica.
+    /// The topic's size, counting one replica of each partition.
     pub(super) bytes: i64,
     /// High watermark and size, by partition.
     pub(super) partitions: Vec<(i64, i64)>,
-    /// Of the partitions that use the object store, and whose leaders have just answered.
+    /// The tiering state of the partitions that use the object store and whose leaders responded for this snapshot.
     pub(super) tiers: SortedMap<i32, Tiers>,
 }
 
@@ -71,11 +71,12 @@ pub(super) struct Point {
     pub(super) fetched_bytes_per_second: f64,
 }
 
-/// Time in milliseconds, then records, produced bytes and fetched bytes per second; `null` where a person may not know.
+/// Time in milliseconds, then records, produced bytes and fetched bytes per second. A value is `null` if the user may
+/// not see it.
 pub(super) type Row = [Option<f64>; 4];
 
 impl Point {
-    /// As the page gets it.
+    /// Converts the point to the form that the browser receives.
     pub(super) fn row(&self) -> Row {
         let Self { timestamp, records_per_second, produced_bytes_per_second, fetched_bytes_per_second } =
             *self;
@@ -93,110 +94,119 @@ struct Totals {
     brokers: Arc<SortedMap<BrokerId, (i64, i64)>>,
 }
 
-/// Takes the next look, while the node runs.
-pub(super) async fn look(viewer: Weak<Viewer>, last: Option<Arc<Snapshot>>) -> Option<Snapshot> {
+/// Takes the next snapshot. Returns `None` once the node has stopped.
+pub(super) async fn take_snapshot(viewer: Weak<Viewer>, last: Option<Arc<Snapshot>>) -> Option<Snapshot> {
     let viewer = viewer.upgrade()?;
     let node = viewer.node().ok()?;
-    let answers = answers(&node, &viewer).await;
+    let responses = describe_log_dirs(&node, &viewer).await;
     let image = node.image();
     let counted = last.as_ref().filter(|last| Arc::ptr_eq(&last.image, &image));
     let mut snapshot = Snapshot {
-        sums: counted.map_or_else(|| Arc::new(Sums::of(&image, |_| true)), |last| last.sums.clone()),
+        sums: counted
+            .map_or_else(|| Arc::new(PartitionCounts::of(&image, |_| true)), |last| last.sums.clone()),
         image,
         stale: node.controller().staleness(),
         controller: node.controller().active_controller(),
         voters: node.controller().voters().iter().map(|(id, _)| id).collect(),
         brokers: SortedMap::new(),
-        flows: SortedMap::new(),
+        topic_stats: SortedMap::new(),
         history: VecDeque::new(),
         totals: VecDeque::new(),
     };
-    snapshot.take(answers, last.as_deref());
+    snapshot.apply_responses(responses, last.as_deref());
     Some(snapshot)
 }
 
-/// What each broker says: this one directly, the others over the network, all at once.
-async fn answers(node: &Arc<Node>, viewer: &Viewer) -> SortedMap<BrokerId, DescribeLogDirsResult> {
+/// Describes each broker's log directory: the local one directly, and the others with concurrent requests.
+async fn describe_log_dirs(node: &Arc<Node>, viewer: &Viewer) -> SortedMap<BrokerId, DescribeLogDirsResult> {
     let image = node.image();
-    let mut answers = SortedMap::new();
+    let mut responses = SortedMap::new();
     if node.roles().broker {
-        answers.insert(node.id(), highwater_broker::api::log_dir(node, None, true));
+        responses.insert(node.id(), highwater_broker::api::log_dir(node, None, true));
     }
     let others =
         image.brokers().filter(|(id, broker)| *id != node.id() && broker.state != BrokerState::Fenced);
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for (id, _) in others {
         let Ok(client) = viewer.client() else { break };
-        asked.spawn(async move {
+        requests.spawn(async move {
             let request = DescribeLogDirsRequest { topics: None, include_activity: true };
-            let answer = timeout(ANSWER_MAX, client.send_to(id, &request)).await.ok()?.ok()?;
-            Some((id, answer.results.into_iter().next()?))
+            let response = timeout(RESPONSE_TIMEOUT, client.send_to(id, &request)).await.ok()?.ok()?;
+            Some((id, response.results.into_iter().next()?))
         });
     }
-    while let Some(answer) = asked.join_next().await {
-        answers.extend(answer.ok().flatten());
+    while let Some(response) = requests.join_next().await {
+        responses.extend(response.ok().flatten());
     }
-    answers
+    responses
 }
 
 impl Snapshot {
-    /// For how long the node has heard from no controller, once that is too long.
+    /// Returns the seconds since the last contact with a controller, if the metadata is stale.
     pub(super) fn stale_seconds(&self) -> Option<f64> {
         self.stale.map(|silence| silence.as_secs_f64())
     }
 
-    fn take(&mut self, answers: SortedMap<BrokerId, DescribeLogDirsResult>, last: Option<&Self>) {
+    fn apply_responses(
+        &mut self,
+        responses: SortedMap<BrokerId, DescribeLogDirsResult>,
+        last: Option<&Self>,
+    ) {
         let image = self.image.clone();
         for topic in image.topics() {
-            let before = last.and_then(|last| last.flows.get(&topic.id)).map(|flow| &flow.partitions);
-            // Who does not answer has not lost anything: what was known before holds.
+            let before = last.and_then(|last| last.topic_stats.get(&topic.id)).map(|stats| &stats.partitions);
+            // Start from the previous values, which remain in place if a leader does not respond.
             let known = |index: i32| before?.get(usize::try_from(index).ok()?).copied();
             let partitions = (0..topic.partition_count()).map(|index| known(index).unwrap_or_default());
-            self.flows.insert(topic.id, Flow { partitions: partitions.collect(), ..Flow::default() });
+            self.topic_stats
+                .insert(topic.id, TopicStats { partitions: partitions.collect(), ..TopicStats::default() });
         }
         let mut bytes = SortedMap::new();
-        for (id, answer) in answers {
-            let activity = answer.activity.first();
+        for (id, response) in responses {
+            let activity = response.activity.first();
             bytes.insert(id, activity.map_or((0, 0), |a| (a.produced_bytes, a.fetched_bytes)));
             let known = |bytes: i64| (bytes >= 0).then_some(bytes);
             self.brokers.insert(
                 id,
                 Activity {
                     connections: activity.map(|activity| activity.connections),
-                    disk_total_bytes: known(answer.total_bytes),
-                    disk_available_bytes: known(answer.usable_bytes),
-                    store_trouble: activity.map(|a| a.store_trouble.clone()).filter(|why| !why.is_empty()),
+                    disk_total_bytes: known(response.total_bytes),
+                    disk_available_bytes: known(response.usable_bytes),
+                    store_trouble: activity
+                        .map(|a| a.store_trouble.clone())
+                        .filter(|reason| !reason.is_empty()),
                     ..Activity::default()
                 },
             );
-            for topic in &answer.topics {
-                let Some(flow) = image.topic(&topic.name).and_then(|known| self.flows.get_mut(&known.id))
+            for topic in &response.topics {
+                let Some(stats) =
+                    image.topic(&topic.name).and_then(|known| self.topic_stats.get_mut(&known.id))
                 else {
                     continue;
                 };
                 for partition in topic.partitions.iter().filter(|partition| partition.high_watermark >= 0) {
                     let index = usize::try_from(partition.partition_index).unwrap_or(usize::MAX);
-                    if let Some(known) = flow.partitions.get_mut(index) {
+                    if let Some(known) = stats.partitions.get_mut(index) {
                         *known = (partition.high_watermark, partition.partition_size);
                     }
                     if let Some(tiers) = Tiers::of(&partition.tiers) {
-                        flow.tiers.insert(partition.partition_index, tiers);
+                        stats.tiers.insert(partition.partition_index, tiers);
                     }
                 }
             }
         }
-        self.rate(bytes, last);
+        self.update_rates(bytes, last);
     }
 
-    /// Compares with some looks ago.
-    fn rate(&mut self, bytes: SortedMap<BrokerId, (i64, i64)>, last: Option<&Self>) {
+    /// Computes the rates relative to the oldest retained totals, and appends a point to the history.
+    fn update_rates(&mut self, bytes: SortedMap<BrokerId, (i64, i64)>, last: Option<&Self>) {
         let now = Instant::now();
-        let sum = |flow: &Flow| flow.partitions.iter().map(|(end, _)| end).sum();
-        let topics = self.flows.iter().map(|(id, flow)| (*id, sum(flow))).collect();
+        let sum = |stats: &TopicStats| stats.partitions.iter().map(|(end, _)| end).sum();
+        let topics = self.topic_stats.iter().map(|(id, stats)| (*id, sum(stats))).collect();
         let totals = Totals { at: now, topics: Arc::new(topics), brokers: Arc::new(bytes) };
         self.totals = last.map(|last| last.totals.clone()).unwrap_or_default();
-        // Somebody looks again after a while: what happened meanwhile is no rate of now.
-        self.totals.retain(|before| now - before.at < ANSWER_MAX * 10);
+        // Discard totals from before an idle period, because they would not give a current rate.
+        self.totals.retain(|before| now - before.at < RESPONSE_TIMEOUT * 10);
         let mut point = Point {
             timestamp: Clock::wall().0,
             records_per_second: 0.0,
@@ -208,11 +218,11 @@ impl Snapshot {
         let per_second = |now: i64, before: i64, seconds: f64| (now - before).max(0) as f64 / seconds;
         if let Some(before) = before {
             let seconds = (now - before.at).as_secs_f64().max(0.001);
-            for (id, flow) in &mut self.flows {
+            for (id, stats) in &mut self.topic_stats {
                 let Some(earlier) = before.topics.get(id) else { continue };
-                flow.records_per_second = per_second(totals.topics[id], *earlier, seconds);
+                stats.records_per_second = per_second(totals.topics[id], *earlier, seconds);
                 if !self.image.topic_by_id(*id).is_some_and(|topic| topic.is_internal()) {
-                    point.records_per_second += flow.records_per_second;
+                    point.records_per_second += stats.records_per_second;
                 }
             }
             for (id, broker) in &mut self.brokers {
@@ -224,11 +234,11 @@ impl Snapshot {
                 point.fetched_bytes_per_second += broker.fetched_bytes_per_second;
             }
         }
-        for flow in self.flows.values_mut() {
-            flow.bytes = flow.partitions.iter().map(|(_, bytes)| bytes).sum();
+        for stats in self.topic_stats.values_mut() {
+            stats.bytes = stats.partitions.iter().map(|(_, bytes)| bytes).sum();
         }
         self.totals.push_back(totals);
-        if self.totals.len() > RATED_LOOKS {
+        if self.totals.len() > RATE_WINDOW_SNAPSHOTS {
             self.totals.pop_front();
         }
         self.history = last.map(|last| last.history.clone()).unwrap_or_default();

@@ -1,15 +1,15 @@
 //! The web UI's schema registry, with each user's schema cache.
 
-use super::viewer::ANSWER_MAX;
+use super::viewer::RESPONSE_TIMEOUT;
 use highwater_records::codec::{CodecOptions, Decoder};
 use highwater_registry_client::{Registry, SchemaResolver};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a view of subjects waits for one answer.
-const CALL_MAX: Duration = Duration::from_secs(5);
+/// Timeout of one registry request from a subject view.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One registry, and the schemas that one person has got from it.
+/// A registry client and one user's schema cache.
 #[derive(Debug)]
 pub(super) struct Schemas {
     pub(super) registry: Registry,
@@ -19,8 +19,8 @@ pub(super) struct Schemas {
 impl Schemas {
     pub(super) fn new(registry: Registry) -> Self {
         Self {
-            resolver: SchemaResolver::new(registry.clone(), ANSWER_MAX).into(),
-            registry: registry.with_patience(CALL_MAX),
+            resolver: SchemaResolver::new(registry.clone(), RESPONSE_TIMEOUT).into(),
+            registry: registry.with_patience(CALL_TIMEOUT),
         }
     }
 

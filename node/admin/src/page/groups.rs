@@ -1,10 +1,10 @@
-//! Consumer groups: how far each is behind, over time, and one of them in full. The same as `highwater group list` and
-//! `highwater group describe` print.
+//! The group list with each group's lag history, and the details of one group. The data matches `highwater group list`
+//! and `highwater group describe`.
 
 use super::late::{Trends, has_members};
 use super::live::View;
-use super::may::{self, May};
-use super::shared::{Seen, next};
+use super::may::{self, AllowedActions};
+use super::shared::{Subscription, next};
 use super::topics::Window;
 use super::viewer::Viewer;
 use highwater_broker::runtime::clock::Clock;
@@ -18,9 +18,9 @@ use serde::Serialize;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-/// How many looks the charts go back: ten minutes.
+/// Maximum number of points in a chart, which covers ten minutes.
 const HISTORY_MAX: usize = 300;
-/// So many groups have a chart; more are listed.
+/// Maximum number of groups with a chart. The list includes the other groups without one.
 const CHARTED_MAX: usize = 200;
 
 /// All groups at one moment.
@@ -29,21 +29,23 @@ pub(super) struct Groups {
     pub(super) groups: Vec<ListedGroup>,
     /// By group: time in milliseconds, records, seconds.
     history: SortedMap<String, VecDeque<[f64; 3]>>,
-    /// Who gets worse.
+    /// Recent samples that show whose lag is growing.
     pub(super) trends: Trends,
-    /// Why they are not as new as they should be.
+    /// The error of the last refresh. If it is set, `groups` is stale.
     pub(super) trouble: Option<String>,
 }
 
 impl Groups {
-    /// What ListGroups and OffsetFetch would tell this person.
-    pub(super) fn seen_by(self: Arc<Self>, viewer: &Viewer) -> Arc<Self> {
+    /// Filters the snapshot to the data that ListGroups and OffsetFetch would return to this user.
+    pub(super) fn filtered_for(self: Arc<Self>, viewer: &Viewer) -> Arc<Self> {
         if !viewer.is_restricted() {
             return self;
         }
-        let lists_all = viewer.shows_cluster();
-        let mut seen =
-            Self { trouble: self.trouble.as_deref().map(|why| viewer.shown_trouble(why)), ..Self::default() };
+        let lists_all = viewer.can_describe_cluster();
+        let mut filtered = Self {
+            trouble: self.trouble.as_deref().map(|reason| viewer.redact_error(reason)),
+            ..Self::default()
+        };
         for whole in &self.groups {
             let name = &whole.group;
             let shows_offsets = viewer.allows(Operation::Describe, Resource::group(name));
@@ -51,34 +53,34 @@ impl Groups {
                 continue;
             }
             let mut group = whole.clone();
-            group.topics.retain(|lag| shows_offsets && viewer.shows_topic(&lag.topic));
+            group.topics.retain(|lag| shows_offsets && viewer.can_describe_topic(&lag.topic));
             let lag = group.topics.iter().map(|topic| topic.lag).reduce(Lag::and).unwrap_or(Lag::UNKNOWN);
             group.lag = lag.records;
             group.lag_seconds = lag.seconds;
             // Charts and trends are sums over all topics of a group.
             if shows_offsets && group.topics.len() == whole.topics.len() {
-                seen.history.extend(self.history.get(name).map(|points| (name.clone(), points.clone())));
-                seen.trends.copy(&self.trends, name);
+                filtered.history.extend(self.history.get(name).map(|points| (name.clone(), points.clone())));
+                filtered.trends.copy(&self.trends, name);
             }
-            seen.groups.push(group);
+            filtered.groups.push(group);
         }
-        Arc::new(seen)
+        Arc::new(filtered)
     }
 }
 
-/// Takes the next look, while the node runs.
-pub(super) async fn look(viewer: Weak<Viewer>, last: Option<Arc<Groups>>) -> Option<Groups> {
+/// Takes the next snapshot. Returns `None` once the node has stopped.
+pub(super) async fn take_snapshot(viewer: Weak<Viewer>, last: Option<Arc<Groups>>) -> Option<Groups> {
     let client = viewer.upgrade()?.client();
-    let tell = |error| tracing::debug!(%error, "groups for the web UI");
+    let log_error = |error| tracing::debug!(%error, "groups for the web UI");
     let listed = match client {
-        Ok(client) => listing(&client, None, tell).await,
+        Ok(client) => listing(&client, None, log_error).await,
         Err(error) => Err(error),
     };
     let mut trends = last.as_deref().map(|last| last.trends.clone()).unwrap_or_default();
     let mut history = last.as_deref().map(|last| last.history.clone()).unwrap_or_default();
     match listed.map_err(|error| error.to_string()) {
         Ok(groups) => {
-            trends.note(Clock::wall().0, &groups);
+            trends.record(Clock::wall().0, &groups);
             let now = Clock::wall().0 as f64;
             history.retain(|name, _| groups.binary_search_by(|group| group.group.cmp(name)).is_ok());
             for group in &groups {
@@ -94,23 +96,23 @@ pub(super) async fn look(viewer: Weak<Viewer>, last: Option<Arc<Groups>>) -> Opt
             }
             Some(Groups { groups, history, trends, trouble: None })
         }
-        Err(why) => {
+        Err(reason) => {
             let groups = last.map(|last| last.groups.clone()).unwrap_or_default();
-            Some(Groups { groups, history, trends, trouble: Some(why) })
+            Some(Groups { groups, history, trends, trouble: Some(reason) })
         }
     }
 }
 
-/// The list: groups with members before others, and the latest first.
+/// The group list. Sorts groups with members first, then by descending lag.
 #[derive(Debug)]
 pub(super) struct GroupList {
     window: Window,
     viewer: Arc<Viewer>,
-    groups: Seen<Groups>,
+    groups: Subscription<Groups>,
 }
 
 #[derive(Serialize)]
-pub(super) struct ListLook {
+pub(super) struct GroupListResponse {
     total: usize,
     from: usize,
     groups: Vec<GroupRow>,
@@ -124,27 +126,29 @@ struct GroupRow {
     history: Vec<[f64; 3]>,
 }
 
-/// So many points show in a row.
+/// Maximum number of points in a row's chart.
 const ROW_POINTS_MAX: usize = 60;
 
 impl GroupList {
     pub(super) fn new(viewer: &Arc<Viewer>, window: Window) -> Self {
-        Self { window, viewer: viewer.clone(), groups: viewer.groups.look() }
+        Self { window, viewer: viewer.clone(), groups: viewer.groups.subscribe() }
     }
 }
 
 impl View for GroupList {
-    type Look = ListLook;
+    type Update = GroupListResponse;
 
-    async fn next(&mut self) -> Result<ListLook, CliError> {
-        let groups = next(&mut self.groups).await.ok_or_else(super::node_stopping)?.seen_by(&self.viewer);
-        let shown = |group: &&ListedGroup| {
-            self.window.finds(&group.group) && self.window.members.is_none_or(|has| has == has_members(group))
+    async fn next(&mut self) -> Result<GroupListResponse, CliError> {
+        let groups =
+            next(&mut self.groups).await.ok_or_else(super::node_stopping)?.filtered_for(&self.viewer);
+        let is_selected = |group: &&ListedGroup| {
+            self.window.matches_name(&group.group)
+                && self.window.members.is_none_or(|has| has == has_members(group))
         };
-        let mut rows: Vec<_> = groups.groups.iter().filter(shown).collect();
+        let mut rows: Vec<_> = groups.groups.iter().filter(is_selected).collect();
         let lag = |group: &ListedGroup| (group.lag_seconds.unwrap_or(-1.0), group.lag.unwrap_or(-1));
         rows.sort_by(|a, b| {
-            // Nobody waits for a group that was left.
+            // The lag of a group without members is less urgent.
             let members = has_members(b).cmp(&has_members(a));
             let (a, b) = (lag(a), lag(b));
             members.then(b.0.total_cmp(&a.0)).then(b.1.cmp(&a.1))
@@ -158,7 +162,7 @@ impl View for GroupList {
                 history: points.into_iter().flatten().skip(skipped).copied().collect(),
             }
         };
-        Ok(ListLook {
+        Ok(GroupListResponse {
             total,
             from: self.window.from(),
             groups: self.window.of(rows).into_iter().map(row).collect(),
@@ -167,42 +171,43 @@ impl View for GroupList {
     }
 }
 
-/// One group in full.
+/// The detail view of one group.
 #[derive(Debug)]
-pub(super) struct OneGroup {
+pub(super) struct GroupDetail {
     name: String,
     viewer: Arc<Viewer>,
-    groups: Seen<Groups>,
+    groups: Subscription<Groups>,
 }
 
 #[derive(Serialize)]
-pub(super) struct OneLook {
+pub(super) struct GroupResponse {
     #[serde(flatten)]
     group: Group,
-    may: May,
+    may: AllowedActions,
     partition_count: usize,
     history: Vec<[f64; 3]>,
 }
 
-/// So many partitions of one group are shown.
+/// Maximum number of partitions in a group's detail view.
 const PARTITIONS_MAX: usize = 300;
 
-impl OneGroup {
+impl GroupDetail {
     pub(super) fn new(viewer: &Arc<Viewer>, name: String) -> Self {
-        Self { name, viewer: viewer.clone(), groups: viewer.groups.look() }
+        Self { name, viewer: viewer.clone(), groups: viewer.groups.subscribe() }
     }
 }
 
-impl View for OneGroup {
-    type Look = OneLook;
+impl View for GroupDetail {
+    type Update = GroupResponse;
 
-    async fn next(&mut self) -> Result<OneLook, CliError> {
-        let groups = next(&mut self.groups).await.ok_or_else(super::node_stopping)?.seen_by(&self.viewer);
+    async fn next(&mut self) -> Result<GroupResponse, CliError> {
+        let groups =
+            next(&mut self.groups).await.ok_or_else(super::node_stopping)?.filtered_for(&self.viewer);
         self.viewer.require(Operation::Describe, Resource::group(&self.name))?;
         let client = self.viewer.client()?;
         let mut group = describe(&client, &self.name).await?;
         let partition_count = group.keep_latest(PARTITIONS_MAX);
         let history = groups.history.get(&self.name).into_iter().flatten().copied().collect();
-        Ok(OneLook { group, may: may::on_group(&self.viewer, &self.name), partition_count, history })
+        Ok(GroupResponse { group, may: may::on_group(&self.viewer, &self.name), partition_count, history })
     }
 }

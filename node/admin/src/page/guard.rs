@@ -1,7 +1,7 @@
-//! Who may see the page: whoever is on this machine, and whoever knows the password. A proxy on this machine speaks for others, so
-//! what it passes on needs the password, too.
+//! Access control for the web UI. If an admin password is set, requests need it. Otherwise the guard admits only local
+//! clients, and rejects requests that a local proxy forwards on behalf of others.
 //!
-//! Metrics and health are not behind this: they tell nothing of records, and probes have no password.
+//! The guard does not cover metrics and health: they expose no records, and probes have no password.
 
 use super::account::Caller;
 use super::passed_on;
@@ -14,55 +14,55 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Scripts of the page send this header, and those of other sites cannot: browsers would ask the node whether they may, and it
-/// says nothing to that. It holds where a proxy has changed `Host`, too.
-const OF_THE_PAGE: header::HeaderName = header::HeaderName::from_static("highwater-page");
+/// The web UI's scripts send this header. Scripts of other sites cannot, because the node approves no CORS preflight
+/// request. This check also works behind a proxy that rewrites `Host`.
+const WEB_UI_HEADER: header::HeaderName = header::HeaderName::from_static("highwater-page");
 
-/// How long the answer to a first wrong password waits. It doubles while an address keeps failing, as for SASL.
+/// The response delay after a first wrong password. It doubles while an address keeps failing, as for SASL.
 const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(100);
 
-/// The wrong passwords of the last minutes.
+/// Tracks the failed password attempts of the last few minutes.
 #[derive(Debug, Default)]
-struct Guesses {
+struct PasswordFailures {
     attempts: FailedAuthAttempts,
     notices: LogRateLimiter<IpAddr>,
 }
 
-/// What protects the page.
+/// Checks the origin, host and admin password of requests.
 #[derive(Clone, Debug)]
 pub(super) struct Guard {
     /// `highwater.admin.password`
     password: Option<String>,
     listens_at: SocketAddr,
-    guesses: Arc<Mutex<Guesses>>,
+    failures: Arc<Mutex<PasswordFailures>>,
     started: std::time::Instant,
 }
 
-/// Why somebody is sent away.
+/// The reason why the guard rejects a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Denial {
     /// Other machines can connect, and there is no password.
     Unprotected,
     /// The password is missing or wrong.
     Password,
-    /// The browser was led here under another name, as DNS rebinding does.
+    /// `Host` does not name this machine, as in a DNS rebinding attack.
     Host,
-    /// Another site's page asks.
+    /// The request comes from another site.
     Origin,
-    /// A proxy speaks for somebody, and there is no password. With how one sees it.
-    PassedOn(String),
+    /// A proxy forwarded the request, and no password is set. Holds the evidence for the proxy.
+    Proxied(String),
 }
 
 impl Denial {
     pub(super) const fn status(&self) -> StatusCode {
         match self {
             Self::Password => StatusCode::UNAUTHORIZED,
-            Self::Unprotected | Self::Host | Self::Origin | Self::PassedOn(_) => StatusCode::FORBIDDEN,
+            Self::Unprotected | Self::Host | Self::Origin | Self::Proxied(_) => StatusCode::FORBIDDEN,
         }
     }
 
-    /// For people, who read it in place of the page.
-    pub(super) fn why(&self) -> String {
+    /// Returns the explanation that the user sees instead of the web UI.
+    pub(super) fn reason(&self) -> String {
         match self {
             Self::Unprotected => {
                 "Other machines can reach this port, so the web UI needs a password: set highwater.admin.password \
@@ -77,7 +77,7 @@ impl Denial {
                  another name.\n"
             }
             Self::Origin => "The web UI does not answer to pages of other sites.\n",
-            Self::PassedOn(trace) => {
+            Self::Proxied(trace) => {
                 return format!(
                     "A proxy has passed this request on: {trace}.\nWhoever reaches the proxy would read every record, so the \
                      web UI needs a password here: set highwater.admin.password (HIGHWATER_ADMIN_PASSWORD) and restart the \
@@ -91,7 +91,7 @@ impl Denial {
 
 impl Guard {
     pub(super) fn new(password: Option<String>, listens_at: SocketAddr) -> Self {
-        Self { password, listens_at, guesses: Arc::default(), started: std::time::Instant::now() }
+        Self { password, listens_at, failures: Arc::default(), started: std::time::Instant::now() }
     }
 
     pub(super) const fn has_password(&self) -> bool {
@@ -102,60 +102,62 @@ impl Guard {
         self.listens_at.port()
     }
 
-    /// Where there is no password, none is right.
+    /// Rejects every password if no admin password is set.
     pub(super) fn check_password(&self, given: &str) -> Result<(), Denial> {
-        let is_right =
-            self.password.as_ref().is_some_and(|password| is_same(given.as_bytes(), password.as_bytes()));
+        let is_right = self
+            .password
+            .as_ref()
+            .is_some_and(|password| constant_time_eq(given.as_bytes(), password.as_bytes()));
         if is_right { Ok(()) } else { Err(Denial::Password) }
     }
 
-    /// Logs a wrong password, and says how long the answer to a request with this verdict waits.
-    pub(super) fn note_attempt(
+    /// Logs a wrong password, and returns the response delay for a request with this verdict.
+    pub(super) fn record_attempt(
         &self,
         from: IpAddr,
         headers: &HeaderMap,
         verdict: &Result<(), Denial>,
     ) -> Duration {
         let is_wrong = *verdict == Err(Denial::Password);
-        // A browser first asks without any password, to learn whether it needs one.
+        // A browser sends its first request without a password, to learn whether it needs one.
         let has_tried = self.password.is_some() && headers.contains_key(header::AUTHORIZATION);
         if !has_tried || (verdict.is_err() && !is_wrong) {
             return Duration::ZERO;
         }
-        self.note_guess(from, verdict)
+        self.record_password_check(from, verdict)
     }
 
-    /// The same for a password that was checked.
-    pub(super) fn note_guess(&self, from: IpAddr, verdict: &Result<(), Denial>) -> Duration {
+    /// Records the result of a password check, and returns the response delay.
+    pub(super) fn record_password_check(&self, from: IpAddr, verdict: &Result<(), Denial>) -> Duration {
         let is_wrong = verdict.is_err();
         let now = Instant::ZERO + self.started.elapsed();
-        let mut guesses = self.guesses.lock();
-        if is_wrong && let Some(suppressed) = guesses.notices.try_log(now, from) {
+        let mut failures = self.failures.lock();
+        if is_wrong && let Some(suppressed) = failures.notices.try_log(now, from) {
             tracing::warn!(
                 suppressed,
                 "authentication failed at the web UI: the password from {from} is wrong"
             );
         }
-        WRONG_PASSWORD_DELAY * guesses.attempts.record_attempt(now, from, "", is_wrong)
+        WRONG_PASSWORD_DELAY * failures.attempts.record_attempt(now, from, "", is_wrong)
     }
 
-    /// Whether whoever has connected may ask at all.
-    pub(super) async fn knows(&self, caller: &Caller) -> Result<(), Denial> {
+    /// Rejects a caller that runs under a service account, unless an admin password is set.
+    pub(super) async fn check_caller(&self, caller: &Caller) -> Result<(), Denial> {
         if self.has_password() {
             return Ok(());
         }
         match caller.service(self.listens_at.port()).await {
             Some(account) => {
-                Err(Denial::PassedOn(format!("it comes from the account of a service (user id {account})")))
+                Err(Denial::Proxied(format!("it comes from the account of a service (user id {account})")))
             }
             None => Ok(()),
         }
     }
 
-    /// Whether a request may go on, by what it says.
+    /// Checks a request's origin, and then its password or, if none is set, that it is local and direct.
     pub(super) fn check<B>(&self, request: &Request<B>) -> Result<(), Denial> {
         let headers = request.headers();
-        if is_from_elsewhere(request.method(), headers) {
+        if is_cross_site(request.method(), headers) {
             return Err(Denial::Origin);
         }
         if self.has_password() {
@@ -167,10 +169,10 @@ impl Guard {
             return Err(Denial::Unprotected);
         }
         if let Some(trace) = passed_on::trace(request, self.listens_at.port()) {
-            return Err(Denial::PassedOn(trace));
+            return Err(Denial::Proxied(trace));
         }
         let host = text(headers, header::HOST).unwrap_or_default();
-        if names_this_machine(host) { Ok(()) } else { Err(Denial::Host) }
+        if is_local_host(host) { Ok(()) } else { Err(Denial::Host) }
     }
 }
 
@@ -178,15 +180,15 @@ fn text(headers: &HeaderMap, name: header::HeaderName) -> Option<&str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 
-/// Whether another site's page has a browser ask.
-fn is_from_elsewhere(method: &Method, headers: &HeaderMap) -> bool {
-    if headers.contains_key(OF_THE_PAGE) {
+/// Whether a browser sends this request on behalf of another site.
+fn is_cross_site(method: &Method, headers: &HeaderMap) -> bool {
+    if headers.contains_key(WEB_UI_HEADER) {
         return false;
     }
     let mode = text(headers, header::HeaderName::from_static("sec-fetch-mode"));
-    // A link that is followed may be anywhere; a form that is sent may not.
+    // Another site may link to the web UI, but may not submit a form to it.
     let is_link = mode == Some("navigate") && method.is_safe();
-    // Browsers tell it of themselves where a page can trust its address: over TLS and on this machine.
+    // Browsers send `Sec-Fetch-Site` only to trustworthy origins: over TLS and on loopback.
     match text(headers, header::HeaderName::from_static("sec-fetch-site")) {
         Some("same-origin" | "none") => false,
         Some(_) => !is_link,
@@ -197,24 +199,24 @@ fn is_from_elsewhere(method: &Method, headers: &HeaderMap) -> bool {
     }
 }
 
-/// Whether a `Host` is one that nobody else can give to this machine.
-fn names_this_machine(host: &str) -> bool {
+/// Whether `host` is a local name or address, which an attacker cannot control through DNS.
+fn is_local_host(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
         None => host.rsplit_once(':').map_or(host, |(name, _)| name),
     };
     let name = name.trim_end_matches('.').to_ascii_lowercase();
-    let is_ours = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
-    name == "localhost" || name.ends_with(".localhost") || name.parse().is_ok_and(is_ours)
+    let is_local = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
+    name == "localhost" || name.ends_with(".localhost") || name.parse().is_ok_and(is_local)
 }
 
-/// Whether the page or a browser asks, and not a script.
-pub(super) fn is_of_browser(headers: &HeaderMap) -> bool {
-    headers.contains_key(OF_THE_PAGE)
+/// Whether the request comes from the web UI or a browser, rather than from a script.
+pub(super) fn is_from_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key(WEB_UI_HEADER)
         || text(headers, header::USER_AGENT).is_some_and(|agent| agent.starts_with("Mozilla/"))
 }
 
-/// From `Basic` or `Bearer`.
+/// Parses an `Authorization` header with the `Basic` or `Bearer` scheme.
 pub(super) fn credentials(headers: &HeaderMap) -> Option<HttpCredentials> {
     let (scheme, credentials) = text(headers, header::AUTHORIZATION)?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
@@ -246,8 +248,8 @@ fn from_base64(text: &str) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Takes as long for a password that is nearly right as for any other.
-fn is_same(one: &[u8], other: &[u8]) -> bool {
+/// Compares in a time that does not depend on how many bytes match.
+fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
 }
 
@@ -256,10 +258,10 @@ mod tests {
     use super::*;
 
     fn check(listens_at: &str, password: Option<&str>, headers: &[(&str, &str)]) -> Result<(), Denial> {
-        asked("GET", listens_at, password, headers)
+        check_with_method("GET", listens_at, password, headers)
     }
 
-    fn asked(
+    fn check_with_method(
         method: &str,
         listens_at: &str,
         password: Option<&str>,
@@ -272,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn on_loopback_nobody_is_led_here_by_another_name_or_site() {
+    fn loopback_rejects_foreign_hosts_and_origins() {
         let local = |headers: &[(&str, &str)]| check("127.0.0.1:9697", None, headers);
         for host in ["localhost:9697", "127.0.0.1:9697", "[::1]:9697", "a.localhost:9697", "LOCALHOST.:9697"]
         {
@@ -288,7 +290,12 @@ mod tests {
         assert_eq!(from("null"), Err(Denial::Origin));
         let fetched = |method, mode| {
             let site = [("sec-fetch-site", "cross-site"), ("sec-fetch-mode", mode)];
-            asked(method, "127.0.0.1:9697", None, &[&[("host", "localhost:9697")], &site[..]].concat())
+            check_with_method(
+                method,
+                "127.0.0.1:9697",
+                None,
+                &[&[("host", "localhost:9697")], &site[..]].concat(),
+            )
         };
         assert_eq!((fetched("GET", "navigate"), fetched("GET", "no-cors")), (Ok(()), Err(Denial::Origin)));
         assert_eq!(fetched("POST", "navigate"), Err(Denial::Origin), "a form");
@@ -298,16 +305,17 @@ mod tests {
     fn a_proxy_on_this_machine_needs_the_password() {
         let passed_on = [("host", "127.0.0.1:9697"), ("x-forwarded-for", "192.0.2.7")];
         let refused = check("127.0.0.1:9697", None, &passed_on).unwrap_err();
-        assert!(matches!(refused, Denial::PassedOn(_)), "{refused:?}");
+        assert!(matches!(refused, Denial::Proxied(_)), "{refused:?}");
         assert!(
-            refused.why().contains("x-forwarded-for") && refused.why().contains("highwater.admin.password")
+            refused.reason().contains("x-forwarded-for")
+                && refused.reason().contains("highwater.admin.password")
         );
         let with_password = [&passed_on[..], &[("authorization", "Bearer s")]].concat();
         assert_eq!(check("127.0.0.1:9697", Some("s"), &with_password), Ok(()));
         assert_eq!(check("127.0.0.1:9697", Some("s"), &passed_on), Err(Denial::Password));
     }
 
-    /// nginx sends the address behind it as `Host`, unless somebody tells it to keep the browser's.
+    /// By default, nginx replaces `Host` with the upstream address.
     #[test]
     fn the_page_can_write_through_a_proxy_that_changes_the_host() {
         let posted = |proof: (&str, &str)| {
@@ -316,7 +324,7 @@ mod tests {
                 ("origin", "http://node.example"),
                 ("authorization", "Bearer s"),
             ];
-            asked("POST", "127.0.0.1:9697", Some("s"), &[&headers[..], &[proof]].concat())
+            check_with_method("POST", "127.0.0.1:9697", Some("s"), &[&headers[..], &[proof]].concat())
         };
         assert_eq!(posted(("highwater-page", "1")), Ok(()), "the page's own script");
         assert_eq!(posted(("sec-fetch-site", "same-origin")), Ok(()), "the browser says so");
@@ -332,7 +340,9 @@ mod tests {
             request
                 .headers_mut()
                 .extend(authorization.map(|text| (header::AUTHORIZATION, text.parse().unwrap())));
-            guard.note_attempt([10, 0, 0, from].into(), request.headers(), &guard.check(&request)).as_millis()
+            guard
+                .record_attempt([10, 0, 0, from].into(), request.headers(), &guard.check(&request))
+                .as_millis()
         };
         assert_eq!([Some("Bearer a"), None, Some("Bearer b")].map(|given| wait_ms(1, given)), [100, 0, 200]);
         assert_eq!([2, 1, 1].map(|from| wait_ms(from, Some("Bearer s"))), [0, 400, 0]);

@@ -1,7 +1,7 @@
 //! The status of healing, as `highwater cluster healing` prints it. All browsers share one snapshot, because the
 //! active controller computes a plan for each request.
 
-use super::viewer::{ANSWER_MAX, Viewer};
+use super::viewer::{RESPONSE_TIMEOUT, Viewer};
 use highwater_client::ClientError;
 use highwater_core::healing::{
     DescribeHealing, HealingMode, HealingStatus, MoveStatus, MoveTotals, NodeStatus,
@@ -18,7 +18,7 @@ pub(super) async fn query(viewer: Weak<Viewer>) -> Option<HealingSnapshot> {
     // While no controller is active, the request would block the other views' requests on a shared connection.
     let client = viewer.upgrade()?.new_client().ok()?;
     let request = async { client.any().await?.control(&DescribeHealing { without: None }).await };
-    Some(timeout(ANSWER_MAX, request).await.unwrap_or(Err(ClientError::TimedOut)))
+    Some(timeout(RESPONSE_TIMEOUT, request).await.unwrap_or(Err(ClientError::TimedOut)))
 }
 
 /// A [`HealingStatus`] with its texts, and without the topics that the user may not describe.
@@ -42,7 +42,7 @@ struct MoveSummary {
 
 impl HealingSummary {
     pub(super) fn new(status: &HealingStatus, viewer: &Viewer) -> Self {
-        let visible = status.moves.iter().filter(|status| viewer.shows_topic(&status.topic));
+        let visible = status.moves.iter().filter(|status| viewer.can_describe_topic(&status.topic));
         let moves = visible
             .map(|status| MoveSummary { status: status.clone(), reason_text: status.reason.to_string() });
         let obstacles = status.obstacles.iter().map(|blocked| {

@@ -2,7 +2,7 @@
 
 use super::healing::{HealingSnapshot, HealingSummary};
 use super::live::View;
-use super::shared::{Seen, next};
+use super::shared::{Subscription, next};
 use super::viewer::Viewer;
 use crate::Admin;
 use highwater_core::security::{Operation, Resource};
@@ -20,7 +20,7 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
 pub(super) struct HealthView {
     admin: Admin,
     viewer: Arc<Viewer>,
-    healing: Seen<HealingSnapshot>,
+    healing: Subscription<HealingSnapshot>,
 }
 
 #[derive(Debug, Serialize)]
@@ -34,17 +34,18 @@ pub(super) struct HealthResponse {
 
 impl HealthView {
     pub(super) fn new(admin: Admin, viewer: Arc<Viewer>) -> Self {
-        Self { admin, healing: viewer.healing.look(), viewer }
+        Self { admin, healing: viewer.healing.subscribe(), viewer }
     }
 }
 
 impl View for HealthView {
-    type Look = HealthResponse;
+    type Update = HealthResponse;
 
-    async fn next(&mut self) -> Result<Self::Look, CliError> {
+    async fn next(&mut self) -> Result<Self::Update, CliError> {
         let snapshot = next(&mut self.healing).await.ok_or_else(super::node_stopping)?;
         self.viewer.require(Operation::Describe, Resource::CLUSTER)?;
-        let summary = self.admin.health_summary(REPORT_AGE_MAX, |topic| self.viewer.shows_topic(topic)).await;
+        let summary =
+            self.admin.health_summary(REPORT_AGE_MAX, |topic| self.viewer.can_describe_topic(topic)).await;
         let healing = (*snapshot).as_ref();
         Ok(HealthResponse {
             summary,

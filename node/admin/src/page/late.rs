@@ -1,5 +1,5 @@
-//! Groups that fall behind, those first that get worse. A group that was left years ago is further behind than all others and
-//! needs nobody; one that has just begun to fall behind does.
+//! Ranks lagging groups by the growth of their lag. A group that was abandoned years ago has the highest lag but needs
+//! no attention, unlike a group that has just started to fall behind.
 
 use super::groups::Groups;
 use highwater_core::sorted::SortedMap;
@@ -7,16 +7,16 @@ use highwater_operations::groups::list::ListedGroup;
 use serde::Serialize;
 use std::collections::VecDeque;
 
-/// Groups are compared with what they were so long ago.
+/// The window over which the growth of lag is measured.
 const SPAN_MS: i64 = 60_000;
-/// And that is kept so exactly.
+/// Minimum interval between samples.
 const STEP_MS: i64 = 5_000;
-/// What a group gains and loses all the time is no trend.
+/// Growth below this threshold counts as normal fluctuation.
 const NOISE_SECONDS: f64 = 1.0;
-/// How many are shown.
+/// Maximum number of groups to display.
 const SHOWN_MAX: usize = 5;
 
-/// How far a group was behind at a time.
+/// A group's lag at one point in time.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     timestamp: i64,
@@ -24,29 +24,29 @@ struct Sample {
     seconds: Option<f64>,
 }
 
-/// How far groups with members were behind in the last minute.
+/// The last minute's lag samples of each group with members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trends(SortedMap<String, VecDeque<Sample>>);
 
 /// The groups that are behind.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Late {
-    late_groups: Vec<LateGroup>,
-    /// How many more with members are behind.
+pub(super) struct LaggingGroups {
+    late_groups: Vec<LaggingGroup>,
+    /// The number of additional lagging groups with members.
     more_late_groups: usize,
-    /// How many are behind and have no members.
+    /// The number of lagging groups without members.
     left_groups: usize,
     /// False while the groups cannot be listed. An empty list means nothing then.
     has_groups_look: bool,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
-struct LateGroup {
+struct LaggingGroup {
     group: String,
-    /// `null` if it cannot be known now.
+    /// `null` if the lag is currently unknown.
     lag: Option<i64>,
     lag_seconds: Option<f64>,
-    /// By how much that has grown within a minute, or since somebody looks.
+    /// The growth of the lag in the last minute, or since sampling started.
     more_records: Option<i64>,
     more_seconds: Option<f64>,
 }
@@ -56,8 +56,8 @@ pub(super) fn has_members(group: &ListedGroup) -> bool {
 }
 
 impl Trends {
-    /// Notes how the groups are now.
-    pub(super) fn note(&mut self, now: i64, groups: &[ListedGroup]) {
+    /// Samples the current lag of each group with members.
+    pub(super) fn record(&mut self, now: i64, groups: &[ListedGroup]) {
         let mut before = std::mem::take(&mut self.0);
         for group in groups.iter().filter(|group| has_members(group)) {
             let Some(records) = group.lag else { continue };
@@ -65,7 +65,7 @@ impl Trends {
             if samples.back().is_none_or(|last| now - last.timestamp >= STEP_MS) {
                 samples.push_back(Sample { timestamp: now, records, seconds: group.lag_seconds });
             }
-            // One stays that is as old as the span, or nearly.
+            // Retain one sample that is about as old as the window.
             while samples.get(1).is_some_and(|next| now - next.timestamp >= SPAN_MS) {
                 samples.pop_front();
             }
@@ -73,14 +73,14 @@ impl Trends {
         }
     }
 
-    /// Takes over what others know of one group.
+    /// Copies one group's samples from `from`.
     pub(super) fn copy(&mut self, from: &Self, group: &str) {
         self.0.extend(from.0.get(group).map(|samples| (group.to_owned(), samples.clone())));
     }
 
-    fn late(&self, group: &ListedGroup) -> LateGroup {
+    fn late(&self, group: &ListedGroup) -> LaggingGroup {
         let before = self.0.get(&group.group).and_then(VecDeque::front);
-        LateGroup {
+        LaggingGroup {
             group: group.group.clone(),
             lag: group.lag,
             lag_seconds: group.lag.and(group.lag_seconds),
@@ -93,8 +93,9 @@ impl Trends {
     }
 }
 
-impl LateGroup {
-    /// Which part of its lag is new: a group that stands still for weeks grows as fast as one that stopped just now.
+impl LaggingGroup {
+    /// Returns the fraction of the lag that is recent. Absolute growth would not distinguish a group that stalled weeks
+    /// ago from one that has just stalled.
     fn urgency(&self) -> f64 {
         let share =
             |more: f64, all: f64, noise: f64| if more < noise { 0.0 } else { more / (all + 10.0 * noise) };
@@ -105,21 +106,21 @@ impl LateGroup {
     }
 }
 
-impl Late {
+impl LaggingGroups {
     pub(super) fn of(groups: &Groups) -> Self {
-        // Of a group that has committed nothing yet nobody can say how far it is behind.
+        // The lag is unknown for a group that has not committed yet.
         let is_late = |group: &&ListedGroup| group.lag.is_none_or(|lag| lag > 0);
-        let (attended, left): (Vec<_>, Vec<_>) =
+        let (active, abandoned): (Vec<_>, Vec<_>) =
             groups.groups.iter().filter(is_late).partition(|group| has_members(group));
-        let mut late: Vec<_> = attended.into_iter().map(|group| groups.trends.late(group)).collect();
+        let mut late: Vec<_> = active.into_iter().map(|group| groups.trends.late(group)).collect();
         late.sort_by(|a, b| {
-            let seconds = |group: &LateGroup| group.lag_seconds.unwrap_or(0.0);
+            let seconds = |group: &LaggingGroup| group.lag_seconds.unwrap_or(0.0);
             let urgency = b.urgency().total_cmp(&a.urgency());
             urgency.then(seconds(b).total_cmp(&seconds(a))).then(b.lag.cmp(&a.lag))
         });
         let more_late_groups = late.len().saturating_sub(SHOWN_MAX);
         late.truncate(SHOWN_MAX);
-        let left_groups = left.into_iter().filter(|group| group.lag.is_some()).count();
+        let left_groups = abandoned.into_iter().filter(|group| group.lag.is_some()).count();
         Self { late_groups: late, more_late_groups, left_groups, has_groups_look: groups.trouble.is_none() }
     }
 }
@@ -141,7 +142,7 @@ mod tests {
         }
     }
 
-    fn names(late: &Late) -> Vec<&str> {
+    fn names(late: &LaggingGroups) -> Vec<&str> {
         late.late_groups.iter().map(|group| group.group.as_str()).collect()
     }
 
@@ -163,10 +164,10 @@ mod tests {
                 ("unknown", "Stable", (None, None)),
             ];
             let each = each.map(|(name, state, (lag, seconds))| group(name, state, lag, seconds));
-            groups.trends.note(i64::from(second) * 1000, &each);
+            groups.trends.record(i64::from(second) * 1000, &each);
             groups.groups = each.into();
         }
-        let late = Late::of(&groups);
+        let late = LaggingGroups::of(&groups);
         assert_eq!(names(&late), ["new", "slow", "stuck-for-weeks", "well", "unknown"]);
         assert_eq!((late.more_late_groups, late.left_groups), (0, 1));
         let more = |at: usize| late.late_groups[at].more_seconds.map(f64::round);

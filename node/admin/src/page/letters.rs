@@ -1,10 +1,10 @@
-//! Dead letters: what share groups have given up, why, and whether it was sent back; and sending it back, where that is allowed.
-//! The same as `highwater dlq show` prints and `highwater dlq redrive` does.
+//! Lists dead letters with their failure reason and redrive status, and redrives them if the user is authorized.
+//! Corresponds to `highwater dlq show` and `highwater dlq redrive`.
 
 use super::cluster::Snapshot;
 use super::live::View;
 use super::records::{self, Paging, RecordQuery, preview};
-use super::shared::{Seen, next};
+use super::shared::{Subscription, next};
 use super::viewer::Viewer;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::security::{Operation, Resource};
@@ -20,45 +20,45 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Whose letters are wanted; empty for all groups.
+/// Selects the dead letters of one group, or of all groups if the name is empty.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct OfGroup {
+pub(super) struct GroupFilter {
     group: String,
 }
 
-/// The newest letters of a topic, or those from a place on.
+/// The view of a topic's newest dead letters, or of those from a given position.
 #[derive(Debug)]
-pub(super) struct Letters {
+pub(super) struct DeadLetterView {
     viewer: Arc<Viewer>,
-    asked: RecordQuery,
+    query: RecordQuery,
     group: String,
-    cluster: Seen<Snapshot>,
-    /// The end of the topic, and which letters were sent back, when the last look was made.
-    seen: Option<(i64, SortedMap<PartitionIndex, Sent>)>,
-    /// Read on with each look.
+    cluster: Subscription<Snapshot>,
+    /// The sum of the topic's end offsets, and the redriven offsets, at the last update.
+    last_state: Option<(i64, SortedMap<PartitionIndex, Sent>)>,
+    /// The redrive history, which each update refreshes incrementally.
     memory: Option<Memory>,
 }
 
 #[derive(Serialize)]
-pub(super) struct Look {
-    letters: Vec<LetterRow>,
+pub(super) struct DeadLetterList {
+    letters: Vec<DeadLetterRow>,
     #[serde(flatten)]
     paging: Paging,
 }
 
 #[derive(Serialize)]
-struct LetterRow {
-    /// The record with its own headers.
+struct DeadLetterRow {
+    /// The record with its original headers.
     record: Value,
     #[serde(flatten)]
     story: Story,
 }
 
-impl Letters {
-    pub(super) fn new(viewer: &Arc<Viewer>, asked: RecordQuery, of: OfGroup) -> Self {
-        let cluster = viewer.cluster.look();
-        Self { viewer: viewer.clone(), asked, group: of.group, cluster, seen: None, memory: None }
+impl DeadLetterView {
+    pub(super) fn new(viewer: &Arc<Viewer>, query: RecordQuery, of: GroupFilter) -> Self {
+        let cluster = viewer.cluster.subscribe();
+        Self { viewer: viewer.clone(), query, group: of.group, cluster, last_state: None, memory: None }
     }
 
     async fn sent(&mut self) -> Result<SortedMap<PartitionIndex, Sent>, CliError> {
@@ -68,17 +68,17 @@ impl Letters {
                 memory
             }
             None => {
-                let memory = Memory::open(&self.viewer.client()?, &self.asked.topic).await;
+                let memory = Memory::open(&self.viewer.client()?, &self.query.topic).await;
                 self.memory.insert(memory?)
             }
         };
         Ok(memory.sent())
     }
 
-    async fn look(&self, sent: &SortedMap<PartitionIndex, Sent>) -> Result<Look, CliError> {
-        let mut open = self.asked.open(&self.viewer, records::PAGE_OPTIONS).await?;
+    async fn list(&self, sent: &SortedMap<PartitionIndex, Sent>) -> Result<DeadLetterList, CliError> {
+        let mut open = self.query.open(&self.viewer, records::PAGE_OPTIONS).await?;
         open.selector = open.selector.with_dead_letter_group(self.group.clone());
-        let (mut page, paging) = records::select_page(&self.asked, &mut open).await?;
+        let (mut page, paging) = records::select_page(&self.query, &mut open).await?;
         let mut records = open.reader.load(&mut page);
         let mut letters = Vec::new();
         while let Some(record) = records.next().await? {
@@ -89,37 +89,37 @@ impl Letters {
         // A record can be older than others that the group gave up before it.
         letters.sort_by_key(|letter| letter.story.given_up_ms);
         letters.reverse();
-        Ok(Look { letters, paging: paging.with_gaps(&page) })
+        Ok(DeadLetterList { letters, paging: paging.with_gaps(&page) })
     }
 }
 
-fn row(letter: Letter, decoded: &DecodedRecord, sent: &SortedMap<PartitionIndex, Sent>) -> LetterRow {
+fn row(letter: Letter, decoded: &DecodedRecord, sent: &SortedMap<PartitionIndex, Sent>) -> DeadLetterRow {
     let story = letter.story(sent);
     let timestamp = letter.record_time();
     let Letter { mut record, headers, .. } = letter;
     (record.headers, record.timestamp) = (headers, timestamp);
-    LetterRow { record: preview(&record, decoded), story }
+    DeadLetterRow { record: preview(&record, decoded), story }
 }
 
-impl View for Letters {
-    type Look = Look;
+impl View for DeadLetterView {
+    type Update = DeadLetterList;
 
-    /// Reads again once there are more letters, or some were sent back.
-    async fn next(&mut self) -> Result<Look, CliError> {
+    /// Reads the topic again after new dead letters arrive or a redrive makes progress.
+    async fn next(&mut self) -> Result<DeadLetterList, CliError> {
         loop {
             let cluster = next(&mut self.cluster).await.ok_or_else(super::node_stopping)?;
-            if let Err(why) = self.viewer.require(Operation::Read, Resource::topic(&self.asked.topic)) {
-                self.seen = None;
-                return Err(why);
+            if let Err(error) = self.viewer.require(Operation::Read, Resource::topic(&self.query.topic)) {
+                self.last_state = None;
+                return Err(error);
             }
-            let Some(topic) = cluster.image.topic(&self.asked.topic) else {
+            let Some(topic) = cluster.image.topic(&self.query.topic) else {
                 self.memory = None;
-                if self.seen.replace((0, SortedMap::new())).is_none() {
+                if self.last_state.replace((0, SortedMap::new())).is_none() {
                     let note = format!(
                         "Topic {} does not exist yet: the first dead-letter record creates it.",
-                        self.asked.topic
+                        self.query.topic
                     );
-                    return Ok(Look {
+                    return Ok(DeadLetterList {
                         letters: Vec::new(),
                         paging: Paging { notes: vec![note], ..Paging::default() },
                     });
@@ -127,45 +127,48 @@ impl View for Letters {
                 continue;
             };
             let end = cluster
-                .flows
+                .topic_stats
                 .get(&topic.id)
                 .map_or(0, |flow| flow.partitions.iter().map(|(end, _)| end).sum());
             let sent = self.sent().await?;
-            if self.seen.as_ref().is_some_and(|(before, known)| *before == end && *known == sent) {
+            if self.last_state.as_ref().is_some_and(|(before, known)| *before == end && *known == sent) {
                 continue;
             }
-            let look = self.look(&sent).await?;
-            self.seen = Some((end, sent));
-            return Ok(look);
+            let list = self.list(&sent).await?;
+            self.last_state = Some((end, sent));
+            return Ok(list);
         }
     }
 }
 
-/// Letters that are to go back.
+/// Selects the dead letters to redrive.
 #[derive(Debug, Deserialize)]
-pub(super) struct Chosen {
+pub(super) struct RedriveRequest {
     topic: String,
-    /// Only those of this group; empty for all groups.
+    /// Limits the redrive to this group, unless it is empty.
     #[serde(default)]
     group: String,
-    /// Partition and offset of each.
+    /// The partition and offset of each dead letter.
     #[serde(default)]
     letters: Vec<(i32, i64)>,
-    /// All that were not sent back yet.
+    /// Selects all dead letters that have not been redriven yet.
     #[serde(default)]
     all: bool,
 }
 
-/// Sends letters back, and says what became of them.
-pub(super) async fn redrive(viewer: &Viewer, chosen: Chosen) -> Result<Value, CliError> {
-    if chosen.all != chosen.letters.is_empty() {
+/// Redrives the selected dead letters and returns a summary.
+pub(super) async fn redrive(viewer: &Viewer, request: RedriveRequest) -> Result<Value, CliError> {
+    if request.all != request.letters.is_empty() {
         return Err(CliError::usage("name dead-letter records, or all of them"));
     }
     let client = viewer.client()?;
-    // Whoever closes the page does not stop it halfway.
+    // A separate task completes the redrive even if the browser disconnects.
     let redriving = tokio::spawn(contain_task("a redrive", async move {
-        let redrive =
-            Redrive::of(chosen.topic, Some(chosen.group).filter(|group| !group.is_empty()), chosen.letters);
+        let redrive = Redrive::of(
+            request.topic,
+            Some(request.group).filter(|group| !group.is_empty()),
+            request.letters,
+        );
         let outcome = redrive.run(&client, None).await;
         outcome.map(|sum| serde_json::json!({ "told": sum.text(&redrive), "sum": sum }))
     }));

@@ -1,4 +1,4 @@
-//! Answers that go on: a view as one JSON document, or as server-sent events for whoever asks for those.
+//! Serves a view as one JSON document, or as a stream of server-sent events if the client accepts them.
 
 use super::assets::secured;
 use axum::body::to_bytes;
@@ -17,53 +17,53 @@ use std::future::Future;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// So often a reader without news hears that the node is still there.
-const STILL_THERE_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval between keep-alive messages on an idle stream.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// [`errors_as_json`] replaces a longer plain-text error with the route and the status.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
-/// Something to look at that changes.
+/// A source of updates for the browser.
 pub trait View: Send + 'static {
-    /// How it looks at one moment.
-    type Look: Serialize + Send;
+    /// The document that one update contains.
+    type Update: Serialize + Send;
 
-    /// The next look at it: the first one soon, later ones when something has changed. An error is for people.
-    fn next(&mut self) -> impl Future<Output = Result<Self::Look, CliError>> + Send;
+    /// Returns the first update promptly, and later ones after a change. The web UI displays an error to the user.
+    fn next(&mut self) -> impl Future<Output = Result<Self::Update, CliError>> + Send;
 }
 
-/// Whether somebody wants to hear of changes.
+/// Whether the client accepts server-sent events.
 pub(super) fn wants_events(headers: &HeaderMap) -> bool {
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     accepted.is_some_and(|accept| accept.contains("text/event-stream"))
 }
 
-/// Shows a view once, or for as long as somebody reads.
-pub async fn show(asked: &HeaderMap, mut view: impl View) -> Response {
-    if !wants_events(asked) {
+/// Responds with one update of `view`, or streams its updates until the client disconnects.
+pub async fn show(headers: &HeaderMap, mut view: impl View) -> Response {
+    if !wants_events(headers) {
         return match view.next().await {
-            Ok(look) => json(&look),
-            Err(why) => failed(StatusCode::SERVICE_UNAVAILABLE, &why),
+            Ok(update) => json(&update),
+            Err(error) => failed(StatusCode::SERVICE_UNAVAILABLE, &error),
         };
     }
     let (events, reader) = mpsc::channel::<Event>(2);
-    // Polled by the connection's own task, a panic would not be contained.
+    // Use a separate task, because the connection's task would not contain a panic.
     tokio::spawn(contain_task("a view of the web UI", async move {
-        let mut shown = String::new();
+        let mut last_sent = String::new();
         loop {
-            let look = tokio::select! {
+            let update = tokio::select! {
                 biased;
                 () = events.closed() => return,
-                look = view.next() => look,
+                update = view.next() => update,
             };
-            let (name, data) = match look {
-                Ok(look) => ("look", text(&look)),
-                Err(why) => ("problem", text(&why.to_string())),
+            let (name, data) = match update {
+                Ok(update) => ("look", text(&update)),
+                Err(error) => ("problem", text(&error.to_string())),
             };
             let is_problem = name == "problem";
-            if data != shown && events.send(Event::default().event(name).data(&data)).await.is_err() {
+            if data != last_sent && events.send(Event::default().event(name).data(&data)).await.is_err() {
                 return;
             }
-            shown = data;
+            last_sent = data;
             if is_problem {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
@@ -72,11 +72,11 @@ pub async fn show(asked: &HeaderMap, mut view: impl View) -> Response {
     let events = stream::unfold(reader, |mut reader| async move {
         reader.recv().await.map(|event| (Ok::<_, Infallible>(event), reader))
     });
-    let keep_alive = KeepAlive::new().interval(STILL_THERE_INTERVAL);
+    let keep_alive = KeepAlive::new().interval(KEEP_ALIVE_INTERVAL);
     unbuffered(Sse::new(events).keep_alive(keep_alive).into_response())
 }
 
-/// Has proxies pass events on as they come: nginx would gather some kilobytes first.
+/// Disables buffering in proxies. Otherwise nginx would delay events until it has several kilobytes.
 pub(super) fn unbuffered(events: Response) -> Response {
     let mut events = secured(events);
     let name = header::HeaderName::from_static("x-accel-buffering");
@@ -84,7 +84,7 @@ pub(super) fn unbuffered(events: Response) -> Response {
     events
 }
 
-/// One document.
+/// Responds with one JSON document.
 pub fn json(document: &impl Serialize) -> Response {
     secured(([(header::CONTENT_TYPE, "application/json")], text(document)).into_response())
 }
@@ -104,9 +104,9 @@ pub(super) fn failed(fallback: StatusCode, error: &CliError) -> Response {
     refused(status, &error.to_string())
 }
 
-/// Why there is none.
-pub fn refused(status: StatusCode, why: &str) -> Response {
-    let body = text(&serde_json::json!({ "error": why }));
+/// Responds with `status` and a JSON error message.
+pub fn refused(status: StatusCode, message: &str) -> Response {
+    let body = text(&serde_json::json!({ "error": message }));
     secured((status, [(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 

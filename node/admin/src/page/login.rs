@@ -4,7 +4,7 @@ use super::account::Caller;
 use super::guard::{self, Denial, Guard};
 use super::live;
 use super::sessions::{COOKIE_PREFIX, Session, Sessions};
-use super::visitor::{Visitor, admit_by_guard, challenged};
+use super::visitor::{AdmittedUser, admit_by_guard, with_basic_challenge};
 use crate::Admin;
 use axum::extract::{ConnectInfo, DefaultBodyLimit, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
@@ -20,20 +20,20 @@ use std::sync::Arc;
 
 const LOGIN_PATH: &str = "/api/login";
 const LOGOUT_PATH: &str = "/api/logout";
-/// Room for a long token.
+/// Large enough for a long token.
 const FORM_BYTES_MAX: usize = 64 << 10;
 
-/// Why somebody is not logged in.
-enum Refusal {
+/// The reason why a login failed.
+enum LoginError {
     NoCredentials,
     WrongAdminPassword,
     NodeIsDown,
-    /// What the broker says of a user's credentials.
+    /// The broker rejected the credentials with this message.
     ByBroker(String),
 }
 
-impl Refusal {
-    fn why(&self) -> &str {
+impl LoginError {
+    fn reason(&self) -> &str {
         match self {
             Self::NoCredentials => {
                 "Log in as a user of the cluster, or with the password in highwater.admin.password if one is set."
@@ -42,22 +42,22 @@ impl Refusal {
                 "That is not the password in highwater.admin.password. To log in as a user, give its name."
             }
             Self::NodeIsDown => "The node is starting or stopping.",
-            Self::ByBroker(why) => why,
+            Self::ByBroker(reason) => reason,
         }
     }
 }
 
-/// See the [module](self).
+/// Authenticates the web UI's users and owns their sessions.
 pub(super) struct Logins {
     admin: Admin,
     access: HttpAccess,
     guard: Guard,
-    /// Whether people on this machine get in without any login, because a listener admits strangers, too.
+    /// Whether local clients need no login, because a listener also accepts unauthenticated clients.
     admits_locals: bool,
     sessions: Sessions,
 }
 
-/// What the form sends. Without a user, the password is the admin password.
+/// The fields of the login form. If `user` is empty, `password` is the admin password.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Form {
@@ -69,72 +69,74 @@ struct Form {
 impl Logins {
     /// `None` if the cluster has no users who could log in here.
     pub(super) fn of(admin: &Admin, guard: &Guard) -> Option<Arc<Self>> {
-        let doors = admin.doors();
+        let listeners = admin.listeners();
         Some(Arc::new(Self {
             admin: admin.clone(),
-            admits_locals: !doors.ui_needs_password && !guard.has_password(),
-            access: doors.ui_users?,
+            admits_locals: !listeners.ui_needs_password && !guard.has_password(),
+            access: listeners.ui_users?,
             guard: guard.clone(),
             sessions: Sessions::default(),
         }))
     }
 
     pub(super) fn routes(self: Arc<Self>) -> Router {
-        let routes =
-            Router::new().route(LOGIN_PATH, post(log_in).get(ways)).route(LOGOUT_PATH, post(log_out));
+        let routes = Router::new()
+            .route(LOGIN_PATH, post(log_in).get(login_methods))
+            .route(LOGOUT_PATH, post(log_out));
         routes.layer(DefaultBodyLimit::max(FORM_BYTES_MAX)).with_state(self)
     }
 
-    /// Whether a browser needs this to show the form. It tells nothing about the cluster.
+    /// Whether the login form needs this route. Such routes reveal nothing about the cluster.
     pub(super) fn is_public(request: &Request) -> bool {
         match request.uri().path() {
-            "/" => guard::is_of_browser(request.headers()),
+            "/" => guard::is_from_browser(request.headers()),
             LOGIN_PATH | LOGOUT_PATH => true,
             path => path.starts_with("/page/"),
         }
     }
 
-    /// Who sends a request. `verdict` is that of the guard, which knows only the admin password.
+    /// Authenticates a request. `verdict` comes from the [`Guard`], which knows only the admin password.
     pub(super) async fn admit(
         self: Arc<Self>,
         caller: &Caller,
         headers: &HeaderMap,
         verdict: Result<(), Denial>,
-    ) -> Result<Visitor, Response> {
-        if let Some(session) = self.sessions.find(headers, caller.certified()) {
-            return Ok(Visitor { may_log_out: true, ..Visitor::of_session(session, caller) });
+    ) -> Result<AdmittedUser, Response> {
+        if let Some(session) = self.sessions.find(headers, caller.certificate_user()) {
+            return Ok(AdmittedUser { may_log_out: true, ..AdmittedUser::of_session(session, caller) });
         }
         let has_admin_password = verdict.is_ok() && self.guard.has_password();
         let login = match guard::credentials(headers) {
             Some(credentials) if !has_admin_password => {
-                // A client that hangs up early must not keep its wrong guess from being counted.
+                // A separate task counts the failed attempt even if the client disconnects early.
                 let checked = tokio::spawn(self.clone().check_header(caller.clone(), credentials)).await;
-                checked.unwrap_or(Err(Refusal::NodeIsDown))
+                checked.unwrap_or(Err(LoginError::NodeIsDown))
             }
-            None if caller.certified().is_some() => self.identify(caller, None).await,
-            _ => Err(Refusal::NoCredentials),
+            None if caller.certificate_user().is_some() => self.identify(caller, None).await,
+            _ => Err(LoginError::NoCredentials),
         };
         let is_local = self.admits_locals && !headers.contains_key(header::AUTHORIZATION);
         match login {
-            Ok(login) => Ok(Visitor::of_session(Session::new(Some(login), None), caller)),
-            Err(why) if has_admin_password || is_local => {
+            Ok(login) => Ok(AdmittedUser::of_session(Session::new(Some(login), None), caller)),
+            Err(error) if has_admin_password || is_local => {
                 admit_by_guard(&self.guard, caller, headers, verdict)
                     .await
-                    .map_err(|_| self.refusal(headers, &why))
+                    .map_err(|_| self.refusal(headers, &error))
             }
-            Err(why) => Err(self.refusal(headers, &why)),
+            Err(error) => Err(self.refusal(headers, &error)),
         }
     }
 
-    /// Credentials in a header that are no user's count as a wrong admin password.
+    /// Checks the credentials from a header. If they match no user, they count as a wrong admin password.
     async fn check_header(
         self: Arc<Self>,
         caller: Caller,
         credentials: HttpCredentials,
-    ) -> Result<HttpLogin, Refusal> {
+    ) -> Result<HttpLogin, LoginError> {
         let login = self.identify(&caller, Some(credentials)).await;
         if self.guard.has_password() && !login.as_ref().is_ok_and(HttpLogin::has_credentials) {
-            tokio::time::sleep(self.guard.note_guess(caller.address(), &Err(Denial::Password))).await;
+            tokio::time::sleep(self.guard.record_password_check(caller.address(), &Err(Denial::Password)))
+                .await;
         }
         login
     }
@@ -143,14 +145,16 @@ impl Logins {
         &self,
         caller: &Caller,
         credentials: Option<HttpCredentials>,
-    ) -> Result<HttpLogin, Refusal> {
-        let node = self.admin.viewer().and_then(|viewer| viewer.node().ok()).ok_or(Refusal::NodeIsDown)?;
-        let client =
-            HttpClient { host: caller.address(), certificate_user: caller.certified().map(str::to_owned) };
+    ) -> Result<HttpLogin, LoginError> {
+        let node = self.admin.viewer().and_then(|viewer| viewer.node().ok()).ok_or(LoginError::NodeIsDown)?;
+        let client = HttpClient {
+            host: caller.address(),
+            certificate_user: caller.certificate_user().map(str::to_owned),
+        };
         node.schemas()
             .authenticate(&self.access, &client, credentials)
             .await
-            .map_err(|problem| Refusal::ByBroker(problem.message))
+            .map_err(|problem| LoginError::ByBroker(problem.message))
     }
 
     /// The user, or `None` for the admin password.
@@ -158,12 +162,12 @@ impl Logins {
         &self,
         caller: &Caller,
         Form { user, password, token }: Form,
-    ) -> Result<Option<HttpLogin>, Refusal> {
+    ) -> Result<Option<HttpLogin>, LoginError> {
         let credentials = match (user.is_empty(), token.trim()) {
             (true, "") => {
                 let verdict = self.guard.check_password(&password);
-                tokio::time::sleep(self.guard.note_guess(caller.address(), &verdict)).await;
-                return verdict.map(|()| None).map_err(|_| Refusal::WrongAdminPassword);
+                tokio::time::sleep(self.guard.record_password_check(caller.address(), &verdict)).await;
+                return verdict.map(|()| None).map_err(|_| LoginError::WrongAdminPassword);
             }
             (false, "") => HttpCredentials::Basic(user, password),
             (_, token) => HttpCredentials::Bearer(token.to_owned()),
@@ -171,24 +175,25 @@ impl Logins {
         self.identify(caller, Some(credentials)).await.map(Some)
     }
 
-    fn refusal(&self, headers: &HeaderMap, refusal: &Refusal) -> Response {
-        let body = live::json(&json!({ "error": refusal.why(), "login": true }));
+    fn refusal(&self, headers: &HeaderMap, refusal: &LoginError) -> Response {
+        let body = live::json(&json!({ "error": refusal.reason(), "login": true }));
         if !self.guard.has_password() {
             return (StatusCode::FORBIDDEN, body).into_response();
         }
         let response = (StatusCode::UNAUTHORIZED, body).into_response();
         // A challenge would open the browser's own dialog in front of the form.
-        if guard::is_of_browser(headers) { response } else { challenged(response) }
+        if guard::is_from_browser(headers) { response } else { with_basic_challenge(response) }
     }
 
-    /// Ends the session of a request, and answers with a cookie in its place.
+    /// Ends the request's session. The response sets the cookie for `next`, or clears the cookie.
     fn replace_session(&self, caller: &Caller, headers: &HeaderMap, next: Option<Arc<Session>>) -> Response {
-        if let Some(session) = self.sessions.find(headers, caller.certified()) {
+        if let Some(session) = self.sessions.find(headers, caller.certificate_user()) {
             session.end();
         }
-        // Browsers do not keep the cookies of a host's ports apart. Without `Path` it goes to /api alone, also behind a proxy's prefix.
+        // Browsers share cookies among a host's ports, so the name includes the node and the port. Without `Path`, the
+        // cookie applies only to /api, even behind a proxy's prefix.
         let node = self.admin.viewer().and_then(|viewer| viewer.node().ok()).map_or(0, |node| node.id().0);
-        let value = next.map_or_else(|| "; Max-Age=0".to_owned(), |session| self.sessions.keep(session));
+        let value = next.map_or_else(|| "; Max-Age=0".to_owned(), |session| self.sessions.insert(session));
         let is_https =
             headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
         let secure = if is_https || self.admin.keys.admin.is_some() { "; Secure" } else { "" };
@@ -198,18 +203,18 @@ impl Logins {
     }
 }
 
-/// What the form offers.
-async fn ways(State(logins): State<Arc<Logins>>) -> Response {
+/// Responds with the authentication methods that the login form offers.
+async fn login_methods(State(logins): State<Arc<Logins>>) -> Response {
     let Some(node) = logins.admin.viewer().and_then(|viewer| viewer.node().ok()) else {
-        return live::refused(StatusCode::SERVICE_UNAVAILABLE, Refusal::NodeIsDown.why());
+        return live::refused(StatusCode::SERVICE_UNAVAILABLE, LoginError::NodeIsDown.reason());
     };
     let mechanisms = node.security().mechanisms_over_http(&logins.access);
-    let ways = json!({
+    let login_methods = json!({
         "user": mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer),
         "token": mechanisms.contains(&Mechanism::OAuthBearer),
         "admin": logins.guard.has_password(),
     });
-    live::json(&ways).into_response()
+    live::json(&login_methods).into_response()
 }
 
 async fn log_in(
@@ -220,10 +225,10 @@ async fn log_in(
 ) -> Response {
     match logins.check_form(&caller, form).await {
         Ok(login) => {
-            let session = Session::new(login, caller.certified().map(str::to_owned));
+            let session = Session::new(login, caller.certificate_user().map(str::to_owned));
             logins.replace_session(&caller, &headers, Some(session))
         }
-        Err(refusal) => live::refused(StatusCode::UNAUTHORIZED, refusal.why()),
+        Err(refusal) => live::refused(StatusCode::UNAUTHORIZED, refusal.reason()),
     }
 }
 

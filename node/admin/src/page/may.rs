@@ -1,4 +1,5 @@
-//! What the UI is told of a person's ACLs, so that it offers only what will work. The brokers decide again for each request.
+//! Summarizes a user's ACLs, so that the web UI offers only permitted actions. The brokers still authorize each
+//! request.
 
 use super::viewer::Viewer;
 use highwater_core::coordinator::schemas::Subject;
@@ -10,10 +11,10 @@ use highwater_core::security::{Resource, ResourceType};
 use highwater_core::sorted::SortedMap;
 
 /// Whether each action is allowed.
-pub(super) type May = SortedMap<&'static str, bool>;
+pub(super) type AllowedActions = SortedMap<&'static str, bool>;
 
-pub(super) fn on_cluster(viewer: &Viewer, image: &MetadataImage) -> May {
-    // No topic has a blank in its name, so this stands for the names that no other rule knows.
+pub(super) fn on_cluster(viewer: &Viewer, image: &MetadataImage) -> AllowedActions {
+    // Topic names cannot contain a space, so this name represents those that no specific rule matches.
     const FRESH: &str = " ";
     let creates = |name: &str| viewer.allows(Create, Resource::topic(name));
     let mut rules = image.security().acls.iter().filter(|acl| {
@@ -22,10 +23,13 @@ pub(super) fn on_cluster(viewer: &Viewer, image: &MetadataImage) -> May {
     let creates_some = viewer.allows(Create, Resource::CLUSTER)
         || creates(FRESH)
         || rules.any(|acl| creates(&acl.name) || creates(&format!("{}{FRESH}", acl.name)));
-    May::from_iter([("create_topic", creates_some), ("see_cluster", viewer.shows_cluster())])
+    AllowedActions::from_iter([
+        ("create_topic", creates_some),
+        ("see_cluster", viewer.can_describe_cluster()),
+    ])
 }
 
-pub(super) fn on_topic(viewer: &Viewer, topic: &str) -> May {
+pub(super) fn on_topic(viewer: &Viewer, topic: &str) -> AllowedActions {
     let actions = [
         ("read", Read),
         ("write", Write),
@@ -35,7 +39,7 @@ pub(super) fn on_topic(viewer: &Viewer, topic: &str) -> May {
         ("alter_configs", AlterConfigs),
     ];
     let mut may = on(viewer, Resource::topic(topic), &actions);
-    // The permission on the cluster deletes a topic, but does not empty one.
+    // The delete permission on the cluster allows deleting a topic, but not emptying it.
     may.insert(
         "delete_topic",
         viewer.allows(Delete, Resource::topic(topic)) || viewer.allows(Delete, Resource::CLUSTER),
@@ -43,16 +47,16 @@ pub(super) fn on_topic(viewer: &Viewer, topic: &str) -> May {
     may
 }
 
-pub(super) fn on_group(viewer: &Viewer, group: &str) -> May {
+pub(super) fn on_group(viewer: &Viewer, group: &str) -> AllowedActions {
     on(viewer, Resource::group(group), &[("reset", Read), ("delete", Delete)])
 }
 
-pub(super) fn on_subject(viewer: &Viewer, subject: &str) -> May {
+pub(super) fn on_subject(viewer: &Viewer, subject: &str) -> AllowedActions {
     let subject = Subject::parse(subject);
     let resource = if subject.is_context() { Resource::CLUSTER } else { Resource::topic(subject.topic()) };
     on(viewer, resource, &[("register", Write), ("set_level", AlterConfigs)])
 }
 
-fn on(viewer: &Viewer, resource: Resource<'_>, actions: &[(&'static str, Operation)]) -> May {
+fn on(viewer: &Viewer, resource: Resource<'_>, actions: &[(&'static str, Operation)]) -> AllowedActions {
     actions.iter().map(|(action, operation)| (*action, viewer.allows(*operation, resource))).collect()
 }

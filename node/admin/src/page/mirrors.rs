@@ -1,7 +1,7 @@
 //! The mirrors, as `highwater mirror status` prints them.
 
 use super::live::View;
-use super::shared::{Seen, next};
+use super::shared::{Subscription, next};
 use super::viewer::Viewer;
 use highwater_core::security::{Operation, Resource};
 use highwater_operations::CliError;
@@ -10,20 +10,20 @@ use serde::Serialize;
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
 
-/// So many topics of a mirror are shown: those that need the most attention.
+/// Maximum number of displayed topics per mirror. Those that need the most attention come first.
 const TOPICS_MAX: usize = 200;
-/// So many partitions of a topic that wait, have stopped or have missed offsets, and so many groups.
+/// Maximum number of listed groups, and of a topic's partitions that wait, have stopped or have missed offsets.
 const NAMED_MAX: usize = 20;
 
 /// The mirrors at one moment.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Look {
-    mirrors: Vec<Shown>,
+pub(super) struct MirrorsSnapshot {
+    mirrors: Vec<MirrorSummary>,
 }
 
-/// A mirror without what a browser has no room for.
+/// A mirror whose lists are truncated for display, with their original lengths.
 #[derive(Clone, Debug, Serialize)]
-struct Shown {
+struct MirrorSummary {
     #[serde(flatten)]
     mirror: MirrorView,
     topic_count: usize,
@@ -31,29 +31,29 @@ struct Shown {
     moved_group_count: usize,
 }
 
-/// Takes the next look, while the node runs.
-pub(super) async fn look(viewer: Weak<Viewer>) -> Option<Result<Look, CliError>> {
+/// Takes the next snapshot. Returns `None` once the node has stopped.
+pub(super) async fn take_snapshot(viewer: Weak<Viewer>) -> Option<Result<MirrorsSnapshot, CliError>> {
     let viewer = viewer.upgrade()?;
-    // A cluster without mirrors needs no controller for this, and may have one of an older release.
+    // Without mirrors, skip the request: the controller may be unavailable or run an older release.
     if viewer.node().ok()?.image().mirrors().is_empty() {
-        return Some(Ok(Look { mirrors: Vec::new() }));
+        return Some(Ok(MirrorsSnapshot { mirrors: Vec::new() }));
     }
     let client = viewer.client();
     drop(viewer);
-    let looked = async {
+    let query = async {
         let all = mirrors::ask_all(&client?)
             .await
             .map_err(|error| CliError::new(format!("no controller answers: {error}")))?;
-        Ok(Look { mirrors: all.into_iter().map(shown).collect() })
+        Ok(MirrorsSnapshot { mirrors: all.into_iter().map(summarize).collect() })
     };
-    Some(looked.await)
+    Some(query.await)
 }
 
-fn shown(mut mirror: MirrorView) -> Shown {
+fn summarize(mut mirror: MirrorView) -> MirrorSummary {
     let topic_count = mirror.topics.len();
     let copied_group_count = mirror.copied_groups.len();
     let moved_group_count = mirror.moved_groups.len();
-    // The notes have their sentences.
+    // The notes already describe the findings.
     mirror.findings.clear();
     mirror.copied_groups.truncate(NAMED_MAX);
     mirror.moved_groups.truncate(NAMED_MAX);
@@ -64,25 +64,25 @@ fn shown(mut mirror: MirrorView) -> Shown {
         topic.partitions.sort_by_key(|partition| Reverse(partition.state));
         topic.partitions.truncate(NAMED_MAX);
     }
-    Shown { mirror, topic_count, copied_group_count, moved_group_count }
+    MirrorSummary { mirror, topic_count, copied_group_count, moved_group_count }
 }
 
 #[derive(Debug)]
 pub(super) struct Mirrors {
-    all: Seen<Result<Look, CliError>>,
+    all: Subscription<Result<MirrorsSnapshot, CliError>>,
     viewer: Arc<Viewer>,
 }
 
 impl Mirrors {
     pub(super) fn new(viewer: Arc<Viewer>) -> Self {
-        Self { all: viewer.mirrors.look(), viewer }
+        Self { all: viewer.mirrors.subscribe(), viewer }
     }
 }
 
 impl View for Mirrors {
-    type Look = Look;
+    type Update = MirrorsSnapshot;
 
-    async fn next(&mut self) -> Result<Look, CliError> {
+    async fn next(&mut self) -> Result<MirrorsSnapshot, CliError> {
         let all = next(&mut self.all).await.ok_or_else(super::node_stopping)?;
         self.viewer.require(Operation::Describe, Resource::CLUSTER)?;
         all.as_ref().clone()

@@ -1,8 +1,8 @@
-//! The page: the cluster, its topics, records and groups in a browser.
+//! The web UI, which shows the cluster and its topics, records and groups.
 //!
-//! Everything comes from the binary. Each view is one address that answers with JSON, or with server-sent events for
-//! whoever asks for those, as the page does. Handlers ask the node's own state, and with a client that has the visitor's
-//! permissions what only the cluster knows. What many browsers see is made once while somebody looks, and filtered for each.
+//! The binary embeds all files. Each view is one route that responds with JSON or, as the UI requests, with server-sent
+//! events. Handlers read the node's local state, and query the cluster through a client with the user's permissions.
+//! Snapshots are shared among browsers, refreshed only while they have subscribers, and filtered for each user.
 
 mod account;
 mod actions;
@@ -39,7 +39,7 @@ pub use account::Caller;
 pub use assets::{asset, secured};
 pub(super) use live::errors_as_json;
 pub use live::{View, json, refused, show};
-pub(super) use viewer::{Entrance, Viewer};
+pub(super) use viewer::{ClientEndpoint, Viewer};
 
 use crate::Admin;
 use axum::extract::rejection::QueryRejection;
@@ -55,9 +55,9 @@ use highwater_records::codec::CodecOptions;
 use login::Logins;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
-use visitor::{Acting, Door, Looking, Visitor};
+use visitor::{AdmittedUser, AuthState, ReadAccess, WriteAccess};
 
-/// How the page is offered.
+/// The web UI's configuration.
 #[derive(Clone, Debug, Default)]
 pub struct PageSettings {
     /// `highwater.admin.password`
@@ -66,7 +66,7 @@ pub struct PageSettings {
     pub may_write: bool,
 }
 
-/// The page's part of the admin port, which listens at `listens_at`.
+/// Returns the web UI's routes for the admin port at `listens_at`.
 pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAddr) -> Router {
     let routes = Router::new()
         .route("/", get(|| async { assets::asset("index.html") }))
@@ -81,11 +81,11 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAdd
         .route("/api/mirrors", get(mirror_list))
         .route("/api/records", get(record_list))
         .route("/api/record", get(record))
-        .route("/api/letters", get(letter_list))
+        .route("/api/letters", get(dead_letter_list))
         .route("/api/subjects", get(subject_list))
         .route("/api/subject", get(subject))
         .route("/api/carried", get(carried))
-        .route("/api/doors", get(doors))
+        .route("/api/doors", get(listeners))
         .route("/api/about", get(about))
         .route("/api/may", get(may_on_subject))
         .route("/api/records", post(send))
@@ -96,67 +96,70 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAdd
     let guard = Guard::new(settings.password, listens_at);
     let logins = Logins::of(&admin, &guard);
     let pages = routes.with_state(admin).merge(logins.clone().map(Logins::routes).unwrap_or_default());
-    behind(Door { guard, logins, may_write: settings.may_write }, pages)
+    with_authentication(AuthState { guard, logins, may_write: settings.may_write }, pages)
 }
 
-/// Puts the guard in front of pages that a listener at this address serves.
+/// Adds the web UI's access control to `pages`, which the listener at `listens_at` serves.
 pub fn guarded(pages: Router, password: Option<String>, listens_at: SocketAddr) -> Router {
-    behind(Door { guard: Guard::new(password, listens_at), logins: None, may_write: true }, pages)
+    with_authentication(
+        AuthState { guard: Guard::new(password, listens_at), logins: None, may_write: true },
+        pages,
+    )
 }
 
-fn behind(door: Door, pages: Router) -> Router {
-    together::together(pages).route_layer(middleware::from_fn_with_state(door, visitor::watch))
+fn with_authentication(auth: AuthState, pages: Router) -> Router {
+    together::together(pages).route_layer(middleware::from_fn_with_state(auth, visitor::authenticate))
 }
 
-/// What a view is of.
+/// The name of a view's topic or group.
 #[derive(Debug, Deserialize)]
 struct Named {
     name: String,
 }
 
-/// Where a record is.
+/// The position of a record.
 #[derive(Debug, Deserialize)]
-struct At {
+struct RecordPosition {
     topic: String,
     partition: i32,
     offset: i64,
 }
 
 #[derive(Debug, Deserialize)]
-struct OfSubject {
+struct SubjectQuery {
     subject: String,
 }
 
-/// The node behind the page.
+/// Describes the serving node and the current user.
 #[derive(Serialize)]
 struct About {
     id: i32,
     version: &'static str,
-    /// `null` unless one of the cluster's users is there.
+    /// `null` unless the client is authenticated as one of the cluster's users.
     user: Option<String>,
     may_log_in: bool,
     may_log_out: bool,
     may_write: bool,
-    may: may::May,
-    /// Where clients reach it.
+    may: may::AllowedActions,
+    /// The node's address for Kafka clients.
     bootstrap: Option<String>,
-    /// The address of somebody else's registry, if the page uses one.
+    /// The address of the external schema registry, if the web UI uses one.
     schema_registry: Option<String>,
 }
 
 async fn about(
     State(admin): State<Admin>,
-    Looking(viewer): Looking,
-    Extension(visitor): Extension<Visitor>,
+    ReadAccess(viewer): ReadAccess,
+    Extension(visitor): Extension<AdmittedUser>,
 ) -> Response {
-    answer(viewer.node().map(|node| {
+    respond(viewer.node().map(|node| {
         let image = node.image();
         let endpoint = image.broker(node.id()).and_then(|broker| broker.endpoints.first());
         About {
             id: node.id().0,
             version: env!("CARGO_PKG_VERSION"),
-            user: visitor.person.user().map(str::to_owned),
-            may_log_in: admin.doors().ui_users.is_some(),
+            user: visitor.ui_user.user().map(str::to_owned),
+            may_log_in: admin.listeners().ui_users.is_some(),
             may_log_out: visitor.may_log_out,
             may_write: visitor.may_write,
             may: may::on_cluster(&viewer, &image),
@@ -166,35 +169,35 @@ async fn about(
     }))
 }
 
-async fn may_on_subject(Looking(viewer): Looking, Query(of): Query<OfSubject>) -> Response {
+async fn may_on_subject(ReadAccess(viewer): ReadAccess, Query(of): Query<SubjectQuery>) -> Response {
     live::json(&may::on_subject(&viewer, &of.subject))
 }
 
-/// Who gets in at which port of this node.
-async fn doors(State(admin): State<Admin>, Looking(viewer): Looking) -> Response {
+/// Responds with the access rules of this node's listeners.
+async fn listeners(State(admin): State<Admin>, ReadAccess(viewer): ReadAccess) -> Response {
     if !viewer.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
         return live::json(&serde_json::json!({ "doors": [], "warnings": [] }));
     }
-    let doors = admin.doors();
+    let listeners = admin.listeners();
     let ignored_acls = viewer.node().ok().and_then(|node| node.security().ignored_acls_warning());
-    let warnings = Vec::from_iter(doors.warning().into_iter().chain(ignored_acls));
-    live::json(&serde_json::json!({ "doors": doors.rows, "warnings": warnings }))
+    let warnings = Vec::from_iter(listeners.warning().into_iter().chain(ignored_acls));
+    live::json(&serde_json::json!({ "doors": listeners.rows, "warnings": warnings }))
 }
 
-async fn overview(Looking(viewer): Looking, headers: HeaderMap) -> Response {
+async fn overview(ReadAccess(viewer): ReadAccess, headers: HeaderMap) -> Response {
     live::show(&headers, overview::Overview::new(viewer)).await
 }
 
 async fn cluster_health(
     State(admin): State<Admin>,
-    Looking(viewer): Looking,
+    ReadAccess(viewer): ReadAccess,
     headers: HeaderMap,
 ) -> Response {
     live::show(&headers, health::HealthView::new(admin, viewer)).await
 }
 
 async fn topics(
-    Looking(viewer): Looking,
+    ReadAccess(viewer): ReadAccess,
     Query(window): Query<topics::Window>,
     headers: HeaderMap,
 ) -> Response {
@@ -202,7 +205,7 @@ async fn topics(
 }
 
 async fn topic(
-    Looking(viewer): Looking,
+    ReadAccess(viewer): ReadAccess,
     Query(named): Query<Named>,
     Query(window): Query<topics::Window>,
     headers: HeaderMap,
@@ -211,94 +214,94 @@ async fn topic(
 }
 
 async fn group_list(
-    Looking(viewer): Looking,
+    ReadAccess(viewer): ReadAccess,
     Query(window): Query<topics::Window>,
     headers: HeaderMap,
 ) -> Response {
     live::show(&headers, groups::GroupList::new(&viewer, window)).await
 }
 
-async fn group(Looking(viewer): Looking, Query(named): Query<Named>, headers: HeaderMap) -> Response {
-    live::show(&headers, groups::OneGroup::new(&viewer, named.name)).await
+async fn group(ReadAccess(viewer): ReadAccess, Query(named): Query<Named>, headers: HeaderMap) -> Response {
+    live::show(&headers, groups::GroupDetail::new(&viewer, named.name)).await
 }
 
-async fn transaction_list(Looking(viewer): Looking, headers: HeaderMap) -> Response {
+async fn transaction_list(ReadAccess(viewer): ReadAccess, headers: HeaderMap) -> Response {
     live::show(&headers, transactions::Transactions::new(viewer)).await
 }
 
-async fn mirror_list(Looking(viewer): Looking, headers: HeaderMap) -> Response {
+async fn mirror_list(ReadAccess(viewer): ReadAccess, headers: HeaderMap) -> Response {
     live::show(&headers, mirrors::Mirrors::new(viewer)).await
 }
 
-/// The records there are, or for whoever takes events those to come.
+/// Lists existing records, or streams new ones if the client accepts server-sent events.
 async fn record_list(
-    Looking(viewer): Looking,
-    asked: Result<Query<records::RecordQuery>, QueryRejection>,
+    ReadAccess(viewer): ReadAccess,
+    query: Result<Query<records::RecordQuery>, QueryRejection>,
     headers: HeaderMap,
 ) -> Response {
-    let asked = match records::RecordQuery::extract(asked) {
-        Ok(asked) => asked,
-        Err(why) => return live::failed(StatusCode::BAD_REQUEST, &why),
+    let query = match records::RecordQuery::extract(query) {
+        Ok(query) => query,
+        Err(error) => return live::failed(StatusCode::BAD_REQUEST, &error),
     };
     if !live::wants_events(&headers) {
-        return answer(records::list(&viewer, &asked).await);
+        return respond(records::list(&viewer, &query).await);
     }
-    match records::LiveRecords::new(&viewer, asked).await {
+    match records::LiveRecords::new(&viewer, query).await {
         Ok(tail) => live::show(&headers, tail).await,
-        Err(why) => live::failed(StatusCode::BAD_REQUEST, &why),
-    }
-}
-
-async fn record(
-    Looking(viewer): Looking,
-    Query(at): Query<At>,
-    Query(codec): Query<CodecOptions>,
-) -> Response {
-    answer(records::one(&viewer, &at.topic, at.partition, at.offset, codec).await)
-}
-
-/// Dead letters, the newest first.
-async fn letter_list(
-    Looking(viewer): Looking,
-    asked: Result<Query<records::RecordQuery>, QueryRejection>,
-    Query(of): Query<letters::OfGroup>,
-    headers: HeaderMap,
-) -> Response {
-    match records::RecordQuery::extract(asked) {
-        Ok(asked) => live::show(&headers, letters::Letters::new(&viewer, asked, of)).await,
         Err(error) => live::failed(StatusCode::BAD_REQUEST, &error),
     }
 }
 
-async fn subject_list(Looking(viewer): Looking, Query(window): Query<topics::Window>) -> Response {
-    answer(schemas::subjects(&viewer, &window).await)
+async fn record(
+    ReadAccess(viewer): ReadAccess,
+    Query(at): Query<RecordPosition>,
+    Query(codec): Query<CodecOptions>,
+) -> Response {
+    respond(records::one(&viewer, &at.topic, at.partition, at.offset, codec).await)
 }
 
-async fn subject(Looking(viewer): Looking, Query(chosen): Query<schemas::Chosen>) -> Response {
-    answer(schemas::subject(&viewer, &chosen).await)
+/// Dead letters, the newest first.
+async fn dead_letter_list(
+    ReadAccess(viewer): ReadAccess,
+    query: Result<Query<records::RecordQuery>, QueryRejection>,
+    Query(of): Query<letters::GroupFilter>,
+    headers: HeaderMap,
+) -> Response {
+    match records::RecordQuery::extract(query) {
+        Ok(query) => live::show(&headers, letters::DeadLetterView::new(&viewer, query, of)).await,
+        Err(error) => live::failed(StatusCode::BAD_REQUEST, &error),
+    }
+}
+
+async fn subject_list(ReadAccess(viewer): ReadAccess, Query(window): Query<topics::Window>) -> Response {
+    respond(schemas::subjects(&viewer, &window).await)
+}
+
+async fn subject(ReadAccess(viewer): ReadAccess, Query(request): Query<schemas::VersionQuery>) -> Response {
+    respond(schemas::subject(&viewer, &request).await)
 }
 
 /// The schemas that a topic's newest records carry.
-async fn carried(Looking(viewer): Looking, Query(named): Query<Named>) -> Response {
-    answer(schemas::sample(&viewer, &named.name).await)
+async fn carried(ReadAccess(viewer): ReadAccess, Query(named): Query<Named>) -> Response {
+    respond(schemas::sample(&viewer, &named.name).await)
 }
 
-async fn redrive(Acting(viewer): Acting, Json(chosen): Json<letters::Chosen>) -> Response {
-    answer(letters::redrive(&viewer, chosen).await)
+async fn redrive(WriteAccess(viewer): WriteAccess, Json(request): Json<letters::RedriveRequest>) -> Response {
+    respond(letters::redrive(&viewer, request).await)
 }
 
-async fn send(Acting(viewer): Acting, Json(sent): Json<sending::Sent>) -> Response {
-    answer(sending::send(&viewer, sent).await)
+async fn send(WriteAccess(viewer): WriteAccess, Json(request): Json<sending::SendRequest>) -> Response {
+    respond(sending::send(&viewer, request).await)
 }
 
-async fn send_again(Acting(viewer): Acting, Query(at): Query<At>) -> Response {
-    answer(sending::again(&viewer, &at.topic, at.partition, at.offset).await)
+async fn send_again(WriteAccess(viewer): WriteAccess, Query(at): Query<RecordPosition>) -> Response {
+    respond(sending::again(&viewer, &at.topic, at.partition, at.offset).await)
 }
 
-fn answer(found: Result<impl Serialize, CliError>) -> Response {
+fn respond(found: Result<impl Serialize, CliError>) -> Response {
     match found {
         Ok(found) => live::json(&found),
-        Err(why) => live::failed(StatusCode::BAD_REQUEST, &why),
+        Err(error) => live::failed(StatusCode::BAD_REQUEST, &error),
     }
 }
 

@@ -1,11 +1,11 @@
-//! The first view: nodes, controller, rates, what is wrong, and which groups are late.
+//! The start view: nodes, controller, rates, faults and lagging groups.
 
 use super::cluster::{HISTORY_MAX, Point, Row, Snapshot};
 use super::groups::Groups;
-use super::late::Late;
+use super::late::LaggingGroups;
 use super::live::View;
-use super::shared::{Seen, next};
-use super::sums::Sums;
+use super::shared::{Subscription, next};
+use super::sums::PartitionCounts;
 use super::viewer::Viewer;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::BrokerState;
@@ -17,27 +17,27 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub(super) struct Overview {
-    cluster: Seen<Snapshot>,
-    groups: Seen<Groups>,
+    cluster: Subscription<Snapshot>,
+    groups: Subscription<Groups>,
     viewer: Arc<Viewer>,
-    /// The chart of a person who sees only the rates of some topics.
+    /// The chart for a user who may see only the rates of some topics.
     own_history: VecDeque<Row>,
 }
 
 #[derive(Serialize)]
-pub(super) struct Look {
+pub(super) struct OverviewResponse {
     cluster_id: String,
     version: &'static str,
     /// The node that serves this page.
     node: i32,
     controller: Option<i32>,
-    /// For how long this node has heard from no controller. Then what it says of others is from before that, and what may have
-    /// changed since is `null` or `unknown`.
+    /// The time since the last contact with a controller, if the metadata is stale. The data about other nodes is then
+    /// at least that old, and values that may have changed are `null` or `unknown`.
     stale_seconds: Option<f64>,
-    nodes: Vec<NodeLook>,
-    /// Without internal topics.
+    nodes: Vec<NodeRow>,
+    /// Excludes internal topics.
     topics: usize,
-    /// With those of internal topics.
+    /// Includes the partitions of internal topics.
     partitions: usize,
     internal_partitions: usize,
     under_replicated: Option<usize>,
@@ -47,11 +47,11 @@ pub(super) struct Look {
     fetched_bytes_per_second: Option<f64>,
     history: Vec<Row>,
     #[serde(flatten)]
-    late: Late,
+    late: LaggingGroups,
 }
 
 #[derive(Default, Serialize)]
-struct NodeLook {
+struct NodeRow {
     id: i32,
     address: Option<String>,
     rack: Option<String>,
@@ -66,9 +66,9 @@ struct NodeLook {
     fetched_bytes_per_second: Option<f64>,
     leads: Option<usize>,
     replicas: usize,
-    /// Its replicas that are not in sync.
+    /// The number of this node's replicas that are out of sync.
     behind: Option<usize>,
-    /// Why it cannot use the object store.
+    /// The reason why the node cannot use the object store.
     #[serde(skip_serializing_if = "Option::is_none")]
     store_trouble: Option<String>,
 }
@@ -76,36 +76,36 @@ struct NodeLook {
 impl Overview {
     pub(super) fn new(viewer: Arc<Viewer>) -> Self {
         Self {
-            cluster: viewer.cluster.look(),
-            groups: viewer.groups.look(),
+            cluster: viewer.cluster.subscribe(),
+            groups: viewer.groups.subscribe(),
             viewer,
             own_history: VecDeque::new(),
         }
     }
 
-    /// Takes out what only DescribeLogDirs and DescribeQuorum tell.
-    fn hide_cluster(&mut self, look: &mut Look, cluster: &Snapshot) {
-        let shown = cluster
+    /// Removes the data that only DescribeLogDirs and DescribeQuorum would return.
+    fn hide_cluster(&mut self, response: &mut OverviewResponse, cluster: &Snapshot) {
+        let visible = cluster
             .image
             .topics()
-            .filter(|topic| !topic.is_internal() && self.viewer.shows_topic(&topic.name));
-        let flows = shown.filter_map(|topic| cluster.flows.get(&topic.id));
-        look.records_per_second = flows.fold(0.0, |sum, flow| sum + flow.records_per_second);
-        look.produced_bytes_per_second = None;
-        look.fetched_bytes_per_second = None;
-        if let Some([time, ..]) = look.history.last() {
-            self.own_history.push_back([*time, Some(look.records_per_second), None, None]);
+            .filter(|topic| !topic.is_internal() && self.viewer.can_describe_topic(&topic.name));
+        let topic_stats = visible.filter_map(|topic| cluster.topic_stats.get(&topic.id));
+        response.records_per_second = topic_stats.fold(0.0, |sum, stats| sum + stats.records_per_second);
+        response.produced_bytes_per_second = None;
+        response.fetched_bytes_per_second = None;
+        if let Some([time, ..]) = response.history.last() {
+            self.own_history.push_back([*time, Some(response.records_per_second), None, None]);
         }
         if self.own_history.len() > HISTORY_MAX {
             self.own_history.pop_front();
         }
-        look.history = self.own_history.iter().copied().collect();
-        look.nodes.retain(|node| node.roles.contains(&"broker"));
-        for node in &mut look.nodes {
-            let NodeLook { id, address, rack, state, answers, leads, replicas, behind, .. } =
+        response.history = self.own_history.iter().copied().collect();
+        response.nodes.retain(|node| node.roles.contains(&"broker"));
+        for node in &mut response.nodes {
+            let NodeRow { id, address, rack, state, answers, leads, replicas, behind, .. } =
                 std::mem::take(node);
             let roles = vec!["broker"];
-            *node = NodeLook {
+            *node = NodeRow {
                 id,
                 address,
                 rack,
@@ -115,54 +115,59 @@ impl Overview {
                 leads,
                 replicas,
                 behind,
-                ..NodeLook::default()
+                ..NodeRow::default()
             };
         }
     }
 }
 
 impl View for Overview {
-    type Look = Look;
+    type Update = OverviewResponse;
 
-    async fn next(&mut self) -> Result<Look, CliError> {
+    async fn next(&mut self) -> Result<OverviewResponse, CliError> {
         let cluster = next(&mut self.cluster).await.ok_or_else(super::node_stopping)?;
         let groups = self.groups.borrow().clone();
-        let groups = groups.map(|groups| groups.seen_by(&self.viewer));
+        let groups = groups.map(|groups| groups.filtered_for(&self.viewer));
         let own_sums = self
             .viewer
             .is_restricted()
-            .then(|| Sums::of(&cluster.image, |topic| self.viewer.shows_topic(topic)));
-        let mut look = look(
+            .then(|| PartitionCounts::of(&cluster.image, |topic| self.viewer.can_describe_topic(topic)));
+        let mut response = build_response(
             self.viewer.node()?.id(),
             &cluster,
             own_sums.as_ref().unwrap_or(&cluster.sums),
             groups.as_deref(),
         );
-        if !self.viewer.shows_cluster() {
-            self.hide_cluster(&mut look, &cluster);
+        if !self.viewer.can_describe_cluster() {
+            self.hide_cluster(&mut response, &cluster);
         }
-        Ok(look)
+        Ok(response)
     }
 }
 
-fn look(node: BrokerId, cluster: &Snapshot, sums: &Sums, groups: Option<&Groups>) -> Look {
+fn build_response(
+    node: BrokerId,
+    cluster: &Snapshot,
+    sums: &PartitionCounts,
+    groups: Option<&Groups>,
+) -> OverviewResponse {
     let image = &cluster.image;
     let ids: SortedSet<BrokerId> =
         image.brokers().map(|(id, _)| id).chain(cluster.voters.iter().copied()).collect();
     let is_current = cluster.stale.is_none();
     let drained = image.drained_brokers();
     let nodes = ids.into_iter().map(|id| {
-        let held = sums.replicas.get(&id).copied().unwrap_or_default();
-        NodeLook {
-            leads: is_current.then_some(held.leads),
-            replicas: held.replicas,
-            behind: is_current.then_some(held.behind),
-            ..node_look(id, &drained, cluster)
+        let counts = sums.replicas.get(&id).copied().unwrap_or_default();
+        NodeRow {
+            leads: is_current.then_some(counts.leads),
+            replicas: counts.replicas,
+            behind: is_current.then_some(counts.behind),
+            ..node_row(id, &drained, cluster)
         }
     });
     let latest = cluster.history.back();
     let rate = |of: fn(&Point) -> f64| latest.map_or(0.0, of);
-    Look {
+    OverviewResponse {
         cluster_id: image.cluster_id().unwrap_or_default().to_owned(),
         version: env!("CARGO_PKG_VERSION"),
         node: node.0,
@@ -178,16 +183,16 @@ fn look(node: BrokerId, cluster: &Snapshot, sums: &Sums, groups: Option<&Groups>
         produced_bytes_per_second: Some(rate(|point| point.produced_bytes_per_second)),
         fetched_bytes_per_second: Some(rate(|point| point.fetched_bytes_per_second)),
         history: cluster.history.iter().map(Point::row).collect(),
-        late: groups.map(Late::of).unwrap_or_default(),
+        late: groups.map(LaggingGroups::of).unwrap_or_default(),
     }
 }
 
-fn node_look(id: BrokerId, drained: &SortedSet<BrokerId>, cluster: &Snapshot) -> NodeLook {
+fn node_row(id: BrokerId, drained: &SortedSet<BrokerId>, cluster: &Snapshot) -> NodeRow {
     let registration = cluster.image.broker(id);
     let activity = cluster.brokers.get(&id);
     let roles = [(registration.is_some(), "broker"), (cluster.voters.contains(&id), "controller")];
     let address = registration.and_then(|broker| broker.endpoints.first());
-    NodeLook {
+    NodeRow {
         id: id.0,
         address: address.map(|at| format!("{}:{}", at.host, at.port)),
         rack: registration.and_then(|broker| broker.rack.clone()),
@@ -207,6 +212,6 @@ fn node_look(id: BrokerId, drained: &SortedSet<BrokerId>, cluster: &Snapshot) ->
         produced_bytes_per_second: Some(activity.map_or(0.0, |activity| activity.produced_bytes_per_second)),
         fetched_bytes_per_second: Some(activity.map_or(0.0, |activity| activity.fetched_bytes_per_second)),
         store_trouble: activity.and_then(|activity| activity.store_trouble.clone()),
-        ..NodeLook::default()
+        ..NodeRow::default()
     }
 }

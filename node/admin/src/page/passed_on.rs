@@ -1,5 +1,5 @@
-//! What proxies leave on a request that they pass on. A page without a password is for browsers and programs on this machine, and
-//! behind a proxy everybody looks like one of those.
+//! Detects requests that a proxy has forwarded. Without a password the web UI admits only local clients, and a proxy
+//! makes every client appear local.
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Request, Version, header};
@@ -28,8 +28,8 @@ const HEADERS: &[&str] = &[
     "front-end-https",
     "x-varnish",
 ];
-/// The beginnings of others.
-const FAMILIES: &[&str] = &[
+/// Prefixes of further proxy headers.
+const HEADER_PREFIXES: &[&str] = &[
     "x-forwarded-",
     "x-original-",
     "x-envoy-",
@@ -48,33 +48,34 @@ const FAMILIES: &[&str] = &[
     "fly-",
 ];
 
-/// How one sees that a request was passed on, in words that follow "because"; `None` if it came directly, as far as it tells.
-pub(super) fn trace<B>(request: &Request<B>, our_port: u16) -> Option<String> {
+/// Returns the evidence that a proxy forwarded `request`, as a clause that can follow "because". Returns `None` if the
+/// request appears to be direct.
+pub(super) fn trace<B>(request: &Request<B>, local_port: u16) -> Option<String> {
     let headers = request.headers();
-    if let Some(name) = headers.keys().map(header::HeaderName::as_str).find(|name| is_of_proxies(name)) {
+    if let Some(name) = headers.keys().map(header::HeaderName::as_str).find(|name| is_proxy_header(name)) {
         return Some(format!("it has the header {name}"));
     }
-    // As nginx speaks to what lies behind it.
+    // nginx uses HTTP/1.0 for upstream requests by default.
     if request.version() < Version::HTTP_11 {
         return Some("it speaks HTTP/1.0".to_owned());
     }
-    // Every browser says that it keeps a connection. The header is for one connection alone, so proxies take it away.
+    // Every browser sends `Connection: keep-alive`. Proxies remove it, because it is a hop-by-hop header.
     if text(headers, header::USER_AGENT).starts_with("Mozilla/") && !keeps_alive(headers) {
         return Some("it is a browser's and lacks the browser's Connection header".to_owned());
     }
     let host = text(headers, header::HOST);
     let port = host.parse::<Authority>().ok().map(|host| host.port_u16().unwrap_or(80));
-    if port.is_some_and(|port| port != our_port) {
+    if port.is_some_and(|port| port != local_port) {
         return Some(format!(
-            "it was sent to {host}, and the web UI listens at port {our_port} (a tunnel needs the same port at both ends: \
-             ssh -L {our_port}:127.0.0.1:{our_port})"
+            "it was sent to {host}, and the web UI listens at port {local_port} (a tunnel needs the same port at both ends: \
+             ssh -L {local_port}:127.0.0.1:{local_port})"
         ));
     }
     None
 }
 
-fn is_of_proxies(name: &str) -> bool {
-    HEADERS.contains(&name) || FAMILIES.iter().any(|family| name.starts_with(family))
+fn is_proxy_header(name: &str) -> bool {
+    HEADERS.contains(&name) || HEADER_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 fn text(headers: &HeaderMap, name: header::HeaderName) -> &str {
@@ -96,34 +97,35 @@ mod tests {
         trace(&request.body(()).unwrap(), 9697)
     }
 
-    const HERE: (&str, &str) = ("host", "127.0.0.1:9697");
+    const LOCAL_HOST: (&str, &str) = ("host", "127.0.0.1:9697");
     const BROWSER: (&str, &str) =
         ("user-agent", "Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101 Firefox/140.0");
 
     #[test]
     fn browsers_and_programs_on_this_machine_leave_no_trace() {
-        let browser = [HERE, BROWSER, ("connection", "keep-alive"), ("x-requested-with", "XMLHttpRequest")];
+        let browser =
+            [LOCAL_HOST, BROWSER, ("connection", "keep-alive"), ("x-requested-with", "XMLHttpRequest")];
         assert_eq!(traced(Version::HTTP_11, &browser), None);
         for agent in [("user-agent", "curl/8.5.0"), ("connection", "close")] {
-            assert_eq!(traced(Version::HTTP_11, &[HERE, agent]), None, "{agent:?}");
+            assert_eq!(traced(Version::HTTP_11, &[LOCAL_HOST, agent]), None, "{agent:?}");
         }
         assert_eq!(traced(Version::HTTP_11, &[("host", "[::1]:9697")]), None);
     }
 
     #[test]
     fn proxies_leave_traces_as_they_are_installed() {
-        let told = |version, headers: &[_]| traced(version, headers).unwrap_or_default();
+        let evidence = |version, headers: &[_]| traced(version, headers).unwrap_or_default();
         // Caddy, Apache and Traefik.
-        let forwarded = told(Version::HTTP_11, &[HERE, ("X-Forwarded-For", "192.0.2.7")]);
+        let forwarded = evidence(Version::HTTP_11, &[LOCAL_HOST, ("X-Forwarded-For", "192.0.2.7")]);
         assert_eq!(forwarded, "it has the header x-forwarded-for");
-        assert!(told(Version::HTTP_11, &[HERE, ("Via", "1.1 gate")]).contains("via"));
+        assert!(evidence(Version::HTTP_11, &[LOCAL_HOST, ("Via", "1.1 gate")]).contains("via"));
         // nginx, and nginx with `proxy_http_version 1.1`.
-        let nginx = [HERE, BROWSER, ("connection", "close")];
-        assert_eq!(told(Version::HTTP_10, &nginx), "it speaks HTTP/1.0");
-        assert!(told(Version::HTTP_11, &nginx).contains("Connection"));
+        let nginx = [LOCAL_HOST, BROWSER, ("connection", "close")];
+        assert_eq!(evidence(Version::HTTP_10, &nginx), "it speaks HTTP/1.0");
+        assert!(evidence(Version::HTTP_11, &nginx).contains("Connection"));
         // HAProxy.
-        assert!(told(Version::HTTP_11, &[HERE, BROWSER]).contains("Connection"));
-        assert!(told(Version::HTTP_11, &[("host", "127.0.0.1:8080")]).contains("ssh -L 9697:"));
-        assert!(told(Version::HTTP_11, &[("host", "localhost")]).contains("port 9697"));
+        assert!(evidence(Version::HTTP_11, &[LOCAL_HOST, BROWSER]).contains("Connection"));
+        assert!(evidence(Version::HTTP_11, &[("host", "127.0.0.1:8080")]).contains("ssh -L 9697:"));
+        assert!(evidence(Version::HTTP_11, &[("host", "localhost")]).contains("port 9697"));
     }
 }

@@ -1,7 +1,7 @@
-//! Subjects, their versions, and the versions that a topic's newest records carry.
+//! Subjects, their versions, and the versions that a topic's newest records use.
 //!
-//! The cluster's own registry is asked as the person who looks. Another one is asked with the node's login, so its subjects are
-//! filtered here.
+//! Requests to the cluster's own registry use the user's identity. Requests to an external registry use the node's
+//! login, so this module filters its subjects.
 
 use super::records::{self, RecordQuery};
 use super::topics::Window;
@@ -18,22 +18,22 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::cmp::Reverse;
 
-/// How many of a topic's newest records are looked at.
+/// The number of a topic's newest records to sample.
 const SAMPLE_RECORDS: usize = 200;
-/// How many of their schemas are named.
-const CARRIED_MAX: usize = 20;
+/// Maximum number of schemas that a sample lists.
+const LISTED_SCHEMAS_MAX: usize = 20;
 
 #[derive(Serialize)]
 pub(super) struct Subjects {
-    /// How many there are with the text in their name.
+    /// The number of subjects that match the filter.
     total: usize,
     from: usize,
     subjects: Vec<Summary>,
 }
 
-/// Which version of which subject somebody looks at.
+/// Selects a version of a subject.
 #[derive(Debug, Deserialize)]
-pub(super) struct Chosen {
+pub(super) struct VersionQuery {
     name: String,
     version: Option<i32>,
     /// The version that it is compared with.
@@ -43,23 +43,23 @@ pub(super) struct Chosen {
 /// The schemas of a topic's newest records.
 #[derive(Default, Serialize)]
 pub(super) struct Sample {
-    /// How many records were looked at. None are if the registry is empty.
+    /// The number of sampled records, which is 0 if the registry is empty.
     records: usize,
     /// The most frequent first, values before keys.
-    carried: Vec<Carried>,
-    /// How many more schemas they name.
+    carried: Vec<SchemaUsage>,
+    /// The number of further schemas that `carried` omits.
     others: usize,
 }
 
 #[derive(Serialize)]
-struct Carried {
+struct SchemaUsage {
     part: &'static str,
-    /// As a record has it.
+    /// The schema in the same form as in a record's JSON.
     schema: Value,
     records: usize,
-    /// How many of them stay bytes.
+    /// The number of records that could not be decoded.
     undecoded: usize,
-    /// Why the newest of those does.
+    /// The error for the newest of the undecoded records.
     reason: Option<String>,
     /// Where the schema is registered: under the topic's own subject, or else under others.
     versions: Vec<SubjectVersion>,
@@ -68,18 +68,18 @@ struct Carried {
 pub(super) async fn subjects(viewer: &Viewer, window: &Window) -> Result<Subjects, CliError> {
     let registry = viewer.schemas()?.registry.clone();
     let mut names = registry.subjects(Deleted::Hidden).await?;
-    names.retain(|name| window.finds(name) && viewer.shows_subject(name));
+    names.retain(|name| window.matches_name(name) && viewer.can_describe_subject(name));
     let total = names.len();
     let subjects = summaries(&registry, &window.of(names)).await?;
     Ok(Subjects { total, from: window.from(), subjects })
 }
 
-pub(super) async fn subject(viewer: &Viewer, chosen: &Chosen) -> Result<Detail, CliError> {
-    if !viewer.shows_subject(&chosen.name) {
-        return Err(CliError::denied(format!("your ACLs do not let you see subject {}", chosen.name)));
+pub(super) async fn subject(viewer: &Viewer, query: &VersionQuery) -> Result<Detail, CliError> {
+    if !viewer.can_describe_subject(&query.name) {
+        return Err(CliError::denied(format!("your ACLs do not let you see subject {}", query.name)));
     }
-    let wanted = Wanted { version: chosen.version, compares: true, earlier: chosen.earlier };
-    Ok(Detail::of(&viewer.schemas()?.registry, &chosen.name, wanted).await?)
+    let wanted = Wanted { version: query.version, compares: true, earlier: query.earlier };
+    Ok(Detail::of(&viewer.schemas()?.registry, &query.name, wanted).await?)
 }
 
 pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, CliError> {
@@ -87,7 +87,7 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, CliEr
     let schemas = viewer.schemas()?;
     match schemas.registry.has_subjects().await {
         Ok(true) => {}
-        // With 422, a cluster says that its feature level has no registry yet.
+        // Status 422 means that the cluster's feature level has no registry yet.
         Ok(false) | Err(RegistryError::Refused { status: 422, .. }) => return Ok(Sample::default()),
         Err(error) => return Err(error.into()),
     }
@@ -96,22 +96,22 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, CliEr
     let (mut page, _) = records::select_page(&query, &mut open).await?;
     let mut newest = open.reader.load(&mut page);
     let mut records = 0;
-    let mut tally: SortedMap<(RecordPart, SchemaId), Carried> = SortedMap::new();
+    let mut tally: SortedMap<(RecordPart, SchemaId), SchemaUsage> = SortedMap::new();
     while let Some(record) = newest.next().await? {
         records += 1;
         for (part, decoded) in open.decoder.decode(&record).await.parts() {
             let Some(schema) = &decoded.schema else { continue };
             tally
                 .entry((part, schema.id))
-                .or_insert_with(|| Carried::new(part, schema))
+                .or_insert_with(|| SchemaUsage::new(part, schema))
                 .count(decoded, schema);
         }
     }
     let mut tally = Vec::from_iter(tally);
     tally.sort_by_key(|((part, _), carried)| (Reverse(*part), Reverse(carried.records)));
-    let others = tally.len().saturating_sub(CARRIED_MAX);
+    let others = tally.len().saturating_sub(LISTED_SCHEMAS_MAX);
     let mut sample = Sample { records, carried: Vec::new(), others };
-    for ((part, id), mut carried) in tally.into_iter().take(CARRIED_MAX) {
+    for ((part, id), mut carried) in tally.into_iter().take(LISTED_SCHEMAS_MAX) {
         let is_registered = carried.schema.get("type").is_some();
         if is_registered {
             let own_subject = part.subject(topic);
@@ -119,18 +119,18 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, CliEr
                 Err(error) if error.is_not_found() => Vec::new(),
                 places => places?,
             };
-            carried.versions.retain(|it| viewer.shows_subject(&it.subject));
+            carried.versions.retain(|it| viewer.can_describe_subject(&it.subject));
             if carried.versions.iter().any(|it| it.subject == own_subject) {
                 carried.versions.retain(|it| it.subject == own_subject);
             }
-            carried.versions.truncate(CARRIED_MAX);
+            carried.versions.truncate(LISTED_SCHEMAS_MAX);
         }
         sample.carried.push(carried);
     }
     Ok(sample)
 }
 
-impl Carried {
+impl SchemaUsage {
     fn new(part: RecordPart, schema: &RecordSchema) -> Self {
         Self {
             part: part.name(),
@@ -163,7 +163,8 @@ pub(super) struct NamedSchema {
     usual: String,
 }
 
-/// The subject and version of a schema: the usual subject's if that has it, and `null` if none can be shown.
+/// Returns the subject and version of a schema, preferring the default subject. Returns `None` if no subject is
+/// visible.
 pub(super) async fn subject_of(viewer: &Viewer, named: &NamedSchema) -> Result<Option<Value>, CliError> {
     let guid = highwater_schema::parse_guid(&named.id).map(SchemaId::Guid);
     let id = guid.or_else(|| named.id.parse().ok().map(SchemaId::Id));
@@ -171,7 +172,7 @@ pub(super) async fn subject_of(viewer: &Viewer, named: &NamedSchema) -> Result<O
         CliError::usage(format!("'{}' is neither the id nor the GUID of a schema", named.id))
     })?;
     let places = viewer.schemas()?.registry.places(id, &named.usual).await?;
-    let shown = places.into_iter().filter(|place| viewer.shows_subject(&place.subject));
-    let best = shown.max_by_key(|place| (place.subject == named.usual, place.version));
-    Ok(best.map(|place| serde_json::json!({ "subject": place.subject, "version": place.version })))
+    let visible = places.into_iter().filter(|entry| viewer.can_describe_subject(&entry.subject));
+    let best = visible.max_by_key(|entry| (entry.subject == named.usual, entry.version));
+    Ok(best.map(|entry| serde_json::json!({ "subject": entry.subject, "version": entry.version })))
 }

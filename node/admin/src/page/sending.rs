@@ -1,4 +1,4 @@
-//! Sending one record: a new one, in its topic's schemas, or a copy of one that is there.
+//! Produces one record: either a new one, encoded with its topic's schemas, or a copy of an existing one.
 
 use super::records;
 use super::viewer::Viewer;
@@ -18,20 +18,21 @@ use highwater_schema::frame::is_subject_of;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Somebody waits in front of a dialog, and can press the button again.
+/// The delivery timeout is short, because the user is waiting in a dialog and can retry.
 const DELIVERY_MAX: Duration = Duration::from_secs(15);
-/// A longer value is compressed, since its topic may have taken the original only so.
+/// A longer value is compressed, because the original may have fit the topic's size limit only with compression.
 const UNCOMPRESSED_BYTES_MAX: usize = 512 << 10;
 
 /// A record to send. The fields for schemas are named as the flags of `highwater produce`.
 #[derive(Debug, Deserialize)]
-pub(super) struct Sent {
+pub(super) struct SendRequest {
     topic: String,
     partition: Option<i32>,
     key: Option<String>,
     value: Option<String>,
     headers: Option<Headers>,
-    /// Whether a part without a chosen subject takes its topic's usual one. Otherwise it is sent as it is, with a warning.
+    /// Whether a key or value without an explicit subject uses the topic's default subject. Otherwise it is sent
+    /// unencoded, with a warning.
     #[serde(default)]
     usual_schemas: bool,
     /// The value's subject; empty for none.
@@ -50,12 +51,12 @@ pub(super) struct Sent {
 #[derive(Debug, Deserialize)]
 #[serde(untagged, expecting = "headers are an object of texts, or a list of pairs of name and value")]
 enum Headers {
-    /// These keep their order, and a name may stand twice.
+    /// Preserves the order and allows duplicate names.
     Pairs(Vec<(String, String)>),
     ByName(SortedMap<String, String>),
 }
 
-/// Where a record is now, and how it was written.
+/// The position of a produced record, and the schemas that encoded it.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Receipt {
     partition: i32,
@@ -69,27 +70,27 @@ pub(super) struct Receipt {
 }
 
 /// Sends a new record.
-pub(super) async fn send(viewer: &Viewer, sent: Sent) -> Result<Receipt, CliError> {
+pub(super) async fn send(viewer: &Viewer, request: SendRequest) -> Result<Receipt, CliError> {
     viewer
-        .require(Operation::Write, Resource::topic(&sent.topic))
-        .inspect_err(|why| viewer.audit_denial("/api/records", why))?;
-    if sent.value.is_none()
-        && let Some(name) = sent.unknown.keys().next()
+        .require(Operation::Write, Resource::topic(&request.topic))
+        .inspect_err(|error| viewer.audit_denial("/api/records", error))?;
+    if request.value.is_none()
+        && let Some(name) = request.unknown.keys().next()
     {
         return Err(CliError::usage(format!(
             "the field {name} is unknown, and without \"value\" the record would be a tombstone. \
              `highwater produce --from-json` loads the lines of an export"
         )));
     }
-    viewer.require_topic(Operation::Write, &sent.topic).await?;
+    viewer.require_topic(Operation::Write, &request.topic).await?;
     let mut notes: Vec<_> =
-        sent.unknown.keys().map(|name| format!("The unknown field {name} was ignored.")).collect();
+        request.unknown.keys().map(|name| format!("The unknown field {name} was ignored.")).collect();
     let encoders = Encoders {
-        key: encoder(viewer, &sent, RecordPart::Key, &mut notes).await?,
-        value: encoder(viewer, &sent, RecordPart::Value, &mut notes).await?,
-        options: sent.codec,
+        key: encoder(viewer, &request, RecordPart::Key, &mut notes).await?,
+        value: encoder(viewer, &request, RecordPart::Value, &mut notes).await?,
+        options: request.codec,
     };
-    let headers = match sent.headers {
+    let headers = match request.headers {
         None => Vec::new(),
         Some(Headers::Pairs(pairs)) => pairs,
         Some(Headers::ByName(values)) => values.into_iter().collect(),
@@ -98,12 +99,12 @@ pub(super) async fn send(viewer: &Viewer, sent: Sent) -> Result<Receipt, CliErro
     let record = encoders
         .encode(NewRecord {
             timestamp: Clock::wall(),
-            key: sent.key.map(Bytes::from),
-            value: sent.value.map(Bytes::from),
+            key: request.key.map(Bytes::from),
+            value: request.value.map(Bytes::from),
             headers: headers.into_iter().map(header).collect(),
         })
         .map_err(CliError::usage)?;
-    let receipt = produce(viewer, &sent.topic, sent.partition, record).await?;
+    let receipt = produce(viewer, &request.topic, request.partition, record).await?;
     let [key_schema, schema] = [encoders.key, encoders.value].map(|encoder| Some(encoder?.name));
     Ok(Receipt { schema, key_schema, notes, ..receipt })
 }
@@ -118,34 +119,36 @@ pub(super) async fn again(
     for operation in [Operation::Write, Operation::Read] {
         viewer
             .require(operation, Resource::topic(topic))
-            .inspect_err(|why| viewer.audit_denial("/api/send-again", why))?;
+            .inspect_err(|error| viewer.audit_denial("/api/send-again", error))?;
     }
     let ConsumedRecord { key, value, headers, .. } =
         records::read_one(viewer, topic, partition, offset).await?;
     produce(viewer, topic, Some(partition), NewRecord { timestamp: Clock::wall(), key, value, headers }).await
 }
 
-/// The schema of a key or value; `None` if it is sent as it was typed.
+/// Returns the encoder for a key or value, or `None` to send it verbatim.
 async fn encoder(
     viewer: &Viewer,
-    sent: &Sent,
+    request: &SendRequest,
     part: RecordPart,
     notes: &mut Vec<String>,
 ) -> Result<Option<Encoder>, CliError> {
     let (content, chosen, version, message) = match part {
-        RecordPart::Key => (&sent.key, &sent.key_schema, sent.key_schema_version, &sent.key_message),
-        RecordPart::Value => (&sent.value, &sent.schema, sent.schema_version, &sent.message),
+        RecordPart::Key => {
+            (&request.key, &request.key_schema, request.key_schema_version, &request.key_message)
+        }
+        RecordPart::Value => (&request.value, &request.schema, request.schema_version, &request.message),
     };
     if content.is_none() || chosen.as_deref() == Some("") {
         return Ok(None);
     }
-    let chosen = sent.codec.subject(part, &sent.topic, chosen.as_deref())?;
-    if chosen.is_none() && sent.codec.format(part) != DataFormat::Auto {
+    let chosen = request.codec.subject(part, &request.topic, chosen.as_deref())?;
+    if chosen.is_none() && request.codec.format(part) != DataFormat::Auto {
         return Ok(None);
     }
-    let subject = chosen.clone().unwrap_or_else(|| part.subject(&sent.topic));
+    let subject = chosen.clone().unwrap_or_else(|| part.subject(&request.topic));
     let schemas = viewer.schemas()?;
-    let latest = if viewer.shows_subject(&subject) {
+    let latest = if viewer.can_describe_subject(&subject) {
         schemas.registry.version(&subject, None, Deleted::Hidden).await
     } else {
         Err(RegistryError::Refused { status: 403, code: 403, message: "you may not read it".to_owned() })
@@ -154,11 +157,11 @@ async fn encoder(
         && part == RecordPart::Value
         && latest.as_ref().is_err_and(RegistryError::is_not_found)
     {
-        notes.extend(check_record_name_subjects(viewer, sent).await?);
+        notes.extend(check_record_name_subjects(viewer, request).await?);
     }
     let part = part.name();
     match latest {
-        Ok(_) if chosen.is_none() && !sent.usual_schemas => {
+        Ok(_) if chosen.is_none() && !request.usual_schemas => {
             notes.push(format!(
                 "The {part} was sent without a schema, so readers of subject {subject} may fail. \"usual_schemas\": true encodes it."
             ));
@@ -171,8 +174,8 @@ async fn encoder(
         }
         Err(error) if chosen.is_some() => Err(CliError::from(error).context(format!("subject {subject}"))),
         Err(error) if error.is_not_found() || error == RegistryError::Absent => Ok(None),
-        // Whoever may write to the topic may do so with any client.
-        Err(error) if !error.concerns_all_calls() || !sent.usual_schemas => {
+        // A user with write permission could send the same record with any other client.
+        Err(error) if !error.concerns_all_calls() || !request.usual_schemas => {
             notes.push(format!("The {part} was sent without a schema. Subject {subject}: {error}"));
             Ok(None)
         }
@@ -184,7 +187,10 @@ async fn encoder(
 
 /// Checks for subjects of `TopicRecordNameStrategy`, whose readers would fail on plain JSON. If the request expects
 /// the topic's schema, the user must choose one of them. Otherwise returns a warning.
-async fn check_record_name_subjects(viewer: &Viewer, sent: &Sent) -> Result<Option<String>, CliError> {
+async fn check_record_name_subjects(
+    viewer: &Viewer,
+    request: &SendRequest,
+) -> Result<Option<String>, CliError> {
     let mut subjects = match viewer.schemas()?.registry.subjects(Deleted::Hidden).await {
         Ok(subjects) => subjects,
         Err(error) => {
@@ -193,11 +199,13 @@ async fn check_record_name_subjects(viewer: &Viewer, sent: &Sent) -> Result<Opti
             )));
         }
     };
-    subjects.retain(|subject| is_subject_of(subject, &sent.topic, false) && viewer.shows_subject(subject));
+    subjects.retain(|subject| {
+        is_subject_of(subject, &request.topic, false) && viewer.can_describe_subject(subject)
+    });
     let names = abbreviated_list(&subjects);
     if subjects.is_empty() {
         Ok(None)
-    } else if sent.usual_schemas {
+    } else if request.usual_schemas {
         Err(CliError::usage(format!(
             "the topic has a subject for each record type: {names}. Choose one of them, or no schema"
         )))

@@ -1,4 +1,4 @@
-//! Who has logged in with a browser. Sessions are in this node's memory alone, and keep no password.
+//! Browser sessions. They exist only in this node's memory, and store no password.
 
 use axum::http::{HeaderMap, header};
 use highwater_broker::runtime::clock::Clock;
@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
-/// Beyond these, the oldest session ends. So one user who logs in again and again ends only its own.
+/// At either limit, the oldest session ends. The per-user limit keeps repeated logins from evicting other users.
 const SESSIONS_PER_USER_MAX: usize = 20;
 const SESSIONS_MAX: usize = 10_000;
 
-/// What the name of a session's cookie begins with.
+/// Prefix of the session cookie's name.
 pub(super) const COOKIE_PREFIX: &str = "highwater-";
 
 /// One login.
@@ -24,14 +24,19 @@ pub(super) struct Session {
     /// `None` for the admin password.
     login: Option<HttpLogin>,
     /// The user of the browser's certificate. A listener may require one as well as a password.
-    certified: Option<String>,
-    began: Instant,
+    certificate_user: Option<String>,
+    started_at: Instant,
     is_ended: AtomicBool,
 }
 
 impl Session {
-    pub(super) fn new(login: Option<HttpLogin>, certified: Option<String>) -> Arc<Self> {
-        Arc::new(Self { login, certified, began: Instant::now(), is_ended: AtomicBool::new(false) })
+    pub(super) fn new(login: Option<HttpLogin>, certificate_user: Option<String>) -> Arc<Self> {
+        Arc::new(Self {
+            login,
+            certificate_user,
+            started_at: Instant::now(),
+            is_ended: AtomicBool::new(false),
+        })
     }
 
     pub(super) fn identity(&self) -> UiIdentity {
@@ -42,9 +47,9 @@ impl Session {
         self.login.as_ref().map(|login| &*login.principal)
     }
 
-    pub(super) fn holds(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         let has_account = self.login.as_ref().is_none_or(|login| login.is_valid(Clock::wall()));
-        has_account && !self.is_ended.load(Relaxed) && self.began.elapsed() < LIFETIME
+        has_account && !self.is_ended.load(Relaxed) && self.started_at.elapsed() < LIFETIME
     }
 
     pub(super) fn end(&self) {
@@ -57,15 +62,15 @@ impl Session {
 pub(super) struct Sessions(Mutex<SortedMap<String, Arc<Session>>>);
 
 impl Sessions {
-    /// Returns the value for its cookie.
-    pub(super) fn keep(&self, session: Arc<Session>) -> String {
+    /// Stores the session and returns the value for its cookie.
+    pub(super) fn insert(&self, session: Arc<Session>) -> String {
         let mut all = self.0.lock();
-        all.retain(|_, other| other.holds());
+        all.retain(|_, other| other.is_valid());
         let own = || all.values().filter(|other| other.user() == session.user());
         let oldest = if own().count() >= SESSIONS_PER_USER_MAX {
-            own().min_by_key(|other| other.began)
+            own().min_by_key(|other| other.started_at)
         } else if all.len() >= SESSIONS_MAX {
-            all.values().min_by_key(|other| other.began)
+            all.values().min_by_key(|other| other.started_at)
         } else {
             None
         };
@@ -78,7 +83,7 @@ impl Sessions {
     }
 
     /// The session of a request. A browser also sends the cookies of other nodes on the same host.
-    pub(super) fn find(&self, headers: &HeaderMap, certified: Option<&str>) -> Option<Arc<Session>> {
+    pub(super) fn find(&self, headers: &HeaderMap, certificate_user: Option<&str>) -> Option<Arc<Session>> {
         let all = self.0.lock();
         let lines = headers.get_all(header::COOKIE);
         let cookies = lines.iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
@@ -86,6 +91,8 @@ impl Sessions {
             str::from_utf8(cookie).ok()?.trim().strip_prefix(COOKIE_PREFIX)?.split_once('=')
         });
         let mut named = pairs.filter_map(|(_, value)| all.get(value));
-        named.find(|session| session.holds() && session.certified.as_deref() == certified).cloned()
+        named
+            .find(|session| session.is_valid() && session.certificate_user.as_deref() == certificate_user)
+            .cloned()
     }
 }

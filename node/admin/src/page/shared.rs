@@ -1,4 +1,4 @@
-//! What many look at and one makes: again and again while somebody looks, and not at all otherwise.
+//! A snapshot that many subscribers share. One task refreshes it periodically, but only while it has subscribers.
 
 use highwater_core::sync::Mutex;
 use highwater_net_tcp::contain_task;
@@ -9,32 +9,33 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// How long it is made for nobody: whoever reloads the page or scrolls on is back within that time.
+/// How long refreshing continues without subscribers. A browser that reloads or scrolls resubscribes within this time.
 const LINGER: Duration = Duration::from_secs(10);
 
-/// What costs much is made seldom: a fiftieth of one core at the most.
-const REST_PER_WORK: u32 = 50;
+/// The ratio of idle time to refresh time, which limits an expensive snapshot to about 2% of one core. [`LINGER`] caps
+/// the idle time.
+const IDLE_RATIO: u32 = 50;
 
-/// Makes the next one, from the one before; `None` once there can be no more.
-pub(super) type Make<T> =
+/// Computes the next snapshot from the previous one. Returns `None` to stop permanently.
+pub(super) type Refresh<T> =
     Box<dyn Fn(Option<Arc<T>>) -> Pin<Box<dyn Future<Output = Option<T>> + Send>> + Send + Sync>;
 
-/// Sees each value that is made from now on, and the present one.
-pub(super) type Seen<T> = watch::Receiver<Option<Arc<T>>>;
+/// Receives the current snapshot and later ones.
+pub(super) type Subscription<T> = watch::Receiver<Option<Arc<T>>>;
 
-/// Something that changes all the time.
+/// A periodically refreshed value.
 pub(super) struct Shared<T> {
-    make: Make<T>,
+    refresh: Refresh<T>,
     interval: Duration,
     linger: Duration,
-    /// `None` while nobody has looked for some time.
+    /// `None` until the first refresh, and after a period without subscribers.
     latest: watch::Sender<Option<Arc<T>>>,
-    work: Mutex<Work<T>>,
+    state: Mutex<RefreshState<T>>,
 }
 
-struct Work<T> {
-    is_under_way: bool,
-    /// What was made last, for whoever looks again later.
+struct RefreshState<T> {
+    is_running: bool,
+    /// The last snapshot, from which refreshing resumes for a later subscriber.
     last: Option<Arc<T>>,
 }
 
@@ -45,65 +46,65 @@ impl<T> std::fmt::Debug for Shared<T> {
 }
 
 impl<T: Send + Sync + 'static> Shared<T> {
-    /// Made at most once in `interval`.
-    pub(super) fn new(interval: Duration, make: Make<T>) -> Arc<Self> {
-        Arc::new(Self::lingering(LINGER, interval, make))
+    /// Creates a snapshot that is refreshed at most once per `interval`.
+    pub(super) fn new(interval: Duration, refresh: Refresh<T>) -> Arc<Self> {
+        Arc::new(Self::lingering(LINGER, interval, refresh))
     }
 
-    fn lingering(linger: Duration, interval: Duration, make: Make<T>) -> Self {
-        let work = Mutex::new(Work { is_under_way: false, last: None });
-        Self { make, interval, linger, latest: watch::Sender::new(None), work }
+    fn lingering(linger: Duration, interval: Duration, refresh: Refresh<T>) -> Self {
+        let state = Mutex::new(RefreshState { is_running: false, last: None });
+        Self { refresh, interval, linger, latest: watch::Sender::new(None), state }
     }
 
-    /// Has it made for as long as the receiver is kept.
-    pub(super) fn look(self: &Arc<Self>) -> Seen<T> {
-        let mut seen = self.latest.subscribe();
-        seen.mark_changed();
-        let mut work = self.work.lock();
-        if !std::mem::replace(&mut work.is_under_way, true) {
+    /// Starts the refresh task if necessary. The task keeps running while the subscription exists.
+    pub(super) fn subscribe(self: &Arc<Self>) -> Subscription<T> {
+        let mut subscription = self.latest.subscribe();
+        subscription.mark_changed();
+        let mut state = self.state.lock();
+        if !std::mem::replace(&mut state.is_running, true) {
             let shared = self.clone();
             tokio::spawn(async move { shared.run().await });
         }
-        seen
+        subscription
     }
 
     async fn run(self: Arc<Self>) {
-        let mut looked_at = Instant::now();
+        let mut last_subscribed_at = Instant::now();
         loop {
-            let begun = Instant::now();
-            let last = self.work.lock().last.clone();
-            let made = tokio::spawn(contain_task("a view of the web UI", (self.make)(last)));
-            // Whoever looks misses one that panics, and the log has it.
+            let started_at = Instant::now();
+            let last = self.state.lock().last.clone();
+            let made = tokio::spawn(contain_task("a view of the web UI", (self.refresh)(last)));
+            // If a refresh panics, the panic is logged and subscribers miss one update.
             if let Ok(made) = made.await {
                 let Some(made) = made.map(Arc::new) else { return };
-                self.work.lock().last = Some(made.clone());
+                self.state.lock().last = Some(made.clone());
                 self.latest.send_replace(Some(made));
             }
-            sleep(self.interval.max(begun.elapsed() * REST_PER_WORK).min(LINGER)).await;
+            sleep(self.interval.max(started_at.elapsed() * IDLE_RATIO).min(LINGER)).await;
             if self.latest.receiver_count() > 0 {
-                looked_at = Instant::now();
-            } else if looked_at.elapsed() >= self.linger && self.ends() {
+                last_subscribed_at = Instant::now();
+            } else if last_subscribed_at.elapsed() >= self.linger && self.try_stop() {
                 return;
             }
         }
     }
 
-    /// Ends the work, unless somebody has just begun to look.
-    fn ends(&self) -> bool {
-        let mut work = self.work.lock();
-        work.is_under_way = self.latest.receiver_count() > 0;
-        if !work.is_under_way {
+    /// Marks the task as stopped and returns `true`, unless a subscriber has just arrived.
+    fn try_stop(&self) -> bool {
+        let mut state = self.state.lock();
+        state.is_running = self.latest.receiver_count() > 0;
+        if !state.is_running {
             self.latest.send_replace(None);
         }
-        !work.is_under_way
+        !state.is_running
     }
 }
 
-/// The next value that was not seen yet; `None` once none will come.
-pub(super) async fn next<T>(seen: &mut Seen<T>) -> Option<Arc<T>> {
+/// Waits for the next unseen snapshot. Returns `None` once the channel is closed.
+pub(super) async fn next<T>(subscription: &mut Subscription<T>) -> Option<Arc<T>> {
     loop {
-        seen.changed().await.ok()?;
-        let latest = seen.borrow_and_update().clone();
+        subscription.changed().await.ok()?;
+        let latest = subscription.borrow_and_update().clone();
         if latest.is_some() {
             return latest;
         }
@@ -116,26 +117,30 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
     #[tokio::test]
-    async fn it_is_made_once_for_all_and_only_while_somebody_looks() {
+    async fn refreshes_once_for_all_subscribers_and_stops_without_them() {
         let (tick, linger) = (Duration::from_millis(5), Duration::from_millis(20));
         let made = Arc::new(AtomicU32::new(0));
         let count = made.clone();
-        let make: Make<u32> = Box::new(move |last| {
+        let refresh: Refresh<u32> = Box::new(move |last| {
             count.fetch_add(1, SeqCst);
             Box::pin(async move { Some(last.map_or(0, |last| *last + 1)) })
         });
-        let shared = Arc::new(Shared::lingering(linger, tick, make));
-        let (mut one, mut two) = (shared.look(), shared.look());
+        let shared = Arc::new(Shared::lingering(linger, tick, refresh));
+        let (mut one, mut two) = (shared.subscribe(), shared.subscribe());
         let first = next(&mut one).await;
         assert_eq!((first.as_deref(), next(&mut two).await.is_some()), (Some(&0), true));
         assert!(next(&mut one).await > first, "it changes");
         drop((one, two));
-        while shared.work.lock().is_under_way {
+        while shared.state.lock().is_running {
             sleep(tick).await;
         }
         let so_far = made.load(SeqCst);
         sleep(linger * 3).await;
         assert_eq!(made.load(SeqCst), so_far, "nobody looks");
-        assert_eq!(next(&mut shared.look()).await.as_deref(), Some(&so_far), "it goes on where it ended");
+        assert_eq!(
+            next(&mut shared.subscribe()).await.as_deref(),
+            Some(&so_far),
+            "it goes on where it ended"
+        );
     }
 }

@@ -1,24 +1,24 @@
-//! What the metadata say of all partitions together. It is counted once for each change of them, however often and by how many
-//! it is looked at.
+//! Partition counts from the metadata. The shared snapshot recomputes them only when the metadata changes, regardless
+//! of the number of browsers.
 
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedMap;
 
 #[derive(Debug, Default)]
-pub(super) struct Sums {
-    /// Those of users.
+pub(super) struct PartitionCounts {
+    /// Excludes internal topics.
     pub(super) topics: usize,
-    /// Of all topics.
+    /// Includes the partitions of internal topics.
     pub(super) partitions: usize,
-    /// Those of them that the cluster keeps for itself.
+    /// The number of partitions in internal topics.
     pub(super) internal_partitions: usize,
     pub(super) under_replicated: usize,
     pub(super) offline: usize,
     pub(super) replicas: SortedMap<BrokerId, Replicas>,
 }
 
-/// What a node has of the partitions.
+/// The replica counts of one node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Replicas {
     pub(super) leads: usize,
@@ -27,7 +27,7 @@ pub(super) struct Replicas {
     pub(super) behind: usize,
 }
 
-impl Sums {
+impl PartitionCounts {
     pub(super) fn of(image: &MetadataImage, shows: impl Fn(&str) -> bool) -> Self {
         let mut sums = Self::default();
         for topic in image.topics().filter(|topic| shows(&topic.name)) {

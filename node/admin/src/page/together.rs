@@ -1,9 +1,9 @@
-//! All that a browser follows over one connection: it opens no more than six to a host, however many tabs there are. The events are
-//! those of each view alone; their `id` says which view they are of.
+//! Multiplexes a browser's views over one connection, because a browser opens at most six connections to a host across
+//! all tabs. Each event passes through unchanged, with an `id` that identifies its view.
 
 use super::assets::secured;
 use super::live;
-use super::visitor::Visitor;
+use super::visitor::AdmittedUser;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Query, Request};
 use axum::http::{StatusCode, header};
@@ -17,27 +17,28 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tower_service::Service;
 
-/// Tabs that are seen have one view each, and screens have an end.
+/// Each visible tab follows one view, and only a limited number of tabs fit on a screen.
 const VIEWS_MAX: usize = 100;
-/// How long until a view is asked for again that was refused or has ended.
-const AGAIN: Duration = Duration::from_secs(2);
-/// Refusals are short.
-const REFUSAL_BYTES_MAX: usize = 64 << 10;
+/// The delay before reopening a view that failed or ended.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Maximum size of an error response's body.
+const ERROR_BYTES_MAX: usize = 64 << 10;
 
-/// Adds `/api/live?follow=topics%3Fcount%3D20&follow=…` to views that answer with events one by one.
+/// Adds the route `/api/live?follow=topics%3Fcount%3D20&follow=…`, which merges the event streams of `views`.
 pub(super) fn together(views: Router) -> Router {
     let all = views.clone();
     views.route(
         "/api/live",
-        get(|Extension(visitor), Query(asked)| async move { merged(&all, &visitor, asked) }),
+        get(|Extension(visitor), Query(parameters)| async move { merged(&all, &visitor, parameters) }),
     )
 }
 
-fn merged(views: &Router, visitor: &Visitor, asked: Vec<(String, String)>) -> Response {
-    let names: Vec<_> = asked.into_iter().filter(|(key, _)| key == "follow").map(|(_, name)| name).collect();
+fn merged(views: &Router, visitor: &AdmittedUser, parameters: Vec<(String, String)>) -> Response {
+    let names: Vec<_> =
+        parameters.into_iter().filter(|(key, _)| key == "follow").map(|(_, name)| name).collect();
     if names.is_empty() || names.len() > VIEWS_MAX {
-        let why = format!("follow= names 1 to {VIEWS_MAX} views, such as follow=overview");
-        return live::refused(StatusCode::BAD_REQUEST, &why);
+        let reason = format!("follow= names 1 to {VIEWS_MAX} views, such as follow=overview");
+        return live::refused(StatusCode::BAD_REQUEST, &reason);
     }
     let (events, reader) = mpsc::channel(names.len());
     for (id, name) in names.into_iter().enumerate() {
@@ -57,16 +58,22 @@ fn merged(views: &Router, visitor: &Visitor, asked: Vec<(String, String)>) -> Re
     secured((kind, Body::from_stream(events)).into_response())
 }
 
-/// Passes on what one view tells, for as long as somebody reads.
-async fn follow(mut views: Router, visitor: &Visitor, id: usize, name: &str, events: &mpsc::Sender<Bytes>) {
-    let mut told = String::new();
+/// Forwards one view's events until the client disconnects.
+async fn follow(
+    mut views: Router,
+    visitor: &AdmittedUser,
+    id: usize,
+    name: &str,
+    events: &mpsc::Sender<Bytes>,
+) {
+    let mut last_error = String::new();
     loop {
         match open(&mut views, visitor, name).await {
             Ok(body) => {
-                told.clear();
+                last_error.clear();
                 let mut parts = body.into_data_stream();
                 while let Some(Ok(event)) = parts.next().await {
-                    // What begins with a colon only says that the node is there.
+                    // A leading colon marks a keep-alive comment.
                     let event = match event.starts_with(b":") {
                         true => event,
                         false => [format!("id: {id}\n").as_bytes(), &event].concat().into(),
@@ -76,31 +83,31 @@ async fn follow(mut views: Router, visitor: &Visitor, id: usize, name: &str, eve
                     }
                 }
             }
-            Err(why) if why != told => {
-                let event = format!("id: {id}\nevent: problem\ndata: {}\n\n", serde_json::json!(why));
+            Err(reason) if reason != last_error => {
+                let event = format!("id: {id}\nevent: problem\ndata: {}\n\n", serde_json::json!(reason));
                 if events.send(event.into()).await.is_err() {
                     return;
                 }
-                told = why;
+                last_error = reason;
             }
             Err(_) => {}
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-/// The events of one view, or why there are none.
-async fn open(views: &mut Router, visitor: &Visitor, name: &str) -> Result<Body, String> {
+/// Opens one view's event stream.
+async fn open(views: &mut Router, visitor: &AdmittedUser, name: &str) -> Result<Body, String> {
     let request = Request::get(format!("/api/{name}")).header(header::ACCEPT, "text/event-stream");
     let request =
         request.extension(visitor.clone()).body(Body::empty()).map_err(|error| format!("{name}: {error}"))?;
-    let Ok(answer) = views.call(request).await;
-    if answer.status().is_success() {
-        return Ok(answer.into_body());
+    let Ok(response) = views.call(request).await;
+    if response.status().is_success() {
+        return Ok(response.into_body());
     }
-    let status = answer.status();
-    let said = to_bytes(answer.into_body(), REFUSAL_BYTES_MAX).await.unwrap_or_default();
-    let known: Option<serde_json::Value> = serde_json::from_slice(&said).ok();
-    let why = known.as_ref().and_then(|known| known["error"].as_str());
-    Err(why.map_or_else(|| format!("{name}: {status}"), str::to_owned))
+    let status = response.status();
+    let error_body = to_bytes(response.into_body(), ERROR_BYTES_MAX).await.unwrap_or_default();
+    let document: Option<serde_json::Value> = serde_json::from_slice(&error_body).ok();
+    let reason = document.as_ref().and_then(|document| document["error"].as_str());
+    Err(reason.map_or_else(|| format!("{name}: {status}"), str::to_owned))
 }

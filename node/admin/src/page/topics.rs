@@ -1,11 +1,11 @@
 //! Topics, and the partitions of one of them by node. Only the rows that a browser shows are sent.
 
-use super::cluster::{Flow, Snapshot};
+use super::cluster::{Snapshot, TopicStats};
 use super::groups::Groups;
 use super::live::View;
-use super::may::{self, May};
-use super::shared::{Seen, next};
-use super::starts::Starts;
+use super::may::{self, AllowedActions};
+use super::shared::{Subscription, next};
+use super::starts::LogStartOffsets;
 use super::viewer::Viewer;
 use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
 use highwater_core::metadata::{ConfigResource, MetadataImage, PartitionState, Topic};
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-/// The most rows of one answer.
+/// Maximum number of rows in a response.
 const ROWS_MAX: usize = 500;
 
 /// Which rows a browser shows.
@@ -28,12 +28,12 @@ const ROWS_MAX: usize = 500;
 pub(super) struct Window {
     from: usize,
     count: Option<usize>,
-    /// Text in the name.
+    /// A substring that the name must contain.
     find: Sought,
     sort: Sort,
-    /// Topics that the cluster keeps for itself, too.
+    /// Whether to include internal topics.
     internal: bool,
-    /// Of groups: only those with members, or only those without.
+    /// For the group list: selects only groups with members, or only those without.
     pub(super) members: Option<bool>,
 }
 
@@ -49,7 +49,7 @@ enum Sort {
 }
 
 impl Window {
-    /// The rows of many that are shown.
+    /// Returns the rows within this window.
     pub(super) fn of<T>(&self, rows: Vec<T>) -> Vec<T> {
         let count = self.count.unwrap_or(100).min(ROWS_MAX);
         rows.into_iter().skip(self.from).take(count).collect()
@@ -59,7 +59,7 @@ impl Window {
         self.from
     }
 
-    pub(super) fn finds(&self, name: &str) -> bool {
+    pub(super) fn matches_name(&self, name: &str) -> bool {
         self.find.is_in_text(name)
     }
 }
@@ -67,17 +67,17 @@ impl Window {
 #[derive(Debug)]
 pub(super) struct Topics {
     window: Window,
-    cluster: Seen<Snapshot>,
-    groups: Seen<Groups>,
-    starts: Seen<Starts>,
+    cluster: Subscription<Snapshot>,
+    groups: Subscription<Groups>,
+    starts: Subscription<LogStartOffsets>,
     viewer: Arc<Viewer>,
 }
 
 #[derive(Serialize)]
-pub(super) struct TopicsLook {
-    /// For how long this node has heard from no controller.
+pub(super) struct TopicsResponse {
+    /// The time since the last contact with a controller, if the metadata is stale.
     stale_seconds: Option<f64>,
-    /// How many there are that match.
+    /// The number of matching topics.
     total: usize,
     from: usize,
     topics: Vec<TopicRow>,
@@ -94,7 +94,7 @@ struct TopicRow {
     bytes: Option<i64>,
     under_replicated: usize,
     offline: usize,
-    /// Only those that the topic itself sets.
+    /// Only the topic's own overrides.
     settings: SortedMap<String, String>,
     groups: Vec<ReadingGroup>,
 }
@@ -111,39 +111,39 @@ impl Topics {
     pub(super) fn new(viewer: &Arc<Viewer>, window: Window) -> Self {
         Self {
             window,
-            cluster: viewer.cluster.look(),
-            groups: viewer.groups.look(),
-            starts: viewer.starts.look(),
+            cluster: viewer.cluster.subscribe(),
+            groups: viewer.groups.subscribe(),
+            starts: viewer.starts.subscribe(),
             viewer: viewer.clone(),
         }
     }
 }
 
 impl View for Topics {
-    type Look = TopicsLook;
+    type Update = TopicsResponse;
 
-    async fn next(&mut self) -> Result<TopicsLook, CliError> {
+    async fn next(&mut self) -> Result<TopicsResponse, CliError> {
         let cluster = next(&mut self.cluster).await.ok_or_else(super::node_stopping)?;
-        let starts = Starts::latest(&mut self.starts).await;
+        let starts = LogStartOffsets::latest(&mut self.starts).await;
         let viewer = &*self.viewer;
-        let shows_sizes = viewer.shows_cluster();
+        let shows_sizes = viewer.can_describe_cluster();
         let groups = self.groups.borrow().clone();
-        let groups = groups.map(|groups| groups.seen_by(viewer));
+        let groups = groups.map(|groups| groups.filtered_for(viewer));
         let readers = groups.as_deref().map(readers).unwrap_or_default();
-        let none = Flow::default();
-        let shown = |topic: &&Arc<Topic>| {
-            self.window.finds(&topic.name)
+        let none = TopicStats::default();
+        let is_selected = |topic: &&Arc<Topic>| {
+            self.window.matches_name(&topic.name)
                 && (self.window.internal || !topic.is_internal())
-                && viewer.shows_topic(&topic.name)
+                && viewer.can_describe_topic(&topic.name)
         };
-        let mut topics: Vec<_> = cluster.image.topics().filter(shown).collect();
-        let flow = |topic: &Topic| cluster.flows.get(&topic.id).unwrap_or(&none);
+        let mut topics: Vec<_> = cluster.image.topics().filter(is_selected).collect();
+        let stats = |topic: &Topic| cluster.topic_stats.get(&topic.id).unwrap_or(&none);
         match self.window.sort {
             Sort::Name => {}
             Sort::Rate => {
-                topics.sort_by(|a, b| flow(b).records_per_second.total_cmp(&flow(a).records_per_second));
+                topics.sort_by(|a, b| stats(b).records_per_second.total_cmp(&stats(a).records_per_second));
             }
-            Sort::Size => topics.sort_by_key(|topic| Reverse(shows_sizes.then_some(flow(topic).bytes))),
+            Sort::Size => topics.sort_by_key(|topic| Reverse(shows_sizes.then_some(stats(topic).bytes))),
             Sort::Lag => {
                 let lag = |topic: &&Arc<Topic>| {
                     let readers = readers.get(&*topic.name);
@@ -151,19 +151,19 @@ impl View for Topics {
                 };
                 topics.sort_by_key(|topic| Reverse(lag(topic)));
             }
-            Sort::Trouble => topics.sort_by_key(|topic| Reverse(trouble(topic))),
+            Sort::Trouble => topics.sort_by_key(|topic| Reverse(fault_counts(topic))),
         }
         let total = topics.len();
         let row = |topic: &Arc<Topic>| {
-            let (offline, under_replicated) = trouble(topic);
+            let (offline, under_replicated) = fault_counts(topic);
             TopicRow {
                 name: topic.name.to_string(),
                 internal: topic.is_internal(),
                 partitions: topic.partition_count(),
                 replicas: topic.partitions.values().map(|state| state.replicas.len()).max().unwrap_or(0),
-                records_per_second: flow(topic).records_per_second,
-                records: starts.records(topic.id, flow(topic)),
-                bytes: shows_sizes.then_some(flow(topic).bytes),
+                records_per_second: stats(topic).records_per_second,
+                records: starts.records(topic.id, stats(topic)),
+                bytes: shows_sizes.then_some(stats(topic).bytes),
                 under_replicated,
                 offline,
                 settings: settings(viewer, &cluster.image, topic),
@@ -171,16 +171,16 @@ impl View for Topics {
             }
         };
         let topics = self.window.of(topics).into_iter().map(row).collect();
-        Ok(TopicsLook { stale_seconds: cluster.stale_seconds(), total, from: self.window.from, topics })
+        Ok(TopicsResponse { stale_seconds: cluster.stale_seconds(), total, from: self.window.from, topics })
     }
 }
 
-/// Offline partitions, and those that lack a replica.
-fn trouble(topic: &Topic) -> (usize, usize) {
+/// Returns the numbers of offline and of under-replicated partitions.
+fn fault_counts(topic: &Topic) -> (usize, usize) {
     let states = topic.partitions.values();
     states.fold((0, 0), |(offline, lacking), state| {
-        let lacks = state.is_under_replicated();
-        (offline + usize::from(state.leader.is_none()), lacking + usize::from(lacks))
+        let is_under_replicated = state.is_under_replicated();
+        (offline + usize::from(state.leader.is_none()), lacking + usize::from(is_under_replicated))
     })
 }
 
@@ -192,7 +192,7 @@ fn settings(viewer: &Viewer, image: &MetadataImage, topic: &Topic) -> SortedMap<
     set.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// Who reads each topic, the latest first.
+/// Returns the groups that consume each topic, by descending lag.
 fn readers(groups: &Groups) -> SortedMap<&str, Vec<ReadingGroup>> {
     let mut readers: SortedMap<&str, Vec<ReadingGroup>> = SortedMap::new();
     for group in &groups.groups {
@@ -205,23 +205,23 @@ fn readers(groups: &Groups) -> SortedMap<&str, Vec<ReadingGroup>> {
     readers
 }
 
-/// One topic: who leads which partition, and who is in sync.
+/// The view of one topic, with each partition's leader and in-sync replicas.
 #[derive(Debug)]
 pub(super) struct Partitions {
     topic: String,
     window: Window,
-    cluster: Seen<Snapshot>,
-    groups: Seen<Groups>,
-    starts: Seen<Starts>,
+    cluster: Subscription<Snapshot>,
+    groups: Subscription<Groups>,
+    starts: Subscription<LogStartOffsets>,
     viewer: Arc<Viewer>,
 }
 
 #[derive(Serialize)]
-pub(super) struct PartitionsLook {
+pub(super) struct PartitionsResponse {
     stale_seconds: Option<f64>,
     topic: String,
     id: String,
-    may: May,
+    may: AllowedActions,
     /// The columns of the grid.
     nodes: Vec<i32>,
     records: Option<i64>,
@@ -249,28 +249,28 @@ struct PartitionRow {
     object_store: Option<Tiers>,
 }
 
-/// What the object store has of a whole topic.
+/// A topic's totals in the object store.
 #[derive(Serialize)]
 struct Stored {
     #[serde(rename = "use")]
     store_use: StoreUse,
     store_bytes: u64,
-    /// `null` unless every leader has answered, like the seconds.
+    /// This field and `upload_lag_seconds` are `null` unless every leader has responded.
     upload_lag_bytes: Option<u64>,
     upload_lag_seconds: Option<f64>,
 }
 
 impl Stored {
-    fn of(image: &MetadataImage, topic: &Topic, flow: &Flow) -> Option<Self> {
-        let store_use = flow.tiers.values().next()?.store_use;
+    fn of(image: &MetadataImage, topic: &Topic, stats: &TopicStats) -> Option<Self> {
+        let store_use = stats.tiers.values().next()?.store_use;
         let at = |index: &PartitionIndex| TopicPartition { topic_id: topic.id, partition: *index };
         let pointers = topic.partitions.iter().filter_map(|(index, _)| image.pointer(at(index)));
-        let told = || topic.partitions.iter().map(|(index, _)| flow.tiers.get(&index.0));
+        let reported = || topic.partitions.iter().map(|(index, _)| stats.tiers.get(&index.0));
         Some(Self {
             store_use,
             store_bytes: pointers.map(|pointer| pointer.bytes).sum(),
-            upload_lag_bytes: told().map(|tiers| Some(tiers?.upload_lag_bytes)).sum(),
-            upload_lag_seconds: told()
+            upload_lag_bytes: reported().map(|tiers| Some(tiers?.upload_lag_bytes)).sum(),
+            upload_lag_seconds: reported()
                 .try_fold(0.0, |longest, tiers| Some(tiers?.upload_lag_seconds?.max(longest))),
         })
     }
@@ -281,49 +281,49 @@ impl Partitions {
         Self {
             topic,
             window,
-            cluster: viewer.cluster.look(),
-            groups: viewer.groups.look(),
-            starts: viewer.starts.look(),
+            cluster: viewer.cluster.subscribe(),
+            groups: viewer.groups.subscribe(),
+            starts: viewer.starts.subscribe(),
             viewer: viewer.clone(),
         }
     }
 }
 
 impl View for Partitions {
-    type Look = PartitionsLook;
+    type Update = PartitionsResponse;
 
-    async fn next(&mut self) -> Result<PartitionsLook, CliError> {
+    async fn next(&mut self) -> Result<PartitionsResponse, CliError> {
         let cluster = next(&mut self.cluster).await.ok_or_else(super::node_stopping)?;
-        let starts = Starts::latest(&mut self.starts).await;
+        let starts = LogStartOffsets::latest(&mut self.starts).await;
         let viewer = &*self.viewer;
-        let shows_sizes = viewer.shows_cluster();
+        let shows_sizes = viewer.can_describe_cluster();
         let groups = self.groups.borrow().clone();
-        let groups = groups.map(|groups| groups.seen_by(viewer));
+        let groups = groups.map(|groups| groups.filtered_for(viewer));
         viewer.require(Operation::Describe, Resource::topic(&self.topic))?;
         let image = &cluster.image;
         let topic = image
             .topic(&self.topic)
             .ok_or_else(|| CliError::not_found(format!("there is no topic {}", self.topic)))?;
-        let none = Flow::default();
-        let flow = cluster.flows.get(&topic.id).unwrap_or(&none);
+        let none = TopicStats::default();
+        let stats = cluster.topic_stats.get(&topic.id).unwrap_or(&none);
         let of_topic = topic.partitions.values().flat_map(|state| &state.replicas).copied();
         let nodes: SortedSet<BrokerId> = image.brokers().map(|(id, _)| id).chain(of_topic).collect();
         let rows = topic.partitions.iter().collect();
         let readers = groups.as_deref().map(readers).unwrap_or_default();
         let row = |partition| {
-            let row = partition_row(partition, flow);
+            let row = partition_row(partition, stats);
             if shows_sizes { row } else { PartitionRow { bytes: None, object_store: None, ..row } }
         };
-        Ok(PartitionsLook {
+        Ok(PartitionsResponse {
             stale_seconds: cluster.stale_seconds(),
             topic: self.topic.clone(),
             id: highwater_protocol::Uuid(topic.id.0).to_string(),
             nodes: nodes.into_iter().map(|id| id.0).collect(),
-            records_per_second: flow.records_per_second,
+            records_per_second: stats.records_per_second,
             may: may::on_topic(viewer, &self.topic),
-            records: starts.records(topic.id, flow),
-            bytes: shows_sizes.then_some(flow.bytes),
-            object_store: if shows_sizes { Stored::of(image, topic, flow) } else { None },
+            records: starts.records(topic.id, stats),
+            bytes: shows_sizes.then_some(stats.bytes),
+            object_store: if shows_sizes { Stored::of(image, topic, stats) } else { None },
             settings: settings(viewer, image, topic),
             groups: readers.get(&*self.topic).cloned().unwrap_or_default(),
             total: topic.partitions.len(),
@@ -333,8 +333,8 @@ impl View for Partitions {
     }
 }
 
-fn partition_row((index, state): (&PartitionIndex, &PartitionState), flow: &Flow) -> PartitionRow {
-    let known = usize::try_from(index.0).ok().and_then(|at| flow.partitions.get(at));
+fn partition_row((index, state): (&PartitionIndex, &PartitionState), stats: &TopicStats) -> PartitionRow {
+    let known = usize::try_from(index.0).ok().and_then(|at| stats.partitions.get(at));
     let (high_watermark, bytes) = known.copied().unwrap_or_default();
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
     PartitionRow {
@@ -345,6 +345,6 @@ fn partition_row((index, state): (&PartitionIndex, &PartitionState), flow: &Flow
         isr: ids(&state.isr),
         high_watermark,
         bytes: Some(bytes),
-        object_store: flow.tiers.get(&index.0).copied(),
+        object_store: stats.tiers.get(&index.0).copied(),
     }
 }

@@ -1,7 +1,7 @@
-//! The open transactions and what they hold up, as `highwater txn` prints them.
+//! The open transactions and the partitions that they block, as `highwater txn` prints them.
 
 use super::live::View;
-use super::shared::{Seen, next};
+use super::shared::{Subscription, next};
 use super::viewer::Viewer;
 use highwater_core::security::{Operation, Resource, ResourceType};
 use highwater_core::sorted::SortedSet;
@@ -11,53 +11,57 @@ use highwater_operations::transactions::{Transaction, listing};
 use serde::Serialize;
 use std::sync::{Arc, Weak};
 
-/// So many of the oldest are shown.
+/// Maximum number of displayed transactions, oldest first.
 const SHOWN_MAX: usize = 100;
-/// The most transactions whose partitions are asked. It is above [`SHOWN_MAX`], since people with ACLs see different ones.
-const ASKED_MAX: usize = 1000;
+/// Maximum number of transactions whose partitions are queried. It exceeds [`SHOWN_MAX`], because ACLs give each user a
+/// different subset.
+const QUERIED_MAX: usize = 1000;
 
 /// The open transactions at one moment.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Look {
+pub(super) struct TransactionsSnapshot {
     total: usize,
     transactions: Vec<Transaction>,
     holds: Vec<Hold>,
 }
 
-/// Takes the next look, while the node runs.
-pub(super) async fn look(viewer: Weak<Viewer>) -> Option<Result<Look, CliError>> {
+/// Takes the next snapshot. Returns `None` once the node has stopped.
+pub(super) async fn take_snapshot(viewer: Weak<Viewer>) -> Option<Result<TransactionsSnapshot, CliError>> {
     let client = viewer.upgrade()?.client();
-    let looked = async {
+    let query = async {
         let client = client?;
         let transactions = listing(&client, false).await?;
         let total = transactions.len();
-        let holds = holds::of(&client, &transactions[..total.min(ASKED_MAX)]).await?;
-        Ok(Look { total, transactions, holds })
+        let holds = holds::of(&client, &transactions[..total.min(QUERIED_MAX)]).await?;
+        Ok(TransactionsSnapshot { total, transactions, holds })
     };
-    Some(looked.await)
+    Some(query.await)
 }
 
-impl Look {
-    /// What ListTransactions, DescribeTransactions and DescribeProducers would tell this person.
-    fn seen_by(&self, viewer: &Viewer) -> Self {
-        let is_shown = |it: &&Transaction| {
+impl TransactionsSnapshot {
+    /// Filters the snapshot to the data that ListTransactions, DescribeTransactions and DescribeProducers would return
+    /// to this user.
+    fn filtered_for(&self, viewer: &Viewer) -> Self {
+        let is_visible = |it: &&Transaction| {
             viewer.allows(Operation::Describe, Resource(ResourceType::TransactionalId, &it.transactional_id))
         };
-        let shown = Vec::from_iter(self.transactions.iter().filter(is_shown));
-        let total = shown.len();
-        let mut transactions = Vec::from_iter(shown.into_iter().take(SHOWN_MAX).cloned());
+        let visible = Vec::from_iter(self.transactions.iter().filter(is_visible));
+        let total = visible.len();
+        let mut transactions = Vec::from_iter(visible.into_iter().take(SHOWN_MAX).cloned());
         for transaction in &mut transactions {
-            transaction.partitions.retain(|place| viewer.shows_topic(&place.topic));
+            transaction.partitions.retain(|place| viewer.can_describe_topic(&place.topic));
         }
         let hidden = SortedSet::from_iter(
-            self.transactions.iter().filter(|it| !is_shown(it)).map(|it| it.producer_id),
+            self.transactions.iter().filter(|it| !is_visible(it)).map(|it| it.producer_id),
         );
         let holds = self.holds.iter().filter(|hold| {
-            // A reader of a topic learns what holds it up, also without the transaction's name.
-            let is_wanted = hidden.contains(&hold.producer_id)
+            // A user who may read a topic sees which producer blocks it, even if the transactional id is hidden.
+            let is_relevant = hidden.contains(&hold.producer_id)
                 || transactions.iter().any(|it| it.producer_id == hold.producer_id);
             let topic = &hold.place.topic;
-            is_wanted && viewer.shows_topic(topic) && viewer.allows(Operation::Read, Resource::topic(topic))
+            is_relevant
+                && viewer.can_describe_topic(topic)
+                && viewer.allows(Operation::Read, Resource::topic(topic))
         });
         Self { total, holds: holds.cloned().collect(), transactions }
     }
@@ -65,24 +69,24 @@ impl Look {
 
 #[derive(Debug)]
 pub(super) struct Transactions {
-    all: Seen<Result<Look, CliError>>,
+    all: Subscription<Result<TransactionsSnapshot, CliError>>,
     viewer: Arc<Viewer>,
 }
 
 impl Transactions {
     pub(super) fn new(viewer: Arc<Viewer>) -> Self {
-        Self { all: viewer.transactions.look(), viewer }
+        Self { all: viewer.transactions.subscribe(), viewer }
     }
 }
 
 impl View for Transactions {
-    type Look = Look;
+    type Update = TransactionsSnapshot;
 
-    async fn next(&mut self) -> Result<Look, CliError> {
+    async fn next(&mut self) -> Result<TransactionsSnapshot, CliError> {
         let all = next(&mut self.all).await.ok_or_else(super::node_stopping)?;
         match &*all {
-            Ok(all) => Ok(all.seen_by(&self.viewer)),
-            Err(why) => Err(CliError::new(self.viewer.shown_trouble(&why.to_string()))),
+            Ok(all) => Ok(all.filtered_for(&self.viewer)),
+            Err(error) => Err(CliError::new(self.viewer.redact_error(&error.to_string()))),
         }
     }
 }

@@ -1,13 +1,14 @@
-//! What the page looks through: the node, a client of the cluster, and what all browsers share.
+//! The web UI's access to the node, to a cluster client and to the shared snapshots.
 //!
-//! The node's own viewer makes the shared snapshots, with all permissions. Each person gets another, whose client the brokers
-//! treat as that person. The snapshots and the node's metadata are not filtered: a view checks each name that it takes from them.
+//! The node's own viewer takes the shared snapshots with all permissions. Each user gets a separate viewer, whose
+//! client acts on behalf of that user. The snapshots and the node's metadata are unfiltered, so a view must authorize
+//! each name that it takes from them.
 
 use super::cluster::{self, Snapshot};
 use super::decoding::Schemas;
 use super::groups::{self, Groups};
 use super::shared::Shared;
-use super::starts::{self, Starts};
+use super::starts::{self, LogStartOffsets};
 use super::{healing, mirrors, transactions};
 use highwater_broker::audit;
 use highwater_broker::node::Node;
@@ -24,54 +25,54 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How long one broker may take to answer: one that is paused must not hold up what the others say.
-pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Timeout of one broker's response, so that a paused broker does not block the results of the others.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a call may take with its retries.
-const CALL_MAX: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 const CLUSTER_INTERVAL: Duration = Duration::from_secs(1);
 const GROUPS_INTERVAL: Duration = Duration::from_secs(2);
 const HEALING_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The most people whose connections and cached schemas are kept between their requests.
-const PEOPLE_MAX: usize = 32;
+/// Maximum number of users whose connections and schemas are cached between requests.
+const USER_VIEWERS_MAX: usize = 32;
 
-/// Where the page's client enters the cluster.
+/// The endpoint through which the web UI's client connects to the cluster.
 #[derive(Clone, Debug)]
-pub(crate) enum Entrance {
-    /// Where the node listens for others, and for clients such as its own.
+pub(crate) enum ClientEndpoint {
+    /// The node's listener for other nodes and for internal clients.
     PeerPort(SocketAddr),
     /// These addresses, in plain text. The nodes of a test cluster have no peer port on the machine.
     Bootstrap(String),
 }
 
-/// One running node as the page sees it.
+/// Gives the web UI access to a running node, with one user's permissions.
 #[derive(Debug)]
 pub(crate) struct Viewer {
     node: Weak<Node>,
-    entrance: Entrance,
+    endpoint: ClientEndpoint,
     pub(crate) keys: Arc<NodeCredentials>,
     /// `None` for the node's own viewer.
-    person: Option<UiUser>,
+    ui_user: Option<UiUser>,
     permissions: UserPermissions,
-    /// The viewers of those who were here last, the latest at the end.
-    people: Mutex<Vec<Arc<Self>>>,
+    /// An LRU cache of the users' viewers, with the most recent at the end.
+    user_viewers: Mutex<Vec<Arc<Self>>>,
     caches: Mutex<Caches>,
-    /// It takes the place of the cluster's own schema registry.
+    /// An external schema registry to use instead of the cluster's own.
     pub(super) other_registry: Option<Remote>,
-    pub(super) starts: Arc<Shared<Starts>>,
+    pub(super) starts: Arc<Shared<LogStartOffsets>>,
     pub(super) cluster: Arc<Shared<Snapshot>>,
     pub(super) groups: Arc<Shared<Groups>>,
-    pub(super) transactions: Arc<Shared<Result<transactions::Look, CliError>>>,
+    pub(super) transactions: Arc<Shared<Result<transactions::TransactionsSnapshot, CliError>>>,
     pub(super) healing: Arc<Shared<healing::HealingSnapshot>>,
-    pub(super) mirrors: Arc<Shared<Result<mirrors::Look, CliError>>>,
+    pub(super) mirrors: Arc<Shared<Result<mirrors::MirrorsSnapshot, CliError>>>,
 }
 
-/// What remembers topics and schemas that a person was allowed to see.
+/// Caches of the topics and schemas that a user was authorized to see.
 #[derive(Debug, Default)]
 struct Caches {
-    /// The ACLs of that time. The weak pointer keeps their address from being used again.
+    /// The ACLs under which the caches were filled. The weak pointer prevents the reuse of their address.
     acls: Weak<Acls>,
     client: Option<Client>,
     schemas: Option<Arc<Schemas>>,
@@ -80,7 +81,7 @@ struct Caches {
 impl Viewer {
     pub(crate) fn new(
         node: &Arc<Node>,
-        entrance: Entrance,
+        endpoint: ClientEndpoint,
         keys: Arc<NodeCredentials>,
         other_registry: Option<Remote>,
     ) -> Arc<Self> {
@@ -91,24 +92,24 @@ impl Viewer {
             let of_starts = me.clone();
             Self {
                 node: Arc::downgrade(node),
-                entrance,
+                endpoint,
                 keys,
-                person: None,
+                ui_user: None,
                 permissions: UserPermissions::default(),
-                people: Mutex::default(),
+                user_viewers: Mutex::default(),
                 caches: Mutex::default(),
                 other_registry,
                 starts: Shared::new(
                     CLUSTER_INTERVAL,
-                    Box::new(move |last| Box::pin(starts::look(of_starts.clone(), last))),
+                    Box::new(move |last| Box::pin(starts::take_snapshot(of_starts.clone(), last))),
                 ),
                 cluster: Shared::new(
                     CLUSTER_INTERVAL,
-                    Box::new(move |last| Box::pin(cluster::look(of_cluster.clone(), last))),
+                    Box::new(move |last| Box::pin(cluster::take_snapshot(of_cluster.clone(), last))),
                 ),
                 transactions: Shared::new(
                     GROUPS_INTERVAL,
-                    Box::new(move |_| Box::pin(transactions::look(of_transactions.clone()))),
+                    Box::new(move |_| Box::pin(transactions::take_snapshot(of_transactions.clone()))),
                 ),
                 healing: Shared::new(
                     HEALING_INTERVAL,
@@ -116,29 +117,29 @@ impl Viewer {
                 ),
                 mirrors: Shared::new(
                     GROUPS_INTERVAL,
-                    Box::new(move |_| Box::pin(mirrors::look(of_mirrors.clone()))),
+                    Box::new(move |_| Box::pin(mirrors::take_snapshot(of_mirrors.clone()))),
                 ),
                 groups: Shared::new(
                     GROUPS_INTERVAL,
-                    Box::new(move |last| Box::pin(groups::look(of_groups.clone(), last))),
+                    Box::new(move |last| Box::pin(groups::take_snapshot(of_groups.clone(), last))),
                 ),
             }
         })
     }
 
-    /// The viewer of a person, while the node runs.
-    pub(super) fn of(&self, person: &UiUser) -> Option<Arc<Self>> {
+    /// Returns a user's viewer, or `None` once the node has stopped.
+    pub(super) fn of(&self, ui_user: &UiUser) -> Option<Arc<Self>> {
         let node = self.node.upgrade()?;
-        let mut people = self.people.lock();
-        let viewer = match people.iter().position(|known| known.person.as_ref() == Some(person)) {
-            Some(at) => people.remove(at),
+        let mut user_viewers = self.user_viewers.lock();
+        let viewer = match user_viewers.iter().position(|known| known.ui_user.as_ref() == Some(ui_user)) {
+            Some(at) => user_viewers.remove(at),
             None => Arc::new(Self {
-                person: Some(person.clone()),
-                permissions: UserPermissions::for_ui_user(person, node.security()),
-                people: Mutex::default(),
+                ui_user: Some(ui_user.clone()),
+                permissions: UserPermissions::for_ui_user(ui_user, node.security()),
+                user_viewers: Mutex::default(),
                 caches: Mutex::default(),
                 node: self.node.clone(),
-                entrance: self.entrance.clone(),
+                endpoint: self.endpoint.clone(),
                 keys: self.keys.clone(),
                 other_registry: self.other_registry.clone(),
                 starts: self.starts.clone(),
@@ -149,33 +150,33 @@ impl Viewer {
                 mirrors: self.mirrors.clone(),
             }),
         };
-        if people.len() >= PEOPLE_MAX {
-            people.remove(0);
+        if user_viewers.len() >= USER_VIEWERS_MAX {
+            user_viewers.remove(0);
         }
-        people.push(viewer.clone());
+        user_viewers.push(viewer.clone());
         Some(viewer)
     }
 
-    /// Whether any ACL applies to the person.
+    /// Whether any ACL applies to the user.
     pub(super) const fn is_restricted(&self) -> bool {
         self.permissions.is_restricted()
     }
 
-    /// Decides by the present ACLs. A denial is not logged, so use this to filter lists.
+    /// Checks the current ACLs without logging a denial. Use this to filter lists.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.permissions.is_allowed(operation, resource)
     }
 
-    /// Checks a permission on something that the person has named. A denial is logged.
+    /// Checks a permission on a resource that the user has named, and logs a denial.
     pub(super) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), CliError> {
         if self.allows(operation, resource) {
             return Ok(());
         }
         self.permissions.report_ui_denial(operation, resource);
-        let person = self.person.as_ref().expect("the node's own viewer may do everything");
-        let lacks = format!("the {} permission on {resource}", operation.name());
-        let user = person.user().unwrap_or_default();
-        Err(CliError::denied(format!("{user} lacks {lacks}; `highwater acl allow` grants it")))
+        let ui_user = self.ui_user.as_ref().expect("the node's own viewer may do everything");
+        let permission = format!("the {} permission on {resource}", operation.name());
+        let user = ui_user.user().unwrap_or_default();
+        Err(CliError::denied(format!("{user} lacks {permission}; `highwater acl allow` grants it")))
     }
 
     /// Checks a permission on a topic, then fetches the topic's metadata. Fails if the topic does not exist.
@@ -195,34 +196,36 @@ impl Viewer {
         }
     }
 
-    /// Writes the audit line of a change that [`Self::require`] has stopped before any broker heard of it.
+    /// Writes the audit entry for a change that [`Self::require`] rejected before it reached a broker.
     pub(super) fn audit_denial(&self, route: &str, error: &CliError) {
-        if let Some(person) = &self.person {
+        if let Some(ui_user) = &self.ui_user {
             audit::log_web_ui_denial(
-                person,
+                ui_user,
                 &serde_json::json!({ "route": route, "why": error.to_string() }),
             );
         }
     }
 
     /// Whether Metadata would list the topic.
-    pub(super) fn shows_topic(&self, topic: &str) -> bool {
+    pub(super) fn can_describe_topic(&self, topic: &str) -> bool {
         self.allows(Operation::Describe, Resource::topic(topic))
     }
 
-    /// Whether DescribeLogDirs, DescribeQuorum and the status of mirrors would be answered.
-    pub(super) fn shows_cluster(&self) -> bool {
+    /// Whether the user may call DescribeLogDirs and DescribeQuorum, and read the status of mirrors.
+    pub(super) fn can_describe_cluster(&self) -> bool {
         self.allows(Operation::Describe, Resource::CLUSTER)
     }
 
-    /// The cluster's own registry checks by itself. Another one knows only the node's login, so the same rule is applied here.
-    pub(super) fn shows_subject(&self, subject: &str) -> bool {
-        self.other_registry.is_none() || self.shows_topic(Subject::parse(subject).topic())
+    /// Whether the user may see a subject. The cluster's own registry authorizes requests itself. An external registry
+    /// sees only the node's login, so this method applies the same rule for it.
+    pub(super) fn can_describe_subject(&self, subject: &str) -> bool {
+        self.other_registry.is_none() || self.can_describe_topic(Subject::parse(subject).topic())
     }
 
-    /// Why a shared snapshot could not be made, without the names that the reason may contain.
-    pub(super) fn shown_trouble(&self, why: &str) -> String {
-        if self.is_restricted() { "a broker does not answer" } else { why }.to_owned()
+    /// Replaces a shared snapshot's error with a generic one for a restricted user, because it may contain hidden
+    /// names.
+    pub(super) fn redact_error(&self, reason: &str) -> String {
+        if self.is_restricted() { "a broker does not answer" } else { reason }.to_owned()
     }
 
     fn caches(&self, node: &Node) -> MutexGuard<'_, Caches> {
@@ -239,7 +242,7 @@ impl Viewer {
         self.node.upgrade().ok_or_else(super::node_stopping)
     }
 
-    /// The schema registry. It is first asked when a view needs it.
+    /// Returns the schema registry's client, which sends no request until a view needs one.
     pub(super) fn schemas(&self) -> Result<Arc<Schemas>, CliError> {
         let registry = match &self.other_registry {
             Some(remote) => Registry::at(remote.clone()),
@@ -252,7 +255,7 @@ impl Viewer {
             .clone())
     }
 
-    /// A client with the person's permissions. It connects when it is first used.
+    /// Returns the cached client with the user's permissions. It connects on first use.
     pub(crate) fn client(&self) -> Result<Client, CliError> {
         let mut caches = self.caches(&*self.node()?);
         if let Some(client) = &caches.client {
@@ -261,23 +264,23 @@ impl Viewer {
         Ok(caches.client.insert(self.new_client()?).clone())
     }
 
-    /// The same with connections of its own.
+    /// Like [`Self::client`], but creates a client with its own connections.
     pub(crate) fn new_client(&self) -> Result<Client, CliError> {
-        let (bootstrap, route) = match &self.entrance {
-            Entrance::PeerPort(port) => {
+        let (bootstrap, route) = match &self.endpoint {
+            ClientEndpoint::PeerPort(port) => {
                 let dial = InternalDial::new(self.node()?.view().clone(), *port, self.keys.clone())
-                    .on_behalf_of(self.person.clone());
+                    .on_behalf_of(self.ui_user.clone());
                 (dial.bootstrap().to_string(), Route::Inner(Arc::new(dial)))
             }
-            Entrance::Bootstrap(addresses) => (addresses.clone(), Route::Told(Default::default())),
+            ClientEndpoint::Bootstrap(addresses) => (addresses.clone(), Route::Told(Default::default())),
         };
         let client = ClientOptions {
             client_id: "highwater-page".into(),
-            connect_max: ANSWER_MAX,
-            request_max: CALL_MAX,
+            connect_max: RESPONSE_TIMEOUT,
+            request_max: CALL_TIMEOUT,
             ..ClientOptions::default()
         };
-        let options = ClusterOptions { client, call_max: CALL_MAX, ..ClusterOptions::default() };
+        let options = ClusterOptions { client, call_max: CALL_TIMEOUT, ..ClusterOptions::default() };
         Cluster::new(route, &bootstrap, options)
             .map_err(|error| CliError::new(format!("{bootstrap}: {error}")))
     }

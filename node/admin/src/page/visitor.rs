@@ -1,4 +1,4 @@
-//! Finds out who sends a request, and gives its handler a [`Viewer`] with that person's permissions.
+//! Authenticates a request, and gives its handler a [`Viewer`] with the user's permissions.
 
 use super::account::Caller;
 use super::guard::{Denial, Guard};
@@ -21,32 +21,32 @@ use serde_json::{Map, Value};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How soon a stream without news ends after its session.
+/// How often an idle stream checks whether its session has ended.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What decides who gets in.
+/// The state of the authentication middleware.
 #[derive(Clone)]
-pub(super) struct Door {
+pub(super) struct AuthState {
     pub(super) guard: Guard,
     pub(super) logins: Option<Arc<Logins>>,
     /// `highwater.admin.write`
     pub(super) may_write: bool,
 }
 
-/// Who has got in. It is an extension of the request.
+/// The request extension that identifies an admitted user.
 #[derive(Clone, Debug)]
-pub(super) struct Visitor {
-    pub(super) person: UiUser,
+pub(super) struct AdmittedUser {
+    pub(super) ui_user: UiUser,
     pub(super) session: Option<Arc<Session>>,
     /// Whether changes are sent on to the brokers, which check the ACLs.
     pub(super) may_write: bool,
     pub(super) may_log_out: bool,
 }
 
-impl Visitor {
+impl AdmittedUser {
     fn new(identity: UiIdentity, caller: &Caller) -> Self {
-        let person = UiUser { identity, host: caller.address() };
-        Self { may_write: person.user().is_some(), person, session: None, may_log_out: false }
+        let ui_user = UiUser { identity, host: caller.address() };
+        Self { may_write: ui_user.user().is_some(), ui_user, session: None, may_log_out: false }
     }
 
     pub(super) fn of_session(session: Arc<Session>, caller: &Caller) -> Self {
@@ -55,39 +55,39 @@ impl Visitor {
     }
 }
 
-/// Lets in who may see the page. Nobody but its reader misses one that panics.
-pub(super) async fn watch(
-    State(door): State<Door>,
+/// The middleware that authenticates each request. A panic in the handler fails only that request.
+pub(super) async fn authenticate(
+    State(auth): State<AuthState>,
     ConnectInfo(caller): ConnectInfo<Caller>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let verdict = door.guard.check(&request);
+    let verdict = auth.guard.check(&request);
     let is_public = Logins::is_public(&request);
     let headers = request.headers();
-    let admitted = match door.logins {
+    let admitted = match auth.logins {
         _ if verdict == Err(Denial::Origin) => Err(refusal(&Denial::Origin)),
         Some(_) if is_public => return contain_task("the web UI", next.run(request)).await,
         Some(logins) => logins.admit(&caller, headers, verdict).await,
         None => {
-            admit_by_guard(&door.guard, &caller, headers, verdict).await.map_err(|denial| refusal(&denial))
+            admit_by_guard(&auth.guard, &caller, headers, verdict).await.map_err(|denial| refusal(&denial))
         }
     };
     let mut visitor = match admitted {
         Ok(visitor) => visitor,
         Err(response) => return response,
     };
-    visitor.may_write |= door.may_write;
+    visitor.may_write |= auth.may_write;
     if !visitor.may_write && !request.method().is_safe() {
-        audit::log_web_ui_denial(&visitor.person, &summary(request).await);
-        return only_reads();
+        audit::log_web_ui_denial(&visitor.ui_user, &summary(request).await);
+        return read_only_error();
     }
     let session = visitor.session.clone();
     request.extensions_mut().insert(visitor);
     let response = contain_task("the web UI", next.run(request)).await;
     let is_stream = response.body().size_hint().exact().is_none();
     match session {
-        Some(session) if is_stream => response.map(|body| while_it_holds(session, body)),
+        Some(session) if is_stream => response.map(|body| until_session_ends(session, body)),
         _ => response,
     }
 }
@@ -103,47 +103,48 @@ async fn summary(request: Request) -> Value {
     fields.into()
 }
 
-fn only_reads() -> Response {
-    let why = "this web UI only reads: start the node with --admin-write (highwater.admin.write=true)";
-    live::refused(StatusCode::FORBIDDEN, why)
+fn read_only_error() -> Response {
+    let reason = "this web UI only reads: start the node with --admin-write (highwater.admin.write=true)";
+    live::refused(StatusCode::FORBIDDEN, reason)
 }
 
-/// Admits by the admin password, or where there is none, by being on this machine.
+/// Admits a request that has the admin password or, if none is set, that comes from this machine.
 pub(super) async fn admit_by_guard(
     guard: &Guard,
     caller: &Caller,
     headers: &HeaderMap,
     verdict: Result<(), Denial>,
-) -> Result<Visitor, Denial> {
-    let delay = guard.note_attempt(caller.address(), headers, &verdict);
+) -> Result<AdmittedUser, Denial> {
+    let delay = guard.record_attempt(caller.address(), headers, &verdict);
     if !delay.is_zero() {
         tokio::time::sleep(delay).await;
     }
     verdict?;
-    guard.knows(caller).await?;
-    Ok(Visitor::new(if guard.has_password() { UiIdentity::Admin } else { UiIdentity::Local }, caller))
+    guard.check_caller(caller).await?;
+    Ok(AdmittedUser::new(if guard.has_password() { UiIdentity::Admin } else { UiIdentity::Local }, caller))
 }
 
 fn refusal(denial: &Denial) -> Response {
-    let response = assets::secured((denial.status(), denial.why()).into_response());
-    if *denial == Denial::Password { challenged(response) } else { response }
+    let response = assets::secured((denial.status(), denial.reason()).into_response());
+    if *denial == Denial::Password { with_basic_challenge(response) } else { response }
 }
 
-/// Asks the client for a password.
-pub(super) fn challenged(mut response: Response) -> Response {
-    let ask = header::HeaderValue::from_static("Basic realm=\"Highwater\", charset=\"UTF-8\"");
-    response.headers_mut().insert(header::WWW_AUTHENTICATE, ask);
+/// Adds a challenge for HTTP Basic authentication.
+pub(super) fn with_basic_challenge(mut response: Response) -> Response {
+    let challenge = header::HeaderValue::from_static("Basic realm=\"Highwater\", charset=\"UTF-8\"");
+    response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
     response
 }
 
-/// Breaks a stream off when its session ends. It ends with an error, so that half of an export is not taken for all of it.
-fn while_it_holds(session: Arc<Session>, body: Body) -> Body {
+/// Aborts a stream with an error when its session ends, so that a client cannot mistake a partial export for a complete
+/// one.
+fn until_session_ends(session: Arc<Session>, body: Body) -> Body {
     Body::from_stream(stream::try_unfold(
         (session, body.into_data_stream()),
         |(session, mut parts)| async move {
             loop {
                 let part = tokio::time::timeout(SESSION_CHECK_INTERVAL, parts.next()).await;
-                if !session.holds() {
+                if !session.is_valid() {
                     return Err(axum::Error::new("the session has ended"));
                 }
                 if let Ok(part) = part {
@@ -154,34 +155,34 @@ fn while_it_holds(session: Arc<Session>, body: Body) -> Body {
     ))
 }
 
-/// The running node as the visitor may see it.
-pub(super) struct Looking(pub(super) Arc<Viewer>);
+/// Extracts the [`Viewer`] of the request's user.
+pub(super) struct ReadAccess(pub(super) Arc<Viewer>);
 
-impl FromRequestParts<Admin> for Looking {
+impl FromRequestParts<Admin> for ReadAccess {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Response> {
-        let viewer = admin.viewer().and_then(|viewer| viewer.of(&visitor(parts).person));
+        let viewer = admin.viewer().and_then(|viewer| viewer.of(&visitor(parts).ui_user));
         viewer
             .map(Self)
             .ok_or_else(|| live::refused(StatusCode::SERVICE_UNAVAILABLE, "the node is starting or stopping"))
     }
 }
 
-/// As [`Looking`], for a handler that changes something.
-pub(super) struct Acting(pub(super) Arc<Viewer>);
+/// As [`ReadAccess`], for a handler that changes something.
+pub(super) struct WriteAccess(pub(super) Arc<Viewer>);
 
-impl FromRequestParts<Admin> for Acting {
+impl FromRequestParts<Admin> for WriteAccess {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Response> {
         if !visitor(parts).may_write {
-            return Err(only_reads());
+            return Err(read_only_error());
         }
-        Looking::from_request_parts(parts, admin).await.map(|Looking(viewer)| Self(viewer))
+        ReadAccess::from_request_parts(parts, admin).await.map(|ReadAccess(viewer)| Self(viewer))
     }
 }
 
-fn visitor(parts: &Parts) -> &Visitor {
-    parts.extensions.get().expect("`watch` names the visitor of every route that is not public")
+fn visitor(parts: &Parts) -> &AdmittedUser {
+    parts.extensions.get().expect("`authenticate` names the visitor of every route that is not public")
 }

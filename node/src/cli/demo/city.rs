@@ -1,4 +1,4 @@
-//! A town that follows from a seed, and riders who cross it.
+//! Generates a town from a seed, and simulates its riders.
 
 use highwater_core::random::SplitMix64;
 use serde::Serialize;
@@ -8,7 +8,7 @@ const COLUMNS: usize = 12;
 const ROWS: usize = 8;
 /// How far apart corners are.
 const BLOCK_METRES: f64 = 120.0;
-/// Of so many hundred streets one is left out, as long as every corner can be reached.
+/// The percentage of streets to remove, provided that every corner stays reachable.
 const GAPS_PERCENT: u64 = 22;
 
 const AVENUES: [&str; COLUMNS] = [
@@ -57,7 +57,7 @@ impl City {
         let mut at = 0;
         while at < city.streets.len() {
             let street = city.streets.remove(at);
-            if random.next_u64() % 100 >= GAPS_PERCENT || city.way(street.from, street.to).is_none() {
+            if random.next_u64() % 100 >= GAPS_PERCENT || city.route(street.from, street.to).is_none() {
                 city.streets.insert(at, street);
                 at += 1;
             }
@@ -65,9 +65,9 @@ impl City {
         city
     }
 
-    /// The corners behind `from` on a way with the fewest streets to `to`.
-    fn way(&self, from: usize, to: usize) -> Option<VecDeque<usize>> {
-        // Found from the end, so that the steps come out in order.
+    /// Returns the corners after `from` on a route to `to` with the fewest streets.
+    fn route(&self, from: usize, to: usize) -> Option<VecDeque<usize>> {
+        // Search backwards from `to`, so that the steps come out in order.
         let mut next = vec![None; self.corners.len()];
         next[to] = Some(to);
         let mut seen = VecDeque::from([to]);
@@ -80,13 +80,13 @@ impl City {
                 }
             }
         }
-        let mut way = VecDeque::new();
+        let mut route = VecDeque::new();
         let mut at = from;
         while at != to {
             at = next[at]?;
-            way.push_back(at);
+            route.push_back(at);
         }
-        Some(way)
+        Some(route)
     }
 
     fn metres(&self, from: [f64; 2], to: [f64; 2]) -> f64 {
@@ -101,24 +101,24 @@ impl City {
     }
 }
 
-/// Somebody on a bicycle.
+/// A bicycle courier.
 #[derive(Clone, Debug)]
 pub(super) struct Rider {
     at: [f64; 2],
     last: usize,
-    way: VecDeque<usize>,
+    route: VecDeque<usize>,
     metres_per_second: f64,
     random: SplitMix64,
 }
 
-/// Where a rider is: what the topic holds.
+/// A rider's position, from which the demo builds a record.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Place {
+pub(super) struct Position {
     pub(super) x: f64,
     pub(super) y: f64,
     pub(super) speed: f64,
     pub(super) street: String,
-    /// Metres to the customer, and where he is.
+    /// The remaining distance in metres to the customer at `to`.
     pub(super) left: f64,
     pub(super) to: [f64; 2],
 }
@@ -127,20 +127,20 @@ impl Rider {
     pub(super) fn new(city: &City, seed: u64) -> Self {
         let mut random = SplitMix64::new(seed);
         let last = random.next_u64() as usize % city.corners.len();
-        // Faster than life, so that there is something to see.
+        // Unrealistically fast, so that the movement is visible.
         let metres_per_second = 12.0 + fraction(&mut random) * 14.0;
-        Self { at: city.corners[last], last, way: VecDeque::new(), metres_per_second, random }
+        Self { at: city.corners[last], last, route: VecDeque::new(), metres_per_second, random }
     }
 
-    /// Rides on for some seconds.
-    pub(super) fn ride(&mut self, city: &City, seconds: f64) -> Place {
+    /// Advances the rider by `seconds`.
+    pub(super) fn ride(&mut self, city: &City, seconds: f64) -> Position {
         let mut metres = self.metres_per_second * seconds;
         loop {
-            let Some(next) = self.way.front().copied() else {
+            let Some(next) = self.route.front().copied() else {
                 let customer = self.random.next_u64() as usize % city.corners.len();
-                self.way = city.way(self.last, customer).expect("every corner can be reached");
-                if self.way.is_empty() {
-                    // Next door.
+                self.route = city.route(self.last, customer).expect("every corner can be reached");
+                if self.route.is_empty() {
+                    // The customer is at the current corner.
                     break;
                 }
                 continue;
@@ -153,21 +153,21 @@ impl Rider {
             }
             metres -= left;
             (self.at, self.last) = (to, next);
-            self.way.pop_front();
+            self.route.pop_front();
         }
-        self.place(city)
+        self.position(city)
     }
 
-    fn place(&self, city: &City) -> Place {
+    fn position(&self, city: &City) -> Position {
         let (mut left, mut from) = (0.0, self.at);
-        for corner in &self.way {
+        for corner in &self.route {
             left += city.metres(from, city.corners[*corner]);
             from = city.corners[*corner];
         }
-        let street = self.way.front().map_or("", |next| city.street(self.last, *next));
+        let street = self.route.front().map_or("", |next| city.street(self.last, *next));
         let [x, y] = self.at;
-        let to = city.corners[self.way.back().copied().unwrap_or(self.last)];
-        Place { x, y, speed: self.metres_per_second, street: street.to_owned(), left, to }
+        let to = city.corners[self.route.back().copied().unwrap_or(self.last)];
+        Position { x, y, speed: self.metres_per_second, street: street.to_owned(), left, to }
     }
 }
 
@@ -180,16 +180,16 @@ mod tests {
         for seed in 0..20 {
             let city = City::new(seed);
             assert!(city.streets.len() < 2 * COLUMNS * ROWS - COLUMNS - ROWS, "some streets are missing");
-            assert!((0..city.corners.len()).all(|corner| city.way(0, corner).is_some()), "{seed}");
+            assert!((0..city.corners.len()).all(|corner| city.route(0, corner).is_some()), "{seed}");
             let mut rider = Rider::new(&city, seed);
             for _ in 0..500 {
                 let before = rider.at;
-                let place = rider.ride(&city, 0.2);
+                let position = rider.ride(&city, 0.2);
                 let ridden = city.metres(before, rider.at);
                 assert!(ridden <= rider.metres_per_second * 0.2 + 1e-6, "{seed}: {ridden}");
                 assert!(
-                    place.left >= 0.0 && (place.left == 0.0 || !place.street.is_empty()),
-                    "{seed}: {place:?}"
+                    position.left >= 0.0 && (position.left == 0.0 || !position.street.is_empty()),
+                    "{seed}: {position:?}"
                 );
             }
         }

@@ -1,4 +1,4 @@
-//! What became of each rider's records: every one has a number, so that one that is lost or comes late is noticed.
+//! Tracks each rider's records by sequence number, to detect loss and reordering.
 
 use highwater_core::sorted::SortedSet;
 use serde::Serialize;
@@ -6,9 +6,9 @@ use serde::Serialize;
 /// The records of one rider.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tally {
-    /// Sent, and not acknowledged. Nothing was promised of these.
-    open: SortedSet<u64>,
-    /// Passed over by the consumers.
+    /// Records that were sent but not acknowledged, and so have no delivery guarantee.
+    unacknowledged: SortedSet<u64>,
+    /// Sequence numbers that the consumers skipped.
     missing: SortedSet<u64>,
     /// The highest number that was delivered.
     last: u64,
@@ -18,26 +18,26 @@ pub(super) struct Tally {
     out_of_order: u64,
 }
 
-/// The same in figures.
+/// The counts of a [`Tally`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Figures {
+pub(super) struct DeliveryStats {
     pub(super) acknowledged: u64,
     pub(super) delivered: u64,
-    /// Acknowledged, and passed over.
+    /// Records that were acknowledged but that the consumers skipped.
     pub(super) lost: u64,
     pub(super) out_of_order: u64,
-    /// Delivered again: a phone has repeated a request, or a group reads on where it last committed.
+    /// Duplicates, because a phone retried a request or a group resumed from its last commit.
     pub(super) repeated: u64,
 }
 
 impl Tally {
-    /// A record leaves; numbers begin at 1.
+    /// Counts a record as sent. Sequence numbers start at 1.
     pub(super) fn sent(&mut self, number: u64) {
-        self.open.insert(number);
+        self.unacknowledged.insert(number);
     }
 
     pub(super) fn acknowledged(&mut self, number: u64) {
-        if self.open.remove(&number) {
+        if self.unacknowledged.remove(&number) {
             self.acknowledged += 1;
         }
     }
@@ -57,10 +57,10 @@ impl Tally {
 
     /// Whether every record up to this number is acknowledged and delivered.
     pub(super) fn is_settled(&self, last_sent: u64) -> bool {
-        self.open.is_empty() && self.missing.is_empty() && self.last == last_sent
+        self.unacknowledged.is_empty() && self.missing.is_empty() && self.last == last_sent
     }
 
-    /// Nothing more will come: what was acknowledged and has not come by now is lost.
+    /// Ends the run. Acknowledged records that have not been delivered now count as lost.
     pub(super) fn end(&mut self, last_sent: u64) {
         self.missing.extend(self.last + 1..=last_sent);
         self.last = self.last.max(last_sent);
@@ -68,12 +68,12 @@ impl Tally {
 
     /// How many records were sent and are not acknowledged yet.
     pub(super) fn waiting(&self) -> usize {
-        self.open.len()
+        self.unacknowledged.len()
     }
 
-    pub(super) fn figures(&self) -> Figures {
-        let lost = self.missing.iter().filter(|number| !self.open.contains(number)).count();
-        Figures {
+    pub(super) fn stats(&self) -> DeliveryStats {
+        let lost = self.missing.iter().filter(|number| !self.unacknowledged.contains(number)).count();
+        DeliveryStats {
             acknowledged: self.acknowledged,
             delivered: self.delivered,
             lost: lost as u64,
@@ -83,7 +83,7 @@ impl Tally {
     }
 }
 
-impl std::iter::Sum for Figures {
+impl std::iter::Sum for DeliveryStats {
     fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
         all.fold(Self::default(), |sum, one| Self {
             acknowledged: sum.acknowledged + one.acknowledged,
@@ -109,25 +109,25 @@ mod tests {
 
     #[test]
     fn a_gap_is_a_loss_only_if_the_record_was_acknowledged() {
-        let figures = tally(4, &[1, 2, 4], &[1, 4]).figures();
+        let stats = tally(4, &[1, 2, 4], &[1, 4]).stats();
         assert_eq!(
-            (figures.acknowledged, figures.delivered, figures.lost),
+            (stats.acknowledged, stats.delivered, stats.lost),
             (3, 2, 1),
             "2 is lost, 3 was not promised"
         );
     }
 
     #[test]
-    fn reading_again_is_no_disorder_and_coming_late_is() {
-        let figures = tally(4, &[1, 2, 3, 4], &[1, 2, 1, 2, 4, 3]).figures();
-        assert_eq!((figures.lost, figures.repeated, figures.out_of_order), (0, 2, 1));
+    fn duplicates_and_reordering_are_counted_separately() {
+        let stats = tally(4, &[1, 2, 3, 4], &[1, 2, 1, 2, 4, 3]).stats();
+        assert_eq!((stats.lost, stats.repeated, stats.out_of_order), (0, 2, 1));
     }
 
     #[test]
-    fn at_the_end_nothing_is_on_its_way_any_more() {
+    fn undelivered_records_count_as_lost_at_the_end() {
         let mut tally = tally(3, &[1, 2], &[1]);
-        assert_eq!(tally.figures().lost, 0);
+        assert_eq!(tally.stats().lost, 0);
         tally.end(3);
-        assert_eq!(tally.figures().lost, 1);
+        assert_eq!(tally.stats().lost, 1);
     }
 }

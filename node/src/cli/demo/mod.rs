@@ -1,4 +1,4 @@
-//! `highwater demo`: something to see, break and read along with.
+//! `highwater demo`: a local cluster with live traffic, in which users can kill nodes and consume topics.
 
 mod city;
 mod ledger;
@@ -20,7 +20,7 @@ use highwater_core::sync::Mutex;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_protocol::messages::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use ledger::Figures;
+use ledger::DeliveryStats;
 use nodes::Nodes;
 use orders::Orders;
 use serde::Serialize;
@@ -31,10 +31,10 @@ use tokio::time::sleep;
 use traffic::{CONSUMERS, TOPIC, Traffic};
 use web::Demo;
 
-/// How far the demo's page lies behind the first node's port for clients.
-const PAGE_PORTS_BEHIND: u16 = 604;
+/// The offset of the demo's web port from the first node's client port.
+const WEB_PORT_OFFSET: u16 = 604;
 const PARTITIONS: i32 = 6;
-/// How long the last records may take.
+/// How long to wait for the delivery of the last records.
 const FINISH_MAX: Duration = Duration::from_secs(60);
 
 /// What to show.
@@ -80,7 +80,7 @@ struct Ready {
     http: String,
 }
 
-/// Runs a demo until Ctrl-C, or for as long as it is to take.
+/// Runs a demo until Ctrl-C, or for the requested duration.
 pub(super) fn run(command: &DemoCommand, output: Output) -> Result<(), CliError> {
     let DemoCommand::Riders(args) = command;
     block_on(async {
@@ -88,7 +88,7 @@ pub(super) fn run(command: &DemoCommand, output: Output) -> Result<(), CliError>
             |kind| signal(kind).map_err(|error| CliError::new(format!("signals cannot be heard: {error}")));
         let (mut interrupt, mut terminate) = (hear(SignalKind::interrupt())?, hear(SignalKind::terminate())?);
         let mut hangup = Hangup::hear().map_err(CliError::new)?;
-        // Whatever ends it, the nodes are dropped and so killed.
+        // Every branch drops the nodes, which kills them.
         tokio::select! {
             biased;
             _ = interrupt.recv() => Ok(()),
@@ -105,7 +105,7 @@ async fn riders(args: &RidersArgs, output: Output) -> Result<(), CliError> {
         note(format!("the limit of open files was not raised: {error}"));
     }
     let port = nodes::first_port(args.port)?;
-    let (listener, address) = web::bind(port + PAGE_PORTS_BEHIND).await?;
+    let (listener, address) = web::bind(port + WEB_PORT_OFFSET).await?;
     let nodes = Arc::new(Nodes::start(port, address.port()).await?);
     let bootstrap = nodes.layout.bootstrap();
     let client = reach(Default::default(), &bootstrap, "the demo's cluster").await?;
@@ -115,9 +115,9 @@ async fn riders(args: &RidersArgs, output: Output) -> Result<(), CliError> {
     for name in CONSUMERS.into_iter().filter(|name| name.ends_with("-1") || name.starts_with("map")) {
         traffic.start(name).await?;
     }
-    let orders = Orders::begin(client, &bootstrap, nodes.layout.dir.join("mended")).await?;
+    let orders = Orders::start(client, &bootstrap, nodes.layout.dir.join("mended")).await?;
     let demo = Arc::new(Demo { city, nodes, traffic, orders, leaders: Mutex::default() });
-    let _end = Ending(demo.clone());
+    let _end = ShutdownGuard(demo.clone());
     demo.traffic.ride(&demo.nodes, demo.city.clone(), args.seed);
     web::serve(demo.clone(), listener, address);
     let page = format!("http://{address}/");
@@ -146,10 +146,10 @@ async fn riders(args: &RidersArgs, output: Output) -> Result<(), CliError> {
     finish(&demo, output).await
 }
 
-/// Ends the nodes with the command, however it ends: the server of the page holds on to the demo.
-struct Ending(Arc<Demo>);
+/// Stops the child processes on every exit path. `Demo` itself is not dropped, because the web server references it.
+struct ShutdownGuard(Arc<Demo>);
 
-impl Drop for Ending {
+impl Drop for ShutdownGuard {
     fn drop(&mut self) {
         self.0.orders.end();
         self.0.nodes.end();
@@ -160,26 +160,27 @@ async fn create_topics(client: &Client) -> Result<(), CliError> {
     let topic = |name: &str, num_partitions| CreatableTopic {
         name: name.to_owned(),
         num_partitions,
-        // As the nodes are set: three.
+        // Use the nodes' default, which is three.
         replication_factor: -1,
         ..Default::default()
     };
-    let takes_letters = CreatableTopicConfig {
+    let dead_letter_config = CreatableTopicConfig {
         name: "errors.deadletterqueue.group.enable".to_owned(),
         value: Some("true".to_owned()),
     };
-    let letters = CreatableTopic { configs: vec![takes_letters], ..topic(orders::LETTERS, 1) };
-    let topics = vec![topic(TOPIC, PARTITIONS), topic(orders::TOPIC, orders::PARTITIONS), letters];
+    let dead_letters =
+        CreatableTopic { configs: vec![dead_letter_config], ..topic(orders::DEAD_LETTER_TOPIC, 1) };
+    let topics = vec![topic(TOPIC, PARTITIONS), topic(orders::TOPIC, orders::PARTITIONS), dead_letters];
     let request = CreateTopicsRequest { topics, timeout_ms: 30_000, validate_only: false };
     let what = "the demo's topics were not created";
-    let answer = client.send_to_controller(&request).await.map_err(|error| CliError::call(what, &error))?;
-    match answer.topics.into_iter().find(|topic| topic.error_code.is_error()) {
+    let response = client.send_to_controller(&request).await.map_err(|error| CliError::call(what, &error))?;
+    match response.topics.into_iter().find(|topic| topic.error_code.is_error()) {
         Some(refused) => Err(CliError::refused(what, refused.error_code, refused.error_message)),
         None => Ok(()),
     }
 }
 
-/// One after another, each started again before the next one dies.
+/// Kills the nodes in turn, and restarts each before it kills the next.
 async fn kill_in_turn(nodes: &Nodes, every: Duration) -> Result<(), CliError> {
     loop {
         for id in nodes.layout.ids() {
@@ -192,20 +193,20 @@ async fn kill_in_turn(nodes: &Nodes, every: Duration) -> Result<(), CliError> {
     }
 }
 
-/// Says what became of every record.
+/// Restarts stopped nodes, waits for the remaining records, and prints the delivery statistics.
 async fn finish(demo: &Demo, output: Output) -> Result<(), CliError> {
     for id in demo.nodes.layout.ids() {
         demo.nodes.run(id)?;
     }
-    let figures = demo.traffic.finish(FINISH_MAX).await;
-    output.print(&figures, |figures| {
-        let Figures { acknowledged, delivered, lost, out_of_order, repeated } = figures;
+    let stats = demo.traffic.finish(FINISH_MAX).await;
+    output.print(&stats, |stats| {
+        let DeliveryStats { acknowledged, delivered, lost, out_of_order, repeated } = stats;
         format!(
             "{acknowledged} records acknowledged, {delivered} delivered, {lost} lost, {out_of_order} out of order, \
              {repeated} read again\n"
         )
     })?;
-    match figures.lost + figures.out_of_order {
+    match stats.lost + stats.out_of_order {
         0 => Ok(()),
         _ => Err(CliError::new("records were lost or came out of order: that is a bug")),
     }

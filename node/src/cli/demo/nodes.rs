@@ -1,4 +1,4 @@
-//! The demo's cluster: three processes in a directory that goes with the demo.
+//! The demo's cluster: three processes with a temporary data directory.
 
 use super::super::dev::{Layout, NodeProcess, is_serving, metadata};
 use super::super::serve::EphemeralDir;
@@ -14,22 +14,22 @@ use tokio::time::{Instant, sleep};
 const NODES: u16 = 3;
 /// How long all nodes together may take until the cluster serves.
 const READY_MAX: Duration = Duration::from_secs(60);
-/// How long a killed process may take to be gone.
+/// How long to wait for a killed process to exit.
 const KILL_MAX: Duration = Duration::from_secs(10);
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// Where ports are looked for if Kafka's are taken.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Fallback base ports, in case Kafka's default ports are in use.
 const OTHER_PORTS: [u16; 4] = [19_092, 21_092, 25_092, 29_092];
 
 /// The nodes. All are killed, and their data removed, with [`Nodes::end`] or when this is dropped.
 pub(super) struct Nodes {
     pub(super) layout: Layout,
     children: Mutex<Vec<Child>>,
-    /// Until the end.
+    /// `None` after [`Nodes::end`].
     dir: Mutex<Option<EphemeralDir>>,
 }
 
 impl Nodes {
-    /// Starts them from `port` on. They let in browsers that show the page at `page_port`.
+    /// Starts the nodes on consecutive ports from `port`. They allow cross-origin requests from the UI at `page_port`.
     pub(super) async fn start(port: u16, page_port: u16) -> Result<Self, CliError> {
         let dir = EphemeralDir::make(&std::env::temp_dir())?;
         dir.sweep_beside();
@@ -49,16 +49,16 @@ impl Nodes {
         for id in nodes.layout.ids() {
             nodes.run(id)?;
         }
-        let begun = Instant::now();
+        let started_at = Instant::now();
         while !is_serving(&nodes.layout).await {
-            if begun.elapsed() > READY_MAX {
+            if started_at.elapsed() > READY_MAX {
                 let node = NodeProcess::of(&nodes.layout, 1);
                 return Err(CliError::new(format!(
                     "the cluster does not serve; node 1 says\n{}",
                     node.log_end()
                 )));
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(nodes)
     }
@@ -70,7 +70,7 @@ impl Nodes {
         }
         let node = NodeProcess::of(&self.layout, id);
         let mut children = self.children.lock();
-        // The dead are buried on the way.
+        // Reap the children that have exited.
         children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         if node.running().is_none() {
             children.push(node.spawn(&self.layout)?);
@@ -78,7 +78,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// SIGKILL: no chance to do anything.
+    /// Kills a node with SIGKILL, which allows no cleanup.
     pub(super) fn kill(&self, id: u16) -> Result<(), CliError> {
         let node = NodeProcess::of(&self.layout, id);
         if let Some(pid) = node.running() {
@@ -92,19 +92,19 @@ impl Nodes {
         NodeProcess::of(&self.layout, id).running().is_some()
     }
 
-    /// Who leads each partition of the riders, and how many replicas are in sync; from the first node that tells.
+    /// Returns the leader and the ISR size of each partition of the riders' topic, from the first node that responds.
     pub(super) async fn leaders(&self) -> Option<Vec<(i32, usize)>> {
         for id in self.layout.ids().filter(|id| self.is_running(*id)) {
-            let Ok(answer) = metadata(&self.layout, id, Some(&[TOPIC])).await else { continue };
+            let Ok(response) = metadata(&self.layout, id, Some(&[TOPIC])).await else { continue };
             let mut partitions: Vec<_> =
-                answer.topics.into_iter().flat_map(|topic| topic.partitions).collect();
+                response.topics.into_iter().flat_map(|topic| topic.partitions).collect();
             partitions.sort_by_key(|partition| partition.partition_index);
             return Some(partitions.iter().map(|p| (p.leader_id, p.isr_nodes.len())).collect());
         }
         None
     }
 
-    /// Leaves nothing. Whoever still looks at the page must not keep the nodes alive.
+    /// Kills the nodes and removes their data, even if a browser's connection still references them.
     pub(super) fn end(&self) {
         let Some(dir) = self.dir.lock().take() else { return };
         for id in self.layout.ids() {
@@ -113,13 +113,13 @@ impl Nodes {
             }
         }
         for child in self.children.lock().iter_mut() {
-            // It was killed just now, or had ended.
+            // The child was just killed, or had already exited.
             let _ = child.wait();
         }
         drop(dir);
     }
 
-    /// A node's page.
+    /// The URL of a node's web UI.
     pub(super) fn page(&self, id: u16) -> Option<String> {
         NodeProcess::of(&self.layout, id).page()
     }
@@ -136,16 +136,16 @@ impl Drop for Nodes {
     }
 }
 
-/// The first node's port for clients: the one that is asked for, or one with room behind it.
-pub(super) fn first_port(asked: Option<u16>) -> Result<u16, CliError> {
-    let begins = asked.map_or_else(|| [&[9092], &OTHER_PORTS[..]].concat(), |port| vec![port]);
-    let free = begins.iter().copied().find(|port| is_free(*port));
+/// Returns the first node's client port: the requested one, or else the first default whose port range is free.
+pub(super) fn first_port(requested: Option<u16>) -> Result<u16, CliError> {
+    let candidates = requested.map_or_else(|| [&[9092], &OTHER_PORTS[..]].concat(), |port| vec![port]);
+    let free = candidates.iter().copied().find(|port| is_free(*port));
     free.ok_or_else(|| {
-        CliError::new(format!("the ports from {} on are taken; --port names others", begins[0]))
+        CliError::new(format!("the ports from {} on are taken; --port names others", candidates[0]))
     })
 }
 
-/// Whether nodes find room from this port on, for clients and for each other.
+/// Whether the client and peer ports of all nodes are free for this base port.
 fn is_free(port: u16) -> bool {
     let ports = (0..NODES).flat_map(|node| [port.checked_add(node), port.checked_add(100 + node)]);
     ports.into_iter().all(|port| port.is_some_and(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()))

@@ -1,5 +1,5 @@
-//! Orders, and a kitchen that works on them: a share group that runs a command for each order. One order cannot be read. It
-//! ends among the dead letters, until somebody mends the kitchen and sends it back.
+//! Orders and the kitchen, a share group that runs a command for each order. One order is unreadable and becomes a dead
+//! letter, until the user repairs the kitchen and redrives it.
 
 use super::super::group::set_group_settings;
 use bytes::Bytes;
@@ -23,74 +23,74 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) const TOPIC: &str = "orders";
-pub(super) const LETTERS: &str = "dlq.kitchen";
+pub(super) const DEAD_LETTER_TOPIC: &str = "dlq.kitchen";
 pub(super) const PARTITIONS: i32 = 3;
 const GROUP: &str = "kitchen";
 
 const ORDER_INTERVAL: Duration = Duration::from_millis(500);
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The order that nobody can read.
+/// The number of the unreadable order.
 const POISON: u64 = 5;
 const DISHES: [&str; 5] = ["Margherita", "Ramen", "Falafel", "Pierogi", "Tagine"];
 
-/// Ends the kitchen with the demo, however that ends: its standard input is a pipe from there. Ctrl-C comes to all of them, and
-/// this shell must outlive it.
-const UNTIL_THE_END: &str = r#"trap '' INT TERM HUP; "$@" & read -r _; kill -9 $!"#;
+/// A shell wrapper that kills the kitchen when its standard input, a pipe from the demo, closes for any reason. It
+/// ignores signals, because Ctrl-C reaches the whole process group.
+const SUPERVISOR_SCRIPT: &str = r#"trap '' INT TERM HUP; "$@" & read -r _; kill -9 $!"#;
 
-/// What the kitchen does with an order, which comes on standard input. `$0` is there once the kitchen is mended.
+/// The command that processes an order from standard input. The file `$0` exists once the kitchen is repaired.
 const COOK: &str = r#"test -e "$0" || ! grep -q smudged"#;
 
 /// The topic, its group, and the command that works on it.
 pub(super) struct Orders {
     client: Client,
-    mended: PathBuf,
+    repair_marker: PathBuf,
     kitchen: Mutex<Option<Child>>,
-    look: Mutex<Look>,
+    snapshot: Mutex<OrdersSnapshot>,
 }
 
-/// How the orders are.
+/// The processing status of the orders.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Look {
+pub(super) struct OrdersSnapshot {
     orders: i64,
-    /// Orders that are not done, with what the kitchen does.
+    /// The number of unfinished orders, including those in progress.
     waiting: i64,
     work: Option<Sharing>,
-    letter: Option<LetterLook>,
+    letter: Option<DeadLetterSummary>,
     is_mended: bool,
 }
 
-/// The first dead letter that was not sent back.
+/// The first dead letter that has not been redriven.
 #[derive(Clone, Debug, Serialize)]
-struct LetterLook {
+struct DeadLetterSummary {
     order: String,
     message: String,
 }
 
 impl Orders {
-    /// Opens the kitchen, and has orders come.
-    pub(super) async fn begin(
+    /// Starts the kitchen and the producer of orders.
+    pub(super) async fn start(
         client: Client,
         bootstrap: &str,
-        mended: PathBuf,
+        repair_marker: PathBuf,
     ) -> Result<Arc<Self>, CliError> {
         let settings = [
-            (LETTERS_TOPIC, LETTERS),
+            (LETTERS_TOPIC, DEAD_LETTER_TOPIC),
             ("share.delivery.count.limit", "3"),
             ("highwater.retry.delay.ms", "500"),
         ];
         set_group_settings(&client, GROUP, &settings).await?;
         let producer = Producer::new(client.clone(), ProducerOptions::default()).await;
         let producer = producer.map_err(|error| CliError::call("no producer of orders", &error))?;
-        let orders = Self { client, mended, kitchen: Mutex::default(), look: Mutex::default() };
+        let orders = Self { client, repair_marker, kitchen: Mutex::default(), snapshot: Mutex::default() };
         let failed = |error| CliError::new(format!("no kitchen: {error}"));
         let mut command = Command::new("sh");
         command
-            .args(["-c", UNTIL_THE_END, "sh"])
+            .args(["-c", SUPERVISOR_SCRIPT, "sh"])
             .arg(std::env::current_exe().map_err(failed)?)
             .args(["work", TOPIC, "--group", GROUP, "--workers", "2", "--from-beginning"])
             .args(["--bootstrap", bootstrap, "--", "sh", "-c", COOK])
-            .arg(&orders.mended)
+            .arg(&orders.repair_marker)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
@@ -101,44 +101,44 @@ impl Orders {
         let watched = Arc::downgrade(&orders);
         tokio::spawn(async move {
             while let Some(orders) = watched.upgrade() {
-                // Unknown for as long as a coordinator is missing.
-                if let Ok(look) = orders.count().await {
-                    *orders.look.lock() = look;
+                // The query fails while no coordinator is available.
+                if let Ok(snapshot) = orders.count().await {
+                    *orders.snapshot.lock() = snapshot;
                 }
                 drop(orders);
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
         Ok(orders)
     }
 
-    async fn count(&self) -> Result<Look, CliError> {
+    async fn count(&self) -> Result<OrdersSnapshot, CliError> {
         let orders: Vec<_> = (0..PARTITIONS).map(|partition| Place::new(TOPIC, partition)).collect();
         let taken = offsets::list(&self.client, &orders, offsets::LATEST).await?;
         let group = describe(&self.client, GROUP).await?;
-        let letter = first_left(&self.client, LETTERS).await?;
+        let letter = first_left(&self.client, DEAD_LETTER_TOPIC).await?;
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        Ok(Look {
+        Ok(OrdersSnapshot {
             orders: taken.values().sum(),
             waiting: group.lag.ok_or_else(|| CliError::new("partitions have no leader"))?,
             work: group.share,
-            letter: letter.map(|letter| LetterLook {
+            letter: letter.map(|letter| DeadLetterSummary {
                 order: letter.record.value.as_ref().map(text).unwrap_or_default(),
                 message: letter.from.message,
             }),
-            is_mended: self.mended.exists(),
+            is_mended: self.repair_marker.exists(),
         })
     }
 
-    pub(super) fn look(&self) -> Look {
-        self.look.lock().clone()
+    pub(super) fn snapshot(&self) -> OrdersSnapshot {
+        self.snapshot.lock().clone()
     }
 
-    /// Mends the kitchen, and sends the dead letters back to it.
+    /// Repairs the kitchen and redrives the dead letters.
     pub(super) async fn redrive(&self) -> Result<(), CliError> {
         let failed = |error| CliError::new(format!("the kitchen cannot be mended: {error}"));
-        std::fs::write(&self.mended, "").map_err(failed)?;
-        Redrive::of(LETTERS.to_owned(), None, Vec::new()).run(&self.client, None).await.map(drop)
+        std::fs::write(&self.repair_marker, "").map_err(failed)?;
+        Redrive::of(DEAD_LETTER_TOPIC.to_owned(), None, Vec::new()).run(&self.client, None).await.map(drop)
     }
 
     /// Closes the kitchen.
@@ -146,7 +146,7 @@ impl Orders {
         let kitchen = self.kitchen.lock().take();
         if let Some(mut kitchen) = kitchen {
             drop(kitchen.stdin.take());
-            // It has ended by itself, or ends now.
+            // The process has already exited, or exits now that its input is closed.
             let _ = kitchen.wait();
         }
     }

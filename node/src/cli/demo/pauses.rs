@@ -1,71 +1,78 @@
-//! How long riders stand still on the map because their positions do not come through.
+//! Measures how long riders stall on the map because their positions are not delivered.
 
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Five positions a second come of each rider: nobody notices less.
-const NOTICED: Duration = Duration::from_secs(1);
+/// The shortest gap that counts as a pause. Each rider sends five positions a second, and users notice no shorter gap.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// When each rider was last heard of, and the last interruption.
+/// The time of each rider's last delivered position, and the last interruption.
 #[derive(Debug)]
 pub(super) struct Pauses {
-    heard: Vec<Option<Instant>>,
+    last_received: Vec<Option<Instant>>,
     last: Option<Interruption>,
 }
 
-/// Riders that stood still at the same time.
+/// The overlapping pauses of one or more riders.
 #[derive(Clone, Copy, Debug)]
 struct Interruption {
-    begun: Instant,
-    ended: Instant,
+    started_at: Instant,
+    ended_at: Instant,
     riders: usize,
 }
 
-/// What there is to say of interruptions.
+/// Statistics of the current and the last interruption.
 #[derive(Debug, Default, PartialEq, Serialize)]
-pub(super) struct PausesLook {
-    /// How many riders stand still, and for how long the first of them.
+pub(super) struct PauseStats {
+    /// The number of stalled riders. `still_seconds` is the longest of their pauses.
     still: usize,
     still_seconds: f64,
-    /// The last interruption that is over: how many riders, and how long.
+    /// The number of riders in the last completed interruption. `last_seconds` is its duration.
     last_riders: usize,
     last_seconds: Option<f64>,
 }
 
 impl Pauses {
     pub(super) fn of(riders: usize) -> Self {
-        Self { heard: vec![None; riders], last: None }
+        Self { last_received: vec![None; riders], last: None }
     }
 
-    /// A position has come through.
-    pub(super) fn heard(&mut self, rider: usize, now: Instant) {
-        let Some(begun) = self.heard[rider].replace(now).filter(|before| now - *before >= NOTICED) else {
+    /// Records the delivery of a position.
+    pub(super) fn record_delivery(&mut self, rider: usize, now: Instant) {
+        let Some(started_at) =
+            self.last_received[rider].replace(now).filter(|before| now - *before >= PAUSE_MIN)
+        else {
             return;
         };
         match &mut self.last {
-            // Partitions come back one after another.
-            Some(last) if begun <= last.ended => {
-                last.begun = last.begun.min(begun);
-                last.ended = now;
+            // Partitions recover one after another, so merge overlapping pauses.
+            Some(last) if started_at <= last.ended_at => {
+                last.started_at = last.started_at.min(started_at);
+                last.ended_at = now;
                 last.riders += 1;
             }
-            last => *last = Some(Interruption { begun, ended: now, riders: 1 }),
+            last => *last = Some(Interruption { started_at, ended_at: now, riders: 1 }),
         }
     }
 
     /// Whether a rider stands still.
     pub(super) fn is_still(&self, rider: usize, now: Instant) -> bool {
-        self.heard[rider].is_some_and(|heard| now - heard >= NOTICED)
+        self.last_received[rider].is_some_and(|last_received| now - last_received >= PAUSE_MIN)
     }
 
-    pub(super) fn look(&self, now: Instant) -> PausesLook {
-        let still = self.heard.iter().flatten().map(|heard| now - *heard).filter(|gap| *gap >= NOTICED);
-        PausesLook {
+    pub(super) fn snapshot(&self, now: Instant) -> PauseStats {
+        let still = self
+            .last_received
+            .iter()
+            .flatten()
+            .map(|last_received| now - *last_received)
+            .filter(|gap| *gap >= PAUSE_MIN);
+        PauseStats {
             still: still.clone().count(),
             still_seconds: still.max().unwrap_or_default().as_secs_f64(),
-            last_riders: self.last.map_or(0, |last| last.riders.min(self.heard.len())),
-            last_seconds: self.last.map(|last| (last.ended - last.begun).as_secs_f64()),
+            last_riders: self.last.map_or(0, |last| last.riders.min(self.last_received.len())),
+            last_seconds: self.last.map(|last| (last.ended_at - last.started_at).as_secs_f64()),
         }
     }
 }
@@ -75,28 +82,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interruption_lasts_until_the_last_rider_goes_on() {
+    fn an_interruption_lasts_until_the_last_rider_resumes() {
         let begin = Instant::now();
         let at = |seconds: f64| begin + Duration::from_secs_f64(seconds);
         let mut pauses = Pauses::of(3);
         for rider in 0..3 {
-            pauses.heard(rider, at(0.0));
-            pauses.heard(rider, at(0.2));
+            pauses.record_delivery(rider, at(0.0));
+            pauses.record_delivery(rider, at(0.2));
         }
-        assert_eq!(pauses.look(at(0.5)), PausesLook::default());
-        // The third goes on all the time.
-        (1..30).for_each(|tick| pauses.heard(2, at(0.2 + 0.2 * f64::from(tick))));
-        let look = pauses.look(at(3.2));
-        assert_eq!((look.still, look.still_seconds.round(), look.last_seconds), (2, 3.0, None));
+        assert_eq!(pauses.snapshot(at(0.5)), PauseStats::default());
+        // The third rider never pauses.
+        (1..30).for_each(|tick| pauses.record_delivery(2, at(0.2 + 0.2 * f64::from(tick))));
+        let snapshot = pauses.snapshot(at(3.2));
+        assert_eq!((snapshot.still, snapshot.still_seconds.round(), snapshot.last_seconds), (2, 3.0, None));
         assert!(pauses.is_still(0, at(3.2)) && !pauses.is_still(2, at(3.2)));
-        pauses.heard(0, at(4.5));
-        pauses.heard(1, at(5.2));
-        let look = pauses.look(at(5.3));
-        assert_eq!((look.still, look.last_riders, look.last_seconds.map(f64::round)), (0, 2, Some(5.0)));
-        // Another one has nothing to do with it.
-        (0..8).for_each(|tick| pauses.heard(0, at(4.5 + 0.2 * f64::from(tick))));
-        pauses.heard(0, at(8.6));
-        let look = pauses.look(at(8.6));
-        assert_eq!((look.last_riders, look.last_seconds.map(f64::round)), (1, Some(3.0)));
+        pauses.record_delivery(0, at(4.5));
+        pauses.record_delivery(1, at(5.2));
+        let snapshot = pauses.snapshot(at(5.3));
+        assert_eq!(
+            (snapshot.still, snapshot.last_riders, snapshot.last_seconds.map(f64::round)),
+            (0, 2, Some(5.0))
+        );
+        // A later interruption is counted separately.
+        (0..8).for_each(|tick| pauses.record_delivery(0, at(4.5 + 0.2 * f64::from(tick))));
+        pauses.record_delivery(0, at(8.6));
+        let snapshot = pauses.snapshot(at(8.6));
+        assert_eq!((snapshot.last_riders, snapshot.last_seconds.map(f64::round)), (1, Some(3.0)));
     }
 }

@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 /// In this format a key is stored as it is. As JSON it would keep its quotes.
 const MEDIA_TYPE: &str = "application/vnd.kafka.binary.v2+json";
 /// Longer than a node takes to answer 503.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Phone {
@@ -43,12 +43,12 @@ impl Phone {
         let record = |value| json!({ "key": self.key, "value": BASE64_STANDARD.encode(value) });
         let body = Bytes::from(json!({ "records": Vec::from_iter(values.iter().map(record)) }).to_string());
         loop {
-            if let Ok(Ok((status, answer))) = timeout(ANSWER_MAX, self.exchange(body.clone())).await {
+            if let Ok(Ok((status, response))) = timeout(RESPONSE_TIMEOUT, self.exchange(body.clone())).await {
                 if status == StatusCode::OK {
                     return Ok(());
                 }
                 if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS {
-                    return Err(CliError::new(format!("{status}: {}", String::from_utf8_lossy(&answer))));
+                    return Err(CliError::new(format!("{status}: {}", String::from_utf8_lossy(&response))));
                 }
             }
             self.connection = None;
@@ -67,10 +67,10 @@ impl Phone {
             .header(header::CONTENT_TYPE, MEDIA_TYPE)
             .body(Body::from(body))?;
         connection.ready().await?;
-        let (head, answer) = connection.send_request(request).await?.into_parts();
-        let answer = to_bytes(Body::new(answer), ANSWER_BYTES_MAX).await?;
+        let (head, response) = connection.send_request(request).await?.into_parts();
+        let response = to_bytes(Body::new(response), RESPONSE_BYTES_MAX).await?;
         self.connection = Some(connection);
-        Ok((head.status, answer))
+        Ok((head.status, response))
     }
 
     async fn connect(&self) -> Result<SendRequest<Body>, BoxError> {
@@ -78,7 +78,7 @@ impl Phone {
         let socket = TcpStream::connect(url.trim_start_matches("http://")).await?;
         socket.set_nodelay(true)?;
         let (connection, driver) = handshake(TokioIo::new(socket)).await?;
-        // Its errors reach the request that waits.
+        // The pending request receives the driver's errors.
         tokio::spawn(driver);
         Ok(connection)
     }

@@ -1,9 +1,10 @@
-//! Riders who post where they are, and the groups that listen: one counts the records beside the map, the other works out arrivals.
+//! The riders, who post their positions, and two consumer groups: one counts the records for the map, and the other
+//! estimates arrival times.
 
-use super::city::{City, Place, Rider};
-use super::ledger::{Figures, Tally};
+use super::city::{City, Position, Rider};
+use super::ledger::{DeliveryStats, Tally};
 use super::nodes::Nodes;
-use super::pauses::{Pauses, PausesLook};
+use super::pauses::{PauseStats, Pauses};
 use super::phone::Phone;
 use highwater_broker::runtime::clock::Clock;
 use highwater_client::{ConsumedRecord, Consumer, ConsumerOptions, MembershipOptions, Reset};
@@ -22,18 +23,18 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 pub(super) const TOPIC: &str = "riders";
-/// How often each rider says where he is.
+/// The interval between a rider's position reports.
 const TICK: Duration = Duration::from_millis(200);
-/// Positions that a phone keeps while no node takes them. Then its rider stops.
+/// Maximum number of positions that a phone buffers while no node accepts them. At the limit, its rider stops.
 const BACKLOG_MAX: usize = 300;
-/// The consumers there are, each in the group before the dash.
+/// The consumers' names. The part before the dash is the group.
 pub(super) const CONSUMERS: [&str; 4] = ["map-1", "map-2", "arrivals-1", "arrivals-2"];
 
 /// A record's value.
 #[derive(Debug, Serialize, Deserialize)]
-struct Said {
+struct PositionReport {
     rider: usize,
-    /// Counts up, so that a record that is missing is noticed.
+    /// The sequence number, which reveals missing records.
     number: u64,
     lat: f64,
     lon: f64,
@@ -47,34 +48,34 @@ struct Said {
     to_lon: f64,
 }
 
-/// Degrees for a block of the town, and where it lies.
+/// The size of a block in degrees of longitude and latitude. `CORNER` is the town's north-western corner.
 pub(super) const BLOCK: [f64; 2] = [0.001_78, 0.001_08];
 pub(super) const CORNER: [f64; 2] = [13.40, 52.52];
 
-/// A rider as the groups know him.
+/// A rider's state according to the consumed records.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Known {
+pub(super) struct RiderState {
     x: f64,
     y: f64,
     street: String,
     partition: i32,
-    /// Nothing was heard of him for a moment.
+    /// Whether the rider's positions have stopped arriving.
     is_still: bool,
-    /// Where he goes, and when he is there; from the group `arrivals`.
+    /// The destination. The group `arrivals` sets this field and `arrives_in_seconds`.
     to: Option<[f64; 2]>,
     arrives_in_seconds: Option<f64>,
 }
 
-/// Where a place lies on the map.
+/// Converts latitude and longitude to map coordinates.
 fn on_map(lat: f64, lon: f64) -> [f64; 2] {
     [(lon - CORNER[0]) / BLOCK[0], (CORNER[1] - lat) / BLOCK[1]]
 }
 
 /// Everything that the page shows of the riders.
-pub(super) struct TrafficLook {
-    pub(super) riders: Vec<(Known, Figures)>,
+pub(super) struct TrafficSnapshot {
+    pub(super) riders: Vec<(RiderState, DeliveryStats)>,
     pub(super) consumers: Partitions,
-    pub(super) pauses: PausesLook,
+    pub(super) pauses: PauseStats,
     /// Positions that were sent and are not acknowledged yet.
     pub(super) waiting: usize,
 }
@@ -82,7 +83,7 @@ pub(super) struct TrafficLook {
 /// How many partitions each consumer has, if it runs.
 pub(super) type Partitions = SortedMap<&'static str, Option<usize>>;
 
-/// What is going on.
+/// Runs the riders and the consumers.
 pub(super) struct Traffic {
     bootstrap: String,
     state: Mutex<State>,
@@ -90,7 +91,7 @@ pub(super) struct Traffic {
 }
 
 struct State {
-    known: Vec<Known>,
+    known: Vec<RiderState>,
     tallies: Vec<Tally>,
     sent: Vec<u64>,
     pauses: Pauses,
@@ -106,7 +107,7 @@ struct Running {
 impl Traffic {
     pub(super) fn new(bootstrap: String, riders: usize) -> Arc<Self> {
         let state = State {
-            known: vec![Known::default(); riders],
+            known: vec![RiderState::default(); riders],
             tallies: vec![Tally::default(); riders],
             sent: vec![0; riders],
             pauses: Pauses::of(riders),
@@ -123,7 +124,7 @@ impl Traffic {
         reach(Default::default(), &self.bootstrap, "the demo's cluster").await
     }
 
-    /// Has all riders ride until [`Traffic::finish`].
+    /// Starts all riders, who run until [`Traffic::finish`].
     pub(super) fn ride(self: &Arc<Self>, nodes: &Arc<Nodes>, city: Arc<City>, seed: u64) {
         let count = self.state().known.len();
         let mut riders = Vec::new();
@@ -138,8 +139,8 @@ impl Traffic {
             while *traffic.is_riding.borrow() {
                 tick.tick().await;
                 for (rider, (riding, backlog)) in riders.iter_mut().enumerate() {
-                    if let Ok(room) = backlog.try_reserve() {
-                        room.send(traffic.number(rider, riding.ride(&city, TICK.as_secs_f64())));
+                    if let Ok(permit) = backlog.try_reserve() {
+                        permit.send(traffic.number(rider, riding.ride(&city, TICK.as_secs_f64())));
                     }
                 }
             }
@@ -147,36 +148,36 @@ impl Traffic {
     }
 
     /// Makes a rider's next record, and counts it as sent.
-    fn number(&self, rider: usize, place: Place) -> Said {
+    fn number(&self, rider: usize, position: Position) -> PositionReport {
         let mut state = self.state();
         state.sent[rider] += 1;
         let number = state.sent[rider];
         state.tallies[rider].sent(number);
-        Said {
+        PositionReport {
             rider,
             number,
-            lat: CORNER[1] - place.y * BLOCK[1],
-            lon: CORNER[0] + place.x * BLOCK[0],
-            speed: place.speed,
-            street: place.street,
-            metres_left: place.left,
-            to_lat: CORNER[1] - place.to[1] * BLOCK[1],
-            to_lon: CORNER[0] + place.to[0] * BLOCK[0],
+            lat: CORNER[1] - position.y * BLOCK[1],
+            lon: CORNER[0] + position.x * BLOCK[0],
+            speed: position.speed,
+            street: position.street,
+            metres_left: position.left,
+            to_lat: CORNER[1] - position.to[1] * BLOCK[1],
+            to_lon: CORNER[0] + position.to[0] * BLOCK[0],
         }
     }
 
     /// Posts a rider's positions. One request at a time keeps them in order.
-    async fn post(self: Arc<Self>, mut phone: Phone, mut positions: mpsc::Receiver<Said>) {
+    async fn post(self: Arc<Self>, mut phone: Phone, mut positions: mpsc::Receiver<PositionReport>) {
         let mut batch = Vec::new();
         while positions.recv_many(&mut batch, BACKLOG_MAX).await > 0 {
             let values =
-                batch.iter().map(|said| serde_json::to_vec(said).expect("numbers and text are JSON"));
+                batch.iter().map(|report| serde_json::to_vec(report).expect("numbers and text are JSON"));
             let values = Vec::from_iter(values);
             match phone.post(&values).await {
                 Ok(()) => {
                     let mut state = self.state();
-                    for said in &batch {
-                        state.tallies[said.rider].acknowledged(said.number);
+                    for report in &batch {
+                        state.tallies[report.rider].acknowledged(report.number);
                     }
                 }
                 Err(error) => note(format!("a position was refused: {error}")),
@@ -185,7 +186,7 @@ impl Traffic {
         }
     }
 
-    /// Starts a consumer that does not run.
+    /// Starts a consumer, unless it is already running.
     pub(super) async fn start(self: &Arc<Self>, name: &'static str) -> Result<(), CliError> {
         if self.state().consumers.contains_key(name) {
             return Ok(());
@@ -210,12 +211,12 @@ impl Traffic {
         Ok(())
     }
 
-    /// Stops a consumer in order, so that the others of its group take over at once.
+    /// Stops a consumer gracefully, so that the rest of its group takes over at once.
     pub(super) async fn stop(&self, name: &str) {
         let running = self.state().consumers.remove(name);
         if let Some(Running { stop, task, .. }) = running {
             stop.send_replace(true);
-            // It has ended, or panicked and said so.
+            // A panic of the task has already been reported.
             let _ = task.await;
         }
     }
@@ -228,7 +229,7 @@ impl Traffic {
     ) {
         while !*stopped.borrow() {
             match consumer.poll().await {
-                Ok(records) => self.hear(name, &consumer, &records),
+                Ok(records) => self.handle_records(name, &consumer, &records),
                 Err(error) => {
                     note(format!("{name} at {}: {error}", datetime::format(Clock::wall())));
                     tokio::time::sleep(TICK).await;
@@ -240,54 +241,57 @@ impl Traffic {
         }
     }
 
-    fn hear(&self, name: &str, consumer: &Consumer<Route>, records: &[ConsumedRecord]) {
+    fn handle_records(&self, name: &str, consumer: &Consumer<Route>, records: &[ConsumedRecord]) {
         let is_map = name.starts_with("map");
         let mut state = self.state();
         if let Some(running) = state.consumers.get_mut(name) {
             running.partitions = consumer.positions().count();
         }
         for record in records {
-            let said = record.value.as_deref().and_then(|value| serde_json::from_slice::<Said>(value).ok());
-            // Anybody may write to the topic.
-            let Some(said) = said.filter(|said| said.rider < state.known.len()) else { continue };
+            let report = record
+                .value
+                .as_deref()
+                .and_then(|value| serde_json::from_slice::<PositionReport>(value).ok());
+            // Ignore foreign records, because any client may write to the topic.
+            let Some(report) = report.filter(|report| report.rider < state.known.len()) else { continue };
             if is_map {
-                state.tallies[said.rider].delivered(said.number);
-                let known = &mut state.known[said.rider];
-                [known.x, known.y] = on_map(said.lat, said.lon);
-                known.street = said.street;
+                state.tallies[report.rider].delivered(report.number);
+                let known = &mut state.known[report.rider];
+                [known.x, known.y] = on_map(report.lat, report.lon);
+                known.street = report.street;
                 known.partition = record.lane.partition.0;
-                state.pauses.heard(said.rider, Instant::now());
+                state.pauses.record_delivery(report.rider, Instant::now());
             } else {
-                let known = &mut state.known[said.rider];
-                known.to = Some(on_map(said.to_lat, said.to_lon));
-                known.arrives_in_seconds = Some(said.metres_left / said.speed.max(1.0));
+                let known = &mut state.known[report.rider];
+                known.to = Some(on_map(report.to_lat, report.to_lon));
+                known.arrives_in_seconds = Some(report.metres_left / report.speed.max(1.0));
             }
         }
     }
 
-    pub(super) fn look(&self) -> TrafficLook {
+    pub(super) fn snapshot(&self) -> TrafficSnapshot {
         let (state, now) = (self.state(), Instant::now());
         let listen = |group| state.consumers.keys().any(|name| name.starts_with(group));
         let known = state.known.iter().enumerate().map(|(rider, known)| {
             let is_still = state.pauses.is_still(rider, now);
-            // Nobody knows when he arrives who does not move, or if nobody works it out.
+            // There is no estimate while the rider is stalled or no `arrivals` consumer is running.
             let arrives = known.arrives_in_seconds.filter(|_| !is_still && listen("arrivals"));
-            Known { is_still, arrives_in_seconds: arrives, ..known.clone() }
+            RiderState { is_still, arrives_in_seconds: arrives, ..known.clone() }
         });
         let partitions = |name| state.consumers.get(name).map(|running| running.partitions);
-        TrafficLook {
-            riders: known.zip(state.tallies.iter().map(Tally::figures)).collect(),
+        TrafficSnapshot {
+            riders: known.zip(state.tallies.iter().map(Tally::stats)).collect(),
             consumers: CONSUMERS.map(|name| (name, partitions(name))).into(),
-            pauses: state.pauses.look(now),
+            pauses: state.pauses.snapshot(now),
             waiting: state.tallies.iter().map(Tally::waiting).sum(),
         }
     }
 
-    /// Lets everybody stop, and waits until what was acknowledged is delivered: what is not by then is lost.
-    pub(super) async fn finish(&self, at_most: Duration) -> Figures {
+    /// Stops the riders and waits for delivery. Acknowledged records that do not arrive within `at_most` count as lost.
+    pub(super) async fn finish(&self, at_most: Duration) -> DeliveryStats {
         self.is_riding.send_replace(false);
-        let begun = Instant::now();
-        while begun.elapsed() < at_most {
+        let started_at = Instant::now();
+        while started_at.elapsed() < at_most {
             tokio::time::sleep(TICK).await;
             let state = self.state();
             let is_all_there =
@@ -299,6 +303,6 @@ impl Traffic {
         let mut state = self.state();
         let State { tallies, sent, .. } = &mut *state;
         tallies.iter_mut().zip(sent).for_each(|(tally, sent)| tally.end(*sent));
-        tallies.iter().map(Tally::figures).sum()
+        tallies.iter().map(Tally::stats).sum()
     }
 }

@@ -1,11 +1,11 @@
-//! The demo's page: the town, what the groups have read, and what can be done to the cluster.
+//! The demo's web UI: the map, the consumed positions, and the controls for the cluster.
 
 use super::city::City;
-use super::ledger::Figures;
+use super::ledger::DeliveryStats;
 use super::nodes::Nodes;
 use super::orders::{self, Orders};
-use super::pauses::PausesLook;
-use super::traffic::{BLOCK, CONSUMERS, CORNER, Known, TOPIC, Traffic, TrafficLook};
+use super::pauses::PauseStats;
+use super::traffic::{BLOCK, CONSUMERS, CORNER, RiderState, TOPIC, Traffic, TrafficSnapshot};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -23,11 +23,11 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
-/// How often the page hears of the riders.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// How often the cluster is asked who leads.
+/// The interval between updates to the browser.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between queries for the partition leaders.
 const LEADERS_INTERVAL: Duration = Duration::from_millis(400);
-/// How long it may take to tell.
+/// Timeout of a query for the partition leaders.
 const LEADERS_MAX: Duration = Duration::from_secs(2);
 
 /// As for the web UI, but the page also reads a stream from the nodes, whose ports may change when they restart.
@@ -44,7 +44,7 @@ pub(super) struct Demo {
     pub(super) leaders: Mutex<Vec<(i32, usize)>>,
 }
 
-/// Asks the cluster again and again who leads, apart from those who look: without a majority of its nodes an answer takes long.
+/// Polls the partition leaders independently of the views, because the query is slow while most nodes are down.
 async fn watch_leaders(demo: Weak<Demo>) {
     while let Some(demo) = demo.upgrade() {
         let leaders = timeout(LEADERS_MAX, demo.nodes.leaders()).await.ok().flatten();
@@ -54,9 +54,9 @@ async fn watch_leaders(demo: Weak<Demo>) {
     }
 }
 
-/// Takes a port on loopback for the page.
-pub(super) async fn bind(wish: u16) -> Result<(TcpListener, SocketAddr), CliError> {
-    let listener = match TcpListener::bind(("127.0.0.1", wish)).await {
+/// Binds the preferred loopback port for the web UI, or else any free port.
+pub(super) async fn bind(preferred_port: u16) -> Result<(TcpListener, SocketAddr), CliError> {
+    let listener = match TcpListener::bind(("127.0.0.1", preferred_port)).await {
         Ok(listener) => Ok(listener),
         Err(_) => TcpListener::bind(("127.0.0.1", 0)).await,
     };
@@ -99,10 +99,10 @@ fn file(kind: &'static str, text: &'static str) -> Response {
     response
 }
 
-/// What does not change.
+/// Responds with the demo's static data.
 async fn city(State(demo): State<Arc<Demo>>) -> Response {
     #[derive(Serialize)]
-    struct Look<'a> {
+    struct CityResponse<'a> {
         #[serde(flatten)]
         city: &'a City,
         topic: &'static str,
@@ -111,7 +111,7 @@ async fn city(State(demo): State<Arc<Demo>>) -> Response {
         corner: [f64; 2],
         block: [f64; 2],
     }
-    json(&Look {
+    json(&CityResponse {
         city: &demo.city,
         topic: TOPIC,
         bootstrap: demo.nodes.layout.bootstrap(),
@@ -121,79 +121,75 @@ async fn city(State(demo): State<Arc<Demo>>) -> Response {
 }
 
 async fn riders(State(demo): State<Arc<Demo>>, headers: HeaderMap) -> Response {
-    show(&headers, Riding { demo, has_looked: false }).await
+    show(&headers, RidersView { demo, has_sent_update: false }).await
 }
 
-/// The riders as they are known now.
-struct Riding {
+/// The live view of the riders.
+struct RidersView {
     demo: Arc<Demo>,
-    has_looked: bool,
+    has_sent_update: bool,
 }
 
 #[derive(Serialize)]
-struct Look {
-    riders: Vec<RiderLook>,
-    total: Figures,
+struct RidersUpdate {
+    riders: Vec<RiderRow>,
+    total: DeliveryStats,
     /// Positions that were sent and are not acknowledged yet.
     waiting: usize,
-    pauses: PausesLook,
-    /// Leader, or −1, and replicas in sync, by partition; nothing if no node tells.
+    pauses: PauseStats,
+    /// The leader (or −1) and the ISR size of each partition. Empty if no node responds.
     partitions: Vec<(i32, usize)>,
-    nodes: Vec<NodeLook>,
+    nodes: Vec<NodeRow>,
     /// Partitions of each consumer; `null` if it does not run.
     consumers: Vec<(&'static str, Option<usize>)>,
-    orders: orders::Look,
+    orders: orders::OrdersSnapshot,
 }
 
 #[derive(Serialize)]
-struct RiderLook {
+struct RiderRow {
     #[serde(flatten)]
-    known: Known,
+    known: RiderState,
     #[serde(flatten)]
-    figures: Figures,
+    figures: DeliveryStats,
 }
 
 #[derive(Serialize)]
-struct NodeLook {
+struct NodeRow {
     id: u16,
     is_running: bool,
     page: Option<String>,
     http: Option<String>,
 }
 
-impl View for Riding {
-    type Look = Look;
+impl View for RidersView {
+    type Update = RidersUpdate;
 
-    async fn next(&mut self) -> Result<Look, CliError> {
-        if std::mem::replace(&mut self.has_looked, true) {
-            sleep(LOOK_INTERVAL).await;
+    async fn next(&mut self) -> Result<RidersUpdate, CliError> {
+        if std::mem::replace(&mut self.has_sent_update, true) {
+            sleep(POLL_INTERVAL).await;
         }
         let nodes = &self.demo.nodes;
-        let TrafficLook { riders, consumers, pauses, waiting } = self.demo.traffic.look();
-        let node = |id| NodeLook {
-            id,
-            is_running: nodes.is_running(id),
-            page: nodes.page(id),
-            http: nodes.http(id),
-        };
-        Ok(Look {
+        let TrafficSnapshot { riders, consumers, pauses, waiting } = self.demo.traffic.snapshot();
+        let node =
+            |id| NodeRow { id, is_running: nodes.is_running(id), page: nodes.page(id), http: nodes.http(id) };
+        Ok(RidersUpdate {
             total: riders.iter().map(|(_, figures)| *figures).sum(),
-            riders: riders.into_iter().map(|(known, figures)| RiderLook { known, figures }).collect(),
+            riders: riders.into_iter().map(|(known, figures)| RiderRow { known, figures }).collect(),
             waiting,
             pauses,
             partitions: self.demo.leaders.lock().clone(),
             nodes: nodes.layout.ids().map(node).collect(),
             consumers: consumers.into_iter().collect(),
-            orders: self.demo.orders.look(),
+            orders: self.demo.orders.snapshot(),
         })
     }
 }
 
 async fn node(State(demo): State<Arc<Demo>>, Path((id, verb)): Path<(u16, String)>) -> Response {
-    let is_there = demo.nodes.layout.ids().any(|known| known == id);
+    let exists = demo.nodes.layout.ids().any(|known| known == id);
     done(match verb.as_str() {
-        "kill" if is_there => demo.nodes.kill(id),
-        "start" if is_there => demo.nodes.run(id),
+        "kill" if exists => demo.nodes.kill(id),
+        "start" if exists => demo.nodes.run(id),
         _ => Err(CliError::new(format!("node {id} cannot be told to {verb}"))),
     })
 }

@@ -1,4 +1,5 @@
-//! What a preview rests on. A dialog may stay open for hours, and its name may mean something else by then.
+//! Detects changes between an action's preview and its execution. A dialog can stay open for hours, during which its
+//! topic or group may change or be recreated.
 
 use highwater_client::ClientError;
 use highwater_operations::CliError;
@@ -6,42 +7,43 @@ use highwater_operations::client::Client;
 use highwater_operations::groups::reset::Standing;
 use highwater_protocol::ErrorCode;
 
-/// What an action changes.
-pub(super) enum Basis<'a> {
+/// The resource that an action modifies.
+pub(super) enum Precondition<'a> {
     Topic(&'a str),
     Group(&'a str),
 }
 
-impl Basis<'_> {
-    /// A text that changes if the topic is created again, or if the group's offsets move. `None` if the cluster does not tell:
-    /// ACLs may allow a change without a look.
-    async fn mark(&self, cluster: &Client) -> Result<Option<String>, CliError> {
+impl Precondition<'_> {
+    /// Returns a string that changes when the topic is recreated or the group's offsets change. Returns `None` if that
+    /// state is unavailable: ACLs may allow a user to modify a resource but not to describe it.
+    async fn fingerprint(&self, cluster: &Client) -> Result<Option<String>, CliError> {
         Ok(match *self {
             Self::Topic(name) => match cluster.refresh(Some(&[name])).await {
-                Ok(answer) => answer.topics.first().map(|topic| topic.topic_id.to_string()),
+                Ok(response) => response.topics.first().map(|topic| topic.topic_id.to_string()),
                 Err(ClientError::Kafka(ErrorCode::TopicAuthorizationFailed, _)) => None,
                 Err(error) => return Err(CliError::of_topic(name, &error)),
             },
-            Self::Group(name) => Standing::of(cluster, name).await.ok().map(|standing| {
-                let offsets =
-                    String::from_iter(standing.offsets.iter().map(|(place, at)| format!("{place}@{at} ")));
+            Self::Group(name) => Standing::of(cluster, name).await.ok().map(|state| {
+                let offsets = String::from_iter(
+                    state.offsets.iter().map(|(partition, offset)| format!("{partition}@{offset} ")),
+                );
                 crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, offsets.as_bytes()).to_string()
             }),
         })
     }
 
-    /// The present mark. Fails if a preview had another.
+    /// Returns the current fingerprint. Fails if it differs from that of the preview.
     pub(super) async fn check(
         &self,
         cluster: &Client,
         previewed: Option<&str>,
     ) -> Result<Option<String>, CliError> {
-        let mark = self.mark(cluster).await?;
-        if previewed.is_none() || previewed == mark.as_deref() {
-            return Ok(mark);
+        let fingerprint = self.fingerprint(cluster).await?;
+        if previewed.is_none() || previewed == fingerprint.as_deref() {
+            return Ok(fingerprint);
         }
         let change = match self {
-            _ if mark.is_none() => "the cluster does not tell what has changed".to_owned(),
+            _ if fingerprint.is_none() => "the cluster does not tell what has changed".to_owned(),
             Self::Topic(name) => format!("topic {name} was deleted and created again"),
             Self::Group(name) => format!("the offsets of group {name} have changed"),
         };

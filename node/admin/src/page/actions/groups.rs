@@ -1,6 +1,6 @@
 //! `highwater group reset-offsets` and `delete` in the web UI.
 
-use super::{Action, Basis, Order, Outcome, client, unless_failed};
+use super::{Action, ActionOptions, Outcome, Precondition, client, unless_failed};
 use crate::page::Viewer;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
@@ -16,7 +16,7 @@ use serde::Deserialize;
 #[derive(Deserialize)]
 pub(super) struct ResetOffsets {
     group: String,
-    /// As `--topic` takes it. `None` for all that the group has offsets of.
+    /// Has the syntax of `--topic`. `None` selects all topics for which the group has offsets.
     topic: Option<String>,
     to: Flag,
     /// The flag's value. It is text, because JavaScript rounds large numbers.
@@ -24,7 +24,7 @@ pub(super) struct ResetOffsets {
     value: String,
 }
 
-/// The flag of the command that says where to.
+/// The command-line flag that selects the target offsets.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Flag {
@@ -49,24 +49,24 @@ impl ResetOffsets {
 }
 
 impl Action for ResetOffsets {
-    fn basis(&self) -> Option<Basis<'_>> {
-        Some(Basis::Group(&self.group))
+    fn basis(&self) -> Option<Precondition<'_>> {
+        Some(Precondition::Group(&self.group))
     }
 
-    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+    async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         let scope = self.topic.as_deref().map(Scope::parse).transpose().map_err(CliError::usage)?;
-        let wanted = Move {
+        let request = Move {
             to: self.destination()?,
             group: self.group,
             topics: scope.map(|scope| vec![scope]),
             share: false,
-            execute: order.execute,
+            execute: options.execute,
         };
-        let reset = reset(&wanted, &client(viewer)?).await?;
-        // The brokers would move the other topics all the same, so the preview must say it.
+        let reset = reset(&request, &client(viewer)?).await?;
+        // The brokers would still reset the other topics, so the preview must report an unreadable one.
         let unreadable =
             reset.partitions.iter().find(|it| !viewer.allows(Operation::Read, Resource::topic(&it.topic)));
-        if !order.execute
+        if !options.execute
             && let Some(ResetPartition { topic, .. }) = unreadable
         {
             return Err(CliError::new(format!(
@@ -76,7 +76,7 @@ impl Action for ResetOffsets {
         let steps = || reset.partitions.iter().filter_map(|it| Some(it.new_offset - it.committed_offset?));
         let back = steps().filter(|step| *step < 0).map(i64::unsigned_abs).sum();
         let skipped: u64 = steps().filter(|step| *step > 0).map(i64::unsigned_abs).sum();
-        let verb = if order.execute { "will" } else { "would" };
+        let verb = if options.execute { "will" } else { "would" };
         let again = count(back, "record", "records");
         let text = format!("group {} {verb} read {again} again, and skip {skipped}", reset.group);
         let mut warnings = reset.notes;
@@ -99,30 +99,30 @@ pub(super) struct Delete {
 }
 
 impl Action for Delete {
-    fn basis(&self) -> Option<Basis<'_>> {
-        Some(Basis::Group(&self.group))
+    fn basis(&self) -> Option<Precondition<'_>> {
+        Some(Precondition::Group(&self.group))
     }
 
-    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+    async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         let group = &self.group;
-        order.check_loss(group)?;
+        options.check_loss(group)?;
         let cluster = client(viewer)?;
-        if order.execute {
+        if options.execute {
             unless_failed(delete(&cluster, std::slice::from_ref(group), false).await?)?;
             return Ok(Outcome::of(format!("group {group} deleted")));
         }
-        let standing = Standing::of(&cluster, group).await?;
-        if standing.kind.is_none() {
+        let state = Standing::of(&cluster, group).await?;
+        if state.kind.is_none() {
             return Err(CliError::not_found(format!("there is no group {group}")));
         }
-        if standing.has_members() {
+        if state.has_members() {
             return Err(CliError::new(format!("group {group} has members: stop its consumers first")));
         }
         let mut by_topic: SortedMap<&str, u64> = SortedMap::new();
-        for place in standing.offsets.keys() {
-            *by_topic.entry(&place.topic).or_default() += 1;
+        for partition in state.offsets.keys() {
+            *by_topic.entry(&partition.topic).or_default() += 1;
         }
-        // It may have offsets of topics that this person does not see.
+        // The group may also have offsets for topics that this user cannot see.
         let mut losses = vec![format!("group {group} with all of its offsets")];
         for (topic, partitions) in by_topic {
             losses.push(format!(

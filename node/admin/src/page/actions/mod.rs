@@ -1,20 +1,21 @@
-//! What people change in the web UI. Each action calls the code of its command, with the client of the person who is there.
-//! So the brokers authorize and audit it as any other request.
+//! The web UI's modifying actions. Each action calls the implementation of its command with the user's client, so the
+//! brokers authorize and audit it like any other request.
 //!
-//! A request is a preview unless it says `execute`. One that destroys data must also repeat the name of its topic or group.
+//! A request is a preview unless it sets `execute`. A request that destroys data must also repeat the name of its topic
+//! or group.
 
 mod basis;
 mod groups;
 mod schemas;
 mod topics;
 
-use super::{Acting, Looking, Viewer, answer};
+use super::{ReadAccess, Viewer, WriteAccess, respond};
 use crate::Admin;
 use axum::extract::rejection::JsonRejection;
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use basis::Basis;
+use basis::Precondition;
 use highwater_operations::CliError;
 use highwater_operations::access::{self, User};
 use highwater_operations::client::Client;
@@ -40,24 +41,28 @@ pub(super) fn routes() -> Router<Admin> {
 
 /// The fields of one form.
 trait Action {
-    /// What must still be as in the preview.
-    fn basis(&self) -> Option<Basis<'_>> {
+    /// Returns the resource that must be unchanged since the preview.
+    fn basis(&self) -> Option<Precondition<'_>> {
         None
     }
 
-    /// Does it, or tells what it would do.
-    fn run(self, viewer: &Viewer, order: &Order) -> impl Future<Output = Result<Outcome, CliError>> + Send;
+    /// Executes the action, or previews its outcome.
+    fn run(
+        self,
+        viewer: &Viewer,
+        order: &ActionOptions,
+    ) -> impl Future<Output = Result<Outcome, CliError>> + Send;
 }
 
 #[derive(Deserialize)]
-struct Asked<A> {
+struct ActionRequest<A> {
     #[serde(flatten)]
-    order: Order,
+    order: ActionOptions,
     #[serde(flatten)]
     action: A,
 }
 
-impl<A: Action> Asked<A> {
+impl<A: Action> ActionRequest<A> {
     async fn run(self, viewer: &Viewer) -> Result<Outcome, CliError> {
         let Self { order, action } = self;
         let basis = match action.basis() {
@@ -68,19 +73,19 @@ impl<A: Action> Asked<A> {
     }
 }
 
-/// How far somebody wants to go.
+/// The request fields that all actions share.
 #[derive(Deserialize)]
-struct Order {
+struct ActionOptions {
     #[serde(default)]
     execute: bool,
-    /// The name as the person has typed it.
+    /// The name that the user has typed as confirmation.
     confirm: Option<String>,
-    /// That of the preview, if there was one.
+    /// The fingerprint from the preview, if there was one.
     basis: Option<String>,
 }
 
-impl Order {
-    /// Fails if data of `name` are to be destroyed without that name being typed.
+impl ActionOptions {
+    /// Fails if the request would destroy data of `name` and the user has not confirmed that name.
     fn check_loss(&self, name: &str) -> Result<(), CliError> {
         if self.execute && self.confirm.as_deref() != Some(name) {
             return Err(CliError::usage(format!("this destroys data: type the name {name} to confirm it")));
@@ -89,16 +94,16 @@ impl Order {
     }
 }
 
-/// What has happened, or would.
+/// The result of an action or of its preview.
 #[derive(Default, Serialize)]
 struct Outcome {
     text: String,
-    /// What would be gone for good. If there is anything, the name must be typed.
+    /// The data that the action would permanently delete. If there is any, the user must confirm the name.
     losses: Vec<String>,
     warnings: Vec<String>,
-    /// Where a group goes.
+    /// The group's new offsets.
     moves: Vec<ResetPartition>,
-    /// To be sent back with `execute`.
+    /// The fingerprint that the browser sends back with `execute`.
     basis: Option<String>,
 }
 
@@ -108,35 +113,38 @@ impl Outcome {
     }
 }
 
-async fn act<A: Action>(Acting(viewer): Acting, asked: Result<Json<Asked<A>>, JsonRejection>) -> Response {
-    match asked {
-        Ok(Json(asked)) => told(asked.run(&viewer).await),
+async fn act<A: Action>(
+    WriteAccess(viewer): WriteAccess,
+    request: Result<Json<ActionRequest<A>>, JsonRejection>,
+) -> Response {
+    match request {
+        Ok(Json(request)) => action_response(request.run(&viewer).await),
         Err(rejection) => super::refused(rejection.status(), &rejection.body_text()),
     }
 }
 
-async fn users(Looking(viewer): Looking) -> Response {
+async fn users(ReadAccess(viewer): ReadAccess) -> Response {
     let users = async { access::users(&client(&viewer)?).await }.await;
-    told(users.map(|users| json!({ "users": Vec::from_iter(users.into_iter().map(User::of)) })))
+    action_response(users.map(|users| json!({ "users": Vec::from_iter(users.into_iter().map(User::of)) })))
 }
 
-async fn acls(Looking(viewer): Looking) -> Response {
+async fn acls(ReadAccess(viewer): ReadAccess) -> Response {
     let rules = async { access::rules(&client(&viewer)?).await }.await;
-    told(rules.map(|rules| json!({ "rules": Vec::from_iter(rules.iter().map(access::document)) })))
+    action_response(rules.map(|rules| json!({ "rules": Vec::from_iter(rules.iter().map(access::document)) })))
 }
 
 fn client(viewer: &Viewer) -> Result<Client, CliError> {
     viewer.client()
 }
 
-/// Commands take many names and go on after a failure. An action has one name.
+/// Converts a command's failures to an error. Commands continue after one name fails, but an action has only one name.
 fn unless_failed<T>((done, failures): (T, Vec<CliError>)) -> Result<T, CliError> {
     CliError::combine(failures).map(|()| done)
 }
 
-/// An error loses its advice about flags, which a form does not have.
-fn told(result: Result<impl Serialize, CliError>) -> Response {
-    answer(result.map_err(|error| {
+/// Builds the response. Strips advice about command-line flags from an error, because a form has none.
+fn action_response(result: Result<impl Serialize, CliError>) -> Response {
+    respond(result.map_err(|error| {
         let text = error.to_string();
         error.with_message(Vec::from_iter(text.lines().filter(|line| !line.starts_with("  --"))).join("\n"))
     }))

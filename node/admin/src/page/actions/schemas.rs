@@ -1,6 +1,6 @@
 //! `highwater schema check`, `register` and `level` in the web UI.
 
-use super::{Action, Order, Outcome};
+use super::{Action, ActionOptions, Outcome};
 use crate::page::Viewer;
 use highwater_operations::CliError;
 use highwater_registry_client::draft::Draft;
@@ -10,10 +10,10 @@ use highwater_registry_client::verdict::Verdict;
 use highwater_registry_client::{Definition, Reference, Registry, RegistryError};
 use serde::Deserialize;
 
-/// What messages call the text of the form, where the commands name a file.
+/// The name of the submitted schema in messages, where the commands print a file name.
 const NAME: &str = "this schema";
 
-/// Another registry knows only the node's login, so it could neither authorize nor audit the person.
+/// Rejects an external registry: it sees only the node's login, so it could neither authorize nor audit the user.
 fn own_registry(viewer: &Viewer) -> Result<Registry, CliError> {
     if viewer.other_registry.is_some() {
         return Err(CliError::new(
@@ -34,12 +34,12 @@ pub(super) struct Register {
 }
 
 impl Action for Register {
-    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+    async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         let registry = own_registry(viewer)?;
         let Self { subject, kind, schema, references } = self;
         let definition = Definition { schema_type: Some(kind), schema, references, ..Definition::default() };
         let draft = Draft::new(NAME, &subject, definition, &[], &registry).await?;
-        if order.execute {
+        if options.execute {
             return Ok(Outcome::of(register(draft, false, &[], &registry).await?.sentence("")));
         }
         let verdict = Verdict::of_subject(&registry, &draft).await;
@@ -55,12 +55,12 @@ impl Action for Register {
 #[derive(Deserialize)]
 pub(super) struct SetLevel {
     subject: String,
-    /// `None` to inherit it.
+    /// `None` makes the subject inherit its level.
     level: Option<String>,
 }
 
 impl Action for SetLevel {
-    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+    async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         let registry = own_registry(viewer)?;
         let subject = &self.subject;
         if subject.is_empty() {
@@ -68,13 +68,13 @@ impl Action for SetLevel {
                 "name a subject; `highwater schema level --set` changes the whole registry",
             ));
         }
-        let wanted = self.level.as_deref().map(parse_level).transpose().map_err(CliError::usage)?;
+        let new_level = self.level.as_deref().map(parse_level).transpose().map_err(CliError::usage)?;
         let failed = |error: RegistryError| error.of_command(format!("the level of {subject}"));
-        if order.execute {
-            set_level(&registry, subject, wanted).await.map_err(failed)?;
+        if options.execute {
+            set_level(&registry, subject, new_level).await.map_err(failed)?;
         }
         // A user may be allowed to set a level, and not to read it.
-        let result = match (wanted, order.execute) {
+        let result = match (new_level, options.execute) {
             (Some(level), true) => format!("now has level {level}"),
             (Some(level), false) => format!("would have level {level}, whatever the registry's is"),
             (None, true) => "now inherits its level".to_owned(),

@@ -1,7 +1,7 @@
 //! `highwater topic create`, `alter`, `trim` and `delete` in the web UI.
 
-use super::{Action, Basis, Order, Outcome, client, told, unless_failed};
-use crate::page::{Looking, Named, Viewer};
+use super::{Action, ActionOptions, Outcome, Precondition, action_response, client, unless_failed};
+use crate::page::{Named, ReadAccess, Viewer};
 use axum::extract::Query;
 use axum::response::Response;
 use highwater_operations::CliError;
@@ -26,25 +26,25 @@ pub(super) struct Create {
 }
 
 impl Action for Create {
-    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
-        let wanted = NewTopics {
+    async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
+        let request = NewTopics {
             topics: vec![self.topic],
             partitions: self.partitions,
             replication_factor: self.replication_factor,
             configs: self.settings,
             if_not_exists: false,
-            dry_run: !order.execute,
+            dry_run: !options.execute,
         };
-        let created = unless_failed(create(&client(viewer)?, &wanted).await?)?;
-        Ok(Outcome::of(created.iter().map(|topic| topic.line(wanted.dry_run)).collect()))
+        let created = unless_failed(create(&client(viewer)?, &request).await?)?;
+        Ok(Outcome::of(created.iter().map(|topic| topic.line(request.dry_run)).collect()))
     }
 }
 
 /// All settings of a topic, each with what it would inherit.
-pub(super) async fn settings(Looking(viewer): Looking, Query(topic): Query<Named>) -> Response {
+pub(super) async fn settings(ReadAccess(viewer): ReadAccess, Query(topic): Query<Named>) -> Response {
     let settings = async { describe(&client(&viewer)?, &topic.name).await }.await;
     let row = |Setting { name, value, source, inherited, documentation }| json!({ "name": name, "value": value, "source": source, "inherited": inherited, "documentation": documentation });
-    told(settings.map(|all| json!({ "settings": Vec::from_iter(all.into_iter().map(row)) })))
+    action_response(settings.map(|all| json!({ "settings": Vec::from_iter(all.into_iter().map(row)) })))
 }
 
 #[derive(Deserialize)]
@@ -55,13 +55,13 @@ pub(super) struct Alter {
 }
 
 impl Action for Alter {
-    fn basis(&self) -> Option<Basis<'_>> {
-        Some(Basis::Topic(&self.topic))
+    fn basis(&self) -> Option<Precondition<'_>> {
+        Some(Precondition::Topic(&self.topic))
     }
 
-    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+    async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         let cluster = client(viewer)?;
-        // An ACL may deny reading the settings to somebody who may change them.
+        // ACLs may allow a user to change the settings but not to read them.
         let present = describe(&cluster, &self.topic).await.unwrap_or_default();
         let mut outcome = Outcome::default();
         let mut changes = Vec::new();
@@ -70,22 +70,22 @@ impl Action for Alter {
             let old = known.and_then(|setting| setting.value.as_deref());
             let new = value.as_deref().or_else(|| known?.inherited.as_deref());
             outcome.losses.extend(loss(name, old, new));
-            let verb = if order.execute { "now has" } else { "would have" };
+            let verb = if options.execute { "now has" } else { "would have" };
             outcome.text += &format!("topic {} {verb} {name}={}\n", self.topic, new.unwrap_or("(inherited)"));
             changes.push(value.as_ref().map_or_else(|| unset(name), |value| set(name, value)));
         }
         if !outcome.losses.is_empty() {
             outcome.losses.extend(state_in(viewer, &self.topic));
-            order.check_loss(&self.topic)?;
+            options.check_loss(&self.topic)?;
         }
-        alter_one(&cluster, (TOPIC, &self.topic), changes, !order.execute).await?;
+        alter_one(&cluster, (TOPIC, &self.topic), changes, !options.execute).await?;
         Ok(outcome)
     }
 }
 
-/// The records that the brokers may delete because a setting changes. Of an unknown value the worst is assumed.
+/// Describes the records that the brokers may delete after a setting changes. Assumes the worst for an unknown value.
 fn loss(name: &str, old: Option<&str>, new: Option<&str>) -> Option<String> {
-    // A negative limit is none.
+    // A negative value means unlimited.
     let limit =
         |text: Option<&str>| Some(u64::try_from(text?.trim().parse::<i64>().ok()?).unwrap_or(u64::MAX));
     let shrinks = limit(new).unwrap_or(0) < limit(old).unwrap_or(u64::MAX);
@@ -94,7 +94,7 @@ fn loss(name: &str, old: Option<&str>, new: Option<&str>) -> Option<String> {
         new.is_none_or(has_word) && !old.is_some_and(has_word)
     };
     let amount = new.unwrap_or("the inherited number of");
-    // A zero too few is hard to see in milliseconds.
+    // Use larger units, because a missing zero is easy to overlook in milliseconds.
     let age = match limit(new) {
         Some(ms @ ..1000) => format!("{ms} ms"),
         Some(ms) => duration(Some(ms as f64 / 1000.0)),
@@ -115,19 +115,19 @@ fn loss(name: &str, old: Option<&str>, new: Option<&str>) -> Option<String> {
 #[derive(Deserialize)]
 pub(super) struct AddPartitions {
     topic: String,
-    /// How many it has afterwards.
+    /// The new total number of partitions.
     partitions: i32,
 }
 
 impl Action for AddPartitions {
-    fn basis(&self) -> Option<Basis<'_>> {
-        Some(Basis::Topic(&self.topic))
+    fn basis(&self) -> Option<Precondition<'_>> {
+        Some(Precondition::Topic(&self.topic))
     }
 
-    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+    async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         let Self { topic, partitions } = self;
-        add_partitions(&client(viewer)?, &topic, partitions, !order.execute).await?;
-        let verb = if order.execute { "now has" } else { "would have" };
+        add_partitions(&client(viewer)?, &topic, partitions, !options.execute).await?;
+        let verb = if options.execute { "now has" } else { "would have" };
         let warning = "partitions cannot be removed again, and new records may go to another partition than older \
                        ones with the same key";
         Ok(Outcome {
@@ -143,14 +143,14 @@ pub(super) struct Empty {
 }
 
 impl Action for Empty {
-    fn basis(&self) -> Option<Basis<'_>> {
-        Some(Basis::Topic(&self.topic))
+    fn basis(&self) -> Option<Precondition<'_>> {
+        Some(Precondition::Topic(&self.topic))
     }
 
-    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
-        order.check_loss(&self.topic)?;
-        let trimmed = trim(&client(viewer)?, &whole(&self.topic), Before::End, order.execute).await?;
-        if order.execute {
+    async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
+        options.check_loss(&self.topic)?;
+        let trimmed = trim(&client(viewer)?, &whole(&self.topic), Before::End, options.execute).await?;
+        if options.execute {
             return Ok(Outcome::of(format!("deleted {}", trimmed.loss())));
         }
         let image = viewer.node()?.image();
@@ -170,22 +170,22 @@ pub(super) struct Delete {
 }
 
 impl Action for Delete {
-    fn basis(&self) -> Option<Basis<'_>> {
-        Some(Basis::Topic(&self.topic))
+    fn basis(&self) -> Option<Precondition<'_>> {
+        Some(Precondition::Topic(&self.topic))
     }
 
-    async fn run(self, viewer: &Viewer, order: &Order) -> Result<Outcome, CliError> {
+    async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         let topic = &self.topic;
-        order.check_loss(topic)?;
+        options.check_loss(topic)?;
         let cluster = client(viewer)?;
-        if order.execute {
+        if options.execute {
             unless_failed(delete(&cluster, std::slice::from_ref(topic), false).await?)?;
             return Ok(Outcome::of(format!("topic {topic} deleted")));
         }
         // A topic whose leaders are down can be deleted, too.
         let records = match Trim::plan(&cluster, &whole(topic), Before::End).await {
             Ok(plan) => all_records(&plan),
-            Err(why) => format!("all records of topic {topic}, which cannot be counted: {why}"),
+            Err(error) => format!("all records of topic {topic}, which cannot be counted: {error}"),
         };
         let mut losses = Vec::from_iter(state_in(viewer, topic));
         losses.extend([records, "its settings, and every group's offsets in it".to_owned()]);
@@ -193,9 +193,10 @@ impl Action for Delete {
     }
 }
 
-/// What the records of one of the cluster's own topics stand for.
+/// Describes the cluster state that an internal topic stores. Returns `None` for other topics.
 fn state_in(viewer: &Viewer, name: &str) -> Option<String> {
-    let is_internal = viewer.shows_topic(name) && viewer.node().ok()?.image().topic(name)?.is_internal();
+    let is_internal =
+        viewer.can_describe_topic(name) && viewer.node().ok()?.image().topic(name)?.is_internal();
     let state = match name {
         "__consumer_offsets" => "the offsets of all consumer groups in all topics",
         "__share_group_state" => "the progress of all share groups in all topics",

@@ -83,7 +83,7 @@ impl LiveRecords {
 }
 
 impl View for LiveRecords {
-    type Look = LiveUpdate;
+    type Update = LiveUpdate;
 
     async fn next(&mut self) -> Result<LiveUpdate, CliError> {
         loop {

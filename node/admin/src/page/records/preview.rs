@@ -55,7 +55,7 @@ pub(super) async fn with_transaction_states(reader: &RecordReader, records: Vec<
     previews
 }
 
-/// A record with the beginnings of its key and value, and how long they are.
+/// Returns a record's JSON with a truncated key and value, and their full lengths.
 pub(in crate::page) fn preview(record: &ConsumedRecord, decoded: &DecodedRecord) -> Value {
     #[derive(Serialize)]
     struct Preview<'a> {
@@ -66,8 +66,8 @@ pub(in crate::page) fn preview(record: &ConsumedRecord, decoded: &DecodedRecord)
     }
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let mut short = RecordJson::new(record);
-    short.key = short.key.map(beginning);
-    short.value = short.value.map(beginning);
+    short.key = short.key.map(truncate);
+    short.value = short.value.map(truncate);
     let preview =
         Preview { record: short, key_bytes: length(&record.key), value_bytes: length(&record.value) };
     let mut preview = serde_json::to_value(preview).unwrap_or_default();
@@ -75,8 +75,8 @@ pub(in crate::page) fn preview(record: &ConsumedRecord, decoded: &DecodedRecord)
     preview
 }
 
-/// Does not end within a character.
-fn beginning(bytes: &[u8]) -> &[u8] {
+/// Truncates `bytes` for a preview without splitting a UTF-8 character.
+fn truncate(bytes: &[u8]) -> &[u8] {
     if bytes.len() <= PREVIEW_BYTES_MAX {
         return bytes;
     }
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn a_preview_ends_between_characters() {
         let text = "a".repeat(PREVIEW_BYTES_MAX - 1) + "\u{20ac}\u{20ac}";
-        assert_eq!(beginning(text.as_bytes()), "a".repeat(PREVIEW_BYTES_MAX - 1).as_bytes());
+        assert_eq!(truncate(text.as_bytes()), "a".repeat(PREVIEW_BYTES_MAX - 1).as_bytes());
         let shown = preview(&record("k", &text, ("h", "v")), &DecodedRecord::default());
         assert_eq!(shown["value_bytes"], text.len());
         assert_eq!(shown["value"].as_str().map(str::len), Some(PREVIEW_BYTES_MAX - 1));

@@ -1,11 +1,11 @@
 //! All hits of a search as a file, with whole keys and values.
 
-use super::{Break, Running};
+use super::{AbortReason, Running};
 use highwater_records::export;
 use highwater_records::reader::ScanEvent;
 use serde::Deserialize;
 
-/// Decoded records can be much longer than those of one turn were.
+/// The buffer size that triggers a write. Decoded records can be much larger than the chunk that contained them.
 const CHUNK_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -24,17 +24,17 @@ impl Format {
     }
 }
 
-/// Missing records are an error. A proxy that speaks HTTP/1.0 hides that an answer breaks off, so the file says it, too: in a last
-/// line without an end.
-pub(super) async fn write(mut running: Running, format: Format) -> Result<(), Break> {
+/// Writes the export, and fails if records are missing. An HTTP/1.0 proxy hides an aborted response, so the file also
+/// reports the failure in an unterminated last line.
+pub(super) async fn write(mut running: Running, format: Format) -> Result<(), AbortReason> {
     let outcome = write_hits(&mut running, format).await;
-    if let Err(why @ (Break::Gap(_) | Break::Failed(_) | Break::Json(_))) = &outcome {
-        running.write(format!("The export is incomplete. {why}").into()).await?;
+    if let Err(reason @ (AbortReason::Gap(_) | AbortReason::Failed(_) | AbortReason::Json(_))) = &outcome {
+        running.write(format!("The export is incomplete. {reason}").into()).await?;
     }
     outcome
 }
 
-async fn write_hits(running: &mut Running, format: Format) -> Result<(), Break> {
+async fn write_hits(running: &mut Running, format: Format) -> Result<(), AbortReason> {
     let mut buffer = if format == Format::Csv { export::CSV_HEAD.into() } else { Vec::new() };
     loop {
         if !buffer.is_empty() {
@@ -42,7 +42,7 @@ async fn write_hits(running: &mut Running, format: Format) -> Result<(), Break> 
         }
         let chunk = match running.search.next().await? {
             Some(ScanEvent::Records(chunk)) => chunk,
-            Some(ScanEvent::Gap(gap)) => return Err(Break::Gap(gap.to_string())),
+            Some(ScanEvent::Gap(gap)) => return Err(AbortReason::Gap(gap.to_string())),
             None => break,
         };
         let states = running.reader.chunk_states(&chunk).await;
@@ -61,7 +61,9 @@ async fn write_hits(running: &mut Running, format: Format) -> Result<(), Break> 
         }
     }
     match running.search.selector.undecoded_note() {
-        Some(note) => Err(Break::Gap(format!("{note} `highwater consume --json` prints the other hits."))),
+        Some(note) => {
+            Err(AbortReason::Gap(format!("{note} `highwater consume --json` prints the other hits.")))
+        }
         None => Ok(()),
     }
 }

@@ -1,6 +1,6 @@
-//! The answer to a search: lines of JSON that tell how far it has come, and the hits to show.
+//! The response to a search: JSON lines with its progress and the hits to display.
 
-use super::{Break, Running};
+use super::{AbortReason, Running};
 use crate::page::records::previews;
 use highwater_client::ConsumedRecord;
 use highwater_records::reader::search::Progress;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 const LINE_INTERVAL: Duration = Duration::from_millis(400);
 
-/// A search's hits, and what its reader has yet to hear.
+/// A search's hits, and the next line for the client.
 pub(super) struct Listing {
     shortlist: Shortlist,
     line: Line,
@@ -27,9 +27,9 @@ struct Line {
     progress: Progress,
     /// Partition and offset of the hits to show, in their order.
     shown: Vec<(i32, i64)>,
-    /// Those of them that no earlier line has had.
+    /// The records of `shown` that the client has not received yet.
     records: Vec<Value>,
-    /// What was left out and why, as far as no earlier line has said it.
+    /// New messages about omitted records, with the reasons.
     notes: Vec<String>,
 }
 
@@ -37,9 +37,9 @@ struct Line {
 #[serde(rename_all = "lowercase")]
 enum State {
     Searching,
-    /// All records that were asked for were searched.
+    /// The search has covered the entire requested range.
     Complete,
-    /// It has ended, and the notes say what is missing.
+    /// The search has ended with omissions, which the notes describe.
     Incomplete,
 }
 
@@ -65,7 +65,7 @@ impl Listing {
     }
 
     /// Runs the search. Writes a line at the start, at regular intervals, and at the end.
-    pub(super) async fn write(mut self, mut running: Running) -> Result<(), Break> {
+    pub(super) async fn write(mut self, mut running: Running) -> Result<(), AbortReason> {
         let mut line_due = Instant::now();
         self.line.state = loop {
             if Instant::now() >= line_due {
@@ -89,7 +89,7 @@ impl Listing {
         self.write_line(&mut running).await
     }
 
-    async fn write_line(&mut self, running: &mut Running) -> Result<(), Break> {
+    async fn write_line(&mut self, running: &mut Running) -> Result<(), AbortReason> {
         let position = |record: &ConsumedRecord| (record.lane.partition.0, record.offset.0);
         let listed = self.shortlist.records();
         let added = listed.iter().copied().filter(|hit| !self.line.shown.contains(&position(hit))).collect();

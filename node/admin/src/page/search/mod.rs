@@ -1,4 +1,4 @@
-//! Searching a whole topic or a span of it, and exporting the hits. A search lasts as long as somebody reads its answer.
+//! Searches a topic or a range of it, and exports the hits. A search is cancelled when its client stops reading.
 
 mod export;
 mod hits;
@@ -6,7 +6,7 @@ mod thread;
 
 use super::records::{OpenQuery, RecordQuery};
 use super::viewer::Viewer;
-use super::{Looking, answer, live, schemas};
+use super::{ReadAccess, live, respond, schemas};
 use crate::Admin;
 use axum::body::Body;
 use axum::extract::Query;
@@ -29,7 +29,7 @@ use thread::SearchThread;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// A reader who pauses longer loses the search, so that others can have one.
+/// A search is aborted if its client does not read for this long, which frees its permit for others.
 const READER_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 const SEARCH_OPTIONS: ReaderOptions = ReaderOptions {
@@ -49,18 +49,18 @@ pub(super) fn routes() -> Router<Admin> {
         .layer(Extension(Arc::new(SearchThread::new())))
 }
 
-/// With a format, the answer is a file of all hits.
+/// If `export` is set, the response is a file with all hits.
 #[derive(Debug, Deserialize)]
-struct Wanted {
+struct ExportOptions {
     export: Option<export::Format>,
     /// Whether an export includes the records of aborted and open transactions.
     #[serde(default)]
     uncommitted: bool,
 }
 
-/// Why an answer breaks off.
+/// The reason why a response is aborted.
 #[derive(Debug, thiserror::Error)]
-enum Break {
+enum AbortReason {
     #[error("nobody reads the answer")]
     Unread,
     #[error("{0}")]
@@ -71,7 +71,7 @@ enum Break {
     Json(#[from] serde_json::Error),
 }
 
-/// A search as its answer sees it.
+/// A running search and the channel to its response body.
 struct Running {
     search: Search,
     reader: RecordReader,
@@ -80,44 +80,48 @@ struct Running {
 }
 
 impl Running {
-    async fn write(&mut self, bytes: Vec<u8>) -> Result<(), Break> {
+    #[expect(
+        clippy::needless_pass_by_ref_mut,
+        reason = "`Search` is not `Sync`, and this future must be `Send`"
+    )]
+    async fn write(&mut self, bytes: Vec<u8>) -> Result<(), AbortReason> {
         match timeout(READER_PAUSE_MAX, self.response.send(bytes.into())).await {
             Ok(Ok(())) => Ok(()),
-            _ => Err(Break::Unread),
+            _ => Err(AbortReason::Unread),
         }
     }
 }
 
 async fn search(
-    Looking(viewer): Looking,
+    ReadAccess(viewer): ReadAccess,
     Extension(thread): Extension<Arc<SearchThread>>,
-    Query(wanted): Query<Wanted>,
-    asked: Result<Query<RecordQuery>, QueryRejection>,
+    Query(options): Query<ExportOptions>,
+    query: Result<Query<RecordQuery>, QueryRejection>,
 ) -> Response {
-    let prepared = async { prepare(&viewer, RecordQuery::extract(asked)?, &wanted).await };
+    let prepared = async { prepare(&viewer, RecordQuery::extract(query)?, &options).await };
     let (job, response) = match prepared.await {
         Ok(prepared) => prepared,
-        Err(why) => return live::failed(StatusCode::BAD_REQUEST, &why),
+        Err(error) => return live::failed(StatusCode::BAD_REQUEST, &error),
     };
-    if let Err(why) = thread.start(job).await {
-        return live::refused(StatusCode::SERVICE_UNAVAILABLE, &why.to_string());
+    if let Err(error) = thread.start(job).await {
+        return live::refused(StatusCode::SERVICE_UNAVAILABLE, &error.to_string());
     }
     live::unbuffered(response)
 }
 
-/// The work for the searches' thread, and the answer that it writes.
+/// Returns the job for the search thread, and the response that the job writes.
 async fn prepare(
     viewer: &Viewer,
-    asked: RecordQuery,
-    wanted: &Wanted,
+    query: RecordQuery,
+    options: &ExportOptions,
 ) -> Result<(thread::Job, Response), CliError> {
-    let export = wanted.export;
-    let isolation = if export.is_some() && !wanted.uncommitted {
+    let export = options.export;
+    let isolation = if export.is_some() && !options.uncommitted {
         Isolation::ReadCommitted
     } else {
         Isolation::ReadUncommitted
     };
-    let open = asked.open(viewer, ReaderOptions { isolation, ..SEARCH_OPTIONS }).await?;
+    let open = query.open(viewer, ReaderOptions { isolation, ..SEARCH_OPTIONS }).await?;
     let range = open.resolve_all().await?;
     let order = if export.is_some() { Order::OldestFirst } else { open.order() };
     let OpenQuery { reader, decoder, selector, offline, .. } = open;
@@ -125,14 +129,14 @@ async fn prepare(
         return Err(CliError::new(message));
     }
     let held_offsets = offset_count(&range.unstable);
-    let listing = hits::Listing::new(order, asked.limit(), range.notes, offline);
+    let listing = hits::Listing::new(order, query.limit(), range.notes, offline);
     // A connection belongs to the thread that first uses it, so new ones keep the records off the admin port's thread.
     let reader = reader.with_client(viewer.new_client()?);
     let (sender, written) = mpsc::channel(1);
     let (complete, is_complete) = oneshot::channel();
     let search = Search::new(reader.clone(), &range.offsets, order, selector);
     let running = Running { search, reader, decoder, response: sender.clone() };
-    let answering = async move {
+    let responding = async move {
         match export {
             Some(format) => export::write(running, format).await,
             None => listing.write(running).await,
@@ -142,9 +146,9 @@ async fn prepare(
         tokio::select! {
             biased;
             () = sender.closed() => {}
-            outcome = answering => match outcome {
+            outcome = responding => match outcome {
                 Ok(()) => _ = complete.send(()),
-                Err(why) => tracing::info!(topic = asked.topic, %why, "a search or an export of the web UI has broken off"),
+                Err(error) => tracing::info!(topic = query.topic, why = %error, "a search or an export of the web UI has broken off"),
             },
         }
     };
@@ -157,14 +161,14 @@ async fn prepare(
     Ok((Box::pin(job), response))
 }
 
-/// An answer that is not complete breaks off, so that nobody takes a part of an export for the whole.
+/// Ends an incomplete body with an error, so that a client cannot mistake a partial export for a complete one.
 fn body(written: mpsc::Receiver<Bytes>, is_complete: oneshot::Receiver<()>) -> Body {
     Body::from_stream(stream::unfold(Some((written, is_complete)), |state| async move {
         let (mut written, is_complete) = state?;
         match written.recv().await {
             Some(bytes) => Some((Ok(bytes), Some((written, is_complete)))),
             None => {
-                // The connection sends what it holds while it waits, and would drop it at an error.
+                // Yield so that the connection flushes its buffer, which it would discard on an error.
                 tokio::task::yield_now().await;
                 is_complete.await.err().map(|error| (Err(error), None))
             }
@@ -172,6 +176,6 @@ fn body(written: mpsc::Receiver<Bytes>, is_complete: oneshot::Receiver<()>) -> B
     }))
 }
 
-async fn subject_of(Looking(viewer): Looking, Query(named): Query<schemas::NamedSchema>) -> Response {
-    answer(schemas::subject_of(&viewer, &named).await)
+async fn subject_of(ReadAccess(viewer): ReadAccess, Query(named): Query<schemas::NamedSchema>) -> Response {
+    respond(schemas::subject_of(&viewer, &named).await)
 }

@@ -1,5 +1,5 @@
-//! The one thread on which all searches of a node take turns. So they use one core at most, and hold up neither the admin port
-//! nor the broker.
+//! The thread that runs all searches of a node. Searches therefore use at most one core, and block neither the admin
+//! port nor the broker.
 
 use highwater_core::sync::Mutex;
 use highwater_net_tcp::contain_task;
@@ -11,13 +11,13 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 const SEARCHES_MAX: usize = 4;
-/// A search that was just stopped frees its place in a moment.
-const PLACE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long to wait for a permit. A cancelled search needs a moment to release its own.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NotStarted {
+pub(super) enum StartError {
     #[error(
         "this node already runs {SEARCHES_MAX} searches or exports: stop one, try again later, or use `highwater consume`"
     )]
@@ -30,18 +30,18 @@ pub(super) enum NotStarted {
 
 /// The thread begins with the first search, and ends when this is dropped.
 pub(super) struct SearchThread {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     jobs: Mutex<Option<mpsc::UnboundedSender<Job>>>,
 }
 
 impl SearchThread {
     pub(super) fn new() -> Self {
-        Self { places: Arc::new(Semaphore::new(SEARCHES_MAX)), jobs: Mutex::new(None) }
+        Self { permits: Arc::new(Semaphore::new(SEARCHES_MAX)), jobs: Mutex::new(None) }
     }
 
-    pub(super) async fn start(&self, job: Job) -> Result<(), NotStarted> {
-        let Ok(Ok(place)) = timeout(PLACE_WAIT_MAX, self.places.clone().acquire_owned()).await else {
-            return Err(NotStarted::Busy);
+    pub(super) async fn start(&self, job: Job) -> Result<(), StartError> {
+        let Ok(Ok(permit)) = timeout(PERMIT_TIMEOUT, self.permits.clone().acquire_owned()).await else {
+            return Err(StartError::Busy);
         };
         let mut known = self.jobs.lock();
         let jobs = match known.take() {
@@ -50,9 +50,9 @@ impl SearchThread {
         };
         let sent = known.insert(jobs).send(Box::pin(async move {
             job.await;
-            drop(place);
+            drop(permit);
         }));
-        sent.map_err(|_| NotStarted::Ended)
+        sent.map_err(|_| StartError::Ended)
     }
 }
 
