@@ -1,4 +1,4 @@
-//! The client with which commands and the page ask the cluster.
+//! The client through which the commands and the web UI send requests to the cluster.
 
 use highwater_client::{ClientError, Cluster, Dial, Login, Topic};
 use highwater_protocol::ErrorCode;
@@ -8,21 +8,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
-/// The cluster that a command talks to, or a node.
+/// The cluster client of a command or of a node.
 pub type Client = Cluster<Route>;
 
-/// How long a topic may be unknown: one that was just made is known to the broker that said so, and to the others in a
-/// moment.
+/// How long to retry an unknown topic. The metadata of a new topic takes a moment to reach all brokers.
 const UNKNOWN_MAX: Duration = Duration::from_secs(1);
 const UNKNOWN_BACKOFF: Duration = Duration::from_millis(50);
 
-/// A topic that somebody has typed. [`Cluster::topic`] would wait long for a misspelt one.
+/// Looks up a topic name from user input. Unlike [`Cluster::topic`], this fails quickly if the name is misspelt.
 pub async fn named_topic(cluster: &Client, name: &str) -> Result<Arc<Topic>, ClientError> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     while let Err(unknown @ ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) =
         cluster.refresh(Some(&[name])).await
     {
-        if begun.elapsed() >= UNKNOWN_MAX {
+        if started_at.elapsed() >= UNKNOWN_MAX {
             return Err(unknown);
         }
         tokio::time::sleep(UNKNOWN_BACKOFF).await;
@@ -33,13 +32,13 @@ pub async fn named_topic(cluster: &Client, name: &str) -> Result<Arc<Topic>, Cli
 /// How a broker is reached.
 #[derive(Clone, Debug)]
 pub enum Route {
-    /// Where it tells clients that it is.
+    /// Through its advertised client address.
     Told(SecureDial),
-    /// As nodes reach each other.
+    /// Through the route that nodes use between each other.
     Inner(Arc<dyn InnerRoute>),
 }
 
-/// The dial of a node's own client. It is known only by this trait, because its type would bring the whole broker along.
+/// The dialer of a node's internal client. The trait avoids a dependency on the whole broker.
 pub trait InnerRoute: fmt::Debug + Send + Sync {
     /// As [`Dial::dial`].
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a>;

@@ -1,4 +1,4 @@
-//! What a command tells when it fails.
+//! The errors that commands report.
 
 use crate::client::Client;
 use highwater_client::{ClientError, SendError};
@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an error waits for the names of the topics.
+/// The timeout for listing topics in order to suggest a similar name.
 const NAMES_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The error of a command or of a request to the web UI. Its kind determines the exit code and the HTTP status.
@@ -23,7 +23,7 @@ pub struct CliError {
     message: String,
     kind: ErrorKind,
     source: Option<Arc<dyn Error + Send + Sync>>,
-    is_told: bool,
+    is_reported: bool,
     /// The topic that was not found, if that is the failure.
     missing_topic: Option<String>,
 }
@@ -57,7 +57,7 @@ impl ErrorKind {
 
 impl CliError {
     pub fn with_kind(kind: ErrorKind, message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), kind, source: None, is_told: false, missing_topic: None }
+        Self { message: message.to_string(), kind, source: None, is_reported: false, missing_topic: None }
     }
 
     /// Creates an error of the kind [`ErrorKind::Failure`].
@@ -128,13 +128,13 @@ impl CliError {
     }
 
     /// A broker refused something with a code and perhaps a message.
-    pub fn refused(what: impl fmt::Display, code: ErrorCode, message: Option<String>) -> Self {
-        Self::call(what, &ClientError::Kafka(code, message))
+    pub fn refused(context: impl fmt::Display, code: ErrorCode, message: Option<String>) -> Self {
+        Self::call(context, &ClientError::Kafka(code, message))
     }
 
     /// As [`CliError::refused`], if the code is an error.
-    pub fn unless_ok(what: &str, code: ErrorCode, message: Option<String>) -> Result<(), Self> {
-        if code.is_error() { Err(Self::refused(what, code, message)) } else { Ok(()) }
+    pub fn unless_ok(context: &str, code: ErrorCode, message: Option<String>) -> Result<(), Self> {
+        if code.is_error() { Err(Self::refused(context, code, message)) } else { Ok(()) }
     }
 
     /// The cluster has no topic of this name.
@@ -152,7 +152,7 @@ impl CliError {
         }
     }
 
-    /// Marks an error that says in its own words that the cluster lacks this topic.
+    /// Marks this error as caused by a missing topic, without changing its message.
     #[must_use]
     pub fn missing_topic(self, name: &str) -> Self {
         Self { kind: ErrorKind::NotFound, missing_topic: Some(name.to_owned()), ..self }
@@ -170,37 +170,37 @@ impl CliError {
     /// Suggests in the second line the known name that is nearest to a misspelt one, if any is near.
     #[must_use]
     pub fn suggesting<'a>(mut self, name: &str, known: impl Iterator<Item = &'a str>) -> Self {
-        if let Some(meant) = nearest(name, known.filter(|known| *known != name)) {
+        if let Some(suggestion) = nearest(name, known.filter(|known| *known != name)) {
             let at = self.message.find('\n').unwrap_or(self.message.len());
-            self.message.insert_str(at, &format!("\n  did you mean {meant}?"));
+            self.message.insert_str(at, &format!("\n  did you mean {suggestion}?"));
         }
         self
     }
 
-    /// What was tried, in front of the message.
+    /// Prefixes the message with the operation that failed.
     #[must_use]
-    pub fn context(mut self, what: impl fmt::Display) -> Self {
-        self.message = format!("{what}: {}", self.message);
+    pub fn context(mut self, context: impl fmt::Display) -> Self {
+        self.message = format!("{context}: {}", self.message);
         self
     }
 
-    /// The same error, which the user has been told of already.
+    /// Marks this error as already reported to the user.
     #[must_use]
     pub fn told(self) -> Self {
-        Self { is_told: true, ..self }
+        Self { is_reported: true, ..self }
     }
 
-    /// Whether nobody reads standard output any more.
+    /// Whether the reader of standard output has closed it.
     pub fn is_unread(&self) -> bool {
         self.kind == ErrorKind::OutputClosed
     }
 
-    /// Whether there is nothing to tell.
+    /// Whether the command should exit without printing this error.
     pub fn is_quiet(&self) -> bool {
-        self.is_told || self.is_unread()
+        self.is_reported || self.is_unread()
     }
 
-    /// How the process ends.
+    /// The exit code of the process.
     pub fn exit_code(&self) -> ExitCode {
         match self.kind {
             ErrorKind::Failure | ErrorKind::NotFound | ErrorKind::Denied => ExitCode::FAILURE,
@@ -211,7 +211,7 @@ impl CliError {
 }
 
 impl From<io::Error> for CliError {
-    /// Of standard output; files are told of by name.
+    /// Only for errors of standard output. Errors of files must include the file name.
     fn from(error: io::Error) -> Self {
         let kind = if error.kind() == io::ErrorKind::BrokenPipe {
             ErrorKind::OutputClosed
@@ -222,7 +222,7 @@ impl From<io::Error> for CliError {
     }
 }
 
-/// A client's error, with the name of a broker's code before its message.
+/// Formats a client error. A broker's message is followed by the name of its error code.
 pub fn error_text(error: &ClientError) -> String {
     match error {
         ClientError::Kafka(code, Some(message)) if !message.is_empty() => {
@@ -243,7 +243,7 @@ pub fn error_text(error: &ClientError) -> String {
     }
 }
 
-/// What the user can do about it, where that is not plain.
+/// Returns a remedy for the user, or an empty string if the error needs none.
 pub fn advice(error: &ClientError) -> &'static str {
     match error {
         ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _) => {
@@ -291,7 +291,7 @@ pub fn send_error_text(error: &SendError) -> String {
                 },
                 FailureCause::Abandoned => "a record before it was lost".to_owned(),
             };
-            // Whoever sends it again must know.
+            // Warn the user, because a retry could duplicate the record.
             if error.may_be_appended { format!("{why}; it may have been stored all the same") } else { why }
         }
     }

@@ -12,12 +12,12 @@ use highwater_protocol::messages::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
 };
 
-/// Behind the last record that consumers may see.
+/// Requests the offset after the last record that consumers may read.
 pub const LATEST: Timestamp = Timestamp(-1);
-/// The first record there is.
+/// Requests the log start offset.
 pub const EARLIEST: Timestamp = Timestamp(-2);
 
-/// A partition by its topic's name.
+/// A topic name and a partition index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 pub struct Place {
     /// The topic's name.
@@ -50,12 +50,12 @@ impl std::fmt::Display for Place {
     }
 }
 
-/// A topic, or some of its partitions, as people name them: `orders`, or `orders:0,2`.
+/// A topic, or some of its partitions, in command-line syntax: `orders`, or `orders:0,2`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scope {
     /// The topic's name.
     pub topic: String,
-    /// All of them if there are none here.
+    /// The selected partitions. An empty list selects all.
     pub partitions: Vec<i32>,
 }
 
@@ -73,8 +73,8 @@ impl Scope {
     }
 }
 
-/// The offset in each partition of the first record at or after `timestamp`, or of [`LATEST`] or [`EARLIEST`]. A
-/// partition without so young a record is not in the answer.
+/// Returns each partition's first offset at or after `timestamp`, which may also be [`LATEST`] or [`EARLIEST`]. Omits
+/// partitions that have no such record.
 pub async fn list(
     cluster: &Client,
     places: &[Place],
@@ -103,7 +103,7 @@ pub async fn list_readable(
         Ok(found) => return Ok(found),
         Err(error) => error,
     };
-    // Waiting for a leader ends as a time-out, which would blame a broker that is well.
+    // A missing leader surfaces as a timeout, whose message would blame a healthy broker.
     Err(match leaderless(cluster, places).await {
         Some(place) => CliError::new(format!(
             "offsets cannot be listed: {place} has no leader\n  `highwater cluster nodes` shows which nodes are down"
@@ -112,13 +112,13 @@ pub async fn list_readable(
     })
 }
 
-/// The first of these partitions that nobody leads, if the cluster tells that soon.
+/// Returns the first of these partitions that has no leader, or `None` if the metadata does not arrive quickly.
 async fn leaderless(cluster: &Client, places: &[Place]) -> Option<Place> {
-    const ANSWER_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+    const RESPONSE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
     let names: SortedSet<&str> = places.iter().map(|place| place.topic.as_str()).collect();
     let names = Vec::from_iter(names);
-    let answer = tokio::time::timeout(ANSWER_MAX, cluster.refresh(Some(&names))).await.ok()?.ok()?;
-    answer.topics.iter().find_map(|topic| {
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, cluster.refresh(Some(&names))).await.ok()?.ok()?;
+    response.topics.iter().find_map(|topic| {
         let name = topic.name.as_deref()?;
         let offline = topic.partitions.iter().filter(|partition| partition.leader_id < 0);
         offline
@@ -134,34 +134,38 @@ async fn list_once(
     isolation: Isolation,
 ) -> Result<SortedMap<Place, i64>, ClientError> {
     let places = places.iter().map(|place| (place, NO_AGE));
-    let answers = ask(cluster, places, timestamp, isolation, NO_GROUP).await?;
-    Ok(answers.into_iter().map(|(place, answer)| (place, answer.offset)).filter(|(_, at)| *at >= 0).collect())
+    let responses = query_leaders(cluster, places, timestamp, isolation, NO_GROUP).await?;
+    Ok(responses
+        .into_iter()
+        .map(|(place, response)| (place, response.offset))
+        .filter(|(_, at)| *at >= 0)
+        .collect())
 }
 
-/// What the leader of each partition tells of the record at an offset, and of what a share group does there.
+/// Queries each partition's leader for the age of the record at an offset, and for the stats of `share_group`.
 pub async fn looks(
     cluster: &Client,
     offsets: &SortedMap<Place, i64>,
     share_group: &str,
 ) -> Result<Vec<(Place, ListOffsetsPartitionResponse)>, CliError> {
-    let asked = cluster.retry(|| async {
+    let query = cluster.retry(|| async {
         let places = offsets.iter().map(|(place, offset)| (place, *offset));
-        let answers = ask(cluster, places, LATEST, Isolation::ReadUncommitted, share_group).await;
-        if answers.is_err() {
+        let responses = query_leaders(cluster, places, LATEST, Isolation::ReadUncommitted, share_group).await;
+        if responses.is_err() {
             offsets.keys().for_each(|place| cluster.forget(&place.topic));
         }
-        answers
+        responses
     });
-    asked.await.map_err(|error| CliError::call("offsets cannot be listed", &error))
+    query.await.map_err(|error| CliError::call("offsets cannot be listed", &error))
 }
 
-/// Nobody wants to know how old a record is.
+/// The `age_at` value that requests no record age.
 const NO_AGE: i64 = -1;
-/// Nobody wants to know what a share group does.
+/// The `share_group` value that requests no share group stats.
 pub const NO_GROUP: &str = "";
 
-/// Asks each leader once. With each partition stands an offset whose record's age is wanted, or [`NO_AGE`].
-async fn ask(
+/// Sends one request to each leader. Each partition comes with the offset whose record age to query, or [`NO_AGE`].
+async fn query_leaders(
     cluster: &Client,
     places: impl Iterator<Item = (&Place, i64)>,
     timestamp: Timestamp,
@@ -179,7 +183,7 @@ async fn ask(
             age_at,
         });
     }
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for (leader, topics) in by_leader {
         let topic = |(name, partitions): (&str, _)| ListOffsetsTopic { name: name.to_owned(), partitions };
         let request = ListOffsetsRequest {
@@ -193,18 +197,18 @@ async fn ask(
             for partition in topic.partitions {
                 match partition.error_code {
                     ErrorCode::None => {
-                        answers.push((Place::new(&topic.name, partition.partition_index), partition));
+                        responses.push((Place::new(&topic.name, partition.partition_index), partition));
                     }
                     code => return Err(ClientError::kafka(code)),
                 }
             }
         }
     }
-    Ok(answers)
+    Ok(responses)
 }
 
-/// The ends of the partitions that are still there: a group remembers deleted topics for a while. `None` for those without a
-/// leader, whom nobody can ask.
+/// Returns the end offset of each partition, or `None` if it has no leader. Omits deleted topics, whose offsets a group
+/// retains for a while.
 pub async fn ends(
     cluster: &Client,
     places: &SortedSet<&Place>,
@@ -214,19 +218,19 @@ pub async fn ends(
         return Ok(SortedMap::new());
     }
     let topics = match cluster.refresh(Some(&Vec::from_iter(names))).await {
-        Ok(answer) => answer.topics,
-        // The only one.
+        Ok(response) => response.topics,
+        // The only requested topic has been deleted.
         Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) => Vec::new(),
         Err(error) => return Err(CliError::call("topics cannot be listed", &error)),
     };
-    let there = (topics.iter())
+    let existing = (topics.iter())
         .filter_map(|topic| Some((topic.name.as_deref()?, &topic.partitions)))
         .flat_map(|(name, partitions)| {
             let place = move |index| Place::new(name, index);
             partitions.iter().map(move |at| (place(at.partition_index), at.leader_id >= 0))
         })
         .filter(|(place, _)| places.contains(place));
-    let (led, leaderless): (Vec<_>, Vec<_>) = there.partition(|(_, is_led)| *is_led);
+    let (led, leaderless): (Vec<_>, Vec<_>) = existing.partition(|(_, is_led)| *is_led);
     let led: Vec<Place> = led.into_iter().map(|(place, _)| place).collect();
     let ends = list(cluster, &led, LATEST).await?;
     let known = ends.into_iter().map(|(place, end)| (place, Some(end)));

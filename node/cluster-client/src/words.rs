@@ -1,8 +1,8 @@
-//! Small pieces of text for people.
+//! Helpers that format messages for users.
 
 use std::io::{self, Write};
 
-/// Text that does on a terminal what text does: names and messages may come from anybody.
+/// Escapes control characters, so that untrusted names and messages are safe to print on a terminal.
 pub fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for c in text.chars() {
@@ -15,9 +15,9 @@ pub fn plain(text: &str) -> String {
     plain
 }
 
-/// Tells on standard error what is no result.
+/// Prints a diagnostic message to standard error.
 pub fn note(text: impl std::fmt::Display) {
-    // Nobody reads it: no reason to stop.
+    // A closed standard error must not stop the command.
     let _ = writeln!(io::stderr(), "highwater: {}", plain(&text.to_string()));
 }
 
@@ -40,12 +40,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_is_told_nothing_but_text() {
+    fn control_characters_are_escaped() {
         assert_eq!(plain("gr\u{fc}n\t\x1b[31mred\x07\n"), "gr\u{fc}n\t\\u{1b}[31mred\\u{7}\n");
     }
 
     #[test]
-    fn counts_read_well() {
+    fn counts_are_pluralized() {
         assert_eq!(count(1, "record", "records"), "1 record");
         assert_eq!(count(0, "record", "records"), "0 records");
     }

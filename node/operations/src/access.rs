@@ -26,13 +26,13 @@ impl User {
 
 /// The users of SCRAM, each with the hashes that it has a password for.
 pub async fn users(cluster: &Client) -> Result<SortedMap<String, Vec<Hash>>, CliError> {
-    const WHAT: &str = "users cannot be listed";
-    let answer = cluster
+    const CONTEXT: &str = "users cannot be listed";
+    let response = cluster
         .send_to_controller(&DescribeUserScramCredentialsRequest { users: None })
         .await
-        .map_err(|error| CliError::call(WHAT, &error))?;
-    CliError::unless_ok(WHAT, answer.error_code, answer.error_message)?;
-    Ok(answer
+        .map_err(|error| CliError::call(CONTEXT, &error))?;
+    CliError::unless_ok(CONTEXT, response.error_code, response.error_message)?;
+    Ok(response
         .results
         .into_iter()
         .map(|of| {
@@ -41,15 +41,15 @@ pub async fn users(cluster: &Client) -> Result<SortedMap<String, Vec<Hash>>, Cli
         .collect())
 }
 
-/// All rules. The controller has those of the last command already.
+/// Lists all ACLs. Queries the controller, because it already has the changes of the previous command.
 pub async fn rules(cluster: &Client) -> Result<Vec<Acl>, CliError> {
-    const WHAT: &str = "rules cannot be listed";
-    let answer = cluster
+    const CONTEXT: &str = "rules cannot be listed";
+    let response = cluster
         .send_to_controller(&AclFilter::describe_all())
         .await
-        .map_err(|error| CliError::call(WHAT, &error))?;
-    CliError::unless_ok(WHAT, answer.error_code, answer.error_message)?;
-    let described = answer.resources.into_iter().flat_map(|resource| {
+        .map_err(|error| CliError::call(CONTEXT, &error))?;
+    CliError::unless_ok(CONTEXT, response.error_code, response.error_message)?;
+    let described = response.resources.into_iter().flat_map(|resource| {
         resource.acls.into_iter().map(move |acl| AclCreation {
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
@@ -60,7 +60,9 @@ pub async fn rules(cluster: &Client) -> Result<Vec<Acl>, CliError> {
             permission_type: acl.permission_type,
         })
     });
-    described.map(|acl| Acl::from_creation(acl).map_err(|why| CliError::new(why).context(WHAT))).collect()
+    described
+        .map(|acl| Acl::from_creation(acl).map_err(|reason| CliError::new(reason).context(CONTEXT)))
+        .collect()
 }
 
 /// A rule as JSON.

@@ -38,16 +38,18 @@ pub const fn resource(
     IncrementalAlterConfigsRequestResource { resource_type, resource_name, configs }
 }
 
-/// Has the controller change them. Returns its answer for each resource; `what` fails if there is none.
+/// Sends the changes to the controller, and returns its response for each resource. `context` prefixes the error if the
+/// request fails.
 pub async fn alter(
     client: &Client,
-    what: &str,
+    context: &str,
     resources: Vec<IncrementalAlterConfigsRequestResource>,
     validate_only: bool,
 ) -> Result<Vec<AlterConfigsResourceResponse>, CliError> {
     let request = IncrementalAlterConfigsRequest { resources, validate_only };
-    let answer = client.send_to_controller(&request).await.map_err(|error| CliError::call(what, &error))?;
-    Ok(answer.responses)
+    let response =
+        client.send_to_controller(&request).await.map_err(|error| CliError::call(context, &error))?;
+    Ok(response.responses)
 }
 
 /// Sets and unsets settings of one topic or group.
@@ -58,22 +60,22 @@ pub async fn alter_one(
     validate_only: bool,
 ) -> Result<(), CliError> {
     let kind = if resource_type == GROUP { "group" } else { "topic" };
-    let what = format!("{kind} {name} was not altered");
+    let context = format!("{kind} {name} was not altered");
     let resource = resource(resource_type, name.to_owned(), changes);
-    let answers = alter(client, &what, vec![resource], validate_only).await?;
-    match answers.into_iter().find(|answer| answer.error_code.is_error()) {
+    let responses = alter(client, &context, vec![resource], validate_only).await?;
+    match responses.into_iter().find(|response| response.error_code.is_error()) {
         Some(refused) if refused.error_code == ErrorCode::UnknownTopicOrPartition => {
             Err(CliError::no_topic(name))
         }
         Some(refused) => {
-            let error = CliError::refused(what, refused.error_code, refused.error_message);
+            let error = CliError::refused(context, refused.error_code, refused.error_message);
             Err(error.with_suffix(advice(kind, refused.error_code)))
         }
         None => Ok(()),
     }
 }
 
-/// Where to read what settings there are, if one of them was refused.
+/// Returns a hint on how to list the valid settings, if `code` reports an invalid one.
 pub fn advice(kind: &str, code: ErrorCode) -> String {
     match code {
         ErrorCode::InvalidConfig => format!("\n  `highwater config explain --{kind}s` shows what there is"),

@@ -13,10 +13,10 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// How long a broker may take to answer. One that does not hides no other's answer.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// The timeout for each broker, so that an unresponsive one does not block the results of the others.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the store is to a partition.
+/// How a partition uses the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum StoreUse {
@@ -31,7 +31,7 @@ pub enum StoreUse {
 /// What a partition has on its leader's disk and in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Tiers {
-    /// What the store is to it.
+    /// How the partition uses the object store.
     #[serde(rename = "use")]
     pub store_use: StoreUse,
     /// The first offset on the disk.
@@ -40,7 +40,7 @@ pub struct Tiers {
     pub local_bytes: u64,
     /// The first offset in the store; `None` if it has no records.
     pub store_start_offset: Option<i64>,
-    /// The offset behind the last one in the store.
+    /// The offset after the last one in the store.
     pub store_end_offset: Option<i64>,
     /// The size of the batches in the store.
     pub store_bytes: u64,
@@ -51,31 +51,31 @@ pub struct Tiers {
 }
 
 impl Tiers {
-    /// Reads a broker's answer, which has one element if the partition uses the store.
-    pub fn of(told: &[PartitionTiers]) -> Option<Self> {
-        let told = told.first()?;
-        let known = |figure: i64| (figure >= 0).then_some(figure);
+    /// Converts a broker's response, which has one element if the partition uses the store.
+    pub fn of(reported: &[PartitionTiers]) -> Option<Self> {
+        let reported = reported.first()?;
+        let known = |value: i64| (value >= 0).then_some(value);
         let size = |bytes: i64| u64::try_from(bytes).unwrap_or(0);
         Some(Self {
-            store_use: match told.kind {
+            store_use: match reported.kind {
                 0 => StoreUse::Tiering,
                 1 => StoreUse::Backup,
                 2 => StoreUse::Restoring,
                 _ => return None,
             },
-            local_start_offset: told.local_start,
-            local_bytes: size(told.local_bytes),
-            store_start_offset: known(told.store_start),
-            store_end_offset: known(told.store_end),
-            store_bytes: size(told.store_bytes),
-            upload_lag_bytes: size(told.lag_bytes),
-            upload_lag_seconds: known(told.lag_ms).map(|ms| ms as f64 / 1000.0),
+            local_start_offset: reported.local_start,
+            local_bytes: size(reported.local_bytes),
+            store_start_offset: known(reported.store_start),
+            store_end_offset: known(reported.store_end),
+            store_bytes: size(reported.store_bytes),
+            upload_lag_bytes: size(reported.lag_bytes),
+            upload_lag_seconds: known(reported.lag_ms).map(|ms| ms as f64 / 1000.0),
         })
     }
 }
 
-/// Asks the leaders of a topic's partitions, all at once. The answer lacks partitions that do not use the store, and those whose
-/// leaders do not tell: Kafka's, older ones and stopped ones.
+/// Queries the leaders of a topic's partitions concurrently. Omits partitions that do not use the store, and those
+/// whose leader runs Kafka, runs an older release, or is down.
 pub async fn of_topic(
     cluster: &Client,
     topic: &str,
@@ -89,31 +89,32 @@ pub async fn of_topic(
             ..Default::default()
         });
     }
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for (leader, partitions) in by_leader {
         let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions }];
         let request =
             ListOffsetsRequest { replica_id: -1, topics, include_tiers: true, ..Default::default() };
         let cluster = cluster.clone();
-        asked.spawn(async move {
-            timeout(ANSWER_MAX, cluster.send_to(BrokerId(leader), &request)).await.ok()?.ok()
+        requests.spawn(async move {
+            timeout(RESPONSE_TIMEOUT, cluster.send_to(BrokerId(leader), &request)).await.ok()?.ok()
         });
     }
-    let answers = asked.join_all().await.into_iter().flatten();
-    let partitions = answers.flat_map(|answer| answer.topics).flat_map(|topic| topic.partitions);
-    partitions.filter_map(|told| Some((told.partition_index, Tiers::of(&told.tiers)?))).collect()
+    let responses = requests.join_all().await.into_iter().flatten();
+    let partitions = responses.flat_map(|response| response.topics).flat_map(|topic| topic.partitions);
+    partitions.filter_map(|reported| Some((reported.partition_index, Tiers::of(&reported.tiers)?))).collect()
 }
 
-/// What each of these brokers says of itself, such as why it cannot use the store. One that does not answer is left out.
+/// Queries each broker's activity, which includes object store errors. Omits brokers that do not respond.
 pub async fn activities(cluster: &Client, brokers: &[i32]) -> SortedMap<i32, BrokerActivity> {
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for id in brokers.iter().copied() {
         let cluster = cluster.clone();
-        asked.spawn(async move {
+        requests.spawn(async move {
             let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_activity: true };
-            let answer = timeout(ANSWER_MAX, cluster.send_to(BrokerId(id), &request)).await.ok()?.ok()?;
-            Some((id, answer.results.into_iter().next()?.activity.into_iter().next()?))
+            let response =
+                timeout(RESPONSE_TIMEOUT, cluster.send_to(BrokerId(id), &request)).await.ok()?.ok()?;
+            Some((id, response.results.into_iter().next()?.activity.into_iter().next()?))
         });
     }
-    asked.join_all().await.into_iter().flatten().collect()
+    requests.join_all().await.into_iter().flatten().collect()
 }

@@ -1,4 +1,4 @@
-//! What the entries of all redrives say together, in the order in which they were written. No input or output.
+//! The state that results from applying the entries of all redrives in log order. This module performs no I/O.
 
 use super::sent::Sent;
 use bytes::Bytes;
@@ -8,21 +8,21 @@ use highwater_core::time::Timestamp;
 use highwater_protocol::Uuid;
 use serde::{Deserialize, Serialize};
 
-/// How long a claim holds that is not renewed.
-pub(super) const CLAIM_MS: i64 = 10_000;
+/// A claim expires after this time unless its redrive renews it.
+pub(super) const CLAIM_TIMEOUT_MS: i64 = 10_000;
 
 type ByPartition = SortedMap<PartitionIndex, Sent>;
 
-/// What one redrive says of its letters. Each write replaces the one before.
+/// The progress of one redrive. Each write replaces the previous one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) topic: String,
-    /// A topic that was made anew has other letters.
+    /// Distinguishes a recreated topic, whose offsets refer to different records.
     topic_id: String,
-    /// Offsets by partition, such as `0-16,19`.
+    /// The redriven offsets by partition, such as `0-16,19`.
     #[serde(with = "ranges")]
     sent: ByPartition,
-    /// The same of those that are about to be sent.
+    /// The offsets that are about to be redriven, in the same format.
     #[serde(with = "ranges", default)]
     claimed: ByPartition,
 }
@@ -33,24 +33,25 @@ impl Entry {
         Self { topic: topic.to_owned(), topic_id: topic_id.to_string(), sent, claimed }
     }
 
-    /// Claims these letters, and no others any more.
-    pub(super) fn claim(&mut self, letters: impl Iterator<Item = (PartitionIndex, i64)>) {
+    /// Replaces the claimed offsets.
+    pub(super) fn claim(&mut self, offsets: impl Iterator<Item = (PartitionIndex, i64)>) {
         self.claimed.clear();
-        letters.for_each(|(partition, offset)| self.claimed.entry(partition).or_default().add(offset));
+        offsets.for_each(|(partition, offset)| self.claimed.entry(partition).or_default().add(offset));
     }
 
-    /// Gives up the claims that do not hold. Whether there were any.
-    pub(super) fn withdraw(&mut self, standing: &Standing) -> bool {
+    /// Withdraws the claims that were not granted, and returns whether there were any.
+    pub(super) fn withdraw(&mut self, conflicts: &ClaimConflicts) -> bool {
         let claimed = std::mem::take(&mut self.claimed);
-        let each = |(partition, letters): (&PartitionIndex, &Sent)| {
+        let each = |(partition, offsets): (&PartitionIndex, &Sent)| {
             let partition = *partition;
-            letters.iter().map(move |at| (partition, at)).collect::<Vec<_>>()
+            offsets.iter().map(move |at| (partition, at)).collect::<Vec<_>>()
         };
         let all: Vec<_> = claimed.iter().flat_map(each).collect();
-        let holds = all.iter().filter(|(partition, at)| standing.of(*partition, *at) == Claim::Holds);
-        let holds: Vec<_> = holds.copied().collect();
-        self.claim(holds.iter().copied());
-        holds.len() < all.len()
+        let granted =
+            all.iter().filter(|(partition, at)| conflicts.of(*partition, *at) == ClaimOutcome::Granted);
+        let granted: Vec<_> = granted.copied().collect();
+        self.claim(granted.iter().copied());
+        granted.len() < all.len()
     }
 
     pub(super) fn add(&mut self, partition: PartitionIndex, first: i64, last: i64) {
@@ -59,8 +60,8 @@ impl Entry {
         }
     }
 
-    pub(super) fn add_all(&mut self, partition: PartitionIndex, letters: &Sent) {
-        self.sent.entry(partition).or_default().add_all(letters);
+    pub(super) fn add_all(&mut self, partition: PartitionIndex, offsets: &Sent) {
+        self.sent.entry(partition).or_default().add_all(offsets);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -80,53 +81,53 @@ mod ranges {
     use highwater_core::sorted::SortedMap;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(letters: &ByPartition, to: S) -> Result<S::Ok, S::Error> {
+    pub(super) fn serialize<S: Serializer>(offsets: &ByPartition, to: S) -> Result<S::Ok, S::Error> {
         let texts: SortedMap<i32, String> =
-            letters.iter().map(|(partition, letters)| (partition.0, letters.text())).collect();
+            offsets.iter().map(|(partition, offsets)| (partition.0, offsets.text())).collect();
         texts.serialize(to)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<ByPartition, D::Error> {
         let texts = SortedMap::<i32, String>::deserialize(from)?;
         let read = |(partition, text): (i32, String)| {
-            let mut letters = Sent::default();
-            letters.read(&text);
-            (PartitionIndex(partition), letters)
+            let mut offsets = Sent::default();
+            offsets.read(&text);
+            (PartitionIndex(partition), offsets)
         };
         Ok(texts.into_iter().map(read).collect())
     }
 }
 
-/// How the claim of a letter stands.
+/// The outcome of claiming a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Claim {
-    Holds,
-    /// Another redrive was first, and may be at it.
-    IsTaken,
-    /// It was sent back before.
-    IsSent,
+pub(super) enum ClaimOutcome {
+    Granted,
+    /// Another redrive claimed the record first, and may be sending it.
+    Contended,
+    /// The record has already been redriven.
+    AlreadySent,
 }
 
-/// How the claims of an entry stand.
+/// The offsets that an entry cannot claim, because they are already redriven or claimed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct ClaimConflicts {
     sent: ByPartition,
     taken: ByPartition,
 }
 
-impl Standing {
-    pub(super) fn of(&self, partition: PartitionIndex, offset: i64) -> Claim {
+impl ClaimConflicts {
+    pub(super) fn of(&self, partition: PartitionIndex, offset: i64) -> ClaimOutcome {
         let is_in =
-            |letters: &ByPartition| letters.get(&partition).is_some_and(|letters| letters.has(offset));
+            |offsets: &ByPartition| offsets.get(&partition).is_some_and(|offsets| offsets.has(offset));
         match (is_in(&self.sent), is_in(&self.taken)) {
-            (true, _) => Claim::IsSent,
-            (false, true) => Claim::IsTaken,
-            (false, false) => Claim::Holds,
+            (true, _) => ClaimOutcome::AlreadySent,
+            (false, true) => ClaimOutcome::Contended,
+            (false, false) => ClaimOutcome::Granted,
         }
     }
 }
 
-/// What is known of the letters of one topic.
+/// The redrive state of one dead-letter topic.
 #[derive(Debug)]
 pub(super) struct Ledger {
     topic: String,
@@ -134,7 +135,7 @@ pub(super) struct Ledger {
     sent: ByPartition,
     /// Claims by their entry, with the time of the last write.
     claims: SortedMap<Bytes, (ByPartition, Timestamp)>,
-    /// The last letter of each partition that an entry names. Entries about an earlier topic of this name have none.
+    /// The highest redriven offset of each partition, by entry. Empty for entries about an earlier topic of this name.
     entries: SortedMap<Bytes, SortedMap<PartitionIndex, i64>>,
 }
 
@@ -149,12 +150,12 @@ impl Ledger {
         }
     }
 
-    /// Which letters were sent back.
+    /// The redriven offsets.
     pub(super) const fn sent(&self) -> &ByPartition {
         &self.sent
     }
 
-    /// Takes note of an entry; without a value it is removed. What cannot be read is not ours.
+    /// Applies an entry, or removes it if `value` is a tombstone. Ignores values that do not parse.
     pub(super) fn apply(&mut self, key: Bytes, value: Option<&[u8]>, at: Timestamp) {
         self.claims.remove(&key);
         self.entries.remove(&key);
@@ -164,30 +165,33 @@ impl Ledger {
             self.entries.insert(key, SortedMap::new());
             return;
         }
-        let last = |(partition, letters): (&PartitionIndex, &Sent)| Some((*partition, letters.last()?));
+        let last = |(partition, offsets): (&PartitionIndex, &Sent)| Some((*partition, offsets.last()?));
         self.entries.insert(key.clone(), entry.sent.iter().filter_map(last).collect());
-        for (partition, letters) in &entry.sent {
-            self.sent.entry(*partition).or_default().add_all(letters);
+        for (partition, offsets) in &entry.sent {
+            self.sent.entry(*partition).or_default().add_all(offsets);
         }
         if !entry.claimed.is_empty() {
             self.claims.insert(key, (entry.claimed, at));
         }
     }
 
-    /// How claims stand that are written at this moment: before those that follow, and behind all that is known here.
-    pub(super) fn standing(&self, key: &Bytes, at: Timestamp) -> Standing {
-        let mut standing = Standing { sent: self.sent.clone(), taken: ByPartition::new() };
-        for (_, (claimed, _)) in
-            self.claims.iter().filter(|(other, (_, since))| *other != key && at.0 - since.0 < CLAIM_MS)
+    /// Returns the conflicts for an entry written at `at`. Unexpired claims that are earlier in the log take
+    /// precedence.
+    pub(super) fn conflicts(&self, key: &Bytes, at: Timestamp) -> ClaimConflicts {
+        let mut conflicts = ClaimConflicts { sent: self.sent.clone(), taken: ByPartition::new() };
+        for (_, (claimed, _)) in self
+            .claims
+            .iter()
+            .filter(|(other, (_, since))| *other != key && at.0 - since.0 < CLAIM_TIMEOUT_MS)
         {
-            for (partition, letters) in claimed {
-                standing.taken.entry(*partition).or_default().add_all(letters);
+            for (partition, offsets) in claimed {
+                conflicts.taken.entry(*partition).or_default().add_all(offsets);
             }
         }
-        standing
+        conflicts
     }
 
-    /// Entries whose letters are all gone, given the first offsets that are still there.
+    /// Returns the keys of the entries whose dead letters are all below the log start offsets in `starts`.
     pub(super) fn obsolete(&self, starts: &SortedMap<PartitionIndex, i64>) -> Vec<Bytes> {
         let is_gone = |(partition, last): (&PartitionIndex, &i64)| {
             starts.get(partition).is_some_and(|start| last < start)
@@ -207,7 +211,7 @@ mod tests {
     const P: PartitionIndex = PartitionIndex(0);
     const TOPIC: Uuid = Uuid([7; 16]);
 
-    /// Entries as they come, each half a second after the one before.
+    /// Applies entries at intervals of half a second.
     struct Log {
         ledger: Ledger,
         at: i64,
@@ -218,46 +222,58 @@ mod tests {
             Self { ledger: Ledger::new("dlq", TOPIC), at: 0 }
         }
 
-        fn write(&mut self, key: &'static str, entry: &Entry) -> Standing {
+        fn write(&mut self, key: &'static str, entry: &Entry) -> ClaimConflicts {
             self.at += 500;
             let (key, at) = (Bytes::from_static(key.as_bytes()), Timestamp(self.at));
-            let standing = self.ledger.standing(&key, at);
+            let conflicts = self.ledger.conflicts(&key, at);
             self.ledger.apply(key, Some(&serde_json::to_vec(entry).expect("JSON")), at);
-            standing
+            conflicts
         }
     }
 
-    fn claiming(letters: std::ops::Range<i64>) -> Entry {
+    fn claiming(offsets: std::ops::Range<i64>) -> Entry {
         let mut entry = Entry::new("dlq", TOPIC);
-        entry.claim(letters.map(|at| (P, at)));
+        entry.claim(offsets.map(|at| (P, at)));
         entry
     }
 
     #[test]
-    fn the_first_claim_holds_until_it_is_settled_or_runs_out() {
+    fn first_claim_wins_until_released_or_expired() {
         let mut log = Log::new();
         let (mut one, mut two) = (claiming(0..10), claiming(5..15));
         assert!(!one.clone().withdraw(&log.write("one", &one)), "nobody was before it");
-        let standing = log.write("two", &two);
-        assert_eq!([4, 5, 10].map(|at| standing.of(P, at)), [Claim::IsTaken, Claim::IsTaken, Claim::Holds]);
-        assert!(two.withdraw(&standing));
+        let conflicts = log.write("two", &two);
+        assert_eq!(
+            [4, 5, 10].map(|at| conflicts.of(P, at)),
+            [ClaimOutcome::Contended, ClaimOutcome::Contended, ClaimOutcome::Granted]
+        );
+        assert!(two.withdraw(&conflicts));
         assert_eq!(two.claimed[&P].text(), "10-14");
         log.write("two", &two);
         assert!(!one.clone().withdraw(&log.write("one", &one)), "a renewal takes nothing from it");
         one.add(P, 0, 7);
         one.claim(std::iter::empty());
         log.write("one", &one);
-        let standing = log.write("three", &claiming(0..20));
+        let conflicts = log.write("three", &claiming(0..20));
         assert_eq!(
-            [7, 8, 10, 15].map(|at| standing.of(P, at)),
-            [Claim::IsSent, Claim::Holds, Claim::IsTaken, Claim::Holds]
+            [7, 8, 10, 15].map(|at| conflicts.of(P, at)),
+            [
+                ClaimOutcome::AlreadySent,
+                ClaimOutcome::Granted,
+                ClaimOutcome::Contended,
+                ClaimOutcome::Granted
+            ]
         );
-        log.at += CLAIM_MS;
-        assert_eq!(log.write("four", &claiming(10..11)).of(P, 10), Claim::Holds, "the others are silent");
+        log.at += CLAIM_TIMEOUT_MS;
+        assert_eq!(
+            log.write("four", &claiming(10..11)).of(P, 10),
+            ClaimOutcome::Granted,
+            "the others are silent"
+        );
     }
 
     #[test]
-    fn entries_are_removed_with_their_letters_and_not_before() {
+    fn entries_become_obsolete_only_after_their_records_are_deleted() {
         let mut log = Log::new();
         let mut entry = Entry::new("dlq", TOPIC);
         entry.add(P, 3, 9);

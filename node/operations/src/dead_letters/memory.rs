@@ -1,12 +1,12 @@
-//! Remembers which letters were sent back, for as long as the letters are there.
+//! Tracks which dead letters have been redriven, for as long as their topic retains them.
 //!
-//! Each redrive has an entry of its own in a compacted topic, and writes it anew with each step: what it has sent back, and
-//! what it is about to send. Nobody changes the entry of somebody else, so redrives on several machines take nothing from each
-//! other's memory. Before letters go back they are claimed: the topic has one partition, so that all see the claims in the same
-//! order, and the first one holds. A redrive that was killed leaves a claim that runs out.
+//! Each redrive owns an entry in a compacted topic, and rewrites it for each batch with the offsets that it has sent
+//! and is about to send. No redrive modifies another's entry, so concurrent redrives lose no updates. A redrive claims
+//! records before it sends them. The topic has one partition, so all redrives see the claims in the same order, and the
+//! first claim wins. The claim of a killed redrive expires.
 
-use super::ledger::{Entry, Ledger, Standing};
-use super::reading::{places_of, topic_of};
+use super::ledger::{ClaimConflicts, Entry, Ledger};
+use super::reading::{topic_of, topic_partitions};
 use super::sent::Sent;
 use crate::CliError;
 use crate::client::{Client, Route};
@@ -25,13 +25,13 @@ use highwater_protocol::messages::{CreatableTopic, CreatableTopicConfig, CreateT
 use highwater_protocol::{ErrorCode, Uuid};
 use std::time::{Duration, Instant};
 
-/// An entry that is longer than this is followed by another one.
+/// When an entry exceeds this size, the redrive starts a new one.
 const ENTRY_BYTES_MAX: usize = 64 << 10;
 
 /// How long to wait for the next entries.
-const READ_MAX: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is remembered of the letters of one topic.
+/// The redrive history of one dead-letter topic.
 #[derive(Debug)]
 pub struct Memory {
     cluster: Client,
@@ -40,14 +40,14 @@ pub struct Memory {
     ledger: Ledger,
     /// Reads the topic of entries, once there is one.
     consumer: Option<Consumer<Route>>,
-    /// What earlier releases remember.
-    earlier: SortedMap<PartitionIndex, Sent>,
+    /// The redriven offsets that earlier releases stored as group offsets.
+    legacy: SortedMap<PartitionIndex, Sent>,
 }
 
 impl Memory {
-    /// What is remembered now.
+    /// Loads the current history.
     pub async fn open(cluster: &Client, topic: &str) -> Result<Self, CliError> {
-        // It may have been made anew.
+        // The topic may have been recreated with a new id.
         cluster.forget(topic);
         let topic_id = topic_of(cluster, topic).await?.id;
         let mut memory = Self {
@@ -56,32 +56,32 @@ impl Memory {
             topic_id,
             ledger: Ledger::new(topic, topic_id),
             consumer: None,
-            earlier: SortedMap::new(),
+            legacy: SortedMap::new(),
         };
         memory.refresh().await?;
         Ok(memory)
     }
 
-    /// Reads what has come since.
+    /// Reads the entries written since the last read.
     pub async fn refresh(&mut self) -> Result<(), CliError> {
-        let earlier = positions(&self.cluster, REDRIVES_GROUP).await?.into_iter();
-        let earlier = earlier.filter(|(place, _)| place.topic == self.topic);
+        let legacy = positions(&self.cluster, REDRIVES_GROUP).await?.into_iter();
+        let legacy = legacy.filter(|(place, _)| place.topic == self.topic);
         let read = |(place, (below, metadata)): (Place, (i64, String))| {
             (place.partition, Sent::read_metadata(below, &metadata))
         };
-        self.earlier = earlier.map(read).collect();
-        if self.consumer.is_none() && !self.find().await? {
+        self.legacy = legacy.map(read).collect();
+        if self.consumer.is_none() && !self.try_open_consumer().await? {
             return Ok(());
         }
         let place = Place::new(REDRIVES_TOPIC, 0);
         let ends = offsets::list(&self.cluster, std::slice::from_ref(&place), offsets::LATEST).await?;
         let end = Offset(ends.get(&place).copied().unwrap_or(0));
-        let mut came = (self.position(), Instant::now());
+        let mut last_progress = (self.position(), Instant::now());
         while self.position().is_some_and(|position| position < end) {
             self.read(None).await?;
-            if self.position() != came.0 {
-                came = (self.position(), Instant::now());
-            } else if came.1.elapsed() > READ_MAX {
+            if self.position() != last_progress.0 {
+                last_progress = (self.position(), Instant::now());
+            } else if last_progress.1.elapsed() > READ_TIMEOUT {
                 return Err(CliError::new(format!(
                     "{UNREADABLE}: nothing comes from topic {REDRIVES_TOPIC}"
                 )));
@@ -90,12 +90,12 @@ impl Memory {
         Ok(())
     }
 
-    /// Whether there is a topic of entries.
-    async fn find(&mut self) -> Result<bool, CliError> {
+    /// Creates the consumer if the redrives topic exists, and returns whether it does.
+    async fn try_open_consumer(&mut self) -> Result<bool, CliError> {
         match self.cluster.refresh(Some(&[REDRIVES_TOPIC])).await {
             Ok(_) => {
                 let options = ConsumerOptions { reset: Reset::Earliest, ..ConsumerOptions::default() };
-                let begin = [(lane(), Some(Offset::ZERO))];
+                let begin = [(redrives_partition(), Some(Offset::ZERO))];
                 self.consumer = Some(Consumer::assign(self.cluster.clone(), options, begin));
                 Ok(true)
             }
@@ -109,36 +109,35 @@ impl Memory {
         Some(position.unwrap_or(Offset::ZERO))
     }
 
-    /// Reads on. When `mine` comes along, how its claims stand.
-    async fn read(&mut self, mine: Option<(&[u8], &[u8])>) -> Result<Option<Standing>, CliError> {
+    /// Polls and applies the next entries. If one has the key and value in `own_entry`, returns its claim conflicts.
+    async fn read(&mut self, own_entry: Option<(&[u8], &[u8])>) -> Result<Option<ClaimConflicts>, CliError> {
         let Some(consumer) = &mut self.consumer else { return Ok(None) };
         let records = consumer.poll().await.map_err(|error| CliError::call(UNREADABLE, &error))?;
-        let mut standing = None;
+        let mut conflicts = None;
         for record in records {
             let (key, value) = (record.key.unwrap_or_default(), record.value);
-            if standing.is_none() && mine == value.as_deref().map(|value| (&*key, value)) {
-                standing = Some(self.ledger.standing(&key, record.timestamp));
+            if conflicts.is_none() && own_entry == value.as_deref().map(|value| (&*key, value)) {
+                conflicts = Some(self.ledger.conflicts(&key, record.timestamp));
             }
             self.ledger.apply(key, value.as_deref(), record.timestamp);
         }
-        Ok(standing)
+        Ok(conflicts)
     }
 
-    /// What only an earlier release remembers: its memory may end after a week.
-    pub(super) fn foreign(&self) -> SortedMap<PartitionIndex, Sent> {
-        let is_foreign = |(partition, earlier): &(&PartitionIndex, &Sent)| {
-            !self.ledger.sent().get(partition).is_some_and(|sent| sent.has_all(earlier))
-                && !earlier.is_empty()
+    /// Returns the offsets that are stored only in the legacy format, which may expire after a week.
+    pub(super) fn legacy_only(&self) -> SortedMap<PartitionIndex, Sent> {
+        let is_legacy_only = |(partition, legacy): &(&PartitionIndex, &Sent)| {
+            !self.ledger.sent().get(partition).is_some_and(|sent| sent.has_all(legacy)) && !legacy.is_empty()
         };
-        let foreign = self.earlier.iter().filter(is_foreign);
-        foreign.map(|(partition, earlier)| (*partition, earlier.clone())).collect()
+        let legacy_only = self.legacy.iter().filter(is_legacy_only);
+        legacy_only.map(|(partition, legacy)| (*partition, legacy.clone())).collect()
     }
 
-    /// Which letters were sent back, by partition.
+    /// The redriven offsets, by partition.
     pub fn sent(&self) -> SortedMap<PartitionIndex, Sent> {
         let mut sent = self.ledger.sent().clone();
-        for (partition, earlier) in &self.earlier {
-            sent.entry(*partition).or_default().add_all(earlier);
+        for (partition, legacy) in &self.legacy {
+            sent.entry(*partition).or_default().add_all(legacy);
         }
         sent
     }
@@ -147,27 +146,27 @@ impl Memory {
 const UNREADABLE: &str = "which dead-letter records were sent back cannot be read";
 const UNWRITTEN: &str = "which dead-letter records are sent back cannot be remembered";
 
-fn lane() -> Lane {
+fn redrives_partition() -> Lane {
     Lane { topic: REDRIVES_TOPIC.into(), partition: PartitionIndex(0) }
 }
 
 /// Writes the entry of one redrive.
-pub(super) struct Pen {
+pub(super) struct EntryWriter {
     producer: Producer<Route>,
     redrive: String,
-    /// How many entries were full.
+    /// The sequence number of the current entry. It increases whenever an entry is full.
     number: u32,
     entry: Entry,
 }
 
-impl Pen {
-    /// Has the topic of entries made if there is none.
+impl EntryWriter {
+    /// Creates the redrives topic if it does not exist.
     pub(super) async fn new(memory: &mut Memory) -> Result<Self, CliError> {
-        if memory.consumer.is_none() && !memory.find().await? {
+        if memory.consumer.is_none() && !memory.try_open_consumer().await? {
             create(&memory.cluster, &memory.topic).await?;
-            let begun = Instant::now();
-            while !memory.find().await? {
-                if begun.elapsed() > READ_MAX {
+            let started_at = Instant::now();
+            while !memory.try_open_consumer().await? {
+                if started_at.elapsed() > READ_TIMEOUT {
                     return Err(CliError::new(format!(
                         "{UNWRITTEN}: topic {REDRIVES_TOPIC} does not come up"
                     )));
@@ -186,7 +185,7 @@ impl Pen {
         format!("{}/{}/{}", self.entry.topic, self.redrive, self.number).into()
     }
 
-    /// Writes the entry as it stands.
+    /// Writes the current entry, and returns its serialized value.
     pub(super) async fn write(&self) -> Result<Bytes, CliError> {
         let value = Bytes::from(serde_json::to_vec(&self.entry).expect("an entry is plain JSON"));
         self.put(self.key(), Some(value.clone())).await?;
@@ -205,35 +204,35 @@ impl Pen {
         written.await.map(drop).map_err(unwritten)
     }
 
-    /// Claims letters, so that no other redrive sends them at the same time.
+    /// Claims dead letters, so that no other redrive sends them concurrently.
     pub(super) async fn claim(
         &mut self,
         memory: &mut Memory,
         letters: impl Iterator<Item = (PartitionIndex, i64)>,
-    ) -> Result<Standing, CliError> {
+    ) -> Result<ClaimConflicts, CliError> {
         self.entry.claim(letters);
         let value = self.write().await?;
-        let (key, begun) = (self.key(), Instant::now());
+        let (key, started_at) = (self.key(), Instant::now());
         loop {
-            if let Some(standing) = memory.read(Some((&key, &value))).await? {
-                // Others need not wait for what this one does not get.
-                if self.entry.withdraw(&standing) {
+            if let Some(conflicts) = memory.read(Some((&key, &value))).await? {
+                // Withdraw the rejected claims, so that they do not block other redrives.
+                if self.entry.withdraw(&conflicts) {
                     self.write().await?;
                 }
-                return Ok(standing);
+                return Ok(conflicts);
             }
-            if begun.elapsed() > READ_MAX {
+            if started_at.elapsed() > READ_TIMEOUT {
                 return Err(CliError::new(format!("{UNWRITTEN}: topic {REDRIVES_TOPIC} cannot be read")));
             }
         }
     }
 
-    /// These letters are done: they were sent back, or are none.
+    /// Marks an inclusive range of offsets as done: they were redriven, or are not dead letters.
     pub(super) fn add(&mut self, partition: PartitionIndex, first: i64, last: i64) {
         self.entry.add(partition, first, last);
     }
 
-    /// Writes what has become of all claims.
+    /// Releases all claims, and writes the progress.
     pub(super) async fn settle(&mut self) -> Result<(), CliError> {
         self.entry.claim(std::iter::empty());
         let length = self.write().await?.len();
@@ -244,22 +243,22 @@ impl Pen {
         Ok(())
     }
 
-    /// The end: takes over what only an earlier release remembers, tells such a release what it has missed, and removes entries
-    /// about letters that are gone. `starts` are the first offsets that are still there.
+    /// Imports the legacy offsets, updates them for earlier releases, and removes the entries whose dead letters have
+    /// been deleted. `starts` holds the log start offsets.
     pub(super) async fn finish(
         mut self,
         memory: &mut Memory,
         starts: &SortedMap<PartitionIndex, i64>,
     ) -> Result<(), CliError> {
-        for (partition, foreign) in memory.foreign() {
-            self.entry.add_all(partition, &foreign);
+        for (partition, legacy_only) in memory.legacy_only() {
+            self.entry.add_all(partition, &legacy_only);
         }
         match self.entry.is_empty() {
             true => self.put(self.key(), None).await?,
             false => self.settle().await?,
         }
         memory.refresh().await?;
-        if !memory.earlier.is_empty() {
+        if !memory.legacy.is_empty() {
             let sent = memory.sent().into_iter();
             let positions =
                 sent.map(|(partition, sent)| (Place::new(&memory.topic, partition.0), sent.metadata()));
@@ -272,7 +271,7 @@ impl Pen {
     }
 }
 
-/// Has the topic of entries created, on as many brokers as the letters are.
+/// Creates the redrives topic with the replication factor of the dead-letter topic.
 async fn create(cluster: &Client, letters: &str) -> Result<(), CliError> {
     let failed = |error| CliError::call(UNWRITTEN, &error);
     let found = cluster.refresh(Some(&[letters])).await.map_err(failed)?;
@@ -287,7 +286,7 @@ async fn create(cluster: &Client, letters: &str) -> Result<(), CliError> {
         assignments: Vec::new(),
         configs: [
             ("cleanup.policy", "compact"),
-            // The age of a claim is told by one clock.
+            // The broker's clock alone determines the age of a claim.
             ("message.timestamp.type", "LogAppendTime"),
             ("segment.bytes", "16777216"),
         ]
@@ -295,8 +294,8 @@ async fn create(cluster: &Client, letters: &str) -> Result<(), CliError> {
         .into(),
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
-    let answer = cluster.send_to_controller(&request).await.map_err(failed)?;
-    match answer.topics.first() {
+    let response = cluster.send_to_controller(&request).await.map_err(failed)?;
+    match response.topics.first() {
         Some(topic) if topic.error_code.is_error() && topic.error_code != ErrorCode::TopicAlreadyExists => {
             let message = topic.error_message.clone();
             Err(CliError::refused(format!("{UNWRITTEN}: topic {REDRIVES_TOPIC}"), topic.error_code, message))
@@ -305,10 +304,10 @@ async fn create(cluster: &Client, letters: &str) -> Result<(), CliError> {
     }
 }
 
-/// How many letters of a topic were not sent back, and how many it has.
+/// Returns the number of dead letters in a topic that have not been redriven, and the total number.
 pub async fn left(cluster: &Client, topic: &str) -> Result<(i64, i64), CliError> {
     let sent = Memory::open(cluster, topic).await?.sent();
-    let places = places_of(cluster, topic).await?;
+    let places = topic_partitions(cluster, topic).await?;
     let starts = offsets::list(cluster, &places, offsets::EARLIEST).await?;
     let ends = offsets::list(cluster, &places, offsets::LATEST).await?;
     let of_partition = |(place, end): (&Place, &i64)| {

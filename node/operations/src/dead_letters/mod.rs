@@ -1,4 +1,4 @@
-//! Dead letters: the records that share groups have given up, and their way back.
+//! Reads and redrives dead letters: the records that share groups have given up on.
 
 mod ledger;
 pub mod memory;

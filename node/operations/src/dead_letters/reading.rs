@@ -1,4 +1,4 @@
-//! Reads the dead letters of a topic, and picks those that are meant.
+//! Reads and filters the dead letters of a topic.
 
 use super::memory::Memory;
 use super::sent::Sent;
@@ -29,7 +29,7 @@ pub struct Selection {
     #[arg(long, value_name = "TOPIC")]
     from_topic: Option<String>,
     /// Only the record at this place in the dead-letter topic; may be repeated
-    #[arg(long = "at", value_name = "PARTITION:OFFSET", value_parser = parse_place)]
+    #[arg(long = "at", value_name = "PARTITION:OFFSET", value_parser = parse_position)]
     places: Vec<(i32, i64)>,
     /// Only records given up from this time on, such as 2026-11-22T19:30:00Z or '1h ago'
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = datetime::parse)]
@@ -45,7 +45,7 @@ pub struct Selection {
     message: Option<String>,
 }
 
-fn parse_place(text: &str) -> Result<(i32, i64), String> {
+fn parse_position(text: &str) -> Result<(i32, i64), String> {
     let place = text.split_once(':').and_then(|(partition, offset)| {
         Some((partition.trim().parse().ok()?, number::parse_offset(offset).ok()?))
     });
@@ -55,15 +55,15 @@ fn parse_place(text: &str) -> Result<(i32, i64), String> {
 /// A dead letter.
 #[derive(Debug)]
 pub struct Letter {
-    /// The record as it stands among the dead letters.
+    /// The record as stored in the dead-letter topic.
     pub record: ConsumedRecord,
-    /// Where it comes from.
+    /// The origin of the record.
     pub from: DeadLetterOrigin,
-    /// The headers that it had there.
+    /// The headers of the original record.
     pub headers: Vec<Header>,
 }
 
-/// A letter's story, as `dlq show` and the page tell it.
+/// The origin and failure details of a dead letter, for `dlq show` and the web UI.
 #[derive(Debug, Serialize)]
 pub struct Story {
     /// The topic of the record that was given up.
@@ -77,20 +77,20 @@ pub struct Story {
     deliveries: u16,
     /// Why it was given up.
     pub message: String,
-    /// The exit code of the command that failed last; `null` if nobody told it.
+    /// The exit code of the command that failed last; `null` if none was reported.
     pub exit_code: Option<i32>,
-    /// What the last member said of its failure, such as the last lines of a command's error output.
+    /// The failure reason that the last member reported, such as the end of a command's error output.
     pub reason: Option<String>,
     /// When it was given up, in milliseconds since 1970.
     pub given_up_ms: i64,
-    /// How often the record was sent back before it came here.
+    /// How often the record was redriven before this dead letter was written.
     pub redrives: u32,
-    /// Whether this letter was sent back.
+    /// Whether this dead letter has been redriven.
     pub is_sent_back: bool,
 }
 
 impl Letter {
-    /// Its story, given what was sent back of each partition.
+    /// Returns the details for display. `sent` holds the redriven offsets of each partition.
     pub fn story(&self, sent: &SortedMap<PartitionIndex, Sent>) -> Story {
         let from = &self.from;
         Story {
@@ -114,35 +114,35 @@ impl Letter {
         Some(Self { record: record.clone(), from, headers })
     }
 
-    /// The record's own time. Letters that do not tell it have it themselves.
+    /// The timestamp of the original record. Falls back to the dead letter's timestamp if no header has it.
     pub fn record_time(&self) -> Timestamp {
         self.from.record_time.unwrap_or(self.record.timestamp)
     }
 
-    /// The offset of the first letter about the same record: mostly its own.
+    /// The offset of the first dead letter for the same original record, which is usually this one.
     pub fn first(&self) -> i64 {
         self.from.repeats.filter(|first| *first < self.record.offset).unwrap_or(self.record.offset).0
     }
 
-    /// Whether its record is among those that were sent back.
+    /// Whether `sent` contains this dead letter, or the first one for the same original record.
     pub fn is_in(&self, sent: &SortedMap<PartitionIndex, Sent>) -> bool {
         let sent = sent.get(&self.record.lane.partition);
         sent.is_some_and(|sent| sent.has(self.record.offset.0) || sent.has(self.first()))
     }
 
-    /// When it was given up: Kafka's letters do not say, and have the time of their writing.
+    /// When the group gave up on the record. Kafka writes no such header, so this falls back to the write time.
     pub fn given_up(&self) -> Timestamp {
         self.from.time.unwrap_or(self.record.timestamp)
     }
 }
 
 impl Selection {
-    /// Letters of a group at these partitions and offsets; without any group or place all of them.
+    /// Selects a group's dead letters at these partitions and offsets. `None` and an empty list each match all.
     pub fn of(group: Option<String>, places: Vec<(i32, i64)>) -> Self {
         Self { group, places, ..Self::default() }
     }
 
-    /// Whether some letters are left out.
+    /// Whether any filter is set.
     pub const fn is_some(&self) -> bool {
         self.group.is_some()
             || self.from_topic.is_some()
@@ -153,7 +153,7 @@ impl Selection {
             || self.message.is_some()
     }
 
-    /// The first and the last offset of a partition at which letters can be meant; `None` if there are none.
+    /// The lowest and highest offset that can match in a partition; `None` if none can.
     fn bounds(&self, index: PartitionIndex) -> Option<(i64, i64)> {
         if self.places.is_empty() {
             return Some((0, i64::MAX));
@@ -163,16 +163,16 @@ impl Selection {
         offsets.clone().min().zip(offsets.max())
     }
 
-    fn takes(&self, letter: &Letter) -> bool {
+    fn is_match(&self, letter: &Letter) -> bool {
         let Letter { record, from, headers } = letter;
         let place = (record.lane.partition.0, record.offset.0);
-        let has_header = |wanted: &String| {
-            let (name, value) = wanted.split_once('=').map_or((wanted.as_str(), None), |(n, v)| (n, Some(v)));
-            let is_it = |header: &Header| {
+        let has_header = |filter: &String| {
+            let (name, value) = filter.split_once('=').map_or((filter.as_str(), None), |(n, v)| (n, Some(v)));
+            let is_matching_header = |header: &Header| {
                 let fits = |value: &str| header.value.as_deref() == Some(value.as_bytes());
                 header.key == name.as_bytes() && value.is_none_or(fits)
             };
-            headers.iter().any(is_it)
+            headers.iter().any(is_matching_header)
         };
         self.group.as_ref().is_none_or(|group| *group == from.group_id)
             && self.from_topic.as_ref().is_none_or(|topic| *topic == from.topic)
@@ -188,7 +188,7 @@ impl Selection {
 }
 
 /// The partitions of a topic.
-pub(crate) async fn places_of(cluster: &Client, topic: &str) -> Result<Vec<Place>, CliError> {
+pub(crate) async fn topic_partitions(cluster: &Client, topic: &str) -> Result<Vec<Place>, CliError> {
     let found = topic_of(cluster, topic).await?;
     Ok(found.partitions.keys().map(|index| Place::new(topic, index.0)).collect())
 }
@@ -203,19 +203,19 @@ pub(crate) async fn topic_of(cluster: &Client, topic: &str) -> Result<Arc<Topic>
     })
 }
 
-/// The letters that are meant, up to the end that there was when the reading began.
+/// Reads the selected dead letters, up to the end offsets at the time of its creation.
 #[derive(Debug)]
 pub struct Reading<'a> {
     selection: &'a Selection,
     scan: Scan,
-    /// The first offset of each partition that is still there, the first that is read, and the end.
+    /// For each partition: the log start offset, the first offset to read, and the end offset.
     pub bounds: SortedMap<PartitionIndex, (i64, i64, i64)>,
-    /// How many records were no letters.
+    /// The number of scanned records that are not dead letters.
     pub others: u64,
 }
 
 impl<'a> Reading<'a> {
-    /// From the first letter on, or the first that is not among those `sent` back.
+    /// Starts at the first offset of each partition that is not in `sent`.
     pub async fn begin(
         cluster: &Client,
         topic: &str,
@@ -229,7 +229,7 @@ impl<'a> Reading<'a> {
         let mut bounds = SortedMap::new();
         for (partition, log) in reader.log_ranges(&partitions).await? {
             let index = partition.partition;
-            let start = sent.get(&index).map_or(log.start, |sent| sent.next_left(log.start));
+            let start = sent.get(&index).map_or(log.start, |sent| sent.next_unsent(log.start));
             bounds.insert(index, (log.start, start, log.end));
             if let Some((first, last)) = selection.bounds(index) {
                 ranges.insert(partition, start.max(first)..log.end.min(last.saturating_add(1)));
@@ -251,12 +251,12 @@ impl<'a> Reading<'a> {
         };
         let mut letters = Vec::from_iter(records.iter().filter_map(Letter::read));
         self.others += (records.len() - letters.len()) as u64;
-        letters.retain(|letter| self.selection.takes(letter));
+        letters.retain(|letter| self.selection.is_match(letter));
         Ok(Some(letters))
     }
 }
 
-/// The first letter of a topic that was not sent back.
+/// Returns the first dead letter of a topic that has not been redriven.
 pub async fn first_left(cluster: &Client, topic: &str) -> Result<Option<Letter>, CliError> {
     let sent = Memory::open(cluster, topic).await?.sent();
     let selection = Selection::default();

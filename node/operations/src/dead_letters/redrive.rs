@@ -1,12 +1,13 @@
-//! Sends dead letters back.
+//! Redrives dead letters to their source topics.
 //!
-//! Letters stay where they are, and [`memory`](super::memory) remembers which were sent back: the next redrive leaves them out.
+//! Dead letters stay in their topic. [`memory`](super::memory) tracks the redriven ones, so that the next redrive skips
+//! them.
 
-use super::ledger::{CLAIM_MS, Claim, Standing};
-use super::memory::{Memory, Pen};
+use super::ledger::{CLAIM_TIMEOUT_MS, ClaimConflicts, ClaimOutcome};
+use super::memory::{EntryWriter, Memory};
 use super::reading::{Letter, Reading, Selection};
 use super::sent::Sent;
-use super::way::Way;
+use super::way::RedriveSender;
 use crate::CliError;
 use crate::client::Client;
 use crate::words::{count, note};
@@ -17,14 +18,14 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use std::time::Duration;
 
-/// How often a record is sent back.
+/// The default limit on how often one record is redriven.
 const REDRIVES_MAX: u32 = 3;
 
-/// How many letters are claimed and sent back at once. A redrive that is killed may have sent so many that nobody remembers.
-const STEP: usize = 200;
+/// How many dead letters are claimed and sent at once. A killed redrive may have sent this many without recording them.
+const BATCH_SIZE_MAX: usize = 200;
 
-/// How long to wait before letters are looked at again that another redrive has claimed.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// The delay before retrying dead letters that another redrive has claimed.
+const CLAIM_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// What is to go back, and how.
 #[derive(Debug, Args)]
@@ -48,249 +49,255 @@ pub struct Redrive {
     redrives_max: u32,
 }
 
-/// What became of the letters.
+/// The outcome of a redrive.
 #[derive(Debug, Default, Serialize)]
-pub struct Redriven {
-    /// How many went back, or would.
+pub struct RedriveSummary {
+    /// The number of records that were redriven, or would be in a dry run.
     pub records: u64,
-    /// Letters that were sent back before.
+    /// Dead letters that had already been redriven.
     skipped: u64,
-    /// Letters about records that another letter has sent back.
+    /// Duplicate dead letters, whose record was redriven through another dead letter.
     repeated: u64,
-    /// Records that were sent back too often before.
+    /// Records that have reached the redrive limit.
     given_up: u64,
-    /// Letters without their record: the group has `errors.deadletterqueue.copy.record.enable=false`.
+    /// Dead letters without a copy of the record: the group has `errors.deadletterqueue.copy.record.enable=false`.
     empty: u64,
-    /// By the partition that they come from.
+    /// The number of redriven records by source partition.
     pub partitions: SortedMap<String, u64>,
-    /// Letters that could not go back, by the partition that they come from and the reason.
+    /// The failures, grouped by source partition and reason.
     pub failed: Vec<Failure>,
     /// Records of the topic that are no dead letters.
     #[serde(skip)]
     pub others: u64,
 }
 
-/// Letters that could not go back.
+/// Dead letters that could not be redriven.
 #[derive(Debug, Serialize)]
 pub struct Failure {
-    /// The partition that they were to go back to.
+    /// Their source partition.
     pub partition: String,
-    /// The reason, for people.
+    /// A human-readable reason.
     pub why: String,
-    /// How many letters it concerns.
+    /// The number of affected dead letters.
     pub letters: u64,
     /// The first of them, as `--at` takes it.
     pub first: String,
 }
 
 impl Redrive {
-    /// Letters of a topic; see [`Selection::of`].
+    /// Creates a redrive with the default options; see [`Selection::of`].
     pub fn of(topic: String, group: Option<String>, places: Vec<(i32, i64)>) -> Self {
         let selection = Selection::of(group, places);
         Self { topic, selection, all: false, dry_run: false, rate: None, redrives_max: REDRIVES_MAX }
     }
 
-    /// Sends them back, and remembers it.
-    pub async fn run(&self, cluster: &Client, bar: Option<ProgressBar>) -> Result<Redriven, CliError> {
+    /// Redrives the selected dead letters, and records their offsets.
+    pub async fn run(&self, cluster: &Client, bar: Option<ProgressBar>) -> Result<RedriveSummary, CliError> {
         let memory = Memory::open(cluster, &self.topic).await?;
         let sent = memory.sent();
         let begin = if self.all || self.selection.is_some() { &SortedMap::new() } else { &sent };
         let mut reading = Reading::begin(cluster, &self.topic, begin, &self.selection).await?;
-        let tells = bar.is_some();
-        let mut run = Run {
+        let should_report = bar.is_some();
+        let mut run = RedriveRun {
             args: self,
-            way: Way::new(cluster, self.rate, bar.unwrap_or_else(ProgressBar::hidden), tells).await?,
+            sender: RedriveSender::new(
+                cluster,
+                self.rate,
+                bar.unwrap_or_else(ProgressBar::hidden),
+                should_report,
+            )
+            .await?,
             memory,
-            pen: None,
+            writer: None,
             sent,
-            mine: SortedMap::new(),
-            step: Vec::new(),
-            taken: Vec::new(),
+            sent_by_this_run: SortedMap::new(),
+            batch: Vec::new(),
+            contended: Vec::new(),
             next: reading.bounds.iter().map(|(partition, (_, begin, _))| (*partition, *begin)).collect(),
-            sum: Redriven::default(),
+            summary: RedriveSummary::default(),
         };
         while let Some(letters) = reading.next().await? {
             for letter in letters {
                 run.take(letter).await?;
             }
         }
-        run.sum.others = reading.others;
+        run.summary.others = reading.others;
         run.end(&reading.bounds).await
     }
 
-    /// How many letters are sent back at once: no more than a quarter of a second's.
-    fn step(&self) -> usize {
-        self.rate.map_or(STEP, |rate| (rate as usize / 4).clamp(1, STEP))
+    /// The batch size. With a rate limit, a batch covers at most a quarter of a second.
+    fn batch_size(&self) -> usize {
+        self.rate.map_or(BATCH_SIZE_MAX, |rate| (rate as usize / 4).clamp(1, BATCH_SIZE_MAX))
     }
 }
 
-/// A redrive under way.
-struct Run<'a> {
+/// The state of a running redrive.
+struct RedriveRun<'a> {
     args: &'a Redrive,
-    way: Way,
+    sender: RedriveSender,
     memory: Memory,
-    /// Writes what is to be remembered, once there is something.
-    pen: Option<Pen>,
-    /// Which letters were sent back before, as far as it is known.
+    /// Writes this redrive's progress. Created on first use.
+    writer: Option<EntryWriter>,
+    /// The offsets that were known to be redriven when this redrive started.
     sent: SortedMap<PartitionIndex, Sent>,
-    /// Which letters this redrive has sent back.
-    mine: SortedMap<PartitionIndex, Sent>,
-    /// Letters that are to go back next.
-    step: Vec<Letter>,
-    /// Letters that another redrive has claimed.
-    taken: Vec<Letter>,
-    /// Up to where each partition was looked at.
+    /// The offsets that this redrive has sent.
+    sent_by_this_run: SortedMap<PartitionIndex, Sent>,
+    /// The dead letters to send next.
+    batch: Vec<Letter>,
+    /// Dead letters that another redrive has claimed.
+    contended: Vec<Letter>,
+    /// The next offset to process in each partition.
     next: SortedMap<PartitionIndex, i64>,
-    sum: Redriven,
+    summary: RedriveSummary,
 }
 
-impl Run<'_> {
-    /// Has a letter go back, if it is to.
+impl RedriveRun<'_> {
+    /// Adds a dead letter to the batch if it is eligible, and sends the batch once it is full.
     async fn take(&mut self, letter: Letter) -> Result<(), CliError> {
         let (partition, offset) = (letter.record.lane.partition, letter.record.offset.0);
-        self.pass(partition, offset).await?;
+        self.advance_past(partition, offset).await?;
         let is_same =
             |other: &Letter| (other.record.lane.partition, other.first()) == (partition, letter.first());
-        if letter.is_in(&self.mine) || self.step.iter().chain(&self.taken).any(is_same) {
-            self.sum.repeated += 1;
-            return self.done(partition, offset, offset).await;
+        if letter.is_in(&self.sent_by_this_run) || self.batch.iter().chain(&self.contended).any(is_same) {
+            self.summary.repeated += 1;
+            return self.mark_done(partition, offset, offset).await;
         }
         if !self.args.all && letter.is_in(&self.sent) {
-            self.sum.skipped += 1;
-            return self.done(partition, offset, offset).await;
+            self.summary.skipped += 1;
+            return self.mark_done(partition, offset, offset).await;
         }
         // A tombstone has a key at least.
         if letter.record.value.is_none() && letter.record.key.is_none() {
-            self.sum.empty += 1;
+            self.summary.empty += 1;
             return Ok(());
         }
         if letter.from.redrives >= self.args.redrives_max {
-            self.sum.given_up += 1;
+            self.summary.given_up += 1;
             return Ok(());
         }
         if self.args.dry_run {
-            self.way.count(&letter, &mut self.sum);
-            self.mine.entry(partition).or_default().add(letter.first());
+            self.sender.count(&letter, &mut self.summary);
+            self.sent_by_this_run.entry(partition).or_default().add(letter.first());
             return Ok(());
         }
-        self.step.push(letter);
-        if self.step.len() >= self.args.step() { self.send_back().await } else { Ok(()) }
+        self.batch.push(letter);
+        if self.batch.len() >= self.args.batch_size() { self.send_back().await } else { Ok(()) }
     }
 
-    /// Between two letters are records that are none. When all letters are looked at, nobody need look at these again.
-    async fn pass(&mut self, partition: PartitionIndex, to: i64) -> Result<(), CliError> {
+    /// Advances past `to`. Without a filter, the skipped offsets hold no dead letters, so this marks them as done.
+    async fn advance_past(&mut self, partition: PartitionIndex, to: i64) -> Result<(), CliError> {
         let from = self.next.insert(partition, to + 1).unwrap_or(to);
         if self.args.selection.is_some() || from >= to {
             return Ok(());
         }
-        self.done(partition, from, to - 1).await
+        self.mark_done(partition, from, to - 1).await
     }
 
-    /// Remembers that nothing is to be done with these offsets. It is written with the next letters that go back.
-    async fn done(&mut self, partition: PartitionIndex, first: i64, last: i64) -> Result<(), CliError> {
-        let is_known = self.sent.get(&partition).is_some_and(|sent| sent.next_left(first) > last);
+    /// Marks these offsets as done. The mark is persisted with the next batch.
+    async fn mark_done(&mut self, partition: PartitionIndex, first: i64, last: i64) -> Result<(), CliError> {
+        let is_known = self.sent.get(&partition).is_some_and(|sent| sent.next_unsent(first) > last);
         if !self.args.dry_run && !is_known {
-            self.pen().await?.add(partition, first, last);
+            self.writer().await?.add(partition, first, last);
         }
         Ok(())
     }
 
-    async fn pen(&mut self) -> Result<&mut Pen, CliError> {
-        let pen = self.take_pen().await?;
-        Ok(self.pen.insert(pen))
+    async fn writer(&mut self) -> Result<&mut EntryWriter, CliError> {
+        let writer = self.take_writer().await?;
+        Ok(self.writer.insert(writer))
     }
 
-    /// The pen for somebody who needs the memory beside it.
-    async fn take_pen(&mut self) -> Result<Pen, CliError> {
-        match self.pen.take() {
-            Some(pen) => Ok(pen),
-            None => Pen::new(&mut self.memory).await,
+    /// Takes or creates the writer, so that the caller can borrow `self.memory` at the same time.
+    async fn take_writer(&mut self) -> Result<EntryWriter, CliError> {
+        match self.writer.take() {
+            Some(writer) => Ok(writer),
+            None => EntryWriter::new(&mut self.memory).await,
         }
     }
 
-    /// Claims letters, sends those back that are this redrive's, and remembers it.
+    /// Claims the batch, sends the dead letters whose claims were granted, and records their offsets.
     async fn send_back(&mut self) -> Result<(), CliError> {
-        let letters = std::mem::take(&mut self.step);
+        let letters = std::mem::take(&mut self.batch);
         if letters.is_empty() {
             return Ok(());
         }
-        let mut pen = self.take_pen().await?;
-        let standing = match self.args.all {
-            // They go back whatever others do.
-            true => Standing::default(),
-            false => pen.claim(&mut self.memory, letters.iter().flat_map(places)).await?,
+        let mut writer = self.take_writer().await?;
+        let conflicts = match self.args.all {
+            // `--all` ignores other redrives.
+            true => ClaimConflicts::default(),
+            false => writer.claim(&mut self.memory, letters.iter().flat_map(places)).await?,
         };
-        let mut held = Vec::with_capacity(letters.len());
+        let mut granted = Vec::with_capacity(letters.len());
         for letter in letters {
-            let standing = places(&letter).map(|(partition, offset)| standing.of(partition, offset));
-            match standing.into_iter().max().unwrap_or(Claim::Holds) {
-                Claim::Holds => held.push(letter),
-                Claim::IsTaken => self.taken.push(letter),
-                Claim::IsSent => self.sum.skipped += 1,
+            let outcomes = places(&letter).map(|(partition, offset)| conflicts.of(partition, offset));
+            match outcomes.into_iter().max().unwrap_or(ClaimOutcome::Granted) {
+                ClaimOutcome::Granted => granted.push(letter),
+                ClaimOutcome::Contended => self.contended.push(letter),
+                ClaimOutcome::AlreadySent => self.summary.skipped += 1,
             }
         }
-        let arrived = self.way.send_back(held, &pen, &mut self.sum).await?;
-        for (partition, offset) in arrived.iter().flat_map(places) {
-            pen.add(partition, offset, offset);
-            self.mine.entry(partition).or_default().add(offset);
+        let delivered = self.sender.send_back(granted, &writer, &mut self.summary).await?;
+        for (partition, offset) in delivered.iter().flat_map(places) {
+            writer.add(partition, offset, offset);
+            self.sent_by_this_run.entry(partition).or_default().add(offset);
         }
         let again = |error: CliError| {
-            let records = count(arrived.len() as u64, "record", "records");
+            let records = count(delivered.len() as u64, "record", "records");
             error.context(format!("{records} went back, and the next redrive sends them again"))
         };
-        pen.settle().await.map_err(again)?;
-        self.pen = Some(pen);
+        writer.settle().await.map_err(again)?;
+        self.writer = Some(writer);
         Ok(())
     }
 
-    /// Sends the last letters back, and those that another redrive had and did not finish.
+    /// Sends the last batch, and the dead letters that another redrive claimed but did not send.
     async fn end(
         mut self,
         bounds: &SortedMap<PartitionIndex, (i64, i64, i64)>,
-    ) -> Result<Redriven, CliError> {
+    ) -> Result<RedriveSummary, CliError> {
         self.send_back().await?;
-        let mut is_told = false;
-        while !self.taken.is_empty() {
-            if self.way.tells && !std::mem::replace(&mut is_told, true) {
+        let mut is_reported = false;
+        while !self.contended.is_empty() {
+            if self.sender.should_report && !std::mem::replace(&mut is_reported, true) {
                 note(format!(
                     "another redrive has {}: waiting until it is done, or has been silent for {} seconds",
                     count(
-                        self.taken.len() as u64,
+                        self.contended.len() as u64,
                         "of these dead-letter records",
                         "of these dead-letter records"
                     ),
-                    CLAIM_MS / 1000
+                    CLAIM_TIMEOUT_MS / 1000
                 ));
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
-            for letter in std::mem::take(&mut self.taken) {
-                self.step.push(letter);
-                if self.step.len() >= self.args.step() {
+            tokio::time::sleep(CLAIM_RETRY_BACKOFF).await;
+            for letter in std::mem::take(&mut self.contended) {
+                self.batch.push(letter);
+                if self.batch.len() >= self.args.batch_size() {
                     self.send_back().await?;
                 }
             }
             self.send_back().await?;
         }
         for (partition, (_, _, end)) in bounds {
-            self.pass(*partition, *end).await?;
+            self.advance_past(*partition, *end).await?;
         }
-        if !self.args.dry_run && (self.pen.is_some() || !self.memory.foreign().is_empty()) {
-            let pen = self.take_pen().await?;
+        if !self.args.dry_run && (self.writer.is_some() || !self.memory.legacy_only().is_empty()) {
+            let writer = self.take_writer().await?;
             let starts = bounds.iter().map(|(partition, (start, ..))| (*partition, *start)).collect();
-            pen.finish(&mut self.memory, &starts).await?;
+            writer.finish(&mut self.memory, &starts).await?;
         }
-        Ok(self.sum)
+        Ok(self.summary)
     }
 }
 
-/// Partition and offset of a letter, and of the first one about the same record.
+/// The partition and offset of the first dead letter for the same original record, and those of this one.
 fn places(letter: &Letter) -> [(PartitionIndex, i64); 2] {
     let partition = letter.record.lane.partition;
     [(partition, letter.first()), (partition, letter.record.offset.0)]
 }
 
-impl Redriven {
-    /// What people are told.
+impl RedriveSummary {
+    /// Formats the outcome for the terminal.
     pub fn text(&self, args: &Redrive) -> String {
         let records = count(self.records, "record", "records");
         let mut text = match args.dry_run {

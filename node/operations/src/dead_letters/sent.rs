@@ -1,30 +1,31 @@
-//! Offsets of letters that were sent back, in ranges.
+//! A set of redriven offsets, stored as ranges.
 
 use highwater_core::sorted::SortedMap;
 
-/// How the metadata of an offset begin in which earlier releases named letters.
+/// The prefix of the commit metadata in which earlier releases stored redriven offsets.
 const PREFIX: &str = "sent ";
 /// Brokers keep 4096 characters for a partition (`offset.metadata.max.bytes`).
 const TEXT_MAX: usize = 4000;
 
-/// Letters of one partition.
+/// A set of offsets in one dead-letter partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sent {
-    /// Everything below was sent back.
+    /// The set contains every offset below this one.
     below: i64,
-    /// First and last of those behind. Between two ranges is something that was not.
+    /// The first and last offset of each range above `below`. Ranges neither overlap nor touch.
     ranges: SortedMap<i64, i64>,
 }
 
 impl Sent {
-    /// What a group's offset and its metadata say, such as `sent 17,19-23`.
+    /// Parses a committed offset and its metadata, such as `sent 17,19-23`.
     pub(super) fn read_metadata(below: i64, metadata: &str) -> Self {
         let mut sent = Self { below: below.max(0), ranges: SortedMap::new() };
         sent.read(metadata.strip_prefix(PREFIX).unwrap_or_default());
         sent
     }
 
-    /// The same to write. Where there is no room for all, the last ones are missing: they go back twice rather than never.
+    /// The inverse of [`Self::read_metadata`]. Omits the last ranges if they do not fit: redriving a record twice is
+    /// safer than never.
     pub(super) fn metadata(&self) -> (i64, String) {
         let mut text = String::new();
         for (first, last) in &self.ranges {
@@ -38,7 +39,7 @@ impl Sent {
         (self.below, text)
     }
 
-    /// Adds ranges such as `0-16,19`. What is none is passed over.
+    /// Adds ranges such as `0-16,19`, and ignores malformed ones.
     pub(super) fn read(&mut self, ranges: &str) {
         for range in ranges.split(',') {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
@@ -48,7 +49,7 @@ impl Sent {
         }
     }
 
-    /// All of them as [`Sent::read`] takes them.
+    /// Formats the set for [`Sent::read`].
     pub(super) fn text(&self) -> String {
         let ranges = self.ranges().map(|(first, last)| range_text(first, last));
         ranges.collect::<Vec<_>>().join(",")
@@ -59,7 +60,7 @@ impl Sent {
         first.into_iter().chain(self.ranges.iter().map(|(first, last)| (*first, *last)))
     }
 
-    /// Each of them. Only for few.
+    /// Iterates over every offset. Suitable only for small sets.
     pub(super) fn iter(&self) -> impl Iterator<Item = i64> {
         self.ranges().flat_map(|(first, last)| first..=last)
     }
@@ -68,19 +69,19 @@ impl Sent {
         self.below == 0 && self.ranges.is_empty()
     }
 
-    /// The last one; `None` if there is none.
+    /// The highest offset; `None` if the set is empty.
     pub(super) fn last(&self) -> Option<i64> {
         self.ranges().last().map(|(_, last)| last)
     }
 
-    /// Whether the letter at this offset is among them.
+    /// Whether the set contains this offset.
     pub fn has(&self, offset: i64) -> bool {
         let before = self.ranges.range(..=offset).next_back();
         offset < self.below || before.is_some_and(|(_, last)| offset <= *last)
     }
 
     pub(super) fn has_all(&self, others: &Self) -> bool {
-        others.ranges().all(|(first, last)| self.next_left(first) > last)
+        others.ranges().all(|(first, last)| self.next_unsent(first) > last)
     }
 
     pub(super) fn add(&mut self, offset: i64) {
@@ -91,7 +92,7 @@ impl Sent {
         others.ranges().for_each(|(first, last)| self.add_range(first, last));
     }
 
-    /// Adds those from the first to the last.
+    /// Adds the offsets `first..=last`.
     pub(super) fn add_range(&mut self, first: i64, last: i64) {
         let (mut first, mut last) = (first.max(0), last.min(i64::MAX - 1));
         if first > last {
@@ -112,20 +113,20 @@ impl Sent {
         } else {
             self.ranges.insert(first, last);
         }
-        // Those that were behind the new beginning may be below it now.
+        // Merge the ranges that `below` has now reached.
         while let Some((_, last)) = self.ranges.pop_first_if(|first| *first <= self.below) {
             self.below = self.below.max(last + 1);
         }
     }
 
-    /// The first from `start` on that was not sent back.
-    pub(super) fn next_left(&self, start: i64) -> i64 {
+    /// The first offset at or after `start` that is not in the set.
+    pub(super) fn next_unsent(&self, start: i64) -> i64 {
         let start = start.max(self.below);
         let before = self.ranges.range(..=start).next_back();
         before.filter(|(_, last)| **last >= start).map_or(start, |(_, last)| last + 1)
     }
 
-    /// How many of the letters from `start` up to `end` were not sent back.
+    /// The number of offsets in `start..end` that are not in the set.
     pub(super) fn left(&self, start: i64, end: i64) -> i64 {
         let start = start.max(self.below);
         let ranges = self.ranges.iter().map(|(first, last)| ((last + 1).min(end) - first.max(&start)).max(0));
@@ -143,7 +144,7 @@ mod tests {
     use highwater_core::random::SplitMix64;
 
     #[test]
-    fn single_letters_are_remembered_until_all_before_them_are_sent() {
+    fn ranges_merge_into_the_prefix_when_gaps_close() {
         let mut sent = Sent::read_metadata(3, "");
         for offset in [9, 5, 7, 6, 5, 1] {
             sent.add(offset);
@@ -155,7 +156,7 @@ mod tests {
             [true, false, false, true, true, false, true, false]
         );
         assert_eq!((sent.left(0, 12), sent.left(6, 12), sent.left(0, 6)), (5, 3, 2));
-        assert_eq!([0, 3, 5, 6, 9].map(|at| sent.next_left(at)), [3, 3, 8, 8, 10]);
+        assert_eq!([0, 3, 5, 6, 9].map(|at| sent.next_unsent(at)), [3, 3, 8, 8, 10]);
         sent.add_range(3, 4);
         assert_eq!(sent.metadata(), (8, "sent 9".to_owned()));
         sent.add(8);
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_stands_in_the_metadata_costs_little() {
+    fn malformed_and_oversized_metadata_is_tolerated() {
         for text in ["", "somebody's own words", "sent ", "sent -", "sent 9-4,x", "sent 1-2"] {
             assert_eq!(Sent::read_metadata(3, text).metadata(), (3, String::new()), "{text}");
         }
@@ -193,7 +194,7 @@ mod tests {
             assert!((0..50).all(|at| sent.has(at) == all.contains(&at)), "{sent:?} {all:?}");
             let left = (10..50).filter(|at| !all.contains(at)).count();
             assert_eq!(sent.left(10, 50), left as i64);
-            assert_eq!(Some(sent.next_left(10)), (10..60).find(|at| !all.contains(at)));
+            assert_eq!(Some(sent.next_unsent(10)), (10..60).find(|at| !all.contains(at)));
         }
     }
 }

@@ -12,25 +12,25 @@ use highwater_protocol::messages::ListConfigResourcesRequest;
 /// The setting that names the topic of a group's dead letters.
 pub const LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
-/// The topic of a group's dead letters, if it keeps any; or why nobody tells.
-pub type LettersTopic = Result<Option<String>, CliError>;
+/// A group's dead-letter topic, if it has one, or the error from reading its settings.
+pub type DeadLetterTopicResult = Result<Option<String>, CliError>;
 
 /// All groups that have settings, each with its topic for dead letters.
-pub async fn topics_of_groups(cluster: &Client) -> Result<Vec<(String, LettersTopic)>, CliError> {
+pub async fn topics_of_groups(cluster: &Client) -> Result<Vec<(String, DeadLetterTopicResult)>, CliError> {
     let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
-    let what = "the settings of groups cannot be listed";
-    let listed = cluster.send(&request).await.map_err(|error| CliError::call(what, &error))?;
-    CliError::unless_ok(what, listed.error_code, None)?;
+    let context = "the settings of groups cannot be listed";
+    let listed = cluster.send(&request).await.map_err(|error| CliError::call(context, &error))?;
+    CliError::unless_ok(context, listed.error_code, None)?;
     topics_of(cluster, listed.config_resources.into_iter().map(|found| found.resource_name)).await
 }
 
 /// The topic of one group's dead letters.
-pub async fn of_group(cluster: &Client, group: &str) -> LettersTopic {
+pub async fn of_group(cluster: &Client, group: &str) -> DeadLetterTopicResult {
     let topics = topics_of(cluster, [group.to_owned()]).await?;
     topics.into_iter().next().map_or(Ok(None), |(_, topic)| topic)
 }
 
-/// How many letters of a topic were not sent back; `None` while that cannot be told.
+/// The number of dead letters in a topic that have not been redriven; `None` if the query fails.
 pub async fn waiting(cluster: &Client, topic: &str) -> Option<i64> {
     Some(count(cluster, topic).await.ok()?.map_or(0, |(waiting, _)| waiting))
 }
@@ -38,7 +38,7 @@ pub async fn waiting(cluster: &Client, topic: &str) -> Option<i64> {
 async fn topics_of(
     cluster: &Client,
     groups: impl IntoIterator<Item = String>,
-) -> Result<Vec<(String, LettersTopic)>, CliError> {
+) -> Result<Vec<(String, DeadLetterTopicResult)>, CliError> {
     let settings = read_group_settings(cluster, groups, &[LETTERS_TOPIC]).await?;
     let topic = |mut settings: SortedMap<String, String>| {
         settings.remove(LETTERS_TOPIC).filter(|topic| !topic.is_empty())
@@ -46,7 +46,7 @@ async fn topics_of(
     Ok(settings.into_iter().map(|(group, settings)| (group, settings.map(topic))).collect())
 }
 
-/// How many letters were not sent back, and how many there are; `None` before the first.
+/// Returns the number of dead letters not yet redriven, and the total; `None` if the topic does not exist yet.
 pub async fn count(cluster: &Client, topic: &str) -> Result<Option<(i64, i64)>, CliError> {
     match cluster.refresh(Some(&[topic])).await {
         Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) => Ok(None),

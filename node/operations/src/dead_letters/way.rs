@@ -1,8 +1,8 @@
-//! The way back: sends the records of letters to where they come from, and tells which cannot go there.
+//! Produces dead letters to their source partitions, and reports the failures.
 
-use super::memory::Pen;
+use super::memory::EntryWriter;
 use super::reading::Letter;
-use super::redrive::{Failure, Redriven};
+use super::redrive::{Failure, RedriveSummary};
 use crate::CliError;
 use crate::client::{Client, Route};
 use crate::error::{error_text, send_error_text};
@@ -18,43 +18,43 @@ use highwater_protocol::ErrorCode;
 use indicatif::ProgressBar;
 use std::time::{Duration, Instant};
 
-/// How often claims are renewed while brokers take their time, and how soon that is told.
-const RENEW_AFTER: Duration = Duration::from_secs(2);
+/// The interval for renewing claims while waiting for brokers, and the delay before the user is notified of the wait.
+const CLAIM_RENEW_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A letter does not tell how its record was compressed. This makes records as small as the usual levels of all codecs do.
+/// A dead letter does not record the original codec. This setting compresses as well as the usual levels of all codecs.
 const COMPRESSION: Compression = Compression { codec: Codec::Zstd, level: Some(9) };
 
-/// A letter, and why it did not go back.
+/// A dead letter and its send error.
 type Failed = (Letter, SendError);
 
 /// Sends records to the topics that they come from.
-pub(super) struct Way {
+pub(super) struct RedriveSender {
     cluster: Client,
     producer: Producer<Route>,
-    /// For records that are too large as they are; made when the first one is.
+    /// The producer for records that are too large uncompressed. Created on first use.
     compressing: Option<Producer<Route>>,
     rate: Option<u32>,
     bar: ProgressBar,
-    /// Whether people read standard error.
-    pub(super) tells: bool,
-    begun: Instant,
+    /// Whether to print progress notes to standard error.
+    pub(super) should_report: bool,
+    started_at: Instant,
     tried: u64,
-    /// The partitions of each topic, or why it takes nothing.
+    /// The partitions of each topic, or why the topic is unavailable.
     topics: SortedMap<String, Result<SortedSet<PartitionIndex>, String>>,
-    /// Partitions that have let records wait in vain: others are not sent there.
-    stuck: SortedMap<(String, PartitionIndex), String>,
+    /// Partitions in which a delivery has timed out. Further records for them fail immediately.
+    timed_out: SortedMap<(String, PartitionIndex), String>,
 }
 
-impl Way {
+impl RedriveSender {
     pub(super) async fn new(
         cluster: &Client,
         rate: Option<u32>,
         bar: ProgressBar,
-        tells: bool,
+        should_report: bool,
     ) -> Result<Self, CliError> {
         let producer = Producer::new(cluster.clone(), ProducerOptions::default()).await;
         let producer = producer.map_err(|error| CliError::call("records cannot be sent", &error))?;
-        let (topics, stuck) = (SortedMap::new(), SortedMap::new());
+        let (topics, timed_out) = (SortedMap::new(), SortedMap::new());
         let cluster = cluster.clone();
         Ok(Self {
             cluster,
@@ -62,37 +62,37 @@ impl Way {
             compressing: None,
             rate,
             bar,
-            tells,
-            begun: Instant::now(),
+            should_report,
+            started_at: Instant::now(),
             tried: 0,
             topics,
-            stuck,
+            timed_out,
         })
     }
 
-    /// Counts a record that goes back.
-    pub(super) fn count(&self, letter: &Letter, sum: &mut Redriven) {
-        sum.records += 1;
-        *sum.partitions.entry(origin(letter)).or_default() += 1;
+    /// Counts a redriven record.
+    pub(super) fn count(&self, letter: &Letter, summary: &mut RedriveSummary) {
+        summary.records += 1;
+        *summary.partitions.entry(origin(letter)).or_default() += 1;
         self.bar.inc(1);
     }
 
-    /// Sends letters back. Answers those that have arrived; `sum` tells of the others.
+    /// Sends dead letters, and returns the delivered ones. Records the failures in `summary`.
     pub(super) async fn send_back(
         &mut self,
         letters: Vec<Letter>,
-        pen: &Pen,
-        sum: &mut Redriven,
+        writer: &EntryWriter,
+        summary: &mut RedriveSummary,
     ) -> Result<Vec<Letter>, CliError> {
         let plain = self.producer.clone();
-        let (mut arrived, mut failed) = self.send(&plain, letters, pen, sum).await?;
+        let (mut delivered, mut failed) = self.send(&plain, letters, writer, summary).await?;
         if failed.len() > 1 {
-            // A batch is refused as a whole. Each letter by itself shows which one it was.
-            let (again, rest) = failed.into_iter().partition(|(_, error)| is_of_batch(error));
+            // A broker rejects a whole batch. Retry each record alone to find the invalid one.
+            let (again, rest) = failed.into_iter().partition(|(_, error)| is_batch_error(error));
             failed = rest;
             for (letter, _) in again {
-                let (alone, refused) = self.send(&plain, vec![letter], pen, sum).await?;
-                arrived.extend(alone);
+                let (alone, refused) = self.send(&plain, vec![letter], writer, summary).await?;
+                delivered.extend(alone);
                 failed.extend(refused);
             }
         }
@@ -101,19 +101,19 @@ impl Way {
             failed.into_iter().partition(|(_, error)| is_too_large(error));
         for (letter, _) in large {
             let compressing = self.compressing().await?;
-            let (alone, refused) = self.send(&compressing, vec![letter], pen, sum).await?;
-            arrived.extend(alone);
+            let (alone, refused) = self.send(&compressing, vec![letter], writer, summary).await?;
+            delivered.extend(alone);
             failed.extend(refused);
         }
         for (letter, error) in failed {
             if matches!(&error, SendError::Delivery(error) if error.cause == FailureCause::TimedOut) {
                 let lane = (letter.from.topic.clone(), letter.from.partition);
-                self.stuck.insert(lane, send_error_text(&error));
+                self.timed_out.insert(lane, send_error_text(&error));
             }
-            tell_failure(&letter, send_error_text(&error), sum);
+            record_failure(&letter, send_error_text(&error), summary);
         }
-        arrived.iter().for_each(|letter| self.count(letter, sum));
-        Ok(arrived)
+        delivered.iter().for_each(|letter| self.count(letter, summary));
+        Ok(delivered)
     }
 
     async fn compressing(&mut self) -> Result<Producer<Route>, CliError> {
@@ -131,67 +131,72 @@ impl Way {
         &mut self,
         producer: &Producer<Route>,
         letters: Vec<Letter>,
-        pen: &Pen,
-        sum: &mut Redriven,
+        writer: &EntryWriter,
+        summary: &mut RedriveSummary,
     ) -> Result<(Vec<Letter>, Vec<Failed>), CliError> {
-        let (mut under_way, mut arrived, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut in_flight, mut delivered, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for letter in letters {
             let partition = match self.partition_for(&letter).await {
                 Ok(partition) => partition,
                 Err(why) => {
-                    tell_failure(&letter, why, sum);
+                    record_failure(&letter, why, summary);
                     continue;
                 }
             };
             if let Some(rate) = self.rate {
                 let due = Duration::from_secs_f64(self.tried as f64 / f64::from(rate));
-                tokio::time::sleep(due.saturating_sub(self.begun.elapsed())).await;
+                tokio::time::sleep(due.saturating_sub(self.started_at.elapsed())).await;
             }
             self.tried += 1;
             let record = NewRecord {
-                // Its old time would have retention delete it at once.
+                // With its original timestamp, retention could delete the record immediately.
                 timestamp: wall_time(),
                 key: letter.record.key.clone(),
                 value: letter.record.value.clone(),
                 headers: redrive_headers(letter.headers.clone(), &letter.from, letter.record_time()),
             };
             match producer.send(&letter.from.topic, partition, record).await {
-                Ok(sent) => under_way.push((letter, sent)),
+                Ok(sent) => in_flight.push((letter, sent)),
                 Err(error) => failed.push((letter, error)),
             }
         }
-        self.wait(producer, under_way.len(), pen).await?;
-        for (letter, sent) in under_way {
+        self.wait(producer, in_flight.len(), writer).await?;
+        for (letter, sent) in in_flight {
             match sent.delivered().await {
-                Ok(_) => arrived.push(letter),
+                Ok(_) => delivered.push(letter),
                 Err(error) => failed.push((letter, error)),
             }
         }
-        Ok((arrived, failed))
+        Ok((delivered, failed))
     }
 
-    /// Waits until everything sent so far is stored or given up, and renews its claims.
-    async fn wait(&self, producer: &Producer<Route>, letters: usize, pen: &Pen) -> Result<(), CliError> {
-        let mut is_told = false;
+    /// Waits until all in-flight records are delivered or have failed, and renews the claims periodically.
+    async fn wait(
+        &self,
+        producer: &Producer<Route>,
+        letters: usize,
+        writer: &EntryWriter,
+    ) -> Result<(), CliError> {
+        let mut is_reported = false;
         loop {
             tokio::select! {
                 biased;
                 () = producer.flush() => return Ok(()),
-                () = tokio::time::sleep(RENEW_AFTER) => {
-                    if self.tells && !std::mem::replace(&mut is_told, true) {
+                () = tokio::time::sleep(CLAIM_RENEW_INTERVAL) => {
+                    if self.should_report && !std::mem::replace(&mut is_reported, true) {
                         let records = count(letters as u64, "record", "records");
                         note(format!("waiting for brokers to store {records} that go back"));
                     }
-                    pen.write().await?;
+                    writer.write().await?;
                 }
             }
         }
     }
 
-    /// The partition that a letter comes from. A topic with fewer partitions than before takes the record by its key.
+    /// Returns the source partition. If the topic no longer has it, returns `None` to partition the record by its key.
     async fn partition_for(&mut self, letter: &Letter) -> Result<Option<PartitionIndex>, String> {
         let from = &letter.from;
-        if let Some(why) = self.stuck.get(&(from.topic.clone(), from.partition)) {
+        if let Some(why) = self.timed_out.get(&(from.topic.clone(), from.partition)) {
             return Err(why.clone());
         }
         if !self.topics.contains_key(&from.topic) {
@@ -221,8 +226,8 @@ impl Way {
     }
 }
 
-/// Whether it may be the fault of another record of the same batch.
-fn is_of_batch(error: &SendError) -> bool {
+/// Whether another record of the same batch may have caused the error.
+fn is_batch_error(error: &SendError) -> bool {
     let SendError::Delivery(error) = error else { return false };
     !error.may_be_appended && !matches!(error.cause, FailureCause::TimedOut)
 }
@@ -236,13 +241,13 @@ fn origin(letter: &Letter) -> String {
     format!("{}-{}", letter.from.topic, letter.from.partition)
 }
 
-fn tell_failure(letter: &Letter, why: String, sum: &mut Redriven) {
+fn record_failure(letter: &Letter, why: String, summary: &mut RedriveSummary) {
     let partition = origin(letter);
-    match sum.failed.iter_mut().find(|failure| failure.partition == partition && failure.why == why) {
+    match summary.failed.iter_mut().find(|failure| failure.partition == partition && failure.why == why) {
         Some(failure) => failure.letters += 1,
         None => {
             let first = format!("{}:{}", letter.record.lane.partition, letter.record.offset);
-            sum.failed.push(Failure { partition, why, letters: 1, first });
+            summary.failed.push(Failure { partition, why, letters: 1, first });
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Commits offsets for a group from outside.
+//! Commits offsets for a group without joining it.
 
 use super::committed;
 use crate::CliError;
@@ -10,18 +10,18 @@ use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
 };
 
-/// Commits offsets with their metadata, as Kafka's own tool does: as no member, in no generation.
+/// Commits offsets and their metadata without a member id or generation, as Kafka's own tool does.
 pub async fn commit(
     cluster: &Client,
     group: &str,
     positions: &SortedMap<Place, (i64, String)>,
 ) -> Result<(), CliError> {
-    let what = format!("the offsets of group {group} were not moved");
+    let context = format!("the offsets of group {group} were not moved");
     let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
     for (place, (offset, metadata)) in positions {
         if topics.last().is_none_or(|topic| topic.name != place.topic) {
             let topic = cluster.topic(&place.topic).await;
-            let topic = topic.map_err(|error| CliError::call(&what, &error))?;
+            let topic = topic.map_err(|error| CliError::call(&context, &error))?;
             let name = place.topic.clone();
             topics.push(OffsetCommitRequestTopic { name, topic_id: topic.id, partitions: Vec::new() });
         }
@@ -33,24 +33,24 @@ pub async fn commit(
         });
     }
     let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
-    let codes = |answer: &OffsetCommitResponse| {
-        answer.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code).collect()
+    let codes = |response: &OffsetCommitResponse| {
+        response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code).collect()
     };
-    let answer = committed::ask(cluster, group, &request, codes).await;
-    let answer = answer.map_err(|error| CliError::call(&what, &error))?;
-    let Some(code) = codes(&answer).into_iter().find(|code: &ErrorCode| code.is_error()) else {
+    let response = committed::send_to_coordinator(cluster, group, &request, codes).await;
+    let response = response.map_err(|error| CliError::call(&context, &error))?;
+    let Some(code) = codes(&response).into_iter().find(|code: &ErrorCode| code.is_error()) else {
         return Ok(());
     };
     let mut refused = Vec::new();
-    for topic in &answer.topics {
-        // From version 10 on the answer has only the id.
+    for topic in &response.topics {
+        // From version 10 on, the response has only the topic id.
         let name = cluster.topic_name(topic.topic_id).unwrap_or_else(|| topic.name.clone());
         let failed = topic.partitions.iter().filter(|partition| partition.error_code.is_error());
         refused.extend(failed.map(|partition| format!("{name}-{}", partition.partition_index)));
     }
     if refused.len() < positions.len() {
-        let what = format!("the offsets of group {group} were moved, except in {}", refused.join(", "));
-        return Err(CliError::refused(what, code, None));
+        let context = format!("the offsets of group {group} were moved, except in {}", refused.join(", "));
+        return Err(CliError::refused(context, code, None));
     }
-    Err(CliError::refused(what, code, None))
+    Err(CliError::refused(context, code, None))
 }

@@ -1,4 +1,4 @@
-//! A group over the wire: its state, and its committed offsets.
+//! Queries a group's state and committed offsets.
 
 use crate::CliError;
 use crate::client::Client;
@@ -12,31 +12,31 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Request, Uuid};
 use tokio::sync::OnceCell;
 
-/// The state of a group that is not there.
+/// The state of a group that does not exist.
 pub const DEAD: &str = "Dead";
 /// The state of a group without members.
 pub const EMPTY: &str = "Empty";
 
-/// Asks the group's coordinator. While another becomes it, or loads what it has to know, whoever it is then is asked
-/// again; `codes` are the errors that an answer may tell this by.
-pub async fn ask<R: Request + Sync>(
+/// Sends a request to the group's coordinator, and retries while the coordinator is moving or loading. `codes` extracts
+/// the error codes from a response.
+pub async fn send_to_coordinator<R: Request + Sync>(
     cluster: &Client,
     group: &str,
     request: &R,
     codes: impl Fn(&R::Response) -> Vec<ErrorCode>,
 ) -> Result<R::Response, ClientError> {
-    let passes = |code: &ErrorCode| code.is_coordinator_missing();
-    let ask = || async {
-        let answer = cluster.send_to(cluster.coordinator(group).await?, request).await?;
-        match codes(&answer).into_iter().find(passes) {
+    let is_transient = |code: &ErrorCode| code.is_coordinator_missing();
+    let attempt = || async {
+        let response = cluster.send_to(cluster.coordinator(group).await?, request).await?;
+        match codes(&response).into_iter().find(is_transient) {
             Some(code) => Err(ClientError::kafka(code)),
-            None => Ok(answer),
+            None => Ok(response),
         }
     };
-    cluster.retry(ask).await
+    cluster.retry(attempt).await
 }
 
-/// The group as its coordinator sees it. A group that is not there is [`DEAD`].
+/// Describes a group. One that does not exist has the state [`DEAD`].
 pub async fn describe(cluster: &Client, group: &str) -> Result<DescribedGroup, CliError> {
     let request = DescribeGroupsRequest {
         groups: vec![group.into()],
@@ -45,9 +45,10 @@ pub async fn describe(cluster: &Client, group: &str) -> Result<DescribedGroup, C
     };
     let failed = |error: &ClientError| CliError::call(format!("group {group} cannot be described"), error);
     let codes =
-        |answer: &DescribeGroupsResponse| answer.groups.iter().map(|group| group.error_code).collect();
-    let answer = ask(cluster, group, &request, codes).await.map_err(|error| failed(&error))?;
-    let described = answer.groups.into_iter().next().unwrap_or_default();
+        |response: &DescribeGroupsResponse| response.groups.iter().map(|group| group.error_code).collect();
+    let response =
+        send_to_coordinator(cluster, group, &request, codes).await.map_err(|error| failed(&error))?;
+    let described = response.groups.into_iter().next().unwrap_or_default();
     match described.error_code {
         ErrorCode::None => Ok(described),
         // Since version 6 (KIP-1043) that is an error.
@@ -61,7 +62,8 @@ pub async fn describe(cluster: &Client, group: &str) -> Result<DescribedGroup, C
     }
 }
 
-/// Lets all who share it list the topics once, for the names behind their ids. The list of a large cluster has megabytes.
+/// Ensures that concurrent queries list the topics only once to resolve topic ids. A large cluster's list takes
+/// megabytes.
 #[derive(Debug, Default)]
 pub(super) struct TopicNames(OnceCell<()>);
 
@@ -70,7 +72,7 @@ pub async fn offsets(cluster: &Client, group: &str) -> Result<SortedMap<Place, i
     offsets_with(cluster, group, &TopicNames::default()).await
 }
 
-/// The same without listing the topics. Those that the client does not know yet may stand under their ids.
+/// As [`offsets`], without listing the topics. A topic that the client has not cached may appear under its id.
 pub async fn offsets_in_known_topics(
     cluster: &Client,
     group: &str,
@@ -88,7 +90,7 @@ pub(super) async fn offsets_with(
     Ok(positions.into_iter().map(|(place, (offset, _))| (place, offset)).collect())
 }
 
-/// As [`offsets`], with the metadata that stand beside them.
+/// As [`offsets`], with the metadata of each commit.
 pub async fn positions(cluster: &Client, group: &str) -> Result<SortedMap<Place, (i64, String)>, CliError> {
     fetch(cluster, group, &TopicNames::default()).await
 }
@@ -98,7 +100,7 @@ async fn fetch(
     group: &str,
     names: &TopicNames,
 ) -> Result<SortedMap<Place, (i64, String)>, CliError> {
-    let what = format!("the offsets of group {group} cannot be read");
+    let context = format!("the offsets of group {group} cannot be read");
     let of_group = OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
     let request = OffsetFetchRequest {
         group_id: group.into(),
@@ -107,26 +109,26 @@ async fn fetch(
         require_stable: false,
     };
     // Before version 8 there is one error for all, since then one per group.
-    let codes = |answer: &OffsetFetchResponse| {
-        let codes = answer.groups.iter().map(|group| group.error_code);
-        codes.chain([answer.error_code]).collect()
+    let codes = |response: &OffsetFetchResponse| {
+        let codes = response.groups.iter().map(|group| group.error_code);
+        codes.chain([response.error_code]).collect()
     };
-    let answer = ask(cluster, group, &request, codes).await;
-    let answer = answer.map_err(|error| CliError::call(&what, &error))?;
-    if let Some(code) = codes(&answer).into_iter().find(|code: &ErrorCode| code.is_error()) {
+    let response = send_to_coordinator(cluster, group, &request, codes).await;
+    let response = response.map_err(|error| CliError::call(&context, &error))?;
+    if let Some(code) = codes(&response).into_iter().find(|code: &ErrorCode| code.is_error()) {
         return match code {
             ErrorCode::GroupIdNotFound => Ok(SortedMap::new()),
-            code => Err(CliError::refused(what, code, None)),
+            code => Err(CliError::refused(context, code, None)),
         };
     }
     let mut positions = SortedMap::new();
-    for topic in &answer.topics {
+    for topic in &response.topics {
         for p in &topic.partitions {
             let metadata = p.metadata.clone().unwrap_or_default();
             positions.insert(Place::new(&topic.name, p.partition_index), (p.committed_offset, metadata));
         }
     }
-    for topic in answer.groups.iter().flat_map(|group| &group.topics) {
+    for topic in response.groups.iter().flat_map(|group| &group.topics) {
         let name = match topic.name.is_empty() {
             true => topic_name(cluster, topic.topic_id, names).await?,
             false => topic.name.clone(),

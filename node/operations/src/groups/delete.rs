@@ -19,17 +19,17 @@ use serde::Serialize;
 
 const STOP_READERS: &str = "first stop the members that read it";
 
-/// The groups that are gone.
+/// The outcome of deleting groups.
 #[derive(Debug, Default, Serialize)]
 pub struct Deleted {
     pub deleted: Vec<String>,
-    /// Those that were not there.
+    /// The groups that did not exist.
     pub missing: Vec<String>,
 }
 
 /// Deletes the groups, or none if one of them fails validation.
 ///
-/// Returns those that are gone, and why each of the others is not. With `if_exists` a missing one is no failure.
+/// Returns the deleted groups, and an error for each of the others. With `if_exists`, a missing group is not an error.
 pub async fn delete(
     cluster: &Client,
     groups: &[String],
@@ -43,19 +43,20 @@ pub async fn delete(
     let mut outcome = Deleted::default();
     let mut failures = Vec::new();
     for group in groups {
-        let what = format!("group {group} was not deleted");
+        let context = format!("group {group} was not deleted");
         let request = DeleteGroupsRequest { groups_names: vec![group.clone()] };
-        let codes =
-            |answer: &DeleteGroupsResponse| answer.results.iter().map(|result| result.error_code).collect();
-        let answer = committed::ask(cluster, group, &request, codes).await;
-        let answer = answer.map_err(|error| {
+        let codes = |response: &DeleteGroupsResponse| {
+            response.results.iter().map(|result| result.error_code).collect()
+        };
+        let response = committed::send_to_coordinator(cluster, group, &request, codes).await;
+        let response = response.map_err(|error| {
             let applied = outcome.deleted.iter().map(|group| format!("group {group} deleted"));
-            after_applying(CliError::call(&what, &error), applied)
+            after_applying(CliError::call(&context, &error), applied)
         })?;
-        match codes(&answer).first().copied().unwrap_or(ErrorCode::UnknownServerError) {
+        match codes(&response).first().copied().unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => outcome.deleted.push(group.clone()),
             ErrorCode::GroupIdNotFound if if_exists => outcome.missing.push(group.clone()),
-            code => failures.push(CliError::refused(what, code, None)),
+            code => failures.push(CliError::refused(context, code, None)),
         }
     }
     Ok((outcome, failures))
@@ -91,9 +92,9 @@ pub async fn delete_offsets(
     mode: ChangeMode,
 ) -> Result<SortedMap<Place, i64>, CliError> {
     let Scope { topic, partitions } = scope;
-    let what = format!("the offsets of group {group} in topic {topic} were not deleted");
+    let context = format!("the offsets of group {group} in topic {topic} were not deleted");
     let Standing { kind, mut offsets, .. } = Standing::of(cluster, group).await?;
-    let kind = kind.ok_or_else(|| CliError::refused(&what, ErrorCode::GroupIdNotFound, None))?;
+    let kind = kind.ok_or_else(|| CliError::refused(&context, ErrorCode::GroupIdNotFound, None))?;
     offsets.retain(|place, _| {
         place.topic == *topic && (partitions.is_empty() || partitions.contains(&place.partition.0))
     });
@@ -109,9 +110,9 @@ pub async fn delete_offsets(
         Kind::Share if !partitions.is_empty() => {
             return Err(CliError::usage("a share group forgets only whole topics: leave out the partitions"));
         }
-        _ if mode.is_dry_run() => check_offset_deletion(cluster, group, topic, &what).await?,
-        Kind::Consumer => delete_committed(cluster, group, topic, &offsets, &what).await?,
-        Kind::Share => delete_shared(cluster, group, topic, &what).await?,
+        _ if mode.is_dry_run() => check_offset_deletion(cluster, group, topic, &context).await?,
+        Kind::Consumer => delete_committed(cluster, group, topic, &offsets, &context).await?,
+        Kind::Share => delete_shared(cluster, group, topic, &context).await?,
     }
     Ok(offsets)
 }
@@ -121,17 +122,17 @@ async fn check_offset_deletion(
     cluster: &Client,
     group: &str,
     topic: &str,
-    what: &str,
+    context: &str,
 ) -> Result<(), CliError> {
     permissions::check_group(cluster, group, Operation::Delete).await?;
     permissions::check_topics(cluster, &[topic.to_owned()], Operation::Read).await?;
     if share::describe(cluster, group).await?.is_some_and(|shared| !shared.members.is_empty()) {
-        return Err(CliError::refused(what, ErrorCode::NonEmptyGroup, None));
+        return Err(CliError::refused(context, ErrorCode::NonEmptyGroup, None));
     }
     let described = committed::describe(cluster, group).await?;
     if owners(&described, |member| &member.member_assignment).keys().any(|assigned| assigned.topic == topic) {
         return Err(CliError::refused(
-            what,
+            context,
             ErrorCode::GroupSubscribedToTopic,
             Some(STOP_READERS.to_owned()),
         ));
@@ -145,7 +146,7 @@ async fn delete_committed(
     group: &str,
     topic: &str,
     offsets: &SortedMap<Place, i64>,
-    what: &str,
+    context: &str,
 ) -> Result<(), CliError> {
     let partitions = offsets
         .keys()
@@ -153,28 +154,28 @@ async fn delete_committed(
         .collect();
     let topics = vec![OffsetDeleteRequestTopic { name: topic.into(), partitions }];
     let request = OffsetDeleteRequest { group_id: group.into(), topics };
-    let codes = |answer: &OffsetDeleteResponse| -> Vec<ErrorCode> {
-        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.map(|partition| partition.error_code).chain([answer.error_code]).collect()
+    let codes = |response: &OffsetDeleteResponse| -> Vec<ErrorCode> {
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|partition| partition.error_code).chain([response.error_code]).collect()
     };
-    let answer = committed::ask(cluster, group, &request, codes).await;
-    let answer = answer.map_err(|error| CliError::call(what, &error))?;
-    codes(&answer).into_iter().try_for_each(|code| {
+    let response = committed::send_to_coordinator(cluster, group, &request, codes).await;
+    let response = response.map_err(|error| CliError::call(context, &error))?;
+    codes(&response).into_iter().try_for_each(|code| {
         let is_read = code == ErrorCode::GroupSubscribedToTopic;
-        CliError::unless_ok(what, code, is_read.then(|| STOP_READERS.to_owned()))
+        CliError::unless_ok(context, code, is_read.then(|| STOP_READERS.to_owned()))
     })
 }
 
 /// DeleteShareGroupOffsets (KIP-932). The group must have no members.
-async fn delete_shared(cluster: &Client, group: &str, topic: &str, what: &str) -> Result<(), CliError> {
+async fn delete_shared(cluster: &Client, group: &str, topic: &str, context: &str) -> Result<(), CliError> {
     let topics = vec![DeleteShareGroupOffsetsRequestTopic { topic_name: topic.into() }];
     let request = DeleteShareGroupOffsetsRequest { group_id: group.into(), topics };
-    let codes = |answer: &DeleteShareGroupOffsetsResponse| vec![answer.error_code];
-    let answer = committed::ask(cluster, group, &request, codes).await;
-    let answer = answer.map_err(|error| CliError::call(what, &error))?;
-    CliError::unless_ok(what, answer.error_code, answer.error_message)?;
-    answer
+    let codes = |response: &DeleteShareGroupOffsetsResponse| vec![response.error_code];
+    let response = committed::send_to_coordinator(cluster, group, &request, codes).await;
+    let response = response.map_err(|error| CliError::call(context, &error))?;
+    CliError::unless_ok(context, response.error_code, response.error_message)?;
+    response
         .responses
         .into_iter()
-        .try_for_each(|topic| CliError::unless_ok(what, topic.error_code, topic.error_message))
+        .try_for_each(|topic| CliError::unless_ok(context, topic.error_code, topic.error_message))
 }

@@ -9,7 +9,7 @@ use super::work::Work;
 use crate::CliError;
 use crate::client::Client;
 use crate::offsets::{self, Place};
-use crate::transactions::holds::{HeldBy, ahead_of};
+use crate::transactions::holds::{BlockingTransaction, ahead_of};
 use bytes::Bytes;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::Message;
@@ -30,21 +30,21 @@ pub struct Group {
     pub protocol: String,
     /// `classic`, `consumer`, `streams` or `share`.
     pub group_type: String,
-    /// What holds the group up, in sentences.
+    /// Sentences that describe what blocks the group.
     pub waits_for: Vec<String>,
     /// The broker that coordinates it.
     pub coordinator: i32,
-    /// Records that the group is not done with, over all partitions; `null` if nothing is committed, or that cannot be known.
+    /// Unprocessed records in all partitions; `null` if nothing is committed, or the lag is unknown.
     pub lag: Option<i64>,
-    /// Age of the oldest of them; `null` if nothing is committed, or that cannot be known.
+    /// The age of the oldest unprocessed record; `null` if nothing is committed, or the age is unknown.
     pub lag_seconds: Option<f64>,
     pub members: Vec<Member>,
     /// The partitions that it reads, or has committed offsets for.
     pub partitions: Vec<Partition>,
-    /// The last ones that the coordinator remembers; none from brokers that do not tell.
+    /// The most recent rebalances; empty if the coordinator does not report them.
     pub rebalances: Vec<Rebalance>,
     /// Open transactions at which the group stops if it reads committed records only.
-    pub held_by: Vec<HeldBy>,
+    pub held_by: Vec<BlockingTransaction>,
     /// Only of share groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<Sharing>,
@@ -57,13 +57,13 @@ pub struct Rebalance {
     pub timestamp: i64,
     /// The generation that it ended.
     pub generation: i32,
-    /// Who made it necessary.
+    /// The member that triggered the rebalance.
     pub member: String,
-    /// What that member did, for people.
+    /// A human-readable description of what that member did.
     pub cause: String,
-    /// Until the group was stable; `null` if it is not yet, or that is not known.
+    /// The time until the group was stable; `null` if it is still rebalancing, or the time is unknown.
     pub seconds: Option<f64>,
-    /// Whether all members stopped reading meanwhile.
+    /// Whether all members stopped consuming during the rebalance.
     pub is_pause: bool,
 }
 
@@ -72,7 +72,7 @@ pub struct Rebalance {
 pub struct Member {
     /// Its member id.
     pub member: String,
-    /// What people call it: its instance id, or its client id if no other member has that, or else its member id.
+    /// The display name: the instance id, or the client id if it is unique, or else the member id.
     pub name: String,
     /// Its `group.instance.id`, if it is a static member.
     pub instance: Option<String>,
@@ -82,9 +82,9 @@ pub struct Member {
     pub host: String,
     /// How many partitions it has.
     pub partitions: usize,
-    /// How many it shall have, where the broker assigns.
+    /// The size of its target assignment, with server-side assignment.
     pub target_partitions: Option<usize>,
-    /// For how long the group has waited for it to let go of partitions, or to join again.
+    /// How long the group has waited for this member to revoke partitions or to rejoin.
     pub awaited_seconds: Option<f64>,
 }
 
@@ -99,13 +99,13 @@ pub struct Partition {
     pub committed_offset: Option<i64>,
     /// `null` if its leader did not answer.
     pub high_watermark: Option<i64>,
-    /// Records that the group is not done with; `null` if that cannot be known.
+    /// The number of unprocessed records; `null` if unknown.
     pub lag: Option<i64>,
     /// Age of the first record that is not committed; 0 if there is none.
     pub lag_seconds: Option<f64>,
-    /// Who reads it.
+    /// The member that owns the partition.
     pub member: Option<String>,
-    /// Who shall read it, where the broker assigns.
+    /// The owner in the target assignment, with server-side assignment.
     pub target_member: Option<String>,
     /// Only of share groups.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -118,7 +118,7 @@ impl Group {
         self.members.iter().map(|member| (member.member.as_str(), member.name.as_str())).collect()
     }
 
-    /// Leaves out all partitions but those that are furthest behind. Answers how many there were.
+    /// Retains the `count` partitions with the highest lag, and returns the previous number of partitions.
     pub fn keep_latest(&mut self, count: usize) -> usize {
         let all = self.partitions.len();
         if all > count {
@@ -129,7 +129,7 @@ impl Group {
     }
 }
 
-/// Asks the group's coordinator, and the leaders of what it reads.
+/// Queries the group's coordinator, and the leaders of the group's partitions.
 pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
     let described = committed::describe(cluster, name).await?;
     let offsets = committed::offsets(cluster, name).await?;
@@ -191,7 +191,7 @@ pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
     })
 }
 
-/// A group that has committed nothing may have everything before it. One that has read only deleted topics has nothing.
+/// Returns the total lag. It is unknown for a group without commits, and 0 if all commits are for deleted topics.
 pub(super) fn records_behind(sum: Option<Lag>, partitions: &[Partition]) -> Option<i64> {
     match sum {
         Some(sum) => sum.records,
@@ -224,7 +224,7 @@ fn waits_for(group: &DescribedGroup, names: &[&str]) -> Vec<String> {
             return Some(format!("Static member {who} has stopped. Its partitions wait for it."));
         }
         let is_classic = group.group_type.is_empty();
-        let what = if is_classic && group.group_state == "CompletingRebalance" {
+        let action = if is_classic && group.group_state == "CompletingRebalance" {
             "assign the partitions. If it is dead, the group goes on after its session.timeout.ms"
         } else if is_classic {
             "join again. The group goes on after its session.timeout.ms if it is dead, or its max.poll.interval.ms if it is busy"
@@ -233,9 +233,9 @@ fn waits_for(group: &DescribedGroup, names: &[&str]) -> Vec<String> {
         } else {
             "let go of partitions"
         };
-        Some(format!("The group has waited {:.1} s for {who} to {what}.", seconds(member.awaited_ms)?))
+        Some(format!("The group has waited {:.1} s for {who} to {action}.", seconds(member.awaited_ms)?))
     });
-    members.chain(Some(group.obstacle.clone()).filter(|why| !why.is_empty())).collect()
+    members.chain(Some(group.obstacle.clone()).filter(|reason| !reason.is_empty())).collect()
 }
 
 /// Which member reads which partition.
@@ -254,7 +254,7 @@ pub(super) fn owners(
     owners
 }
 
-/// A member's partitions, if it speaks the consumer protocol: its version as 16 bits, then the message.
+/// Decodes an assignment in the consumer protocol: a 16-bit version, then the message.
 fn assignment(bytes: &Bytes) -> Option<ConsumerProtocolAssignment> {
     let version = i16::from_be_bytes(*bytes.first_chunk()?);
     let range = ConsumerProtocolAssignment::VERSIONS;

@@ -17,22 +17,22 @@ use highwater_protocol::messages::{
 };
 use serde::Serialize;
 
-/// What only share groups have.
+/// The part of a group's description that is specific to share groups.
 #[derive(Clone, Debug, Serialize)]
 pub struct Sharing {
     /// The state of the group's records, over all partitions.
     #[serde(flatten)]
     pub work: Work,
-    /// Where its dead letters go; `null` if it keeps none, or that is unknown.
+    /// The dead-letter topic; `null` if the group has none, or it is unknown.
     pub dead_letter_topic: Option<String>,
-    /// Why that is unknown, if it is.
+    /// Why the dead-letter topic is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic_unknown: Option<String>,
-    /// Letters of this topic that were not sent back, those of other groups included; `null` if it cannot be told.
+    /// The dead letters in that topic that have not been redriven, including other groups'; `null` if unknown.
     pub dead_letters: Option<i64>,
 }
 
-/// Asks the leaders of what the group reads, and whoever keeps its state.
+/// Queries the group's persisted state, and the leaders of its partitions.
 pub async fn describe(
     cluster: &Client,
     described: ShareGroupDescribeResponseDescribedGroup,
@@ -49,8 +49,8 @@ pub async fn describe(
     }
     let all: SortedSet<&Place> = progress.keys().chain(owners.keys()).collect();
     let ends = offsets::ends(cluster, &all).await?;
-    let looks = share::looks(cluster, name, &progress, &ends).await?;
-    // The group is worth showing to whoever may not read its settings, and while its letters have no leader.
+    let statuses = share::partition_statuses(cluster, name, &progress, &ends).await?;
+    // Describe the group even if the caller may not read its settings, or the dead-letter topic has no leader.
     let (dead_letter_topic, dead_letter_topic_unknown) = match topics::of_group(cluster, name).await {
         Ok(topic) => (topic, None),
         Err(error) => (None, Some(error.to_string())),
@@ -60,7 +60,7 @@ pub async fn describe(
         None => None,
     };
     let partition = |place: &Place| {
-        let (lag, figures) = looks.get(place).cloned().unwrap_or_default();
+        let (lag, stats) = statuses.get(place).cloned().unwrap_or_default();
         Partition {
             topic: place.topic.clone(),
             partition: place.partition.0,
@@ -69,15 +69,15 @@ pub async fn describe(
             lag: lag.records,
             lag_seconds: lag.seconds,
             member: owners.get(place).map(|members| members.join(" ")),
-            share: Some(Work::from(&figures)),
+            share: Some(Work::from(&stats)),
             target_member: None,
         }
     };
     let partitions: Vec<_> = all.iter().map(|place| partition(place)).collect();
     let broker = cluster.coordinator(name).await;
     let broker = broker.map_err(|error| CliError::call(format!("group {name}"), &error))?;
-    let together = looks.values().fold(ShareStats::default(), |sum, (_, figures)| sum.merge(figures));
-    let lag = looks.values().map(|(lag, _)| *lag).reduce(Lag::and);
+    let together = statuses.values().fold(ShareStats::default(), |sum, (_, stats)| sum.merge(stats));
+    let lag = statuses.values().map(|(lag, _)| *lag).reduce(Lag::and);
     Ok(Group {
         group: name.clone(),
         lag: records_behind(lag, &partitions),

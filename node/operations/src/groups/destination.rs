@@ -7,7 +7,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
 
-/// Where to, as people say it.
+/// The target of an offset reset, as the user specifies it.
 #[derive(Debug)]
 pub enum Destination {
     /// The first record in the log.
@@ -26,30 +26,30 @@ pub enum Destination {
     Listed(SortedMap<Place, i64>),
 }
 
-/// Where one partition goes.
+/// The resolved target for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Target {
-    /// Within what the log has.
+    /// The new offset, clamped to the log's range.
     pub(super) offset: i64,
-    /// What was asked for, if the log does not have it.
+    /// The requested offset, if it is out of range.
     pub(super) outside: Option<i64>,
-    /// Whether a time was asked for that no record has reached.
+    /// Whether the requested timestamp is later than every record.
     is_late: bool,
 }
 
 impl Destination {
-    /// The time that is meant, if one is.
+    /// The requested timestamp, if any.
     fn time(&self) -> Option<Timestamp> {
         if let Self::Time(time) = self { Some(*time) } else { None }
     }
 
-    /// What a user did not ask for, and gets.
+    /// Returns warnings about targets that differ from the request.
     pub(super) fn notes(&self, targets: &SortedMap<Place, Target>) -> Vec<String> {
         let outside =
             targets.iter().filter_map(|(place, target)| Some((place, target.outside?, target.offset)));
         let mut notes: Vec<_> = outside
-            .map(|(place, wanted, nearest)| {
-                format!("offset {wanted} is outside of the log of {place}; the nearest is {nearest}")
+            .map(|(place, requested, nearest)| {
+                format!("offset {requested} is outside of the log of {place}; the nearest is {nearest}")
             })
             .collect();
         let time = self.time().filter(|_| targets.values().all(|target| target.is_late));
@@ -60,7 +60,7 @@ impl Destination {
         notes
     }
 
-    /// Where each partition goes.
+    /// Resolves the target of each partition.
     pub(super) async fn targets(
         &self,
         cluster: &Client,
@@ -76,24 +76,24 @@ impl Destination {
         let mut targets = SortedMap::new();
         for place in places {
             let (Some(&start), Some(&end)) = (starts.get(place), ends.get(place)) else { continue };
-            let wanted = match self {
+            let requested = match self {
                 Self::Earliest => start,
                 Self::Latest => end,
                 Self::Current => committed.get(place).copied().unwrap_or(end),
                 Self::Offset(offset) => *offset,
-                // Nothing is so young: the next record will be.
+                // If every record is older, move to the end of the log.
                 Self::Time(_) => by_time.get(place).copied().unwrap_or(end),
                 Self::Shift(records) => {
                     let Some(at) = committed.get(place) else {
-                        let why = format!("--shift-by: the group has committed nothing for {place}");
-                        return Err(CliError::new(why));
+                        let reason = format!("--shift-by: the group has committed nothing for {place}");
+                        return Err(CliError::new(reason));
                     };
                     at.saturating_add(*records)
                 }
                 Self::Listed(listed) => listed.get(place).copied().unwrap_or(end),
             };
-            let offset = wanted.clamp(start, end);
-            let outside = (offset != wanted).then_some(wanted);
+            let offset = requested.clamp(start, end);
+            let outside = (offset != requested).then_some(requested);
             let is_late = self.time().is_some() && !by_time.contains_key(place);
             targets.insert(place.clone(), Target { offset, outside, is_late });
         }

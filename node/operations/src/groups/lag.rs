@@ -14,7 +14,7 @@ pub type Committed = SortedMap<Place, i64>;
 /// How far a group is behind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Lag {
-    /// Records that the group is not done with; `null` if that cannot be known.
+    /// The number of unprocessed records; `null` if unknown.
     #[serde(rename = "lag")]
     pub records: Option<i64>,
     /// Age of the oldest of them; `null` if that cannot be known.
@@ -23,10 +23,10 @@ pub struct Lag {
 }
 
 impl Lag {
-    /// Nobody can be asked.
+    /// The lag of a partition that cannot be queried.
     pub const UNKNOWN: Self = Self { records: None, seconds: None };
 
-    /// So many records, the oldest of which was written so many milliseconds ago.
+    /// `age_ms` is the age of the oldest unprocessed record.
     pub fn new(records: i64, age_ms: Option<i64>) -> Self {
         let seconds = match records {
             0 => Some(0.0),
@@ -35,7 +35,7 @@ impl Lag {
         Self { records: Some(records), seconds }
     }
 
-    /// Of two partitions together. Half of a lag would be a wrong figure.
+    /// Combines the lag of two partitions. If either is unknown, so is the result, because a partial sum would mislead.
     pub fn and(self, other: Self) -> Self {
         Self {
             records: self.records.zip(other.records).map(|(one, two)| one + two),
@@ -44,53 +44,56 @@ impl Lag {
     }
 }
 
-/// The lag of each group by partition, without those of deleted topics. Ends are asked for once for all groups, and the rest only
-/// where a group is behind.
+/// Returns the lag of each group by partition, omitting deleted topics. Queries the end offsets once for all groups,
+/// and the details only where a group lags.
 pub async fn lags(
     cluster: &Client,
     groups: &SortedMap<String, Committed>,
 ) -> Result<SortedMap<String, SortedMap<Place, Lag>>, CliError> {
     let places: SortedSet<_> = groups.values().flat_map(SortedMap::keys).collect();
     let ends = offsets::ends(cluster, &places).await?;
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     let mut lags = SortedMap::new();
     for (group, committed) in groups {
-        let (mut known, mut late) = (SortedMap::new(), Committed::new());
+        let (mut known, mut lagging) = (SortedMap::new(), Committed::new());
         for (place, offset) in committed {
             match ends.get(place) {
-                Some(Some(end)) if offset < end => drop(late.insert(place.clone(), *offset)),
+                Some(Some(end)) if offset < end => drop(lagging.insert(place.clone(), *offset)),
                 Some(Some(_)) => drop(known.insert(place.clone(), Lag::new(0, None))),
                 Some(None) => drop(known.insert(place.clone(), Lag::UNKNOWN)),
                 None => {}
             }
         }
-        if late.is_empty() {
+        if lagging.is_empty() {
             lags.insert(group.clone(), known);
             continue;
         }
         let (cluster, group) = (cluster.clone(), group.clone());
-        asked.spawn(async move {
-            let looks = offsets::looks(&cluster, &late, offsets::NO_GROUP).await?;
-            known.extend(looks.into_iter().map(|(place, look)| {
-                let lag = lag_at(late[&place], &look);
+        requests.spawn(async move {
+            let responses = offsets::looks(&cluster, &lagging, offsets::NO_GROUP).await?;
+            known.extend(responses.into_iter().map(|(place, response)| {
+                let lag = lag_at(lagging[&place], &response);
                 (place, lag)
             }));
             Ok::<_, CliError>((group, known))
         });
     }
-    while let Some(answer) = asked.join_next().await {
-        lags.extend([answer.map_err(CliError::new)??]);
+    while let Some(response) = requests.join_next().await {
+        lags.extend([response.map_err(CliError::new)??]);
     }
     Ok(lags)
 }
 
-/// What the leader tells of an offset that a group has committed. Other brokers than ours know nothing but the end.
-fn lag_at(committed: i64, look: &ListOffsetsPartitionResponse) -> Lag {
-    let told = |value: i64| Some(value).filter(|value| *value >= 0);
-    Lag::new(told(look.left).unwrap_or((look.offset - committed).max(0)), told(look.age_ms))
+/// Computes the lag from the leader's response. Brokers other than Highwater report only the end offset.
+fn lag_at(committed: i64, response: &ListOffsetsPartitionResponse) -> Lag {
+    let reported = |value: i64| Some(value).filter(|value| *value >= 0);
+    Lag::new(
+        reported(response.left).unwrap_or((response.offset - committed).max(0)),
+        reported(response.age_ms),
+    )
 }
 
-/// Seconds as people compare them: `0 s`, `3.2 s`, `1 h 5 min`.
+/// Formats a duration: `0 s`, `3.2 s`, `1 h 5 min`.
 pub fn duration(seconds: Option<f64>) -> String {
     let Some(seconds) = seconds else { return "-".to_owned() };
     let whole = seconds as u64;
@@ -108,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_as_late_as_its_latest_partition() {
+    fn combined_lag_sums_records_and_takes_the_oldest_age() {
         let sum = Lag::new(3, Some(1500)).and(Lag::new(2, Some(700))).and(Lag::new(0, None));
         assert_eq!(sum, Lag { records: Some(5), seconds: Some(1.5) });
         assert_eq!(sum.and(Lag::UNKNOWN), Lag::UNKNOWN, "one partition has no leader");
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_read_well() {
+    fn durations_are_formatted() {
         let texts = [0.0, 0.04, 3.21, 61.0, 3_900.0, 90_000.0].map(|seconds| duration(Some(seconds)));
         assert_eq!(texts, ["0 s", "0.0 s", "3.2 s", "1 min 1 s", "1 h 5 min", "1 d 1 h"]);
         assert_eq!(duration(None), "-");

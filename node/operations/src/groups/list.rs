@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 use tokio::task::JoinSet;
 
-/// A group as its coordinator lists it, with what it is behind.
+/// A group as its coordinator lists it, with its lag.
 #[derive(Clone, Debug, Serialize)]
 pub struct ListedGroup {
     /// The group's id.
@@ -25,15 +25,15 @@ pub struct ListedGroup {
     /// `classic`, `consumer`, `streams` or `share`.
     #[serde(rename = "type")]
     pub group_type: String,
-    /// What its members speak, such as `consumer` or `connect`.
+    /// The protocol type of its members, such as `consumer` or `connect`.
     pub protocol_type: String,
     /// The broker that coordinates it.
     pub coordinator: i32,
-    /// Records that the group is not done with, over all partitions; `null` if nothing is committed, or that cannot be known.
+    /// Unprocessed records in all partitions; `null` if nothing is committed, or the lag is unknown.
     pub lag: Option<i64>,
     /// Age of the oldest of them; `null` likewise.
     pub lag_seconds: Option<f64>,
-    /// What it has committed, by topic.
+    /// The lag in each topic for which the group has committed offsets.
     pub topics: Vec<TopicLag>,
 }
 
@@ -47,54 +47,55 @@ pub struct TopicLag {
     pub lag: Lag,
 }
 
-/// The groups of every broker by name: all, or those in one state. `tell` hears of offsets that cannot be read.
+/// Lists the groups of all brokers, sorted by name and optionally filtered by state. Calls `on_error` for offsets that
+/// cannot be read.
 pub async fn listing(
     cluster: &Client,
     state: Option<&str>,
-    tell: impl Fn(CliError),
+    on_error: impl Fn(CliError),
 ) -> Result<Vec<ListedGroup>, CliError> {
     let states_filter = state.map(str::to_owned).into_iter().collect();
     let request = ListGroupsRequest { states_filter, ..Default::default() };
     if cluster.brokers().is_empty() {
-        // A broker that is starting names none. That does not mean that there are no groups, and this call says why.
+        // A starting broker lists no brokers. Report the cause instead of an empty list of groups.
         cluster
             .refresh(None)
             .await
             .map_err(|error| CliError::call("the brokers cannot be listed", &error))?;
     }
-    let asked = AtomicI32::new(NOBODY);
-    let listed = cluster.retry(|| list(cluster, &request, &asked)).await;
-    let mut groups = listed.map_err(|error| match asked.load(Relaxed) {
-        NOBODY => CliError::call("the brokers cannot be listed", &error),
+    let current_broker = AtomicI32::new(NO_BROKER);
+    let listed = cluster.retry(|| list(cluster, &request, &current_broker)).await;
+    let mut groups = listed.map_err(|error| match current_broker.load(Relaxed) {
+        NO_BROKER => CliError::call("the brokers cannot be listed", &error),
         broker => CliError::call(format!("the groups of broker {broker} cannot be listed"), &error),
     })?;
     // Brokers before version 4 do not filter.
     groups.retain(|group| state.is_none_or(|state| group.state.eq_ignore_ascii_case(state)));
-    add_lag(cluster, &mut groups, tell).await?;
+    add_lag(cluster, &mut groups, on_error).await?;
     groups.sort_by(|a, b| a.group.cmp(&b.group));
     Ok(groups)
 }
 
 /// No broker has this id.
-const NOBODY: i32 = -1;
+const NO_BROKER: i32 = -1;
 
-/// Asks every broker there is, beginning anew after an error that passes: the groups of one that dies go to others, and
-/// whoever has just become a coordinator does not know them for a moment. `asked` is whom it asked last.
+/// Queries every broker, and stores the current one in `current_broker`. After a transient error the caller restarts
+/// the whole listing: a failed broker's groups move to other coordinators, which need a moment to load them.
 async fn list(
     cluster: &Client,
     request: &ListGroupsRequest,
-    asked: &AtomicI32,
+    current_broker: &AtomicI32,
 ) -> Result<Vec<ListedGroup>, ClientError> {
-    asked.store(NOBODY, Relaxed);
+    current_broker.store(NO_BROKER, Relaxed);
     let mut groups = Vec::new();
     for broker in cluster.refresh(Some(&[])).await?.brokers {
         let coordinator = BrokerId(broker.node_id);
-        asked.store(coordinator.0, Relaxed);
-        let answer = cluster.send_to(coordinator, request).await?;
-        if answer.error_code.is_error() {
-            return Err(ClientError::kafka(answer.error_code));
+        current_broker.store(coordinator.0, Relaxed);
+        let response = cluster.send_to(coordinator, request).await?;
+        if response.error_code.is_error() {
+            return Err(ClientError::kafka(response.error_code));
         }
-        groups.extend(answer.groups.into_iter().map(|group| ListedGroup {
+        groups.extend(response.groups.into_iter().map(|group| ListedGroup {
             group: group.group_id,
             state: group.group_state,
             group_type: group.group_type,
@@ -108,40 +109,40 @@ async fn list(
     Ok(groups)
 }
 
-/// Asks for the offsets of all groups at once, and then for the ends of what they read.
+/// Fetches the offsets of all groups concurrently, and then the end offsets of their partitions.
 async fn add_lag(
     cluster: &Client,
     groups: &mut [ListedGroup],
-    tell: impl Fn(CliError),
+    on_error: impl Fn(CliError),
 ) -> Result<(), CliError> {
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     let names = Arc::new(TopicNames::default());
     for group in groups.iter() {
         let (cluster, name) = (cluster.clone(), group.group.clone());
         let names = names.clone();
         let is_share = group.group_type.eq_ignore_ascii_case(SHARE);
-        asked.spawn(async move {
+        requests.spawn(async move {
             let read = match is_share {
-                true => share::progress(&cluster, &name).await.map(Read::Shared),
-                false => committed::offsets_with(&cluster, &name, &names).await.map(Read::Committed),
+                true => share::progress(&cluster, &name).await.map(GroupProgress::Shared),
+                false => committed::offsets_with(&cluster, &name, &names).await.map(GroupProgress::Committed),
             };
             (read, name)
         });
     }
     let mut committed = SortedMap::new();
     let mut shared = SortedMap::new();
-    while let Some(answer) = asked.join_next().await {
-        match answer.map_err(CliError::new)? {
-            (Ok(Read::Committed(offsets)), name) => drop(committed.insert(name, offsets)),
-            (Ok(Read::Shared(of_group)), name) => drop(shared.insert(name, of_group)),
+    while let Some(response) = requests.join_next().await {
+        match response.map_err(CliError::new)? {
+            (Ok(GroupProgress::Committed(offsets)), name) => drop(committed.insert(name, offsets)),
+            (Ok(GroupProgress::Shared(of_group)), name) => drop(shared.insert(name, of_group)),
             // The other groups are worth showing.
-            (Err(error), _) => tell(error),
+            (Err(error), _) => on_error(error),
         }
     }
     let mut lags = lag::lags(cluster, &committed).await?;
     match share::lags(cluster, shared).await {
         Ok(of_shared) => lags.extend(of_shared),
-        Err(error) => tell(error),
+        Err(error) => on_error(error),
     }
     for group in groups {
         let mut topics: SortedMap<&str, Lag> = SortedMap::new();
@@ -158,8 +159,8 @@ async fn add_lag(
     Ok(())
 }
 
-/// What groups have read: offsets where one member reads a partition, and what is left where many do.
-enum Read {
+/// The committed offsets of a consumer group, or the progress of a share group.
+enum GroupProgress {
     Committed(Committed),
     Shared(SortedMap<Place, Progress>),
 }

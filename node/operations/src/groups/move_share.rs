@@ -1,6 +1,6 @@
 //! Moving a share group to other offsets (AlterShareGroupOffsets, KIP-932).
 
-use super::committed::ask;
+use super::committed::send_to_coordinator;
 use crate::CliError;
 use crate::change::after_applying;
 use crate::client::Client;
@@ -12,13 +12,13 @@ use highwater_protocol::messages::{
     AlterShareGroupOffsetsRequestTopic, AlterShareGroupOffsetsResponse,
 };
 
-/// Lets the group begin at these offsets. One that is not there yet is created.
+/// Sets the group's start offsets. Creates the group if it does not exist.
 pub(super) async fn move_to(
     cluster: &Client,
     group: &str,
     offsets: &SortedMap<Place, i64>,
 ) -> Result<(), CliError> {
-    let what = format!("the offsets of share group {group} were not moved");
+    let context = format!("the offsets of share group {group} were not moved");
     let mut topics: Vec<AlterShareGroupOffsetsRequestTopic> = Vec::new();
     for (place, start_offset) in offsets {
         if topics.last().is_none_or(|topic| topic.topic_name != place.topic) {
@@ -31,17 +31,17 @@ pub(super) async fn move_to(
         topics.last_mut().expect("just put there").partitions.push(partition);
     }
     let request = AlterShareGroupOffsetsRequest { group_id: group.into(), topics };
-    let codes = |answer: &AlterShareGroupOffsetsResponse| {
-        let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
-        partitions.map(|partition| partition.error_code).chain([answer.error_code]).collect()
+    let codes = |response: &AlterShareGroupOffsetsResponse| {
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|partition| partition.error_code).chain([response.error_code]).collect()
     };
-    let answer = ask(cluster, group, &request, codes).await;
-    let answer = answer.map_err(|error| CliError::call(&what, &error))?;
-    if answer.error_code.is_error() {
-        return Err(CliError::refused(what, answer.error_code, answer.error_message));
+    let response = send_to_coordinator(cluster, group, &request, codes).await;
+    let response = response.map_err(|error| CliError::call(&context, &error))?;
+    if response.error_code.is_error() {
+        return Err(CliError::refused(context, response.error_code, response.error_message));
     }
-    // Some may have moved: each that has not is named.
-    let partitions = answer.responses.into_iter().flat_map(|topic| {
+    // The request can succeed in part, so report each failed partition.
+    let partitions = response.responses.into_iter().flat_map(|topic| {
         let name = topic.topic_name;
         topic
             .partitions
@@ -50,7 +50,7 @@ pub(super) async fn move_to(
     });
     let failed = partitions.filter(|(_, partition)| partition.error_code != ErrorCode::None);
     let failures = Vec::from_iter(failed.map(|(name, partition)| {
-        CliError::refused(format!("{what} in {name}"), partition.error_code, partition.error_message)
+        CliError::refused(format!("{context} in {name}"), partition.error_code, partition.error_message)
     }));
     let applied = (failures.len() < offsets.len()).then_some("the offsets in all other partitions");
     CliError::combine(failures).map_err(|error| after_applying(error, applied))

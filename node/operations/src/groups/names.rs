@@ -1,4 +1,4 @@
-//! What the commands and the page call a member of a group.
+//! Display names of group members, for the commands and the web UI.
 
 use highwater_core::sorted::SortedMap;
 
@@ -10,9 +10,9 @@ pub(super) struct MemberIds<'a> {
     pub(super) client: &'a str,
 }
 
-/// A name for each member, in their order, that tells it from the others.
+/// Returns a unique name for each member, in the same order.
 ///
-/// People choose instance ids and client ids, so they recognise those. A member id is random, and is the last resort.
+/// Users choose instance ids and client ids, so they recognise those. A member id is random, and is the last resort.
 pub(super) fn member_names<'a>(members: &[MemberIds<'a>]) -> Vec<&'a str> {
     let mut uses = SortedMap::<&str, usize>::new();
     for ids in members {
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_is_called_by_its_client_id_where_that_tells_it_from_the_others() {
+    fn member_is_named_by_its_client_id_if_unique() {
         let members = [
             ("6v7l", None, "web-1", "web-1"),
             ("b+Bz", None, "rdkafka", "b+Bz"),

@@ -12,14 +12,14 @@ use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
 use serde::Serialize;
 
-/// What somebody asks for.
+/// A request to reset a group's offsets.
 #[derive(Debug)]
 pub struct Move {
     /// The group's id.
     pub group: String,
     /// `None` for all that the group has offsets of.
     pub topics: Option<Vec<Scope>>,
-    /// Where to.
+    /// The target of the reset.
     pub to: Destination,
     /// Whether a group that is not there yet becomes a share group.
     pub share: bool,
@@ -27,7 +27,7 @@ pub struct Move {
     pub execute: bool,
 }
 
-/// Where a group was, and where it goes.
+/// A group's offsets before and after a reset.
 #[derive(Debug, Serialize)]
 pub struct Reset {
     pub group: String,
@@ -36,7 +36,7 @@ pub struct Reset {
     pub partitions: Vec<ResetPartition>,
     #[serde(skip)]
     pub kind: Kind,
-    /// What is not as it was asked for; JSON tells it in its fields.
+    /// Warnings about targets that differ from the request. The JSON conveys this in other fields.
     #[serde(skip)]
     pub notes: Vec<String>,
 }
@@ -50,20 +50,20 @@ impl Reset {
     }
 }
 
-/// The same in one partition.
+/// One partition's offsets before and after a reset.
 #[derive(Debug, Serialize)]
 pub struct ResetPartition {
     pub topic: String,
     pub partition: i32,
-    /// Where a share group has done everything below; `null` if nothing was committed.
+    /// For a share group, the start offset. `null` if nothing was committed.
     pub committed_offset: Option<i64>,
     pub new_offset: i64,
-    /// What was asked for, if the log does not have it.
+    /// The requested offset, if it is out of range.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outside_offset: Option<i64>,
 }
 
-/// What a group's offset is.
+/// The type of a group, which determines the meaning of its offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The next record that a consumer reads.
@@ -72,20 +72,20 @@ pub enum Kind {
     Share,
 }
 
-/// Finds the new offsets, and moves the group if that is wanted.
-pub async fn reset(wanted: &Move, cluster: &Client) -> Result<Reset, CliError> {
-    let group = &wanted.group;
-    let (kind, committed) = present(wanted, cluster).await?;
-    let places = scope(wanted, cluster, &committed).await?;
-    let targets = wanted.to.targets(cluster, &places, &committed).await?;
+/// Resolves the new offsets, and commits them if `request.execute` is set.
+pub async fn reset(request: &Move, cluster: &Client) -> Result<Reset, CliError> {
+    let group = &request.group;
+    let (kind, committed) = current_offsets(request, cluster).await?;
+    let places = scope(request, cluster, &committed).await?;
+    let targets = request.to.targets(cluster, &places, &committed).await?;
     // The coordinator would move the offsets in the topics that the caller may read, and refuse the others.
-    if wanted.execute && places.windows(2).any(|pair| pair[0].topic != pair[1].topic) {
+    if request.execute && places.windows(2).any(|pair| pair[0].topic != pair[1].topic) {
         let topics = Vec::from_iter(places.iter().map(|place| place.topic.clone()));
         let checked = permissions::check_topics(cluster, &topics, Operation::Read).await;
         checked.map_err(|error| error.context(format!("the offsets of group {group} were not moved")))?;
     }
     match kind {
-        _ if !wanted.execute => {}
+        _ if !request.execute => {}
         Kind::Share => {
             let offsets = targets.iter().map(|(place, target)| (place.clone(), target.offset)).collect();
             move_share::move_to(cluster, group, &offsets).await?;
@@ -98,7 +98,7 @@ pub async fn reset(wanted: &Move, cluster: &Client) -> Result<Reset, CliError> {
             commit(cluster, group, &positions).await?;
         }
     }
-    let notes = wanted.to.notes(&targets);
+    let notes = request.to.notes(&targets);
     let partition = |(place, target): (Place, Target)| ResetPartition {
         committed_offset: committed.get(&place).copied(),
         partition: place.partition.0,
@@ -107,10 +107,10 @@ pub async fn reset(wanted: &Move, cluster: &Client) -> Result<Reset, CliError> {
         outside_offset: target.outside,
     };
     let partitions = targets.into_iter().map(partition).collect();
-    Ok(Reset { group: group.clone(), executed: wanted.execute, partitions, kind, notes })
+    Ok(Reset { group: group.clone(), executed: request.execute, partitions, kind, notes })
 }
 
-/// Where a group of any type is.
+/// The state and offsets of a group of any type.
 #[derive(Debug)]
 pub struct Standing {
     /// `None` if there is no such group.
@@ -122,7 +122,7 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// Asks the group's coordinator.
+    /// Queries the group's coordinator.
     pub async fn of(cluster: &Client, group: &str) -> Result<Self, CliError> {
         let state = committed::describe(cluster, group).await?.group_state;
         let offsets = committed::offsets(cluster, group).await?;
@@ -137,46 +137,49 @@ impl Standing {
         Ok(Self { kind: Some(Kind::Share), state: shared.group_state, offsets })
     }
 
-    /// Whether its state says that somebody is in it.
+    /// Whether the group's state implies that it has members.
     pub fn has_members(&self) -> bool {
         self.state != EMPTY && self.state != DEAD
     }
 }
 
-/// Where the group is now. Fails if it has members, who would go on where they are.
-async fn present(wanted: &Move, cluster: &Client) -> Result<(Kind, SortedMap<Place, i64>), CliError> {
-    let group = &wanted.group;
-    let standing = Standing::of(cluster, group).await?;
-    if wanted.share && standing.kind == Some(Kind::Consumer) {
+/// Returns the group's type and current offsets. Fails if it has members, because they would ignore the reset.
+async fn current_offsets(
+    request: &Move,
+    cluster: &Client,
+) -> Result<(Kind, SortedMap<Place, i64>), CliError> {
+    let group = &request.group;
+    let status = Standing::of(cluster, group).await?;
+    if request.share && status.kind == Some(Kind::Consumer) {
         return Err(CliError::usage(format!("--share: group {group} exists already, and is no share group")));
     }
-    if standing.has_members() {
+    if status.has_members() {
         return Err(CliError::new(format!(
             "group {group} is {}: its members would go on where they are\n  stop its consumers first; \
              `highwater group describe {group}` shows them",
-            standing.state
+            status.state
         )));
     }
-    let kind_if_new = if wanted.share { Kind::Share } else { Kind::Consumer };
-    Ok((standing.kind.unwrap_or(kind_if_new), standing.offsets))
+    let kind_if_new = if request.share { Kind::Share } else { Kind::Consumer };
+    Ok((status.kind.unwrap_or(kind_if_new), status.offsets))
 }
 
-/// The partitions that are meant.
+/// Resolves the partitions that the request selects.
 async fn scope(
-    wanted: &Move,
+    request: &Move,
     cluster: &Client,
     committed: &SortedMap<Place, i64>,
 ) -> Result<Vec<Place>, CliError> {
-    let Some(mut scopes) = wanted.topics.clone() else {
+    let Some(mut scopes) = request.topics.clone() else {
         if committed.is_empty() {
-            let group = &wanted.group;
+            let group = &request.group;
             return Err(CliError::new(format!(
                 "group {group} has committed nothing; name topics with --topic"
             )));
         }
         return Ok(committed.keys().cloned().collect());
     };
-    if let Destination::Listed(listed) = &wanted.to {
+    if let Destination::Listed(listed) = &request.to {
         scopes.extend(
             listed
                 .keys()

@@ -8,10 +8,10 @@ use highwater_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResour
 /// The resource type of a group in requests about settings.
 pub const GROUP: i8 = 32;
 
-/// The settings of one group by their names, or why the broker does not tell them.
+/// The settings of one group by name, or the broker's error.
 pub type Settings = Result<SortedMap<String, String>, CliError>;
 
-/// The settings of these names as they hold for each of some groups. Those without a value are left out.
+/// Reads the effective values of the named settings for each group. Omits settings without a value.
 pub async fn read_all(
     cluster: &Client,
     groups: impl IntoIterator<Item = String>,
@@ -27,13 +27,13 @@ pub async fn read_all(
         return Ok(Vec::new());
     }
     let request = DescribeConfigsRequest { resources, ..Default::default() };
-    let what = "the settings of groups cannot be read";
-    let described = cluster.send(&request).await.map_err(|error| CliError::call(what, &error))?;
+    let context = "the settings of groups cannot be read";
+    let described = cluster.send(&request).await.map_err(|error| CliError::call(context, &error))?;
     let settings = |result: DescribeConfigsResult| {
         let values = result.configs.into_iter().filter_map(|config| Some((config.name, config.value?)));
-        let what = format!("the settings of group {} cannot be read", result.resource_name);
-        let told = CliError::unless_ok(&what, result.error_code, result.error_message);
-        (result.resource_name, told.map(|()| values.collect()))
+        let context = format!("the settings of group {} cannot be read", result.resource_name);
+        let checked = CliError::unless_ok(&context, result.error_code, result.error_message);
+        (result.resource_name, checked.map(|()| values.collect()))
     };
     Ok(described.results.into_iter().map(settings).collect())
 }

@@ -1,4 +1,4 @@
-//! What the members of a share group are at: what they have, what was tried how often, and what waits.
+//! Delivery stats of a share group: records in flight, delivery attempts and pending retries.
 
 use super::lag::duration;
 use crate::words::count;
@@ -7,39 +7,39 @@ use highwater_core::sorted::SortedMap;
 use serde::Serialize;
 use std::time::Duration;
 
-/// The bars of the histogram are so long at the most.
+/// The maximum length of a histogram bar.
 const BAR_MAX: usize = 40;
 
-/// Of one partition, or of all together. Records that are done are in no figure.
+/// The stats of one partition or of a whole group. They exclude finished records.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Work {
-    /// Records that members have.
+    /// Records that members have acquired.
     in_flight: usize,
-    /// For how long the first of them has been out; `null` if there is none.
+    /// The age of the oldest acquisition lock; `null` if there is none.
     in_flight_seconds: Option<f64>,
-    /// Records that pause before their next attempt.
+    /// Records that are backing off before their next attempt.
     retrying: usize,
-    /// When the first of them can be had again.
+    /// The time until the first of those records is available again.
     next_retry_seconds: Option<f64>,
     /// Records that are given up, and whose dead letters are not stored yet.
     letters_due: usize,
-    /// For how long nobody gets any records, because too many were given up.
+    /// The remaining time for which delivery is paused, because the group gave up on too many records.
     paused_seconds: Option<f64>,
     /// How many records were delivered once, twice and so on.
     attempts: SortedMap<u16, usize>,
 }
 
 impl From<&ShareStats> for Work {
-    fn from(figures: &ShareStats) -> Self {
+    fn from(stats: &ShareStats) -> Self {
         let seconds = |time: Option<Duration>| time.map(|time| time.as_secs_f64());
         Self {
-            in_flight: figures.acquired,
-            in_flight_seconds: seconds(figures.oldest_lock_age),
-            retrying: figures.backing_off,
-            next_retry_seconds: seconds(figures.next_retry),
-            letters_due: figures.dead_lettering,
-            paused_seconds: seconds(figures.pause_remaining),
-            attempts: figures.deliveries.clone(),
+            in_flight: stats.acquired,
+            in_flight_seconds: seconds(stats.oldest_lock_age),
+            retrying: stats.backing_off,
+            next_retry_seconds: seconds(stats.next_retry),
+            letters_due: stats.dead_lettering,
+            paused_seconds: seconds(stats.pause_remaining),
+            attempts: stats.deliveries.clone(),
         }
     }
 }
@@ -82,7 +82,7 @@ impl Work {
         text
     }
 
-    /// Attempts and records as bars, if anything was tried that is not done.
+    /// Draws a histogram of delivery attempts; `None` if no unfinished record has been delivered.
     pub fn histogram(&self) -> Option<String> {
         let most = self.attempts.values().copied().max().filter(|most| *most > 0)?;
         let width = most.to_string().len().max("RECORDS".len());
@@ -100,9 +100,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_at_work_reads_well() {
+    fn delivery_stats_are_formatted() {
         let seconds = |n| Some(Duration::from_secs(n));
-        let figures = ShareStats {
+        let stats = ShareStats {
             acquired: 1,
             oldest_lock_age: seconds(65),
             backing_off: 2,
@@ -111,7 +111,7 @@ mod tests {
             pause_remaining: seconds(40),
             deliveries: SortedMap::from([(1, 80), (3, 1)]),
         };
-        let work = Work::from(&figures);
+        let work = Work::from(&stats);
         assert_eq!(
             work.lines(),
             "1 record in flight, the oldest for 1 min 5 s; 2 records wait for another attempt, the next in 3.0 s\n\

@@ -1,4 +1,4 @@
-//! Mirrors as `highwater mirror status`, the page and the metrics show them. `None` always means unknown.
+//! Views of mirrors for `highwater mirror status`, the web UI and the metrics. `None` always means unknown.
 
 mod state;
 
@@ -20,7 +20,7 @@ use serde::{Serialize, Serializer};
 #[derive(Clone, Debug, Serialize)]
 pub struct MirrorView {
     pub name: String,
-    /// The brokers of the source that are asked first.
+    /// The bootstrap servers of the source.
     pub source: String,
     pub source_cluster_id: String,
     /// The regular expression for topics.
@@ -29,7 +29,7 @@ pub struct MirrorView {
     pub groups_pattern: String,
     /// Whether ACLs and quotas are copied.
     pub copies_acls: bool,
-    /// Whether our retention applies instead of the source's.
+    /// Whether the target's retention applies instead of the source's.
     pub keeps_longer: bool,
     /// The most that one broker fetches, if there is a limit.
     pub bytes_per_second_max: Option<u64>,
@@ -42,7 +42,7 @@ pub struct MirrorView {
     pub options: MirrorOptions,
     /// The state that needs the most attention among its topics.
     pub state: State,
-    /// How far the topics are behind that are still copied.
+    /// The combined lag of the topics that are still being copied.
     #[serde(flatten)]
     pub lag: Lag,
     /// The controller's clock.
@@ -53,12 +53,12 @@ pub struct MirrorView {
     pub trouble: Option<FailureView>,
     /// What differs from the source or could not be compared, in sentences.
     pub notes: Vec<String>,
-    /// The same with verdicts, and with what the operator has left out.
+    /// The notes with their verdicts, including the items that the operator has excluded.
     #[serde(serialize_with = "serialize_findings")]
     pub findings: Vec<MirrorFinding>,
     /// The groups whose offsets follow the source.
     pub copied_groups: Vec<String>,
-    /// The groups that have worked here.
+    /// The groups that have been active on the target.
     pub moved_groups: Vec<String>,
     /// Whether groups may still commit at the source, and have yet to move.
     #[serde(skip)]
@@ -87,11 +87,11 @@ pub struct TopicView {
 /// A partition of a mirror topic.
 #[derive(Clone, Debug, Serialize)]
 pub struct PartitionView {
-    /// Its number.
+    /// The partition's index.
     pub partition: i32,
-    /// Who leads it here.
+    /// The leader in the target cluster.
     pub leader: Option<i32>,
-    /// What it does.
+    /// The mirroring state.
     pub state: State,
     /// Where the copy starts.
     pub start: Option<i64>,
@@ -121,15 +121,15 @@ pub struct PartitionView {
 /// How far a copy is behind its source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Lag {
-    /// In offsets. It is unknown while the source is not asked, or does not answer.
+    /// In offsets. Unknown while the leader does not fetch from the source, or the source does not respond.
     #[serde(rename = "lag_records")]
     pub records: Option<i64>,
-    /// The time since the copy last had everything. During the first copy it counts from the start of that.
+    /// The time since the copy was last caught up, or since the start of the initial copy.
     #[serde(rename = "lag_ms")]
     pub ms: Option<i64>,
 }
 
-/// Something that fails for now, and is tried again.
+/// A transient failure that the mirror is retrying.
 #[derive(Clone, Debug, Serialize)]
 pub struct FailureView {
     /// When it first failed.
@@ -143,13 +143,13 @@ pub struct FailureView {
 pub struct StopView {
     /// One word, such as `diverged`.
     pub reason: &'static str,
-    /// Where, if it is about an offset.
+    /// The affected offset, if any.
     pub offset: Option<i64>,
     /// The cause and its remedy.
     pub message: String,
 }
 
-/// Asks the active controller for all mirrors, once.
+/// Requests the status of all mirrors from the active controller, without retries.
 pub async fn ask_all(client: &Client) -> Result<Vec<MirrorView>, ClientError> {
     match highwater_mirror_link::send_command(
         &client.any().await?,
@@ -164,12 +164,12 @@ pub async fn ask_all(client: &Client) -> Result<Vec<MirrorView>, ClientError> {
 
 fn serialize_findings<S: Serializer>(findings: &[MirrorFinding], serializer: S) -> Result<S::Ok, S::Error> {
     #[derive(Serialize)]
-    struct Shown<'a> {
+    struct FindingView<'a> {
         verdict: FindingVerdict,
         topics: &'a [String],
         message: String,
     }
-    serializer.collect_seq(findings.iter().map(|it| Shown {
+    serializer.collect_seq(findings.iter().map(|it| FindingView {
         verdict: it.verdict,
         topics: &it.topics,
         message: it.to_string(),
@@ -232,9 +232,10 @@ impl MirrorView {
 
 impl TopicView {
     fn of(topic: &TopicStatus, status: &MirrorStatus) -> Self {
-        let view = |(place, partition)| {
-            let mut view = PartitionView::of(topic, place, partition, status.now);
-            // A leader that has not caught up yet knows no such time. One that starts will know it in a moment.
+        let view = |(index, partition)| {
+            let mut view = PartitionView::of(topic, index, partition, status.now);
+            // A leader that has not caught up yet reports no time lag, so use the topic's. A starting leader will
+            // report its own shortly.
             if !view.state.takes_writes() && !matches!(view.state, State::Starting | State::Unknown) {
                 let noted = status.details.caught_up_at.get(&topic.name);
                 view.lag.ms = view.lag.ms.or(noted.map(|at| status.now.ms_since(*at).max(0)));
@@ -254,13 +255,13 @@ impl TopicView {
 }
 
 impl PartitionView {
-    fn of(topic: &TopicStatus, place: usize, partition: &PartitionStatus, now: Timestamp) -> Self {
+    fn of(topic: &TopicStatus, index: usize, partition: &PartitionStatus, now: Timestamp) -> Self {
         let mut view = Self {
             partition: partition.index.0,
             leader: partition.leader.map(|leader| leader.0),
             state: State::of(topic, partition),
             start: None,
-            end: promoted_end(&topic.phase, place),
+            end: promoted_end(&topic.phase, index),
             source_start: None,
             source_end: None,
             lag: Lag::default(),
@@ -284,7 +285,7 @@ impl PartitionView {
         view.last_missed = report.last_missed.map(|(first, next)| [first.0, next.0 - 1]);
         view.copied_bytes = report.bytes;
         match &report.state {
-            // In any other state the source may have grown since it was last heard of.
+            // In any other state the source may have grown since its last response.
             CopyState::Copying => view.lag.records = report.lag_records(),
             CopyState::Waiting(trouble) => view.trouble = Some(FailureView::of(trouble)),
             CopyState::Stopped(stop) => view.stop = Some(StopView::of(stop)),
@@ -294,11 +295,11 @@ impl PartitionView {
     }
 }
 
-/// Where the copy of the partition at this place ended when producers were let in.
-pub fn promoted_end(phase: &MirrorPhase, place: usize) -> Option<i64> {
+/// The end offset of the partition at `index` when its topic became writable.
+pub fn promoted_end(phase: &MirrorPhase, index: usize) -> Option<i64> {
     match phase {
-        MirrorPhase::Promoted(ends) => ends.get(place).map(|end| end.0),
-        MirrorPhase::FailedOver(ends) => ends.get(place).copied().flatten().map(|end| end.0),
+        MirrorPhase::Promoted(ends) => ends.get(index).map(|end| end.0),
+        MirrorPhase::FailedOver(ends) => ends.get(index).copied().flatten().map(|end| end.0),
         MirrorPhase::Copying | MirrorPhase::Promoting | MirrorPhase::FailingOver => None,
     }
 }

@@ -1,10 +1,10 @@
-//! One word for what a mirror, a topic or a partition does.
+//! The summary state of a mirror, a topic or a partition.
 
 use highwater_core::metadata::MirrorPhase;
 use highwater_mirror::status::{CopyState, PartitionStatus, TopicStatus};
 use serde::{Serialize, Serializer};
 
-/// The later ones need more attention, so the state of several partitions is their greatest.
+/// Ordered by increasing severity, so the state of several partitions is their maximum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
     /// Producers write here, and nothing was missing.
@@ -55,18 +55,18 @@ impl State {
             (_, None) => Self::Unknown,
             (_, Some(CopyState::Waiting(_))) => Self::Waiting,
             (MirrorPhase::Promoting, _) => Self::Promoting,
-            // A leader that still says that it is paused has not heard of `resume` yet.
+            // A leader that still reports `Paused` has not received the `resume` yet.
             (_, Some(CopyState::Starting | CopyState::Paused)) => Self::Starting,
             (_, Some(CopyState::Copying)) => Self::Copying,
         }
     }
 
-    /// Whether producers are let in.
+    /// Whether producers may write to the target.
     pub const fn takes_writes(self) -> bool {
         matches!(self, Self::Promoted | Self::FailedOver)
     }
 
-    /// The word in tables, JSON and metrics.
+    /// The label in tables, JSON and metrics.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Promoted => "promoted",

@@ -12,7 +12,7 @@ use highwater_protocol::messages::{
 };
 use serde::Serialize;
 
-/// Topics to be created alike.
+/// A request to create topics with identical settings.
 #[derive(Debug)]
 pub struct NewTopics {
     /// Their names.
@@ -23,13 +23,13 @@ pub struct NewTopics {
     pub replication_factor: Option<i16>,
     /// Their own settings.
     pub configs: Vec<(String, String)>,
-    /// Whether one that exists is no failure.
+    /// Whether to succeed if a topic already exists.
     pub if_not_exists: bool,
-    /// Whether the cluster is only asked if it would do this.
+    /// Whether to only validate the request.
     pub dry_run: bool,
 }
 
-/// A topic that exists now, or could.
+/// A topic that exists now, or that passed a dry run.
 #[derive(Debug, Serialize)]
 pub struct CreatedTopic {
     name: String,
@@ -49,15 +49,15 @@ const UNKNOWN_OUTCOME: &str = "may or may not have been created (see `highwater 
 /// for each of the others.
 pub async fn create(
     cluster: &Client,
-    wanted: &NewTopics,
+    new_topics: &NewTopics,
 ) -> Result<(Vec<CreatedTopic>, Vec<CliError>), CliError> {
-    if !wanted.dry_run && wanted.topics.len() > 1 {
-        let (_, failures) = send(cluster, wanted, ChangeMode::DryRun).await?;
+    if !new_topics.dry_run && new_topics.topics.len() > 1 {
+        let (_, failures) = send(cluster, new_topics, ChangeMode::DryRun).await?;
         CliError::combine(failures).map_err(|error| with_note(error, "no topic was created"))?;
     }
-    let mode = if wanted.dry_run { ChangeMode::DryRun } else { ChangeMode::Apply };
-    let (created, failures) = send(cluster, wanted, mode).await?;
-    if wanted.dry_run {
+    let mode = if new_topics.dry_run { ChangeMode::DryRun } else { ChangeMode::Apply };
+    let (created, failures) = send(cluster, new_topics, mode).await?;
+    if new_topics.dry_run {
         return CliError::combine(failures).map(|()| (created, Vec::new()));
     }
     Ok((created, failures))
@@ -65,11 +65,11 @@ pub async fn create(
 
 async fn send(
     cluster: &Client,
-    wanted: &NewTopics,
+    new_topics: &NewTopics,
     mode: ChangeMode,
 ) -> Result<(Vec<CreatedTopic>, Vec<CliError>), CliError> {
-    let answer = cluster.send_to_controller(&request(wanted, mode)).await;
-    let answer = answer.map_err(|error| match error {
+    let response = cluster.send_to_controller(&request(new_topics, mode)).await;
+    let response = response.map_err(|error| match error {
         ClientError::Io(_) | ClientError::TimedOut | ClientError::Closed if !mode.is_dry_run() => {
             CliError::call(format!("the topics {UNKNOWN_OUTCOME}"), &error)
         }
@@ -77,10 +77,10 @@ async fn send(
     })?;
     let mut created = Vec::new();
     let mut failures = Vec::new();
-    for result in answer.topics {
+    for result in response.topics {
         match result.error_code {
             ErrorCode::None => created.push(CreatedTopic::new(&result, true)),
-            ErrorCode::TopicAlreadyExists if wanted.if_not_exists => {
+            ErrorCode::TopicAlreadyExists if new_topics.if_not_exists => {
                 created.push(CreatedTopic::new(&result, false));
             }
             code => {
@@ -88,8 +88,8 @@ async fn send(
                 let is_unknown = matches!(code, ErrorCode::RequestTimedOut | ErrorCode::NotController);
                 let outcome =
                     if is_unknown && !mode.is_dry_run() { UNKNOWN_OUTCOME } else { "was not created" };
-                let what = format!("topic {} {outcome}", result.name);
-                let error = CliError::refused(what, code, result.error_message);
+                let context = format!("topic {} {outcome}", result.name);
+                let error = CliError::refused(context, code, result.error_message);
                 failures.push(error.with_suffix(advice("topic", code)));
             }
         }
@@ -97,21 +97,21 @@ async fn send(
     Ok((created, failures))
 }
 
-fn request(wanted: &NewTopics, mode: ChangeMode) -> CreateTopicsRequest {
-    let configs = wanted.configs.iter();
+fn request(new_topics: &NewTopics, mode: ChangeMode) -> CreateTopicsRequest {
+    let configs = new_topics.configs.iter();
     let configs: Vec<_> = configs
         .map(|(name, value)| CreatableTopicConfig { name: name.clone(), value: Some(value.clone()) })
         .collect();
     let topic = |name: &String| CreatableTopic {
         name: name.clone(),
-        // -1: as the broker is set (KIP-464).
-        num_partitions: wanted.partitions.unwrap_or(-1),
-        replication_factor: wanted.replication_factor.unwrap_or(-1),
+        // -1 selects the broker's default (KIP-464).
+        num_partitions: new_topics.partitions.unwrap_or(-1),
+        replication_factor: new_topics.replication_factor.unwrap_or(-1),
         assignments: Vec::new(),
         configs: configs.clone(),
     };
     CreateTopicsRequest {
-        topics: wanted.topics.iter().map(topic).collect(),
+        topics: new_topics.topics.iter().map(topic).collect(),
         timeout_ms: TIMEOUT_MS,
         validate_only: mode.is_dry_run(),
     }
@@ -128,7 +128,7 @@ impl CreatedTopic {
         }
     }
 
-    /// What has happened, for people.
+    /// Formats the outcome for the terminal.
     pub fn line(&self, dry_run: bool) -> String {
         let Self { name, partitions, replication_factor, .. } = self;
         if !self.created {

@@ -17,17 +17,17 @@ use serde::Serialize;
 const DELETE_ENABLE: &str = "delete.topic.enable";
 const DELETE_INTERNAL_ENABLE: &str = "highwater.delete.internal.topic.enable";
 
-/// The topics that are gone.
+/// The outcome of deleting topics.
 #[derive(Debug, Serialize)]
 pub struct Deleted {
     pub deleted: Vec<String>,
-    /// Those that were not there.
+    /// The topics that did not exist.
     pub missing: Vec<String>,
 }
 
 /// Deletes the topics, or none if one of them fails validation.
 ///
-/// Returns those that are gone, and why each of the others is not. With `if_exists` a missing one is no failure.
+/// Returns the deleted topics, and an error for each of the others. With `if_exists`, a missing topic is not an error.
 pub async fn delete(
     cluster: &Client,
     topics: &[String],
@@ -44,11 +44,11 @@ pub async fn delete(
         topic_names: topics.clone(),
         timeout_ms: TIMEOUT_MS,
     };
-    let answer = cluster.send_to_controller(&request).await;
-    let answer = answer.map_err(|error| CliError::call("no topic was deleted", &error))?;
+    let response = cluster.send_to_controller(&request).await;
+    let response = response.map_err(|error| CliError::call("no topic was deleted", &error))?;
     let mut outcome = Deleted { deleted: Vec::new(), missing: Vec::new() };
     let mut failures = Vec::new();
-    for result in answer.responses {
+    for result in response.responses {
         let name = result.name.unwrap_or_default();
         match result.error_code {
             ErrorCode::None => outcome.deleted.push(name),
@@ -57,8 +57,8 @@ pub async fn delete(
                 failures.push(CliError::no_topic(&name).with_nearest_topic(cluster).await);
             }
             code => {
-                let what = format!("topic {name} was not deleted");
-                failures.push(CliError::refused(what, code, result.error_message));
+                let context = format!("topic {name} was not deleted");
+                failures.push(CliError::refused(context, code, result.error_message));
             }
         }
     }

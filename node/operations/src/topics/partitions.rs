@@ -21,14 +21,15 @@ pub async fn add_partitions(
         timeout_ms: TIMEOUT_MS,
         validate_only: dry_run,
     };
-    let what = format!("topic {topic} did not get {count} partitions");
-    let answer = cluster.send_to_controller(&request).await.map_err(|error| CliError::call(&what, &error))?;
-    match answer.results.into_iter().next() {
+    let context = format!("topic {topic} did not get {count} partitions");
+    let response =
+        cluster.send_to_controller(&request).await.map_err(|error| CliError::call(&context, &error))?;
+    match response.results.into_iter().next() {
         Some(result) if result.error_code == ErrorCode::UnknownTopicOrPartition => {
             Err(CliError::no_topic(topic))
         }
         Some(result) if result.error_code.is_error() => {
-            Err(CliError::refused(what, result.error_code, result.error_message))
+            Err(CliError::refused(context, result.error_code, result.error_message))
         }
         _ => Ok(()),
     }
@@ -50,8 +51,8 @@ pub async fn places(cluster: &Client, scopes: &[Scope]) -> Result<Vec<Place>, Cl
             )));
         }
         let all = topic.partitions.keys().map(|index| index.0);
-        let wanted = all.filter(|index| partitions.is_empty() || partitions.contains(index));
-        places.extend(wanted.map(|index| Place::new(name, index)));
+        let requested = all.filter(|index| partitions.is_empty() || partitions.contains(index));
+        places.extend(requested.map(|index| Place::new(name, index)));
     }
     Ok(places.into_iter().collect())
 }

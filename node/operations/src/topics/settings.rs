@@ -9,24 +9,24 @@ use highwater_protocol::messages::{
 };
 use serde::Serialize;
 
-/// KIP-226's `DYNAMIC_TOPIC_CONFIG`: the topic says so itself.
+/// KIP-226's `DYNAMIC_TOPIC_CONFIG`: a topic-level override.
 const SOURCE_TOPIC: i8 = 1;
-/// Its `DEFAULT_CONFIG`: nobody says anything.
+/// KIP-226's `DEFAULT_CONFIG`: the built-in default.
 const SOURCE_DEFAULT: i8 = 5;
 
-/// A setting as it holds for a topic.
+/// The effective value of a topic setting.
 #[derive(Clone, Debug, Serialize)]
 pub struct Setting {
     /// The setting's name.
     pub name: String,
     /// Its value, if it has one.
     pub value: Option<String>,
-    /// Who says so: `topic`, `broker` or `default`.
+    /// The source of the value: `topic`, `broker` or `default`.
     pub source: &'static str,
     /// The value that holds unless the topic sets one.
     #[serde(skip)]
     pub inherited: Option<String>,
-    /// What it does, in the broker's words.
+    /// The broker's description of the setting.
     #[serde(skip)]
     pub documentation: Option<String>,
 }
@@ -50,14 +50,14 @@ pub async fn describe(cluster: &Client, topic: &str) -> Result<Vec<Setting>, Cli
         include_synonyms: true,
         include_documentation: true,
     };
-    let what = format!("the settings of topic {topic} cannot be read");
-    let answer = cluster.send(&request).await.map_err(|error| CliError::call(&what, &error))?;
-    let Some(result) = answer.results.into_iter().next() else { return Ok(Vec::new()) };
+    let context = format!("the settings of topic {topic} cannot be read");
+    let response = cluster.send(&request).await.map_err(|error| CliError::call(&context, &error))?;
+    let Some(result) = response.results.into_iter().next() else { return Ok(Vec::new()) };
     if result.error_code == ErrorCode::UnknownTopicOrPartition {
         return Err(CliError::no_topic(topic));
     }
     if result.error_code.is_error() {
-        return Err(CliError::refused(what, result.error_code, result.error_message));
+        return Err(CliError::refused(context, result.error_code, result.error_message));
     }
     let setting = |config: DescribeConfigsResourceResult| Setting {
         inherited: inherited(&config),
@@ -75,13 +75,14 @@ pub async fn describe(cluster: &Client, topic: &str) -> Result<Vec<Setting>, Cli
     Ok(settings)
 }
 
-/// The brokers' settings behind a topic's may have other units, such as hours. So they are resolved as a broker does it.
+/// Returns the value without the topic's override. Broker-level synonyms may use other units, such as hours, so this
+/// resolves them with the broker's own logic.
 fn inherited(config: &DescribeConfigsResourceResult) -> Option<String> {
     if config.config_source != SOURCE_TOPIC {
         return config.value.clone();
     }
     let mut of_broker = ConfigMap::new();
-    // The strongest comes first, and must win.
+    // Synonyms are ordered by descending precedence, so insert the first one last.
     for synonym in config.synonyms.iter().rev() {
         if ![SOURCE_TOPIC, SOURCE_DEFAULT].contains(&synonym.source)
             && let Some(value) = &synonym.value

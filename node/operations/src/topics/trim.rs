@@ -14,10 +14,10 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use serde::Serialize;
 
-/// Which records go.
+/// Which records to delete.
 #[derive(Clone, Copy, Debug)]
 pub enum Before {
-    /// All that there are.
+    /// All records.
     End,
     /// Those below this offset.
     Offset(i64),
@@ -25,7 +25,7 @@ pub enum Before {
     Time(Timestamp),
 }
 
-/// What a topic loses.
+/// The plan or result of trimming a topic.
 #[derive(Debug, Serialize)]
 pub struct Trim {
     /// The topic's name.
@@ -38,7 +38,7 @@ pub struct Trim {
     pub partitions: Vec<TrimmedPartition>,
 }
 
-/// What one partition loses.
+/// The plan or result of trimming one partition.
 #[derive(Debug, Serialize)]
 pub struct TrimmedPartition {
     /// Its index.
@@ -65,7 +65,7 @@ pub async fn trim(cluster: &Client, scope: &Scope, before: Before, execute: bool
         )));
     }
     let mut trim = Trim::plan(cluster, scope, before).await?;
-    // Who may not read the settings may still trim: then the brokers decide.
+    // A caller that may not read the settings can still trim. The brokers then check the policy.
     let settings = settings::describe(cluster, &scope.topic).await.unwrap_or_default();
     let policy = settings.into_iter().find(|it| it.name == "cleanup.policy").and_then(|it| it.value);
     if policy.is_some_and(|policy| policy.contains("compact") && !policy.contains("delete")) {
@@ -82,11 +82,11 @@ pub async fn trim(cluster: &Client, scope: &Scope, before: Before, execute: bool
 }
 
 impl Trim {
-    /// Changes nothing.
+    /// Computes the new log start offsets, without deleting anything.
     pub async fn plan(cluster: &Client, scope: &Scope, before: Before) -> Result<Self, CliError> {
         let places = places(cluster, std::slice::from_ref(scope)).await?;
         let starts = offsets::list(cluster, &places, offsets::EARLIEST).await?;
-        // The ends are asked for before the time, so that a record which comes between the two is kept.
+        // Query the end offsets before the timestamp, so that a record appended between the two queries is retained.
         let ends = offsets::list(cluster, &places, offsets::LATEST).await?;
         let by_time = match before {
             Before::Time(time) => offsets::list(cluster, &places, time).await?,
@@ -97,13 +97,13 @@ impl Trim {
             let (Some(&start), Some(&end)) = (starts.get(place), ends.get(place)) else {
                 return Err(CliError::new(format!("the leader of {place} tells no offsets; try again")));
             };
-            let wanted = match before {
+            let requested = match before {
                 Before::End => end,
                 Before::Offset(offset) if offset > end => return Err(beyond_end(place, offset, end)),
                 Before::Offset(offset) => offset,
                 Before::Time(_) => by_time.get(place).copied().unwrap_or(end),
             };
-            let new_start = wanted.min(end).max(start);
+            let new_start = requested.min(end).max(start);
             partitions.push(TrimmedPartition {
                 partition: place.partition.0,
                 log_start_offset: start,
@@ -129,8 +129,9 @@ impl Trim {
     /// The requests name offsets, so repeating them deletes no more.
     async fn execute(&mut self, cluster: &Client) -> Result<(), CliError> {
         let plan = &*self;
-        let done = cluster
-            .retry(|| async { plan.ask_leaders(cluster).await.inspect_err(|_| cluster.forget(&plan.topic)) });
+        let done = cluster.retry(|| async {
+            plan.send_to_leaders(cluster).await.inspect_err(|_| cluster.forget(&plan.topic))
+        });
         done.await.map_err(|error| {
             let is_refused = matches!(
                 error,
@@ -148,7 +149,7 @@ impl Trim {
         Ok(())
     }
 
-    async fn ask_leaders(&self, cluster: &Client) -> Result<(), ClientError> {
+    async fn send_to_leaders(&self, cluster: &Client) -> Result<(), ClientError> {
         let mut by_leader: SortedMap<BrokerId, Vec<DeleteRecordsPartition>> = SortedMap::new();
         for trimmed in &self.partitions {
             let (leader, _) = cluster.leader(&self.topic, PartitionIndex(trimmed.partition)).await?;
@@ -160,21 +161,21 @@ impl Trim {
         }
         for (leader, partitions) in by_leader {
             let topics = vec![DeleteRecordsTopic { name: self.topic.clone(), partitions }];
-            let answer =
+            let response =
                 cluster.send_to(leader, &DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS }).await?;
-            let mut results = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
             if let Some(refused) = results.find(|result| result.error_code.is_error()) {
                 let is_policy = refused.error_code == ErrorCode::PolicyViolation;
-                let why =
+                let reason =
                     "its cleanup.policy lacks delete, or a mirror writes it until `highwater mirror promote`";
-                return Err(ClientError::Kafka(refused.error_code, is_policy.then(|| why.to_owned())));
+                return Err(ClientError::Kafka(refused.error_code, is_policy.then(|| reason.to_owned())));
             }
         }
         Ok(())
     }
 }
 
-/// A digit too many must not empty a partition.
+/// An offset beyond the end is an error, so that a typo cannot empty a partition.
 fn beyond_end(place: &Place, offset: i64, end: i64) -> CliError {
     CliError::new(format!(
         "{place} ends at offset {end}, before {offset}; nothing was deleted\n  TOPIC:0,1 names only some partitions, and --all \

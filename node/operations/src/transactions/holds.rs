@@ -1,4 +1,4 @@
-//! What open transactions hold up: readers of committed records stop at the first record of each.
+//! Finds the open transactions in partitions. A `read_committed` consumer stops at the first record of each.
 
 use super::{Transaction, listing, refused, seconds_since};
 use crate::CliError;
@@ -16,7 +16,7 @@ use highwater_protocol::messages::{
 use serde::Serialize;
 use std::time::Duration;
 
-/// Transactions that are younger are ordinary work, and nobody is told that they wait for them.
+/// The minimum age at which a transaction is reported as blocking a group. Younger ones are normal.
 const NOTICED_AFTER_SECONDS: f64 = 2.0;
 /// How long a transaction has to stay unknown to all coordinators to count as hanging. They may be moving.
 const HANGING_AFTER: Duration = Duration::from_secs(1);
@@ -41,13 +41,13 @@ pub struct Hold {
     pub idle_seconds: Option<f64>,
 }
 
-/// Why a group gets no further in a partition, if it reads committed records only.
+/// A transaction that blocks a `read_committed` group in a partition.
 #[derive(Clone, Debug, Serialize)]
-pub struct HeldBy {
+pub struct BlockingTransaction {
     /// The open transaction, as its partition knows it.
     #[serde(flatten)]
     pub hold: Hold,
-    /// `null` if no coordinator has told of it.
+    /// `null` if no coordinator reported the transaction.
     pub transactional_id: Option<String>,
     /// How long it has been open, if that is known.
     pub open_seconds: Option<f64>,
@@ -81,7 +81,7 @@ async fn find(cluster: &Client, places: &[Place], unreadable: Unreadable) -> Res
     let ends = offsets::ends(cluster, &places.iter().collect()).await?;
     let mut ends: SortedMap<Place, i64> =
         ends.into_iter().filter_map(|(place, end)| Some((place, end?))).collect();
-    // A partition may remember thousands of producers, so only those with an open transaction are asked for them.
+    // A partition may track thousands of producers, so describe them only where a transaction is open.
     let stable = offsets::list_readable(
         cluster,
         &Vec::from_iter(ends.keys().cloned()),
@@ -146,7 +146,7 @@ async fn producers(
     Ok(found)
 }
 
-/// What these transactions hold up.
+/// Returns the state of these transactions in each partition that they block.
 pub async fn of(cluster: &Client, transactions: &[Transaction]) -> Result<Vec<Hold>, CliError> {
     let places: SortedSet<_> =
         transactions.iter().flat_map(|transaction| transaction.partitions.clone()).collect();
@@ -171,19 +171,22 @@ pub async fn hanging(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, Cl
     Ok(suspects)
 }
 
-/// The transactions that lie ahead of a group and have been open for a while: the first of each partition.
-pub(crate) async fn ahead_of(cluster: &Client, partitions: &[Partition]) -> Result<Vec<HeldBy>, CliError> {
+/// Returns the first open transaction of each partition, if it is ahead of the group and has been open for a while.
+pub(crate) async fn ahead_of(
+    cluster: &Client,
+    partitions: &[Partition],
+) -> Result<Vec<BlockingTransaction>, CliError> {
     let late = partitions.iter().filter(|partition| partition.lag != Some(0));
     let late: SortedMap<_, _> =
         late.map(|of| (Place::new(&of.topic, of.partition), of.committed_offset)).collect();
-    // Whoever may only describe a group's topics still sees its lag.
+    // A caller that may only describe a group's topics still sees its lag.
     let mut ahead = find(cluster, &Vec::from_iter(late.keys().cloned()), Unreadable::Skip).await?;
     ahead.dedup_by(|later, first| later.place == first.place);
     ahead.retain(|hold| late.get(&hold.place).is_some_and(|committed| *committed <= Some(hold.first_offset)));
     if ahead.is_empty() {
         return Ok(Vec::new());
     }
-    // A coordinator that is down is the likeliest reason for the wait, and no reason to keep quiet about it.
+    // Report the transaction even if this fails: an offline coordinator is the likeliest reason why it is still open.
     let known = tokio::time::timeout(HANGING_AFTER, listing(cluster, false))
         .await
         .ok()
@@ -192,7 +195,7 @@ pub(crate) async fn ahead_of(cluster: &Client, partitions: &[Partition]) -> Resu
     let still = holds(cluster, &Vec::from_iter(ahead.iter().map(|hold| hold.place.clone()))).await?;
     let named = ahead.into_iter().filter(|hold| hold.is_among(&still)).map(|hold| {
         let of = known.iter().find(|transaction| hold.is_of(transaction));
-        HeldBy {
+        BlockingTransaction {
             transactional_id: of.map(|of| of.transactional_id.clone()),
             open_seconds: of.and_then(|of| of.open_seconds),
             hold,

@@ -24,7 +24,7 @@ pub struct Transaction {
     pub transactional_id: String,
     /// Kafka's name of its state, such as `Ongoing`.
     pub state: String,
-    /// `client.id` and address; `null` from brokers that do not tell.
+    /// `client.id` and address; `null` if the broker does not report them.
     pub client: Option<String>,
     /// The producer id that the transactional id has now.
     pub producer_id: i64,
@@ -38,27 +38,28 @@ pub struct Transaction {
     pub started: Option<i64>,
     /// `null` unless it is open.
     pub open_seconds: Option<f64>,
-    /// Those that wait for its marker.
+    /// The partitions that still need the transaction's marker.
     pub partitions: Vec<Place>,
 }
 
 impl Transaction {
-    fn new(told: DescribeTransactionsResponseTransactionState, coordinator: BrokerId) -> Self {
-        let started = Some(told.transaction_start_time_ms).filter(|at| *at >= 0);
-        let open_since = started.filter(|_| open_states().any(|state| state == told.transaction_state));
-        let places = told
+    fn new(description: DescribeTransactionsResponseTransactionState, coordinator: BrokerId) -> Self {
+        let started = Some(description.transaction_start_time_ms).filter(|at| *at >= 0);
+        let open_since =
+            started.filter(|_| open_states().any(|state| state == description.transaction_state));
+        let places = description
             .topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|index| Place::new(&topic.topic, *index)));
         Self {
             partitions: SortedSet::from_iter(places).into_iter().collect(),
-            transactional_id: told.transactional_id,
-            state: told.transaction_state,
-            client: Some(told.client).filter(|client| !client.is_empty()),
-            producer_id: told.producer_id,
-            producer_epoch: told.producer_epoch,
+            transactional_id: description.transactional_id,
+            state: description.transaction_state,
+            client: Some(description.client).filter(|client| !client.is_empty()),
+            producer_id: description.producer_id,
+            producer_epoch: description.producer_epoch,
             coordinator: coordinator.0,
-            timeout_ms: told.transaction_timeout_ms,
+            timeout_ms: description.transaction_timeout_ms,
             started,
             open_seconds: open_since.map(seconds_since),
         }
@@ -116,21 +117,21 @@ async fn list_once(cluster: &Client, all: bool) -> Result<Vec<Transaction>, Clie
         let transactional_ids =
             listed.transaction_states.into_iter().map(|listed| listed.transactional_id).collect();
         let described = cluster.send_to(broker, &DescribeTransactionsRequest { transactional_ids }).await?;
-        // An id may have expired between the two questions.
-        for told in described
+        // An id may have expired between the two requests.
+        for description in described
             .transaction_states
             .into_iter()
-            .filter(|told| told.error_code != ErrorCode::TransactionalIdNotFound)
+            .filter(|description| description.error_code != ErrorCode::TransactionalIdNotFound)
         {
-            refused(told.error_code)?;
-            transactions.push(Transaction::new(told, broker));
+            refused(description.error_code)?;
+            transactions.push(Transaction::new(description, broker));
         }
     }
     Ok(transactions)
 }
 
-/// Asks the coordinator of an id, with retries. `read` takes the answer apart.
-pub async fn ask<R: Request + Sync, T>(
+/// Sends a request to the coordinator of a transactional id, with retries. `read` converts the response.
+pub async fn send_to_coordinator<R: Request + Sync, T>(
     cluster: &Client,
     id: &str,
     request: &R,
@@ -144,12 +145,12 @@ pub async fn ask<R: Request + Sync, T>(
         .await
 }
 
-/// One id.
+/// Describes one transactional id.
 pub async fn describe(cluster: &Client, id: &str) -> Result<Transaction, CliError> {
     let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned()] };
-    let described = ask(cluster, id, &request, |mut answer, coordinator| {
-        let told = answer.transaction_states.pop().ok_or(ClientError::Correlation)?;
-        refused(told.error_code).map(|()| Transaction::new(told, coordinator))
+    let described = send_to_coordinator(cluster, id, &request, |mut response, coordinator| {
+        let description = response.transaction_states.pop().ok_or(ClientError::Correlation)?;
+        refused(description.error_code).map(|()| Transaction::new(description, coordinator))
     });
     described.await.map_err(|error| CliError::call(format!("transaction {id}"), &error))
 }

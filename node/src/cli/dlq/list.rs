@@ -24,13 +24,14 @@ struct Listing {
 struct Group {
     group: String,
     topic: String,
-    /// How many letters the topic has, those of other groups and those sent back included; `null` before the first.
+    /// All dead letters in the topic, including redriven ones and other groups'; `null` if the topic does not exist
+    /// yet.
     letters: Option<i64>,
     /// How many of them were not sent back.
     waiting: Option<i64>,
 }
 
-/// Lists them.
+/// Lists the groups that have a dead-letter topic.
 pub(in crate::cli) fn run(args: &ListArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|cluster| async move {
         let (mut groups, mut refusals) = (Vec::new(), Vec::new());
@@ -48,11 +49,11 @@ pub(in crate::cli) fn run(args: &ListArgs, output: Output) -> Result<(), CliErro
         }
         if !refusals.is_empty() {
             let left_out = output::count(refusals.len() as u64, "group is", "groups are");
-            let why = refusals.swap_remove(0).context(format!("{left_out} left out"));
+            let error = refusals.swap_remove(0).context(format!("{left_out} left out"));
             if groups.is_empty() {
-                return Err(why);
+                return Err(error);
             }
-            note(why);
+            note(error);
         }
         output.print(&Listing { groups }, |listing| {
             if listing.groups.is_empty() {

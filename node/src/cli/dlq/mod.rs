@@ -1,4 +1,4 @@
-//! `highwater dlq`: records that share groups have given up, and their way back.
+//! `highwater dlq`: list, show and redrive the records that share groups have given up on.
 
 mod list;
 mod redrive;
@@ -30,7 +30,7 @@ pub(super) enum DlqCommand {
     Redrive(redrive::RedriveArgs),
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 pub(super) fn run(command: &DlqCommand, output: Output) -> Result<(), CliError> {
     match command {
         DlqCommand::List(args) => list::run(args, output),

@@ -31,17 +31,17 @@ pub(in crate::cli) struct RedriveArgs {
     connect: ConnectArgs,
 }
 
-/// Sends them back.
+/// Redrives the selected dead letters.
 pub(in crate::cli) fn run(args: &RedriveArgs, output: Output) -> Result<(), CliError> {
     let RedriveArgs { redrive, connect } = args;
     connect.run(|cluster| async move {
         let bar = progress(None, "{spinner} {human_pos} records back, {per_sec}");
-        let sum = redrive.run(&cluster, Some(bar)).await?;
-        if sum.others > 0 {
-            note(format!("{} records of {} are not dead-letter records", sum.others, redrive.topic));
+        let summary = redrive.run(&cluster, Some(bar)).await?;
+        if summary.others > 0 {
+            note(format!("{} records of {} are not dead-letter records", summary.others, redrive.topic));
         }
-        output.print(&sum, |sum| sum.text(redrive))?;
-        match sum.failed.is_empty() {
+        output.print(&summary, |summary| summary.text(redrive))?;
+        match summary.failed.is_empty() {
             true => Ok(()),
             false => Err(CliError::new("some dead-letter records did not go back").told()),
         }

@@ -39,7 +39,7 @@ pub(in crate::cli) struct ShowArgs {
 }
 
 #[derive(Serialize)]
-struct Shown {
+struct DeadLetterView {
     partition: i32,
     offset: i64,
     #[serde(flatten)]
@@ -52,7 +52,7 @@ struct Shown {
     decoded: DecodedRecord,
 }
 
-impl Shown {
+impl DeadLetterView {
     fn new(letter: &Letter, decoded: DecodedRecord, sent: &SortedMap<PartitionIndex, Sent>) -> Self {
         let text = |bytes: &bytes::Bytes| String::from_utf8_lossy(bytes).into_owned();
         let Letter { record, headers, .. } = letter;
@@ -68,8 +68,8 @@ impl Shown {
         }
     }
 
-    /// A line for where and why, one for the record, and what the last member said of it. Text with lines of its own stands to
-    /// the right, so that it does not look like another letter.
+    /// Formats the origin and cause, the record, and the last member's failure reason, each on its own line. Indents
+    /// continuation lines, so that they do not look like another dead letter.
     fn lines(&self) -> String {
         let time = datetime::format(highwater_core::time::Timestamp(self.story.given_up_ms));
         let again = match self.story.redrives {
@@ -79,8 +79,8 @@ impl Shown {
         };
         let mark = if self.story.is_sent_back { " (sent back)" } else { "" };
         let exit_code = self.story.exit_code.map(|code| format!("exit code {code}"));
-        let said = self.story.reason.as_ref().map(|reason| reason.trim_end().replace('\n', "\n  "));
-        let reason = exit_code.into_iter().chain(said).collect::<Vec<_>>().join(": ");
+        let member_reason = self.story.reason.as_ref().map(|reason| reason.trim_end().replace('\n', "\n  "));
+        let reason = exit_code.into_iter().chain(member_reason).collect::<Vec<_>>().join(": ");
         let reason = if reason.is_empty() { reason } else { format!("\n{reason}") };
         let text = format!(
             "{}:{}{mark}  {time}  {}-{} at {}, group {}{again}: {}\n{}{}{reason}",
@@ -102,7 +102,7 @@ impl Shown {
     }
 }
 
-/// Prints them.
+/// Prints the selected dead letters.
 pub(in crate::cli) fn run(args: &ShowArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|cluster| async move {
         let mut out = io::stdout();
@@ -115,7 +115,7 @@ pub(in crate::cli) fn run(args: &ShowArgs, output: Output) -> Result<(), CliErro
             for letter in &letters {
                 let decoded =
                     if args.raw { DecodedRecord::default() } else { decoding.decode(&letter.record).await };
-                let letter = Shown::new(letter, decoded, &sent);
+                let letter = DeadLetterView::new(letter, decoded, &sent);
                 match output.is_json() {
                     true => json_line(&mut out, &letter)?,
                     false => out.write_all(plain(&letter.lines()).as_bytes())?,

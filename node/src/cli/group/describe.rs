@@ -12,7 +12,7 @@ use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::describe::{Group, describe, has_commits};
 use highwater_operations::groups::lag;
-use highwater_operations::transactions::holds::HeldBy;
+use highwater_operations::transactions::holds::BlockingTransaction;
 use serde::Serialize;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -48,11 +48,11 @@ pub(super) fn run(args: &DescribeArgs, output: Output) -> Result<(), CliError> {
         let watch = async {
             loop {
                 if io::stdout().is_terminal() && !output.is_json() {
-                    // To the upper left corner, and everything away.
+                    // Move the cursor home, and clear the screen.
                     print!("\x1b[H\x1b[2J");
                 }
                 match show(args, &cluster, output).await {
-                    // A coordinator that restarts comes back.
+                    // Keep watching, because the coordinator may only be restarting.
                     Err(error) if !error.is_quiet() => note(error),
                     shown => shown?,
                 }
@@ -78,7 +78,7 @@ async fn show(args: &DescribeArgs, cluster: &Client, output: Output) -> Result<(
     })
 }
 
-fn held_by(HeldBy { hold, transactional_id, open_seconds }: &HeldBy) -> String {
+fn held_by(BlockingTransaction { hold, transactional_id, open_seconds }: &BlockingTransaction) -> String {
     let cause = match transactional_id {
         Some(id) => format!("transaction {id} has been open for {}", lag::duration(*open_seconds)),
         None => format!("producer {} has an open transaction; see `highwater txn list`", hold.producer_id),
@@ -86,7 +86,7 @@ fn held_by(HeldBy { hold, transactional_id, open_seconds }: &HeldBy) -> String {
     format!("with read_committed it stops at offset {} of {}: {cause}\n", hold.first_offset, hold.place)
 }
 
-/// What is, and the target if that is another.
+/// Formats the current value, followed by the target if it differs.
 fn towards<T: std::fmt::Display + PartialEq>(present: &T, target: Option<T>) -> String {
     target
         .filter(|target| target != present)

@@ -5,7 +5,7 @@ use highwater_operations::groups::describe::Group;
 use highwater_operations::groups::describe_share::Sharing;
 use highwater_operations::groups::lag::duration;
 
-/// What people read of it.
+/// Formats the details of a share group for the terminal.
 pub(super) fn human(group: &Group, sharing: &Sharing) -> String {
     let mut out = sharing.work.lines();
     if let Some(topic) = &sharing.dead_letter_topic {
@@ -18,8 +18,8 @@ pub(super) fn human(group: &Group, sharing: &Sharing) -> String {
         };
         out.push_str(&format!("{letters} in {topic}{hint}\n"));
     }
-    if let Some(why) = &sharing.dead_letter_topic_unknown {
-        out.push_str(&format!("whether it has a dead-letter queue is unknown: {why}\n"));
+    if let Some(reason) = &sharing.dead_letter_topic_unknown {
+        out.push_str(&format!("whether it has a dead-letter queue is unknown: {reason}\n"));
     }
     if !group.partitions.is_empty() {
         let headings = [

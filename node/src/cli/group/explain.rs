@@ -44,13 +44,13 @@ pub(super) fn run(args: &ExplainArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-/// Names and reasons come from clients.
+/// Replaces control characters, because names and reasons come from untrusted clients.
 pub(super) fn line(text: &str) -> String {
     text.replace(char::is_control, " ") + "\n"
 }
 
 fn sentence(group: &Group, change: &Rebalance) -> String {
-    let what = match (group.group_type.as_str(), change.seconds) {
+    let action = match (group.group_type.as_str(), change.seconds) {
         ("share", _) => "changed without a pause".to_owned(),
         (_, None) => "began to rebalance".to_owned(),
         (_, Some(seconds)) if change.is_pause => format!("paused for {seconds:.1} s"),
@@ -58,7 +58,7 @@ fn sentence(group: &Group, change: &Rebalance) -> String {
     };
     let who = if change.member.is_empty() { String::new() } else { format!("member {} ", change.member) };
     format!(
-        "At {} it {what}, because {who}{}.",
+        "At {} it {action}, because {who}{}.",
         datetime::format(Timestamp(change.timestamp)),
         change.cause.trim_end_matches('.')
     )

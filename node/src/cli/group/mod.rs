@@ -38,7 +38,7 @@ pub(super) enum GroupCommand {
     ResetOffsets(reset::ResetArgs),
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 pub(super) fn run(command: &GroupCommand, output: Output) -> Result<(), CliError> {
     match command {
         GroupCommand::List(args) => list::run(args, output),

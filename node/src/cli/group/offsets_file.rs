@@ -13,7 +13,7 @@ use std::path::Path;
 /// A file with offsets is small.
 const FILE_BYTES_MAX: usize = 16 << 20;
 
-/// What people and tools call a column, in small letters without anything between them, the best name first.
+/// The accepted names of each column, in lowercase without separators, in order of preference.
 const TOPICS: &[&str] = &["topic", "topicname"];
 const PARTITIONS: &[&str] = &["partition", "partitionid", "partitionindex"];
 const GROUPS: &[&str] = &["group", "groupid", "groupname", "consumergroup"];
@@ -30,13 +30,13 @@ const OFFSETS: &[&str] = &[
 
 /// Reads the offsets of a group.
 pub(super) fn read(path: &Path, group: &str) -> Result<SortedMap<Place, i64>, CliError> {
-    // Names of topics are ASCII, and whatever else there is may be in the characters of an older system.
+    // Topic names are ASCII, but other fields may use a legacy encoding.
     let offsets =
         text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1).and_then(|text| parse(&text, group));
-    offsets.map_err(|why| CliError::usage(format!("--from-file {}: {why}", path.display())))
+    offsets.map_err(|reason| CliError::usage(format!("--from-file {}: {reason}", path.display())))
 }
 
-/// A line with something in it, by its number from 1.
+/// The 1-based line number and the fields of a non-empty line.
 type Row = (u64, Vec<String>);
 
 fn parse(text: &str, group: &str) -> Result<SortedMap<Place, i64>, String> {
@@ -48,16 +48,16 @@ fn parse(text: &str, group: &str) -> Result<SortedMap<Place, i64>, String> {
     let mut offsets = SortedMap::new();
     let mut others = SortedSet::new();
     let mut columns: Option<Columns> = None;
-    // Lines above the names of the columns, such as a title, as long as nothing is known of such names.
+    // Lines above the header, such as a title, are skipped unless they contain offsets.
     let rows = rows(text)?;
     let header = rows.iter().position(|(_, fields)| Columns::is_header(fields));
     for (at, (line, fields)) in rows.iter().enumerate() {
         if Columns::is_header(fields) {
-            columns = Some(Columns::named(fields).map_err(|why| format!("line {line} {why}"))?);
+            columns = Some(Columns::named(fields).map_err(|reason| format!("line {line} {reason}"))?);
             continue;
         }
         if header.is_some_and(|header| at < header) {
-            match Columns::by_place(fields).and_then(|columns| columns.entry(fields)) {
+            match Columns::by_position(fields).and_then(|columns| columns.entry(fields)) {
                 Ok(_) => {
                     return Err(format!(
                         "line {line} has offsets, and the names of the columns are below it"
@@ -68,9 +68,9 @@ fn parse(text: &str, group: &str) -> Result<SortedMap<Place, i64>, String> {
         }
         let entry = match &columns {
             Some(columns) => columns.entry(fields),
-            None => Columns::by_place(fields).and_then(|columns| columns.entry(fields)),
+            None => Columns::by_position(fields).and_then(|columns| columns.entry(fields)),
         };
-        let Entry { of, place, offset } = entry.map_err(|why| format!("line {line} {why}"))?;
+        let Entry { of, place, offset } = entry.map_err(|reason| format!("line {line} {reason}"))?;
         if let Some(other) = of.filter(|of| *of != group) {
             others.insert(other);
         } else if offsets.insert(place.clone(), offset).is_some() {
@@ -89,11 +89,11 @@ fn parse(text: &str, group: &str) -> Result<SortedMap<Place, i64>, String> {
 
 /// The lines with their fields. Lines without any are left out.
 fn rows(text: &str) -> Result<Vec<Row>, String> {
-    // Excel's word for what separates the fields
+    // Excel declares the separator in a `sep=` line.
     let first = text.lines().next().unwrap_or_default().trim().trim_matches('"');
-    let said = first.strip_prefix("sep=").or_else(|| first.strip_prefix("SEP="));
-    let said = said.map(|separator| separator.bytes().next().unwrap_or(b'\t'));
-    // Of two that separate as many lines, the last one is meant.
+    let declared = first.strip_prefix("sep=").or_else(|| first.strip_prefix("SEP="));
+    let declared = declared.map(|separator| separator.bytes().next().unwrap_or(b'\t'));
+    // If two separators occur in equally many lines, the later candidate wins.
     let separates = |byte: u8, times: usize| {
         text.lines().filter(|line| line.matches(char::from(byte)).count() >= times).count()
     };
@@ -101,7 +101,7 @@ fn rows(text: &str) -> Result<Vec<Row>, String> {
         let candidates = [b'|', b'\t', b';', b','].into_iter().filter(|byte| separates(*byte, times) > 0);
         candidates.max_by_key(|byte| separates(*byte, times))
     };
-    let separator = said.or_else(|| most(2)).or_else(|| most(1));
+    let separator = declared.or_else(|| most(2)).or_else(|| most(1));
     let is_row = |(_, fields): &Row| fields.iter().any(|field| !field.is_empty());
     let Some(separator) = separator else {
         // A table as tools print it, with blanks between its columns
@@ -116,14 +116,14 @@ fn rows(text: &str) -> Result<Vec<Row>, String> {
         let line = row.position().map_or(0, csv::Position::line);
         rows.push((line, row.iter().map(str::to_owned).collect()));
     }
-    if said.is_some() && !rows.is_empty() {
+    if declared.is_some() && !rows.is_empty() {
         rows.remove(0);
     }
     rows.retain(is_row);
     Ok(rows)
 }
 
-/// Where in a line is what.
+/// The index of each column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Columns {
     group: Option<usize>,
@@ -132,7 +132,7 @@ struct Columns {
     offset: usize,
 }
 
-/// What a line says.
+/// A parsed row.
 struct Entry {
     of: Option<String>,
     place: Place,
@@ -149,7 +149,7 @@ fn column(fields: &[String], names: &[&str]) -> Option<usize> {
 }
 
 impl Columns {
-    /// Whether a line names columns: two of ours at least, as a topic may have the name of one.
+    /// Whether a row is a header. It needs two known column names, because a topic may be named like one.
     fn is_header(fields: &[String]) -> bool {
         let named = [TOPICS, PARTITIONS, OFFSETS].into_iter().filter(|names| column(fields, names).is_some());
         named.count() >= 2
@@ -158,9 +158,9 @@ impl Columns {
     fn named(fields: &[String]) -> Result<Self, String> {
         let find = |names: &[&str]| {
             column(fields, names).ok_or_else(|| {
-                let told = fields.iter().filter(|field| !field.is_empty()).map(String::as_str);
-                let told = told.collect::<Vec<_>>().join(", ");
-                format!("names no column {}, only {told}", names[0].to_uppercase())
+                let found = fields.iter().filter(|field| !field.is_empty()).map(String::as_str);
+                let found = found.collect::<Vec<_>>().join(", ");
+                format!("names no column {}, only {found}", names[0].to_uppercase())
             })
         };
         Ok(Self {
@@ -171,9 +171,9 @@ impl Columns {
         })
     }
 
-    /// The places that fields have where nobody names them.
-    fn by_place(fields: &[String]) -> Result<Self, String> {
-        // A separator at the end of a line is followed by nothing.
+    /// The default column order for a file without a header.
+    fn by_position(fields: &[String]) -> Result<Self, String> {
+        // Ignore trailing separators.
         let count = fields.iter().rposition(|field| !field.is_empty()).map_or(0, |last| last + 1);
         match count {
             3 => Ok(Self { group: None, topic: 0, partition: 1, offset: 2 }),
@@ -203,8 +203,8 @@ impl Columns {
     }
 }
 
-/// Reads a whole number as programs write it. One that a spreadsheet made prettier is not guessed at.
-fn number(what: &str, text: &str) -> Result<i64, String> {
+/// Parses a non-negative integer. Rejects numbers that a spreadsheet has rounded or formatted with separators.
+fn number(field_name: &str, text: &str) -> Result<i64, String> {
     // Some programs have all numbers with a fraction.
     let whole = text.strip_suffix(".0").map(str::to_owned).or_else(|| without_exponent(text));
     let whole = whole.as_deref().unwrap_or(text);
@@ -214,17 +214,17 @@ fn number(what: &str, text: &str) -> Result<i64, String> {
     let digits: String = text.chars().filter(char::is_ascii_digit).collect();
     let has_only = |others: &[char]| text.chars().all(|c| c.is_ascii_digit() || others.contains(&c));
     Err(match text {
-        "" | "-" => format!("has no {what}; without the line that partition stays where it is"),
-        _ if digits.is_empty() => format!("has the {what} '{text}', which is no number"),
+        "" | "-" => format!("has no {field_name}; without the line that partition stays where it is"),
+        _ if digits.is_empty() => format!("has the {field_name} '{text}', which is no number"),
         _ if has_only(&['.', ',', ' ', '\'', '\u{a0}', '\u{202f}']) => {
-            format!("has the {what} '{text}': write it without separators, as {digits}")
+            format!("has the {field_name} '{text}': write it without separators, as {digits}")
         }
         _ if has_only(&['.', ',', 'e', 'E', '+']) => {
             format!(
-                "has the {what} '{text}', which a spreadsheet has rounded: format the column as a whole number"
+                "has the {field_name} '{text}', which a spreadsheet has rounded: format the column as a whole number"
             )
         }
-        _ => format!("has the {what} '{text}', which is no whole number from 0 on"),
+        _ => format!("has the {field_name} '{text}', which is no whole number from 0 on"),
     })
 }
 
@@ -269,8 +269,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_line_and_field() {
-        for (text, why) in [
+    fn errors_name_the_line_and_field() {
+        for (text, reason) in [
             ("", "no offsets for group g"),
             ("a,t,0,5\nb,t,0,5", "no offsets for group g, only for a, b"),
             ("t,0", "line 1 has 2 fields"),
@@ -288,7 +288,7 @@ mod tests {
             ("{\"group\":\"g\"}", "--export"),
         ] {
             let error = parse(text, "g").expect_err(text);
-            assert!(error.contains(why), "{text:?}: {error}");
+            assert!(error.contains(reason), "{text:?}: {error}");
         }
     }
 }

@@ -54,7 +54,7 @@ pub(in crate::cli) struct ResetArgs {
 
 /// Shows the new offsets, and moves the group with `--execute`.
 pub(super) fn run(args: &ResetArgs, output: Output) -> Result<(), CliError> {
-    let wanted = &Move {
+    let request = &Move {
         group: args.group.clone(),
         topics: if args.all_topics { None } else { Some(args.topics.clone()) },
         to: args.target.destination(&args.group)?,
@@ -62,7 +62,7 @@ pub(super) fn run(args: &ResetArgs, output: Output) -> Result<(), CliError> {
         execute: args.execute.is_set(),
     };
     let reset = args.connect.run(|cluster| async move {
-        let reset = reset(wanted, &cluster).await?;
+        let reset = reset(request, &cluster).await?;
         if !reset.executed && !args.export {
             reset.check_permissions(&cluster).await?;
         }
@@ -72,8 +72,8 @@ pub(super) fn run(args: &ResetArgs, output: Output) -> Result<(), CliError> {
     if output.is_json() {
         return Ok(());
     }
-    for told in &reset.notes {
-        note(told);
+    for warning in &reset.notes {
+        note(warning);
     }
     if !reset.executed && !args.export {
         note("no offset has moved yet; --execute moves them");

@@ -47,7 +47,7 @@ pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
     output.print(&altered, |altered| altered.changes.line("group", altered.group, None))
 }
 
-/// Sets some, and leaves all others as they are.
+/// Sets these group settings, and leaves all others unchanged.
 pub(in crate::cli) async fn set_all(
     cluster: &Client,
     group: &str,

@@ -38,7 +38,7 @@ pub(super) struct TargetArgs {
 }
 
 impl TargetArgs {
-    /// What the flags mean; clap sees to it that there is exactly one.
+    /// Converts the target flag. clap ensures that exactly one is set.
     pub(super) fn destination(&self, group: &str) -> Result<Destination, CliError> {
         Ok(if let Some(path) = &self.from_file {
             Destination::Listed(offsets_file::read(path, group)?)

@@ -45,7 +45,7 @@ struct Created {
 
 /// Creates the topics, or none if one of them is invalid.
 pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
-    let wanted = &NewTopics {
+    let new_topics = &NewTopics {
         topics: args.topics.clone(),
         partitions: args.partitions,
         replication_factor: args.replication_factor,
@@ -53,7 +53,7 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         if_not_exists: args.if_not_exists,
         dry_run: args.dry_run.is_set(),
     };
-    let (topics, failures) = args.connect.run(|cluster| async move { create(&cluster, wanted).await })?;
+    let (topics, failures) = args.connect.run(|cluster| async move { create(&cluster, new_topics).await })?;
     let created = Created { topics, dry_run: args.dry_run.is_set() };
     if !created.topics.is_empty() || failures.is_empty() {
         output.print(&created, |created| {

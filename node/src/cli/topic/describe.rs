@@ -40,13 +40,13 @@ pub(in crate::cli) struct DescribeArgs {
 
 #[derive(Serialize)]
 struct Description {
-    /// For how long the broker that tells of leaders and replicas has heard from no controller; `null` if it has just now.
+    /// The time since the broker that served the metadata last had contact with a controller; `null` if it is current.
     stale_seconds: Option<f64>,
     topics: Vec<DescribedTopic>,
 }
 
-/// How long the leader of a partition may take to tell its offsets.
-const OFFSETS_MAX: Duration = Duration::from_secs(3);
+/// The timeout for listing the offsets of one leader.
+const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Serialize)]
 struct DescribedTopic {
@@ -60,7 +60,7 @@ struct DescribedTopic {
 #[derive(Serialize)]
 struct DescribedPartition {
     partition: i32,
-    /// `null` if nobody leads it.
+    /// `null` if the partition has no leader.
     leader: Option<i32>,
     leader_epoch: i32,
     replicas: Vec<i32>,
@@ -85,7 +85,7 @@ pub(super) fn run(args: &DescribeArgs, output: Output) -> Result<(), CliError> {
             |partition: &DescribedPartition| partition.leader.is_some() && partition.high_watermark.is_none();
         let silent = topics.iter().flat_map(|topic| &topic.partitions).filter(|p| is_silent(p)).count();
         if stale.is_some() || silent > 0 {
-            tell_trouble(&cluster, stale, silent).await;
+            warn_incomplete(&cluster, stale, silent).await;
         }
         Ok(Description { stale_seconds: stale.map(|age| age.as_secs_f64()), topics })
     })?;
@@ -95,18 +95,18 @@ pub(super) fn run(args: &DescribeArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-/// Says why not everything that is shown is of this moment.
-async fn tell_trouble(cluster: &Client, stale: Option<Duration>, silent: usize) {
-    let trouble = Outlook::of(cluster).await.trouble().map_or_else(String::new, |why| format!("; {why}"));
+/// Warns that part of the output is stale or missing, and gives the cause.
+async fn warn_incomplete(cluster: &Client, stale: Option<Duration>, silent: usize) {
+    let cause = Outlook::of(cluster).await.trouble().map_or_else(String::new, |reason| format!("; {reason}"));
     let many = count(silent as u64, "partition has", "partitions have");
     note(match stale {
-        Some(age) => format!("leaders and replicas in sync are those of {} s ago{trouble}", age.as_secs()),
-        None => format!("{many} no leader that responds{trouble}"),
+        Some(age) => format!("leaders and replicas in sync are those of {} s ago{cause}", age.as_secs()),
+        None => format!("{many} no leader that responds{cause}"),
     });
 }
 
-/// The offsets that leaders tell of their partitions, all asked at once. One that does not answer hides no other's.
-async fn told(
+/// Queries all leaders concurrently, so that an unresponsive one does not block the results of the others.
+async fn list_offsets(
     cluster: &Client,
     topic: &str,
     partitions: &[MetadataResponsePartition],
@@ -117,42 +117,42 @@ async fn told(
         let lane = Lane { topic: topic.into(), partition: PartitionIndex(partition.partition_index) };
         by_leader.entry(partition.leader_id).or_default().push(lane);
     }
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for mut lanes in by_leader.into_values() {
         let cluster = cluster.clone();
-        asked.spawn(async move {
-            let mut told = Vec::new();
-            let asks = async {
+        requests.spawn(async move {
+            let mut listed = Vec::new();
+            let query = async {
                 while !lanes.is_empty() {
                     let found = offsets::list_all(&cluster, &lanes, timestamp).await;
                     let found = found.map(|found| found.offsets).unwrap_or_default();
                     lanes.retain(|lane| !found.contains_key(lane));
-                    told.extend(found.into_iter().map(|(lane, at)| (lane.partition.0, at.offset.0)));
+                    listed.extend(found.into_iter().map(|(lane, at)| (lane.partition.0, at.offset.0)));
                     if !lanes.is_empty() {
                         sleep(cluster.options().retry_backoff).await;
                     }
                 }
             };
-            // Another may lead by then; whoever asks wants an answer soon.
-            let _ = timeout(OFFSETS_MAX, asks).await;
-            told
+            // A new leader might respond later, but the user needs a prompt result.
+            let _ = timeout(LIST_OFFSETS_TIMEOUT, query).await;
+            listed
         });
     }
-    asked.join_all().await.into_iter().flatten().collect()
+    requests.join_all().await.into_iter().flatten().collect()
 }
 
-/// Describes one topic, and tells the age of its leaders if that matters.
+/// Describes one topic. Also returns the age of the metadata if it is stale.
 async fn describe(
     cluster: &Client,
     name: &str,
     all_configs: bool,
 ) -> Result<(DescribedTopic, Option<Duration>), CliError> {
     let failed = |error| CliError::of_topic(name, &error);
-    let answer = cluster.refresh(Some(&[name])).await.map_err(failed)?;
-    let stale = stale(&answer);
-    let topic = answer.topics.into_iter().next().unwrap_or_default();
-    let starts = told(cluster, name, &topic.partitions, offsets::EARLIEST);
-    let ends = told(cluster, name, &topic.partitions, offsets::LATEST);
+    let response = cluster.refresh(Some(&[name])).await.map_err(failed)?;
+    let stale = stale(&response);
+    let topic = response.topics.into_iter().next().unwrap_or_default();
+    let starts = list_offsets(cluster, name, &topic.partitions, offsets::EARLIEST);
+    let ends = list_offsets(cluster, name, &topic.partitions, offsets::LATEST);
     let (starts, ends, tiers) = tokio::join!(starts, ends, tiers::of_topic(cluster, name, &topic.partitions));
     let mut configs = topic_configs::describe(cluster, name).await?;
     configs.retain(|setting| all_configs || setting.is_of_topic());
@@ -200,7 +200,7 @@ fn human(topic: &DescribedTopic) -> String {
     align_right(&mut table, &[0, 1, 2, 5, 6]);
     for p in &topic.partitions {
         let or_none = |n: Option<String>| n.unwrap_or_else(|| "none".to_owned());
-        // Without a leader there is nobody who could know.
+        // A partition without a leader shows `none` instead of `unknown`.
         let or_unknown = |n: Option<i64>| match (n, p.leader) {
             (None, Some(_)) => "unknown".to_owned(),
             (n, _) => or_none(n.map(|at| at.to_string())),
@@ -216,7 +216,7 @@ fn human(topic: &DescribedTopic) -> String {
         ]);
     }
     out.push_str(&text(&table));
-    out.push_str(&where_records_lie(&topic.partitions));
+    out.push_str(&storage_table(&topic.partitions));
     for setting in &topic.configs {
         let value = setting.value.as_deref().unwrap_or("");
         let source = if setting.is_of_topic() { String::new() } else { format!("  ({})", setting.source) };
@@ -225,8 +225,8 @@ fn human(topic: &DescribedTopic) -> String {
     out
 }
 
-/// What lies on the leaders' disks and what in the object store; nothing for a topic that does not use one.
-fn where_records_lie(partitions: &[DescribedPartition]) -> String {
+/// Formats the offset ranges on the leaders' disks and in the object store. Empty if the topic does not use a store.
+fn storage_table(partitions: &[DescribedPartition]) -> String {
     let Some(first) = partitions.iter().find_map(|partition| partition.object_store) else {
         return String::new();
     };

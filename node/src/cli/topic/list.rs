@@ -39,10 +39,10 @@ struct ListedTopic {
 
 /// Lists topics by name.
 pub(super) fn run(args: &ListArgs, output: Output) -> Result<(), CliError> {
-    let answer = args.connect.run(|cluster| async move {
+    let response = args.connect.run(|cluster| async move {
         cluster.refresh(None).await.map_err(|error| CliError::call("topics cannot be listed", &error))
     })?;
-    let mut topics: Vec<_> = (answer.topics.into_iter())
+    let mut topics: Vec<_> = (response.topics.into_iter())
         .filter_map(|topic| {
             Some(ListedTopic {
                 name: topic.name?,

@@ -30,7 +30,7 @@ pub(super) enum TopicCommand {
     Delete(delete::DeleteArgs),
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 pub(super) fn run(command: &TopicCommand, output: Output) -> Result<(), CliError> {
     match command {
         TopicCommand::Create(args) => create::run(args, output),

@@ -11,7 +11,7 @@ use highwater_operations::client::Client;
 use highwater_operations::offsets::Scope;
 use highwater_operations::permissions;
 use highwater_operations::transactions::holds::{self, Hold};
-use highwater_operations::transactions::{Transaction, ask, describe, refused};
+use highwater_operations::transactions::{Transaction, describe, refused, send_to_coordinator};
 use highwater_protocol::messages::{
     EndTxnRequest, InitProducerIdRequest, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
@@ -80,10 +80,12 @@ async fn abort(cluster: &Client, id: &str, mode: ChangeMode) -> Result<(), CliEr
     if mode.is_dry_run() {
         return Ok(());
     }
-    // In the producer's name, so that it fails if the producer commits first.
+    // Use the producer's id and epoch, so that the abort fails if the producer commits first.
     let end =
         EndTxnRequest { transactional_id: id.to_owned(), producer_id, producer_epoch, committed: false };
-    let ended = ask(cluster, id, &end, |answer, _| refused(answer.error_code).map(|()| answer)).await;
+    let ended =
+        send_to_coordinator(cluster, id, &end, |response, _| refused(response.error_code).map(|()| response))
+            .await;
     let ended = ended.map_err(|error| CliError::call(format!("transaction {id} was not aborted"), &error))?;
     let fence = InitProducerIdRequest {
         transactional_id: Some(id.to_owned()),
@@ -91,7 +93,7 @@ async fn abort(cluster: &Client, id: &str, mode: ChangeMode) -> Result<(), CliEr
         producer_id: ended.producer_id,
         producer_epoch: ended.producer_epoch,
     };
-    let fenced = ask(cluster, id, &fence, |answer, _| refused(answer.error_code)).await;
+    let fenced = send_to_coordinator(cluster, id, &fence, |response, _| refused(response.error_code)).await;
     fenced.map_err(|error| {
         CliError::call(
             format!("transaction {id} is aborted, but some partitions may still lack its marker"),
@@ -121,7 +123,7 @@ async fn abort_hanging(cluster: &Client, scope: &Scope, mode: ChangeMode) -> Res
     Ok(hanging)
 }
 
-/// Once only: a second marker could meet the producer's next transaction.
+/// Never retries, because a second marker could abort the producer's next transaction.
 async fn write_marker(cluster: &Client, hold: &Hold) -> Result<(), ClientError> {
     let marker = WritableTxnMarker {
         producer_id: hold.producer_id,
@@ -135,7 +137,7 @@ async fn write_marker(cluster: &Client, hold: &Hold) -> Result<(), ClientError> 
         ..Default::default()
     };
     let (leader, _) = cluster.leader(&hold.place.topic, hold.place.partition).await?;
-    let answer = cluster.send_to(leader, &WriteTxnMarkersRequest { markers: vec![marker] }).await?;
-    let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
+    let response = cluster.send_to(leader, &WriteTxnMarkersRequest { markers: vec![marker] }).await?;
+    let topics = response.markers.iter().flat_map(|marker| &marker.topics);
     topics.flat_map(|topic| &topic.partitions).try_for_each(|partition| refused(partition.error_code))
 }

@@ -47,7 +47,7 @@ pub(super) fn run(args: &DescribeArgs, output: Output) -> Result<(), CliError> {
     let transactions = args.connect.run(|cluster| async move {
         let mut transactions = Vec::new();
         for id in &args.ids {
-            transactions.push(in_full(&cluster, id).await?);
+            transactions.push(describe_with_holds(&cluster, id).await?);
         }
         Ok(transactions)
     })?;
@@ -56,7 +56,7 @@ pub(super) fn run(args: &DescribeArgs, output: Output) -> Result<(), CliError> {
     })
 }
 
-async fn in_full(cluster: &Client, id: &str) -> Result<Described, CliError> {
+async fn describe_with_holds(cluster: &Client, id: &str) -> Result<Described, CliError> {
     let transaction = describe(cluster, id).await?;
     let holds = holds::of(cluster, std::slice::from_ref(&transaction)).await?;
     let groups = if holds.is_empty() { Vec::new() } else { listing(cluster, None, note).await? };
@@ -92,12 +92,12 @@ fn human(Described { transaction, holds, groups_behind }: &Described) -> String 
     align_right(&mut table, &[1, 2, 3]);
     for place in &transaction.partitions {
         let hold = holds.iter().find(|hold| hold.place == *place);
-        let figure = |of: fn(&Hold) -> i64| hold.map_or_else(|| "-".to_owned(), |hold| of(hold).to_string());
+        let cell = |of: fn(&Hold) -> i64| hold.map_or_else(|| "-".to_owned(), |hold| of(hold).to_string());
         table.add_row([
             place.topic.clone(),
             place.partition.to_string(),
-            figure(|hold| hold.first_offset),
-            figure(|hold| hold.held_offsets),
+            cell(|hold| hold.first_offset),
+            cell(|hold| hold.held_offsets),
         ]);
     }
     out.push_str(&text(&table));

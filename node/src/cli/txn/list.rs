@@ -39,9 +39,9 @@ pub(super) fn run(args: &ListArgs, output: Output) -> Result<(), CliError> {
         let hanging = holds::hanging(&cluster, &super::places(&cluster, None).await?).await?;
         Ok(Listing { transactions, hanging })
     })?;
-    found
-        .transactions
-        .retain(|of| args.filter.as_ref().is_none_or(|filter| of.transactional_id.contains(filter.as_str())));
+    found.transactions.retain(|transaction| {
+        args.filter.as_ref().is_none_or(|filter| transaction.transactional_id.contains(filter.as_str()))
+    });
     output.print(&found, |found| human(found, args.all))
 }
 
@@ -49,15 +49,15 @@ fn human(Listing { transactions, hanging }: &Listing, all: bool) -> String {
     let mut table =
         table(["TRANSACTIONAL ID", "STATE", "OPEN FOR", "TIME-OUT", "PARTITIONS", "CLIENT", "COORDINATOR"]);
     align_right(&mut table, &[2, 3, 4]);
-    for of in transactions {
+    for transaction in transactions {
         table.add_row([
-            &of.transactional_id,
-            &of.state,
-            &duration(of.open_seconds),
-            &duration(Some(f64::from(of.timeout_ms) / 1000.0)),
-            &of.partitions.len().to_string(),
-            of.client.as_deref().unwrap_or("-"),
-            &of.coordinator.to_string(),
+            &transaction.transactional_id,
+            &transaction.state,
+            &duration(transaction.open_seconds),
+            &duration(Some(f64::from(transaction.timeout_ms) / 1000.0)),
+            &transaction.partitions.len().to_string(),
+            transaction.client.as_deref().unwrap_or("-"),
+            &transaction.coordinator.to_string(),
         ]);
     }
     let mut out = match (transactions.is_empty(), hanging.is_empty()) {

@@ -22,7 +22,7 @@ pub(super) enum TxnCommand {
     Abort(abort::AbortArgs),
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 pub(super) fn run(command: &TxnCommand, output: Output) -> Result<(), CliError> {
     match command {
         TxnCommand::List(args) => list::run(args, output),
