@@ -116,7 +116,7 @@ impl Admin {
 
     /// Configures the port for a node with TLS, authentication or ACLs.
     pub fn secured(self, keys: Arc<NodeCredentials>, listeners: ListenerAccessTable) -> Self {
-        self.show_doors(listeners);
+        self.set_listeners(listeners);
         Self { keys, ..self }
     }
 
@@ -127,12 +127,12 @@ impl Admin {
 
     /// Sets the node's runtime, for a port that has a separate one because the disk can block all of the node's
     /// threads.
-    pub fn apart_from(self, node_runtime: Handle) -> Self {
+    pub fn with_node_runtime(self, node_runtime: Handle) -> Self {
         Self { node_runtime: Some(node_runtime), ..self }
     }
 
     /// Replaces the listener table. Call this once the bound addresses are known.
-    pub fn show_doors(&self, listeners: ListenerAccessTable) {
+    pub fn set_listeners(&self, listeners: ListenerAccessTable) {
         *self.inner.listeners.lock() = listeners;
     }
 

@@ -33,7 +33,7 @@ pub async fn named_topic(cluster: &Client, name: &str) -> Result<Arc<Topic>, Cli
 #[derive(Clone, Debug)]
 pub enum Route {
     /// Through its advertised client address.
-    Told(SecureDial),
+    Advertised(SecureDial),
     /// Through the route that nodes use between each other.
     Inner(Arc<dyn InnerRoute>),
 }
@@ -58,14 +58,14 @@ impl Dial for Route {
 
     fn login(&self) -> Option<&Login> {
         match self {
-            Self::Told(dial) => dial.login(),
+            Self::Advertised(dial) => dial.login(),
             Self::Inner(_) => None,
         }
     }
 
     async fn dial(&self, host: &str, port: u16) -> io::Result<MaybeTlsStream> {
         match self {
-            Self::Told(dial) => dial.dial(host, port).await,
+            Self::Advertised(dial) => dial.dial(host, port).await,
             Self::Inner(dial) => dial.connect(host, port).await,
         }
     }

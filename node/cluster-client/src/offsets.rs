@@ -19,14 +19,14 @@ pub const EARLIEST: Timestamp = Timestamp(-2);
 
 /// A topic name and a partition index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
-pub struct Place {
+pub struct PartitionName {
     /// The topic's name.
     pub topic: String,
     /// The partition's index.
     pub partition: PartitionIndex,
 }
 
-impl Place {
+impl PartitionName {
     /// The partition with this index.
     pub fn new(topic: &str, partition: i32) -> Self {
         Self { topic: topic.to_owned(), partition: PartitionIndex(partition) }
@@ -38,13 +38,13 @@ impl Place {
     }
 }
 
-impl From<&Lane> for Place {
+impl From<&Lane> for PartitionName {
     fn from(partition: &Lane) -> Self {
         Self::new(&partition.topic, partition.partition.0)
     }
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for PartitionName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}-{}", self.topic, self.partition)
     }
@@ -77,19 +77,19 @@ impl Scope {
 /// partitions that have no such record.
 pub async fn list(
     cluster: &Client,
-    places: &[Place],
+    places: &[PartitionName],
     timestamp: Timestamp,
-) -> Result<SortedMap<Place, i64>, CliError> {
+) -> Result<SortedMap<PartitionName, i64>, CliError> {
     list_readable(cluster, places, timestamp, Isolation::ReadUncommitted).await
 }
 
 /// As [`list`]. For a reader of committed records the log ends at the last stable offset.
 pub async fn list_readable(
     cluster: &Client,
-    places: &[Place],
+    places: &[PartitionName],
     timestamp: Timestamp,
     isolation: Isolation,
-) -> Result<SortedMap<Place, i64>, CliError> {
+) -> Result<SortedMap<PartitionName, i64>, CliError> {
     let found = cluster.retry(|| async {
         let found = list_once(cluster, places, timestamp, isolation).await;
         if found.is_err() {
@@ -113,7 +113,7 @@ pub async fn list_readable(
 }
 
 /// Returns the first of these partitions that has no leader, or `None` if the metadata does not arrive quickly.
-async fn leaderless(cluster: &Client, places: &[Place]) -> Option<Place> {
+async fn leaderless(cluster: &Client, places: &[PartitionName]) -> Option<PartitionName> {
     const RESPONSE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
     let names: SortedSet<&str> = places.iter().map(|place| place.topic.as_str()).collect();
     let names = Vec::from_iter(names);
@@ -122,17 +122,17 @@ async fn leaderless(cluster: &Client, places: &[Place]) -> Option<Place> {
         let name = topic.name.as_deref()?;
         let offline = topic.partitions.iter().filter(|partition| partition.leader_id < 0);
         offline
-            .map(|partition| Place::new(name, partition.partition_index))
+            .map(|partition| PartitionName::new(name, partition.partition_index))
             .find(|place| places.contains(place))
     })
 }
 
 async fn list_once(
     cluster: &Client,
-    places: &[Place],
+    places: &[PartitionName],
     timestamp: Timestamp,
     isolation: Isolation,
-) -> Result<SortedMap<Place, i64>, ClientError> {
+) -> Result<SortedMap<PartitionName, i64>, ClientError> {
     let places = places.iter().map(|place| (place, NO_AGE));
     let responses = query_leaders(cluster, places, timestamp, isolation, NO_GROUP).await?;
     Ok(responses
@@ -145,9 +145,9 @@ async fn list_once(
 /// Queries each partition's leader for the age of the record at an offset, and for the stats of `share_group`.
 pub async fn looks(
     cluster: &Client,
-    offsets: &SortedMap<Place, i64>,
+    offsets: &SortedMap<PartitionName, i64>,
     share_group: &str,
-) -> Result<Vec<(Place, ListOffsetsPartitionResponse)>, CliError> {
+) -> Result<Vec<(PartitionName, ListOffsetsPartitionResponse)>, CliError> {
     let query = cluster.retry(|| async {
         let places = offsets.iter().map(|(place, offset)| (place, *offset));
         let responses = query_leaders(cluster, places, LATEST, Isolation::ReadUncommitted, share_group).await;
@@ -167,11 +167,11 @@ pub const NO_GROUP: &str = "";
 /// Sends one request to each leader. Each partition comes with the offset whose record age to query, or [`NO_AGE`].
 async fn query_leaders(
     cluster: &Client,
-    places: impl Iterator<Item = (&Place, i64)>,
+    places: impl Iterator<Item = (&PartitionName, i64)>,
     timestamp: Timestamp,
     isolation: Isolation,
     share_group: &str,
-) -> Result<Vec<(Place, ListOffsetsPartitionResponse)>, ClientError> {
+) -> Result<Vec<(PartitionName, ListOffsetsPartitionResponse)>, ClientError> {
     let mut by_leader: SortedMap<BrokerId, SortedMap<&str, Vec<ListOffsetsPartition>>> = SortedMap::new();
     for (place, age_at) in places {
         let (leader, leader_epoch) = cluster.leader(&place.topic, place.partition).await?;
@@ -197,7 +197,8 @@ async fn query_leaders(
             for partition in topic.partitions {
                 match partition.error_code {
                     ErrorCode::None => {
-                        responses.push((Place::new(&topic.name, partition.partition_index), partition));
+                        responses
+                            .push((PartitionName::new(&topic.name, partition.partition_index), partition));
                     }
                     code => return Err(ClientError::kafka(code)),
                 }
@@ -211,8 +212,8 @@ async fn query_leaders(
 /// retains for a while.
 pub async fn ends(
     cluster: &Client,
-    places: &SortedSet<&Place>,
-) -> Result<SortedMap<Place, Option<i64>>, CliError> {
+    places: &SortedSet<&PartitionName>,
+) -> Result<SortedMap<PartitionName, Option<i64>>, CliError> {
     let names: SortedSet<&str> = places.iter().map(|place| place.topic.as_str()).collect();
     if names.is_empty() {
         return Ok(SortedMap::new());
@@ -226,12 +227,12 @@ pub async fn ends(
     let existing = (topics.iter())
         .filter_map(|topic| Some((topic.name.as_deref()?, &topic.partitions)))
         .flat_map(|(name, partitions)| {
-            let place = move |index| Place::new(name, index);
+            let place = move |index| PartitionName::new(name, index);
             partitions.iter().map(move |at| (place(at.partition_index), at.leader_id >= 0))
         })
         .filter(|(place, _)| places.contains(place));
     let (led, leaderless): (Vec<_>, Vec<_>) = existing.partition(|(_, is_led)| *is_led);
-    let led: Vec<Place> = led.into_iter().map(|(place, _)| place).collect();
+    let led: Vec<PartitionName> = led.into_iter().map(|(place, _)| place).collect();
     let ends = list(cluster, &led, LATEST).await?;
     let known = ends.into_iter().map(|(place, end)| (place, Some(end)));
     Ok(known.chain(leaderless.into_iter().map(|(place, _)| (place, None))).collect())

@@ -3,7 +3,7 @@
 use crate::client_settings::{BOOTSTRAP, ClientSettingsArgs};
 use crate::dev_cluster;
 use crate::output::note;
-use crate::waiting::{Rarely, report_waits};
+use crate::waiting::{ReportBackoff, report_waits};
 use clap::Args;
 use highwater_client::{ClientError, ClientOptions, Cluster, ClusterOptions};
 use highwater_core::config::ConfigMap;
@@ -133,9 +133,9 @@ async fn reach_within(
     let protocol = dial.protocol();
     let bootstrap =
         &addresses_for(protocol, bootstrap).map_err(|cause| CliError::usage(format!("{flag}: {cause}")))?;
-    let cluster = Cluster::new(Route::Told(dial), bootstrap, options)
+    let cluster = Cluster::new(Route::Advertised(dial), bootstrap, options)
         .map_err(|error| CliError::usage(format!("{flag}: {error}")))?;
-    let (started, mut backoff) = (Instant::now(), Rarely::new());
+    let (started, mut backoff) = (Instant::now(), ReportBackoff::new());
     loop {
         let reached = tokio::select! {
             biased;

@@ -10,7 +10,7 @@ pub struct Hangup(Option<Signal>);
 
 impl Hangup {
     /// Installs the handler. Afterwards, SIGHUP no longer terminates the process.
-    pub fn hear() -> io::Result<Self> {
+    pub fn listen() -> io::Result<Self> {
         // Check this first, because the handler replaces the signal's disposition.
         let is_ignored = os::is_signal_ignored(libc::SIGHUP);
         Ok(Self(if is_ignored { None } else { Some(signal(SignalKind::hangup())?) }))

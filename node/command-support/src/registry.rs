@@ -55,11 +55,11 @@ pub fn remote(origin: &str, url: &str, connect: &ConnectArgs) -> Result<Registry
     }
     let remote =
         Remote::new(url, &settings).map_err(|cause| CliError::usage(format!("{origin}: {cause}")))?;
-    Ok(Registry::at(remote).telling_waits())
+    Ok(Registry::at(remote).with_wait_notices())
 }
 
 /// Returns the registry that a node's settings name for its web UI, if any.
-pub fn of_page(node_settings: &ConfigMap) -> Result<Option<Remote>, CliError> {
+pub fn web_ui_registry(node_settings: &ConfigMap) -> Result<Option<Remote>, CliError> {
     const URL: &str = "highwater.admin.schema.registry.url";
     const FILE: &str = "highwater.admin.schema.registry.config";
     let setting = |name: &str| node_settings.get(name).filter(|value| !value.trim().is_empty());
@@ -83,7 +83,7 @@ pub fn of_page(node_settings: &ConfigMap) -> Result<Option<Remote>, CliError> {
 
 /// The cluster's own registry.
 pub fn own(cluster: Client) -> Registry {
-    Registry::of_cluster(cluster).telling_waits()
+    Registry::of_cluster(cluster).with_wait_notices()
 }
 
 /// Returns a schema cache for `registry`.

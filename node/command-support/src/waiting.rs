@@ -36,17 +36,17 @@ const AGE_MS_MAX: i64 = 2000;
 
 /// Schedules the reports about one ongoing wait: the first comes soon, and the delay then doubles.
 #[derive(Debug)]
-pub struct Rarely {
+pub struct ReportBackoff {
     next: Duration,
 }
 
-impl Default for Rarely {
+impl Default for ReportBackoff {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Rarely {
+impl ReportBackoff {
     /// For a wait that begins now.
     pub const fn new() -> Self {
         Self { next: REPORT_AFTER }
@@ -66,12 +66,12 @@ impl Rarely {
 pub(crate) async fn report_waits(cluster: &Client) {
     loop {
         let started = until_waiting(cluster).await;
-        let mut health = Outlook::of(cluster).await;
-        let (mut backoff, mut is_reported) = (Rarely::new(), false);
+        let mut health = ClusterProbe::of(cluster).await;
+        let (mut backoff, mut is_reported) = (ReportBackoff::new(), false);
         while waits_since(cluster).is_some() {
             if backoff.is_due(started.elapsed()) {
                 if started.elapsed() >= REPEAT_AFTER {
-                    health = Outlook::of(cluster).await;
+                    health = ClusterProbe::of(cluster).await;
                 }
                 if let Some(reason) = reason(cluster, &health, started.elapsed()) {
                     note(reason);
@@ -82,7 +82,7 @@ pub(crate) async fn report_waits(cluster: &Client) {
         }
         if is_reported && health.live.is_empty() {
             note("a broker answers again");
-        } else if is_reported && Outlook::of(cluster).await.trouble().is_none() {
+        } else if is_reported && ClusterProbe::of(cluster).await.trouble().is_none() {
             note("all nodes answer again");
         }
     }
@@ -107,7 +107,7 @@ fn waits_since(cluster: &Client) -> Option<Instant> {
 
 /// A snapshot of the cluster's health, as the brokers report it.
 #[derive(Debug, Default)]
-pub struct Outlook {
+pub struct ClusterProbe {
     /// The brokers that responded.
     live: SortedSet<BrokerAddress>,
     /// Every broker that any of them knows.
@@ -121,7 +121,7 @@ struct ProbeResponse {
     brokers: Vec<(BrokerId, BrokerAddress)>,
 }
 
-impl Outlook {
+impl ClusterProbe {
     /// Probes all known brokers concurrently, and then the further brokers that they list.
     pub async fn of(cluster: &Client) -> Self {
         let mut health = Self { brokers: cluster.brokers().into_iter().collect(), ..Self::default() };
@@ -201,7 +201,7 @@ async fn probe(cluster: &Client, at: &BrokerAddress) -> Option<ProbeResponse> {
 }
 
 /// Describes the current wait and its cause. Returns `None` if such a wait is normal.
-fn reason(cluster: &Client, health: &Outlook, waited: Duration) -> Option<String> {
+fn reason(cluster: &Client, health: &ClusterProbe, waited: Duration) -> Option<String> {
     if health.live.is_empty() {
         let cause =
             cluster.unreached().map_or_else(String::new, |(_, cause)| format!(" ({})", error_text(&cause)));
@@ -225,7 +225,7 @@ const fn is_join(wait: &Wait) -> bool {
 }
 
 /// Describes the most informative wait: a missing leader or coordinator, or else a slow response.
-fn awaited(waits: &[Wait], health: &Outlook) -> Option<String> {
+fn awaited(waits: &[Wait], health: &ClusterProbe) -> Option<String> {
     let leaderless: Vec<String> = waits
         .iter()
         .filter_map(|wait| match &wait.what {
@@ -269,8 +269,8 @@ mod tests {
         BrokerAddress { host: "h".to_owned(), port }
     }
 
-    fn health(live: &[u16], has_controller: bool) -> Outlook {
-        Outlook {
+    fn health(live: &[u16], has_controller: bool) -> ClusterProbe {
+        ClusterProbe {
             live: live.iter().map(|port| at(*port)).collect(),
             brokers: (1..=3).map(|id| (BrokerId(id), at(u16::try_from(id).unwrap()))).collect(),
             has_controller,
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn reports_back_off_exponentially() {
-        let mut backoff = Rarely::new();
+        let mut backoff = ReportBackoff::new();
         let reported =
             (0..200).filter(|second| backoff.is_due(Duration::from_secs(*second))).collect::<Vec<_>>();
         assert_eq!(reported, [2, 10, 20, 40, 80, 160]);

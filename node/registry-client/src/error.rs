@@ -38,7 +38,7 @@ impl RegistryError {
     }
 
     /// Whether calls about other subjects would fail in the same way.
-    pub const fn concerns_all_calls(&self) -> bool {
+    pub const fn affects_all_requests(&self) -> bool {
         match self {
             Self::Absent | Self::Unreachable { .. } | Self::MalformedResponse(_) => true,
             Self::Refused { status, .. } => matches!(*status, 401 | 429 | 500..),

@@ -50,7 +50,7 @@ pub async fn register(
     let before = registry.versions(subject, Deleted::Hidden).await.map_err(failed)?;
     // The verdict only improves messages. An earlier version that we cannot parse must not block the registration.
     let verdict = match Verdict::of_subject(registry, &draft).await {
-        Err(error) if error.concerns_all_calls() => return Err(failed(error)),
+        Err(error) if error.affects_all_requests() => return Err(failed(error)),
         verdict => verdict.ok(),
     };
     let id = match registry.register(subject, definition, normalize).await {

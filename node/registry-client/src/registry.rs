@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 /// How many calls or parsers of one registry run at once.
 pub(crate) const PARALLEL_MAX: usize = 8;
-/// The default request timeout. [`Registry::with_patience`] overrides it.
+/// The default request timeout. [`Registry::with_request_timeout`] overrides it.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a request may take before a command prints a waiting notice.
 const WAIT_NOTICE_DELAY: Duration = Duration::from_millis(1500);
@@ -86,13 +86,13 @@ impl Registry {
 
     /// Sets the timeout of each request.
     #[must_use]
-    pub fn with_patience(self, request_timeout: Duration) -> Self {
+    pub fn with_request_timeout(self, request_timeout: Duration) -> Self {
         Self { request_timeout, ..self }
     }
 
     /// Enables a notice on standard error when a request is slow. Intended for commands.
     #[must_use]
-    pub fn telling_waits(self) -> Self {
+    pub fn with_wait_notices(self) -> Self {
         Self { is_wait_reported: Some(Arc::default()), ..self }
     }
 

@@ -20,7 +20,7 @@ pub struct SchemaResolver {
 impl SchemaResolver {
     /// Creates a resolver that waits at most `timeout` for each response of the registry.
     pub fn new(registry: Registry, timeout: Duration) -> Self {
-        Self::with(Ok(registry.with_patience(timeout)))
+        Self::with(Ok(registry.with_request_timeout(timeout)))
     }
 
     /// Creates a resolver whose lookups all fail with `reason`.
@@ -51,7 +51,7 @@ impl SchemaResolver {
                 cache.insert(key, schema.clone(), text_bytes);
                 Ok(schema)
             }
-            Err(error) if error.concerns_all_calls() => {
+            Err(error) if error.affects_all_requests() => {
                 let reason: Arc<str> = error.to_string().into();
                 cache.record_outage(reason.clone(), started.elapsed(), Instant::now());
                 Err(reason)

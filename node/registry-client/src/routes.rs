@@ -140,7 +140,7 @@ impl Registry {
             SchemaId::Id(id) => format!("/schemas/ids/{id}?subject={}", escaped(context)),
         };
         match self.get(target).await {
-            Err(error) if error.concerns_all_calls() => Err(error),
+            Err(error) if error.affects_all_requests() => Err(error),
             response => Ok(response.ok()),
         }
     }

@@ -20,7 +20,7 @@ impl Schemas {
     pub(super) fn new(registry: Registry) -> Self {
         Self {
             resolver: SchemaResolver::new(registry.clone(), RESPONSE_TIMEOUT).into(),
-            registry: registry.with_patience(CALL_TIMEOUT),
+            registry: registry.with_request_timeout(CALL_TIMEOUT),
         }
     }
 

@@ -206,7 +206,7 @@ impl View for GroupDetail {
         self.viewer.require(Operation::Describe, Resource::group(&self.name))?;
         let client = self.viewer.client()?;
         let mut group = describe(&client, &self.name).await?;
-        let partition_count = group.keep_latest(PARTITIONS_MAX);
+        let partition_count = group.retain_most_lagging(PARTITIONS_MAX);
         let history = groups.history.get(&self.name).into_iter().flatten().copied().collect();
         Ok(GroupResponse { group, may: may::on_group(&self.viewer, &self.name), partition_count, history })
     }

@@ -12,7 +12,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::contain_task;
 use highwater_operations::CliError;
 use highwater_operations::dead_letters::memory::Memory;
-use highwater_operations::dead_letters::reading::{Letter, Story};
+use highwater_operations::dead_letters::reading::{DeadLetter, Story};
 use highwater_operations::dead_letters::redrive::Redrive;
 use highwater_operations::dead_letters::sent::Sent;
 use highwater_records::codec::DecodedRecord;
@@ -82,7 +82,7 @@ impl DeadLetterView {
         let mut records = open.reader.load(&mut page);
         let mut letters = Vec::new();
         while let Some(record) = records.next().await? {
-            if let Some(letter) = Letter::read(&record) {
+            if let Some(letter) = DeadLetter::read(&record) {
                 letters.push(row(letter, &open.decoder.decode(&record).await, sent));
             }
         }
@@ -93,10 +93,10 @@ impl DeadLetterView {
     }
 }
 
-fn row(letter: Letter, decoded: &DecodedRecord, sent: &SortedMap<PartitionIndex, Sent>) -> DeadLetterRow {
+fn row(letter: DeadLetter, decoded: &DecodedRecord, sent: &SortedMap<PartitionIndex, Sent>) -> DeadLetterRow {
     let story = letter.story(sent);
     let timestamp = letter.record_time();
-    let Letter { mut record, headers, .. } = letter;
+    let DeadLetter { mut record, headers, .. } = letter;
     (record.headers, record.timestamp) = (headers, timestamp);
     DeadLetterRow { record: preview(&record, decoded), story }
 }

@@ -41,7 +41,7 @@ pub(super) async fn take_snapshot(viewer: Weak<Viewer>) -> Option<Result<Mirrors
     let client = viewer.client();
     drop(viewer);
     let query = async {
-        let all = mirrors::ask_all(&client?)
+        let all = mirrors::describe_mirrors(&client?)
             .await
             .map_err(|error| CliError::new(format!("no controller answers: {error}")))?;
         Ok(MirrorsSnapshot { mirrors: all.into_iter().map(summarize).collect() })

@@ -175,7 +175,7 @@ async fn encoder(
         Err(error) if chosen.is_some() => Err(CliError::from(error).context(format!("subject {subject}"))),
         Err(error) if error.is_not_found() || error == RegistryError::Absent => Ok(None),
         // A user with write permission could send the same record with any other client.
-        Err(error) if !error.concerns_all_calls() || !request.usual_schemas => {
+        Err(error) if !error.affects_all_requests() || !request.usual_schemas => {
             notes.push(format!("The {part} was sent without a schema. Subject {subject}: {error}"));
             Ok(None)
         }

@@ -6,7 +6,7 @@ use super::viewer::{RESPONSE_TIMEOUT, Viewer};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::sorted::SortedMap;
-use highwater_operations::offsets::{self, EARLIEST, Place};
+use highwater_operations::offsets::{self, EARLIEST, PartitionName};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -30,7 +30,7 @@ pub(super) async fn take_snapshot(
     let viewer = viewer.upgrade()?;
     let image = viewer.node().ok()?.image();
     let partitions_of = |topic: &Topic| {
-        Vec::from_iter((0..topic.partition_count()).map(|index| Place::new(&topic.name, index)))
+        Vec::from_iter((0..topic.partition_count()).map(|index| PartitionName::new(&topic.name, index)))
     };
     let is_led = |topic: &&Arc<Topic>| topic.partitions.values().all(|state| state.leader.is_some());
     let requested = Vec::from_iter(image.topics().filter(is_led).flat_map(|topic| partitions_of(topic)));

@@ -14,7 +14,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
 use highwater_operations::groups::lag::Lag;
 use highwater_operations::tiers::{StoreUse, Tiers};
-use highwater_records::filter::Sought;
+use highwater_records::filter::SearchText;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(super) struct Window {
     from: usize,
     count: Option<usize>,
     /// A substring that the name must contain.
-    find: Sought,
+    find: SearchText,
     sort: Sort,
     /// Whether to include internal topics.
     internal: bool,

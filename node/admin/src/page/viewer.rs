@@ -272,7 +272,9 @@ impl Viewer {
                     .on_behalf_of(self.ui_user.clone());
                 (dial.bootstrap().to_string(), Route::Inner(Arc::new(dial)))
             }
-            ClientEndpoint::Bootstrap(addresses) => (addresses.clone(), Route::Told(Default::default())),
+            ClientEndpoint::Bootstrap(addresses) => {
+                (addresses.clone(), Route::Advertised(Default::default()))
+            }
         };
         let client = ClientOptions {
             client_id: "highwater-page".into(),

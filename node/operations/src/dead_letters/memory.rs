@@ -12,7 +12,7 @@ use crate::CliError;
 use crate::client::{Client, Route};
 use crate::groups::commit::commit;
 use crate::groups::committed::positions;
-use crate::offsets::{self, Place};
+use crate::offsets::{self, PartitionName};
 use crate::random::random;
 use bytes::Bytes;
 use highwater_client::{ClientError, Consumer, ConsumerOptions, Producer, ProducerOptions, Reset};
@@ -66,14 +66,14 @@ impl Memory {
     pub async fn refresh(&mut self) -> Result<(), CliError> {
         let legacy = positions(&self.cluster, REDRIVES_GROUP).await?.into_iter();
         let legacy = legacy.filter(|(place, _)| place.topic == self.topic);
-        let read = |(place, (below, metadata)): (Place, (i64, String))| {
+        let read = |(place, (below, metadata)): (PartitionName, (i64, String))| {
             (place.partition, Sent::read_metadata(below, &metadata))
         };
         self.legacy = legacy.map(read).collect();
         if self.consumer.is_none() && !self.try_open_consumer().await? {
             return Ok(());
         }
-        let place = Place::new(REDRIVES_TOPIC, 0);
+        let place = PartitionName::new(REDRIVES_TOPIC, 0);
         let ends = offsets::list(&self.cluster, std::slice::from_ref(&place), offsets::LATEST).await?;
         let end = Offset(ends.get(&place).copied().unwrap_or(0));
         let mut last_progress = (self.position(), Instant::now());
@@ -260,8 +260,8 @@ impl EntryWriter {
         memory.refresh().await?;
         if !memory.legacy.is_empty() {
             let sent = memory.sent().into_iter();
-            let positions =
-                sent.map(|(partition, sent)| (Place::new(&memory.topic, partition.0), sent.metadata()));
+            let positions = sent
+                .map(|(partition, sent)| (PartitionName::new(&memory.topic, partition.0), sent.metadata()));
             commit(&memory.cluster, REDRIVES_GROUP, &positions.collect()).await?;
         }
         for key in memory.ledger.obsolete(starts) {
@@ -310,7 +310,7 @@ pub async fn left(cluster: &Client, topic: &str) -> Result<(i64, i64), CliError>
     let places = topic_partitions(cluster, topic).await?;
     let starts = offsets::list(cluster, &places, offsets::EARLIEST).await?;
     let ends = offsets::list(cluster, &places, offsets::LATEST).await?;
-    let of_partition = |(place, end): (&Place, &i64)| {
+    let of_partition = |(place, end): (&PartitionName, &i64)| {
         let start = starts.get(place).copied().unwrap_or(0);
         let left = sent.get(&place.partition).map_or(end - start, |sent| sent.left(start, *end));
         (left, end - start)

@@ -4,7 +4,7 @@ use super::memory::Memory;
 use super::sent::Sent;
 use crate::CliError;
 use crate::client::Client;
-use crate::offsets::Place;
+use crate::offsets::PartitionName;
 use crate::words::note;
 use clap::Args;
 use highwater_client::{ClientError, ConsumedRecord, Topic};
@@ -54,7 +54,7 @@ fn parse_position(text: &str) -> Result<(i32, i64), String> {
 
 /// A dead letter.
 #[derive(Debug)]
-pub struct Letter {
+pub struct DeadLetter {
     /// The record as stored in the dead-letter topic.
     pub record: ConsumedRecord,
     /// The origin of the record.
@@ -89,7 +89,7 @@ pub struct Story {
     pub is_sent_back: bool,
 }
 
-impl Letter {
+impl DeadLetter {
     /// Returns the details for display. `sent` holds the redriven offsets of each partition.
     pub fn story(&self, sent: &SortedMap<PartitionIndex, Sent>) -> Story {
         let from = &self.from;
@@ -163,8 +163,8 @@ impl Selection {
         offsets.clone().min().zip(offsets.max())
     }
 
-    fn is_match(&self, letter: &Letter) -> bool {
-        let Letter { record, from, headers } = letter;
+    fn is_match(&self, letter: &DeadLetter) -> bool {
+        let DeadLetter { record, from, headers } = letter;
         let place = (record.lane.partition.0, record.offset.0);
         let has_header = |filter: &String| {
             let (name, value) = filter.split_once('=').map_or((filter.as_str(), None), |(n, v)| (n, Some(v)));
@@ -188,9 +188,9 @@ impl Selection {
 }
 
 /// The partitions of a topic.
-pub(crate) async fn topic_partitions(cluster: &Client, topic: &str) -> Result<Vec<Place>, CliError> {
+pub(crate) async fn topic_partitions(cluster: &Client, topic: &str) -> Result<Vec<PartitionName>, CliError> {
     let found = topic_of(cluster, topic).await?;
-    Ok(found.partitions.keys().map(|index| Place::new(topic, index.0)).collect())
+    Ok(found.partitions.keys().map(|index| PartitionName::new(topic, index.0)).collect())
 }
 
 /// A topic of dead letters.
@@ -239,7 +239,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Returns the next selected dead letters, which may be none, or `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Vec<Letter>>, CliError> {
+    pub async fn next(&mut self) -> Result<Option<Vec<DeadLetter>>, CliError> {
         let records = match self.scan.next().await? {
             Some(ScanEvent::Records(chunk)) => chunk.records,
             Some(ScanEvent::Gap(gap)) if gap.cause == GapCause::Deleted => {
@@ -249,7 +249,7 @@ impl<'a> Reading<'a> {
             Some(ScanEvent::Gap(gap)) => return Err(CliError::new(gap).with_suffix("; repeat the command")),
             None => return Ok(None),
         };
-        let mut letters = Vec::from_iter(records.iter().filter_map(Letter::read));
+        let mut letters = Vec::from_iter(records.iter().filter_map(DeadLetter::read));
         self.others += (records.len() - letters.len()) as u64;
         letters.retain(|letter| self.selection.is_match(letter));
         Ok(Some(letters))
@@ -257,7 +257,7 @@ impl<'a> Reading<'a> {
 }
 
 /// Returns the first dead letter of a topic that has not been redriven.
-pub async fn first_left(cluster: &Client, topic: &str) -> Result<Option<Letter>, CliError> {
+pub async fn first_left(cluster: &Client, topic: &str) -> Result<Option<DeadLetter>, CliError> {
     let sent = Memory::open(cluster, topic).await?.sent();
     let selection = Selection::default();
     let mut reading = Reading::begin(cluster, topic, &sent, &selection).await?;

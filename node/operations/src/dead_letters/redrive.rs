@@ -5,7 +5,7 @@
 
 use super::ledger::{CLAIM_TIMEOUT_MS, ClaimConflicts, ClaimOutcome};
 use super::memory::{EntryWriter, Memory};
-use super::reading::{Letter, Reading, Selection};
+use super::reading::{DeadLetter, Reading, Selection};
 use super::sent::Sent;
 use super::way::RedriveSender;
 use crate::CliError;
@@ -143,9 +143,9 @@ struct RedriveRun<'a> {
     /// The offsets that this redrive has sent.
     sent_by_this_run: SortedMap<PartitionIndex, Sent>,
     /// The dead letters to send next.
-    batch: Vec<Letter>,
+    batch: Vec<DeadLetter>,
     /// Dead letters that another redrive has claimed.
-    contended: Vec<Letter>,
+    contended: Vec<DeadLetter>,
     /// The next offset to process in each partition.
     next: SortedMap<PartitionIndex, i64>,
     summary: RedriveSummary,
@@ -153,11 +153,11 @@ struct RedriveRun<'a> {
 
 impl RedriveRun<'_> {
     /// Adds a dead letter to the batch if it is eligible, and sends the batch once it is full.
-    async fn take(&mut self, letter: Letter) -> Result<(), CliError> {
+    async fn take(&mut self, letter: DeadLetter) -> Result<(), CliError> {
         let (partition, offset) = (letter.record.lane.partition, letter.record.offset.0);
         self.advance_past(partition, offset).await?;
         let is_same =
-            |other: &Letter| (other.record.lane.partition, other.first()) == (partition, letter.first());
+            |other: &DeadLetter| (other.record.lane.partition, other.first()) == (partition, letter.first());
         if letter.is_in(&self.sent_by_this_run) || self.batch.iter().chain(&self.contended).any(is_same) {
             self.summary.repeated += 1;
             return self.mark_done(partition, offset, offset).await;
@@ -291,7 +291,7 @@ impl RedriveRun<'_> {
 }
 
 /// The partition and offset of the first dead letter for the same original record, and those of this one.
-fn places(letter: &Letter) -> [(PartitionIndex, i64); 2] {
+fn places(letter: &DeadLetter) -> [(PartitionIndex, i64); 2] {
     let partition = letter.record.lane.partition;
     [(partition, letter.first()), (partition, letter.record.offset.0)]
 }

@@ -10,7 +10,7 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::ListConfigResourcesRequest;
 
 /// The setting that names the topic of a group's dead letters.
-pub const LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub const DEAD_LETTER_TOPIC_SETTING: &str = "errors.deadletterqueue.topic.name";
 
 /// A group's dead-letter topic, if it has one, or the error from reading its settings.
 pub type DeadLetterTopicResult = Result<Option<String>, CliError>;
@@ -39,9 +39,9 @@ async fn topics_of(
     cluster: &Client,
     groups: impl IntoIterator<Item = String>,
 ) -> Result<Vec<(String, DeadLetterTopicResult)>, CliError> {
-    let settings = read_group_settings(cluster, groups, &[LETTERS_TOPIC]).await?;
+    let settings = read_group_settings(cluster, groups, &[DEAD_LETTER_TOPIC_SETTING]).await?;
     let topic = |mut settings: SortedMap<String, String>| {
-        settings.remove(LETTERS_TOPIC).filter(|topic| !topic.is_empty())
+        settings.remove(DEAD_LETTER_TOPIC_SETTING).filter(|topic| !topic.is_empty())
     };
     Ok(settings.into_iter().map(|(group, settings)| (group, settings.map(topic))).collect())
 }

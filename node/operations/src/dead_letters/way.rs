@@ -1,7 +1,7 @@
 //! Produces dead letters to their source partitions, and reports the failures.
 
 use super::memory::EntryWriter;
-use super::reading::Letter;
+use super::reading::DeadLetter;
 use super::redrive::{Failure, RedriveSummary};
 use crate::CliError;
 use crate::client::{Client, Route};
@@ -25,7 +25,7 @@ const CLAIM_RENEW_INTERVAL: Duration = Duration::from_secs(2);
 const COMPRESSION: Compression = Compression { codec: Codec::Zstd, level: Some(9) };
 
 /// A dead letter and its send error.
-type Failed = (Letter, SendError);
+type Failed = (DeadLetter, SendError);
 
 /// Sends records to the topics that they come from.
 pub(super) struct RedriveSender {
@@ -71,7 +71,7 @@ impl RedriveSender {
     }
 
     /// Counts a redriven record.
-    pub(super) fn count(&self, letter: &Letter, summary: &mut RedriveSummary) {
+    pub(super) fn count(&self, letter: &DeadLetter, summary: &mut RedriveSummary) {
         summary.records += 1;
         *summary.partitions.entry(origin(letter)).or_default() += 1;
         self.bar.inc(1);
@@ -80,10 +80,10 @@ impl RedriveSender {
     /// Sends dead letters, and returns the delivered ones. Records the failures in `summary`.
     pub(super) async fn send_back(
         &mut self,
-        letters: Vec<Letter>,
+        letters: Vec<DeadLetter>,
         writer: &EntryWriter,
         summary: &mut RedriveSummary,
-    ) -> Result<Vec<Letter>, CliError> {
+    ) -> Result<Vec<DeadLetter>, CliError> {
         let plain = self.producer.clone();
         let (mut delivered, mut failed) = self.send(&plain, letters, writer, summary).await?;
         if failed.len() > 1 {
@@ -130,10 +130,10 @@ impl RedriveSender {
     async fn send(
         &mut self,
         producer: &Producer<Route>,
-        letters: Vec<Letter>,
+        letters: Vec<DeadLetter>,
         writer: &EntryWriter,
         summary: &mut RedriveSummary,
-    ) -> Result<(Vec<Letter>, Vec<Failed>), CliError> {
+    ) -> Result<(Vec<DeadLetter>, Vec<Failed>), CliError> {
         let (mut in_flight, mut delivered, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for letter in letters {
             let partition = match self.partition_for(&letter).await {
@@ -194,7 +194,7 @@ impl RedriveSender {
     }
 
     /// Returns the source partition. If the topic no longer has it, returns `None` to partition the record by its key.
-    async fn partition_for(&mut self, letter: &Letter) -> Result<Option<PartitionIndex>, String> {
+    async fn partition_for(&mut self, letter: &DeadLetter) -> Result<Option<PartitionIndex>, String> {
         let from = &letter.from;
         if let Some(why) = self.timed_out.get(&(from.topic.clone(), from.partition)) {
             return Err(why.clone());
@@ -237,11 +237,11 @@ fn is_too_large(error: &SendError) -> bool {
     matches!(error.cause, FailureCause::Refused(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
 }
 
-fn origin(letter: &Letter) -> String {
+fn origin(letter: &DeadLetter) -> String {
     format!("{}-{}", letter.from.topic, letter.from.partition)
 }
 
-fn record_failure(letter: &Letter, why: String, summary: &mut RedriveSummary) {
+fn record_failure(letter: &DeadLetter, why: String, summary: &mut RedriveSummary) {
     let partition = origin(letter);
     match summary.failed.iter_mut().find(|failure| failure.partition == partition && failure.why == why) {
         Some(failure) => failure.letters += 1,

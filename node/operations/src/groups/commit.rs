@@ -3,7 +3,7 @@
 use super::committed;
 use crate::CliError;
 use crate::client::Client;
-use crate::offsets::Place;
+use crate::offsets::PartitionName;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -14,7 +14,7 @@ use highwater_protocol::messages::{
 pub async fn commit(
     cluster: &Client,
     group: &str,
-    positions: &SortedMap<Place, (i64, String)>,
+    positions: &SortedMap<PartitionName, (i64, String)>,
 ) -> Result<(), CliError> {
     let context = format!("the offsets of group {group} were not moved");
     let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();

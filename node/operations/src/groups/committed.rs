@@ -2,7 +2,7 @@
 
 use crate::CliError;
 use crate::client::Client;
-use crate::offsets::Place;
+use crate::offsets::PartitionName;
 use highwater_client::ClientError;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
@@ -68,7 +68,7 @@ pub async fn describe(cluster: &Client, group: &str) -> Result<DescribedGroup, C
 pub(super) struct TopicNames(OnceCell<()>);
 
 /// All offsets that the group has committed.
-pub async fn offsets(cluster: &Client, group: &str) -> Result<SortedMap<Place, i64>, CliError> {
+pub async fn offsets(cluster: &Client, group: &str) -> Result<SortedMap<PartitionName, i64>, CliError> {
     offsets_with(cluster, group, &TopicNames::default()).await
 }
 
@@ -76,7 +76,7 @@ pub async fn offsets(cluster: &Client, group: &str) -> Result<SortedMap<Place, i
 pub async fn offsets_in_known_topics(
     cluster: &Client,
     group: &str,
-) -> Result<SortedMap<Place, i64>, CliError> {
+) -> Result<SortedMap<PartitionName, i64>, CliError> {
     offsets_with(cluster, group, &TopicNames(OnceCell::from(()))).await
 }
 
@@ -85,13 +85,16 @@ pub(super) async fn offsets_with(
     cluster: &Client,
     group: &str,
     names: &TopicNames,
-) -> Result<SortedMap<Place, i64>, CliError> {
+) -> Result<SortedMap<PartitionName, i64>, CliError> {
     let positions = fetch(cluster, group, names).await?;
     Ok(positions.into_iter().map(|(place, (offset, _))| (place, offset)).collect())
 }
 
 /// As [`offsets`], with the metadata of each commit.
-pub async fn positions(cluster: &Client, group: &str) -> Result<SortedMap<Place, (i64, String)>, CliError> {
+pub async fn positions(
+    cluster: &Client,
+    group: &str,
+) -> Result<SortedMap<PartitionName, (i64, String)>, CliError> {
     fetch(cluster, group, &TopicNames::default()).await
 }
 
@@ -99,7 +102,7 @@ async fn fetch(
     cluster: &Client,
     group: &str,
     names: &TopicNames,
-) -> Result<SortedMap<Place, (i64, String)>, CliError> {
+) -> Result<SortedMap<PartitionName, (i64, String)>, CliError> {
     let context = format!("the offsets of group {group} cannot be read");
     let of_group = OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
     let request = OffsetFetchRequest {
@@ -125,7 +128,8 @@ async fn fetch(
     for topic in &response.topics {
         for p in &topic.partitions {
             let metadata = p.metadata.clone().unwrap_or_default();
-            positions.insert(Place::new(&topic.name, p.partition_index), (p.committed_offset, metadata));
+            positions
+                .insert(PartitionName::new(&topic.name, p.partition_index), (p.committed_offset, metadata));
         }
     }
     for topic in response.groups.iter().flat_map(|group| &group.topics) {
@@ -135,7 +139,7 @@ async fn fetch(
         };
         for p in &topic.partitions {
             let metadata = p.metadata.clone().unwrap_or_default();
-            positions.insert(Place::new(&name, p.partition_index), (p.committed_offset, metadata));
+            positions.insert(PartitionName::new(&name, p.partition_index), (p.committed_offset, metadata));
         }
     }
     positions.retain(|_, (offset, _)| *offset >= 0);

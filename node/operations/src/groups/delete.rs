@@ -5,7 +5,7 @@ use super::reset::{Kind, Standing};
 use super::{committed, share};
 use crate::change::{ChangeMode, IfMissing, after_applying, distinct, with_note};
 use crate::client::Client;
-use crate::offsets::{Place, Scope};
+use crate::offsets::{PartitionName, Scope};
 use crate::{CliError, permissions};
 use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
@@ -90,7 +90,7 @@ pub async fn delete_offsets(
     group: &str,
     scope: &Scope,
     mode: ChangeMode,
-) -> Result<SortedMap<Place, i64>, CliError> {
+) -> Result<SortedMap<PartitionName, i64>, CliError> {
     let Scope { topic, partitions } = scope;
     let context = format!("the offsets of group {group} in topic {topic} were not deleted");
     let Standing { kind, mut offsets, .. } = Standing::of(cluster, group).await?;
@@ -98,8 +98,10 @@ pub async fn delete_offsets(
     offsets.retain(|place, _| {
         place.topic == *topic && (partitions.is_empty() || partitions.contains(&place.partition.0))
     });
-    let missing =
-        partitions.iter().map(|index| Place::new(topic, *index)).find(|place| !offsets.contains_key(place));
+    let missing = partitions
+        .iter()
+        .map(|index| PartitionName::new(topic, *index))
+        .find(|place| !offsets.contains_key(place));
     if offsets.is_empty() || missing.is_some() {
         let place = missing.map_or_else(|| topic.clone(), |place| place.to_string());
         return Err(CliError::new(format!(
@@ -145,7 +147,7 @@ async fn delete_committed(
     cluster: &Client,
     group: &str,
     topic: &str,
-    offsets: &SortedMap<Place, i64>,
+    offsets: &SortedMap<PartitionName, i64>,
     context: &str,
 ) -> Result<(), CliError> {
     let partitions = offsets

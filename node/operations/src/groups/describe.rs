@@ -8,7 +8,7 @@ use super::share;
 use super::work::Work;
 use crate::CliError;
 use crate::client::Client;
-use crate::offsets::{self, Place};
+use crate::offsets::{self, PartitionName};
 use crate::transactions::holds::{BlockingTransaction, ahead_of};
 use bytes::Bytes;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -119,7 +119,7 @@ impl Group {
     }
 
     /// Retains the `count` partitions with the highest lag, and returns the previous number of partitions.
-    pub fn keep_latest(&mut self, count: usize) -> usize {
+    pub fn retain_most_lagging(&mut self, count: usize) -> usize {
         let all = self.partitions.len();
         if all > count {
             self.partitions.sort_by_key(|partition| Reverse(partition.lag));
@@ -143,7 +143,7 @@ pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
     }
     let targets = owners(&described, |member| &member.target_assignment);
     let owners = owners(&described, |member| &member.member_assignment);
-    let all: SortedSet<&Place> = offsets.keys().chain(owners.keys()).chain(targets.keys()).collect();
+    let all: SortedSet<&PartitionName> = offsets.keys().chain(owners.keys()).chain(targets.keys()).collect();
     let ends = offsets::ends(cluster, &all).await?;
     let mut lags = lag::lags(cluster, &SortedMap::from([(name.to_owned(), offsets.clone())])).await?;
     let lags = lags.remove(name).unwrap_or_default();
@@ -242,12 +242,12 @@ fn waits_for(group: &DescribedGroup, names: &[&str]) -> Vec<String> {
 pub(super) fn owners(
     group: &DescribedGroup,
     of: fn(&DescribedGroupMember) -> &Bytes,
-) -> SortedMap<Place, String> {
+) -> SortedMap<PartitionName, String> {
     let mut owners = SortedMap::new();
     for member in &group.members {
         for topic in assignment(of(member)).unwrap_or_default().assigned_partitions {
             for partition in topic.partitions {
-                owners.insert(Place::new(&topic.topic, partition), member.member_id.clone());
+                owners.insert(PartitionName::new(&topic.topic, partition), member.member_id.clone());
             }
         }
     }

@@ -8,7 +8,7 @@ use super::work::Work;
 use crate::CliError;
 use crate::client::Client;
 use crate::dead_letters::topics;
-use crate::offsets::{self, Place};
+use crate::offsets::{self, PartitionName};
 use crate::transactions::holds::ahead_of;
 use highwater_core::share::ShareStats;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -39,15 +39,18 @@ pub async fn describe(
 ) -> Result<Group, CliError> {
     let name = &described.group_id;
     let progress = share::progress(cluster, name).await?;
-    let mut owners: SortedMap<Place, Vec<&str>> = SortedMap::new();
+    let mut owners: SortedMap<PartitionName, Vec<&str>> = SortedMap::new();
     for member in &described.members {
         for topic in &member.assignment.topic_partitions {
             for partition in &topic.partitions {
-                owners.entry(Place::new(&topic.topic_name, *partition)).or_default().push(&member.member_id);
+                owners
+                    .entry(PartitionName::new(&topic.topic_name, *partition))
+                    .or_default()
+                    .push(&member.member_id);
             }
         }
     }
-    let all: SortedSet<&Place> = progress.keys().chain(owners.keys()).collect();
+    let all: SortedSet<&PartitionName> = progress.keys().chain(owners.keys()).collect();
     let ends = offsets::ends(cluster, &all).await?;
     let statuses = share::partition_statuses(cluster, name, &progress, &ends).await?;
     // Describe the group even if the caller may not read its settings, or the dead-letter topic has no leader.
@@ -59,7 +62,7 @@ pub async fn describe(
         Some(topic) => topics::waiting(cluster, topic).await,
         None => None,
     };
-    let partition = |place: &Place| {
+    let partition = |place: &PartitionName| {
         let (lag, stats) = statuses.get(place).cloned().unwrap_or_default();
         Partition {
             topic: place.topic.clone(),

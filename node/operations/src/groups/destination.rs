@@ -2,7 +2,7 @@
 
 use crate::CliError;
 use crate::client::Client;
-use crate::offsets::{self, Place};
+use crate::offsets::{self, PartitionName};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
@@ -23,7 +23,7 @@ pub enum Destination {
     /// The committed offset plus this number.
     Shift(i64),
     /// An offset for each partition.
-    Listed(SortedMap<Place, i64>),
+    Listed(SortedMap<PartitionName, i64>),
 }
 
 /// The resolved target for one partition.
@@ -44,7 +44,7 @@ impl Destination {
     }
 
     /// Returns warnings about targets that differ from the request.
-    pub(super) fn notes(&self, targets: &SortedMap<Place, Target>) -> Vec<String> {
+    pub(super) fn notes(&self, targets: &SortedMap<PartitionName, Target>) -> Vec<String> {
         let outside =
             targets.iter().filter_map(|(place, target)| Some((place, target.outside?, target.offset)));
         let mut notes: Vec<_> = outside
@@ -64,9 +64,9 @@ impl Destination {
     pub(super) async fn targets(
         &self,
         cluster: &Client,
-        places: &[Place],
-        committed: &SortedMap<Place, i64>,
-    ) -> Result<SortedMap<Place, Target>, CliError> {
+        places: &[PartitionName],
+        committed: &SortedMap<PartitionName, i64>,
+    ) -> Result<SortedMap<PartitionName, Target>, CliError> {
         let starts = offsets::list(cluster, places, offsets::EARLIEST).await?;
         let ends = offsets::list(cluster, places, offsets::LATEST).await?;
         let by_time = match self.time() {

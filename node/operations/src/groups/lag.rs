@@ -2,14 +2,14 @@
 
 use crate::CliError;
 use crate::client::Client;
-use crate::offsets::{self, Place};
+use crate::offsets::{self, PartitionName};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages::ListOffsetsPartitionResponse;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
 /// The committed offsets of one group.
-pub type Committed = SortedMap<Place, i64>;
+pub type Committed = SortedMap<PartitionName, i64>;
 
 /// How far a group is behind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -49,7 +49,7 @@ impl Lag {
 pub async fn lags(
     cluster: &Client,
     groups: &SortedMap<String, Committed>,
-) -> Result<SortedMap<String, SortedMap<Place, Lag>>, CliError> {
+) -> Result<SortedMap<String, SortedMap<PartitionName, Lag>>, CliError> {
     let places: SortedSet<_> = groups.values().flat_map(SortedMap::keys).collect();
     let ends = offsets::ends(cluster, &places).await?;
     let mut requests = JoinSet::new();

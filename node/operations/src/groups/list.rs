@@ -5,7 +5,7 @@ use super::lag::{self, Committed, Lag};
 use super::share::{self, Progress, SHARE};
 use crate::CliError;
 use crate::client::Client;
-use crate::offsets::Place;
+use crate::offsets::PartitionName;
 use highwater_client::ClientError;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
@@ -162,5 +162,5 @@ async fn add_lag(
 /// The committed offsets of a consumer group, or the progress of a share group.
 enum GroupProgress {
     Committed(Committed),
-    Shared(SortedMap<Place, Progress>),
+    Shared(SortedMap<PartitionName, Progress>),
 }

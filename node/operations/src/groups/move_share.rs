@@ -4,7 +4,7 @@ use super::committed::send_to_coordinator;
 use crate::CliError;
 use crate::change::after_applying;
 use crate::client::Client;
-use crate::offsets::Place;
+use crate::offsets::PartitionName;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -16,7 +16,7 @@ use highwater_protocol::messages::{
 pub(super) async fn move_to(
     cluster: &Client,
     group: &str,
-    offsets: &SortedMap<Place, i64>,
+    offsets: &SortedMap<PartitionName, i64>,
 ) -> Result<(), CliError> {
     let context = format!("the offsets of share group {group} were not moved");
     let mut topics: Vec<AlterShareGroupOffsetsRequestTopic> = Vec::new();

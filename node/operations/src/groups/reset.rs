@@ -5,7 +5,7 @@ use super::committed::{self, DEAD, EMPTY};
 use super::destination::{Destination, Target};
 use super::{move_share, share};
 use crate::client::Client;
-use crate::offsets::{Place, Scope};
+use crate::offsets::{PartitionName, Scope};
 use crate::topics::partitions::places;
 use crate::{CliError, permissions};
 use highwater_core::security::Operation;
@@ -99,7 +99,7 @@ pub async fn reset(request: &Move, cluster: &Client) -> Result<Reset, CliError> 
         }
     }
     let notes = request.to.notes(&targets);
-    let partition = |(place, target): (Place, Target)| ResetPartition {
+    let partition = |(place, target): (PartitionName, Target)| ResetPartition {
         committed_offset: committed.get(&place).copied(),
         partition: place.partition.0,
         topic: place.topic,
@@ -118,7 +118,7 @@ pub struct Standing {
     /// Kafka's name of its state.
     pub state: String,
     /// Its offset in each partition.
-    pub offsets: SortedMap<Place, i64>,
+    pub offsets: SortedMap<PartitionName, i64>,
 }
 
 impl Standing {
@@ -147,7 +147,7 @@ impl Standing {
 async fn current_offsets(
     request: &Move,
     cluster: &Client,
-) -> Result<(Kind, SortedMap<Place, i64>), CliError> {
+) -> Result<(Kind, SortedMap<PartitionName, i64>), CliError> {
     let group = &request.group;
     let status = Standing::of(cluster, group).await?;
     if request.share && status.kind == Some(Kind::Consumer) {
@@ -168,8 +168,8 @@ async fn current_offsets(
 async fn scope(
     request: &Move,
     cluster: &Client,
-    committed: &SortedMap<Place, i64>,
-) -> Result<Vec<Place>, CliError> {
+    committed: &SortedMap<PartitionName, i64>,
+) -> Result<Vec<PartitionName>, CliError> {
     let Some(mut scopes) = request.topics.clone() else {
         if committed.is_empty() {
             let group = &request.group;

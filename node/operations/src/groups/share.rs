@@ -4,7 +4,7 @@ use super::committed::send_to_coordinator;
 use super::lag::Lag;
 use crate::CliError;
 use crate::client::Client;
-use crate::offsets::{self, Place};
+use crate::offsets::{self, PartitionName};
 use highwater_client::ClientError;
 use highwater_core::share::ShareStats;
 use highwater_core::share::stats_from_message;
@@ -57,7 +57,7 @@ pub async fn describe(
 }
 
 /// How far the group is in the partitions that it has read.
-pub async fn progress(cluster: &Client, group: &str) -> Result<SortedMap<Place, Progress>, CliError> {
+pub async fn progress(cluster: &Client, group: &str) -> Result<SortedMap<PartitionName, Progress>, CliError> {
     let of_group =
         DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics: None, include_figures: true };
     let request = DescribeShareGroupOffsetsRequest { groups: vec![of_group] };
@@ -75,7 +75,7 @@ pub async fn progress(cluster: &Client, group: &str) -> Result<SortedMap<Place, 
     for topic in response.groups.into_iter().flat_map(|group| group.topics) {
         for partition in topic.partitions.iter().filter(|partition| partition.start_offset >= 0) {
             let lag = Some(partition.lag).filter(|lag| *lag >= 0);
-            let place = Place::new(&topic.topic_name, partition.partition_index);
+            let place = PartitionName::new(&topic.topic_name, partition.partition_index);
             let stats = partition.figures.first().map(stats_from_message);
             progress.insert(place, Progress { start: partition.start_offset, lag, stats });
         }
@@ -90,13 +90,13 @@ pub type PartitionStatus = (Lag, ShareStats);
 pub async fn partition_statuses(
     cluster: &Client,
     group: &str,
-    progress: &SortedMap<Place, Progress>,
-    ends: &SortedMap<Place, Option<i64>>,
-) -> Result<SortedMap<Place, PartitionStatus>, CliError> {
+    progress: &SortedMap<PartitionName, Progress>,
+    ends: &SortedMap<PartitionName, Option<i64>>,
+) -> Result<SortedMap<PartitionName, PartitionStatus>, CliError> {
     let led = progress.iter().filter(|(place, _)| ends.get(place).copied().flatten().is_some());
     let starts = led.map(|(place, progress)| (place.clone(), progress.start)).collect();
     let responses = offsets::looks(cluster, &starts, group).await?;
-    let to_status = |(place, response): (Place, ListOffsetsPartitionResponse)| {
+    let to_status = |(place, response): (PartitionName, ListOffsetsPartitionResponse)| {
         let persisted = &progress[&place];
         let age_ms = Some(response.age_ms).filter(|ms| *ms >= 0);
         let lag = persisted.lag.map_or(Lag::UNKNOWN, |lag| Lag::new(lag, age_ms));
@@ -114,8 +114,8 @@ pub async fn partition_statuses(
 /// Returns each group's lag by partition. Queries the end offsets once for all groups.
 pub(super) async fn lags(
     cluster: &Client,
-    groups: SortedMap<String, SortedMap<Place, Progress>>,
-) -> Result<Vec<(String, SortedMap<Place, Lag>)>, CliError> {
+    groups: SortedMap<String, SortedMap<PartitionName, Progress>>,
+) -> Result<Vec<(String, SortedMap<PartitionName, Lag>)>, CliError> {
     let places = groups.values().flat_map(SortedMap::keys).collect();
     let ends = Arc::new(offsets::ends(cluster, &places).await?);
     drop(places);

@@ -73,7 +73,7 @@ impl NodeReports {
             }
         }
         // A node's internal client connects to peer addresses, which the nodes check themselves.
-        let uses_client_addresses = matches!(client.dialer(), Route::Told(_));
+        let uses_client_addresses = matches!(client.dialer(), Route::Advertised(_));
         for (result, broker) in probes.join_all().await {
             let id = BrokerId(broker.broker_id);
 

@@ -150,7 +150,7 @@ pub struct StopView {
 }
 
 /// Requests the status of all mirrors from the active controller, without retries.
-pub async fn ask_all(client: &Client) -> Result<Vec<MirrorView>, ClientError> {
+pub async fn describe_mirrors(client: &Client) -> Result<Vec<MirrorView>, ClientError> {
     match highwater_mirror_link::send_command(
         &client.any().await?,
         &MirrorControlRequest::Status { name: None },

@@ -3,7 +3,7 @@
 use super::TIMEOUT_MS;
 use crate::CliError;
 use crate::client::Client;
-use crate::offsets::{Place, Scope};
+use crate::offsets::{PartitionName, Scope};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
@@ -36,7 +36,7 @@ pub async fn add_partitions(
 }
 
 /// The partitions that these scopes name. Fails if one does not exist.
-pub async fn places(cluster: &Client, scopes: &[Scope]) -> Result<Vec<Place>, CliError> {
+pub async fn places(cluster: &Client, scopes: &[Scope]) -> Result<Vec<PartitionName>, CliError> {
     let mut places = SortedSet::new();
     for Scope { topic: name, partitions } in scopes {
         let failed = |error| CliError::of_topic(name, &error);
@@ -52,7 +52,7 @@ pub async fn places(cluster: &Client, scopes: &[Scope]) -> Result<Vec<Place>, Cl
         }
         let all = topic.partitions.keys().map(|index| index.0);
         let requested = all.filter(|index| partitions.is_empty() || partitions.contains(index));
-        places.extend(requested.map(|index| Place::new(name, index)));
+        places.extend(requested.map(|index| PartitionName::new(name, index)));
     }
     Ok(places.into_iter().collect())
 }

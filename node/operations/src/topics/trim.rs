@@ -4,7 +4,7 @@ use super::partitions::places;
 use super::{TIMEOUT_MS, settings};
 use crate::CliError;
 use crate::client::Client;
-use crate::offsets::{self, Place, Scope};
+use crate::offsets::{self, PartitionName, Scope};
 use crate::words::count;
 use highwater_client::ClientError;
 use highwater_core::ids::{BrokerId, PartitionIndex};
@@ -176,7 +176,7 @@ impl Trim {
 }
 
 /// An offset beyond the end is an error, so that a typo cannot empty a partition.
-fn beyond_end(place: &Place, offset: i64, end: i64) -> CliError {
+fn beyond_end(place: &PartitionName, offset: i64, end: i64) -> CliError {
     CliError::new(format!(
         "{place} ends at offset {end}, before {offset}; nothing was deleted\n  TOPIC:0,1 names only some partitions, and --all \
          deletes all records"

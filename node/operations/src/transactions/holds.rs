@@ -4,7 +4,7 @@ use super::{Transaction, listing, refused, seconds_since};
 use crate::CliError;
 use crate::client::Client;
 use crate::groups::describe::Partition;
-use crate::offsets::{self, LATEST, Place};
+use crate::offsets::{self, LATEST, PartitionName};
 use highwater_client::ClientError;
 use highwater_core::ids::BrokerId;
 use highwater_core::replica::Isolation;
@@ -26,7 +26,7 @@ const HANGING_AFTER: Duration = Duration::from_secs(1);
 pub struct Hold {
     /// The partition.
     #[serde(flatten)]
-    pub place: Place,
+    pub place: PartitionName,
     /// Where its records begin.
     pub first_offset: i64,
     /// The offsets from there to the high watermark.
@@ -73,13 +73,17 @@ enum Unreadable {
 }
 
 /// The open transactions in those of the partitions that have a leader.
-pub async fn holds(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, CliError> {
+pub async fn holds(cluster: &Client, places: &[PartitionName]) -> Result<Vec<Hold>, CliError> {
     find(cluster, places, Unreadable::Fail).await
 }
 
-async fn find(cluster: &Client, places: &[Place], unreadable: Unreadable) -> Result<Vec<Hold>, CliError> {
+async fn find(
+    cluster: &Client,
+    places: &[PartitionName],
+    unreadable: Unreadable,
+) -> Result<Vec<Hold>, CliError> {
     let ends = offsets::ends(cluster, &places.iter().collect()).await?;
-    let mut ends: SortedMap<Place, i64> =
+    let mut ends: SortedMap<PartitionName, i64> =
         ends.into_iter().filter_map(|(place, end)| Some((place, end?))).collect();
     // A partition may track thousands of producers, so describe them only where a transaction is open.
     let stable = offsets::list_readable(
@@ -96,7 +100,7 @@ async fn find(cluster: &Client, places: &[Place], unreadable: Unreadable) -> Res
             .inspect_err(|_| ends.keys().for_each(|place| cluster.forget(&place.topic)))
     });
     let producers = producers.await.map_err(|error| CliError::call("producers cannot be listed", &error))?;
-    let hold = |(place, producer): (Place, ProducerState)| {
+    let hold = |(place, producer): (PartitionName, ProducerState)| {
         let first_offset = Some(producer.current_txn_start_offset).filter(|first| *first >= 0)?;
         Some(Hold {
             held_offsets: (ends.get(&place)? - first_offset).max(0),
@@ -115,9 +119,9 @@ async fn find(cluster: &Client, places: &[Place], unreadable: Unreadable) -> Res
 
 async fn producers(
     cluster: &Client,
-    places: &SortedMap<Place, i64>,
+    places: &SortedMap<PartitionName, i64>,
     unreadable: Unreadable,
-) -> Result<Vec<(Place, ProducerState)>, ClientError> {
+) -> Result<Vec<(PartitionName, ProducerState)>, ClientError> {
     let mut by_leader: SortedMap<BrokerId, SortedMap<String, Vec<i32>>> = SortedMap::new();
     for place in places.keys() {
         let (leader, _) = cluster.leader(&place.topic, place.partition).await?;
@@ -137,7 +141,7 @@ async fn producers(
                     continue;
                 }
                 refused(partition.error_code)?;
-                let place = Place::new(&topic.name, partition.partition_index);
+                let place = PartitionName::new(&topic.name, partition.partition_index);
                 found
                     .extend(partition.active_producers.into_iter().map(|producer| (place.clone(), producer)));
             }
@@ -156,7 +160,7 @@ pub async fn of(cluster: &Client, transactions: &[Transaction]) -> Result<Vec<Ho
 }
 
 /// Open transactions that no coordinator knows, so that nothing will ever end them.
-pub async fn hanging(cluster: &Client, places: &[Place]) -> Result<Vec<Hold>, CliError> {
+pub async fn hanging(cluster: &Client, places: &[PartitionName]) -> Result<Vec<Hold>, CliError> {
     let mut suspects = holds(cluster, places).await?;
     for pause in [Duration::ZERO, HANGING_AFTER] {
         if suspects.is_empty() {
@@ -178,7 +182,7 @@ pub(crate) async fn ahead_of(
 ) -> Result<Vec<BlockingTransaction>, CliError> {
     let late = partitions.iter().filter(|partition| partition.lag != Some(0));
     let late: SortedMap<_, _> =
-        late.map(|of| (Place::new(&of.topic, of.partition), of.committed_offset)).collect();
+        late.map(|of| (PartitionName::new(&of.topic, of.partition), of.committed_offset)).collect();
     // A caller that may only describe a group's topics still sees its lag.
     let mut ahead = find(cluster, &Vec::from_iter(late.keys().cloned()), Unreadable::Skip).await?;
     ahead.dedup_by(|later, first| later.place == first.place);

@@ -4,7 +4,7 @@ pub mod holds;
 
 use crate::CliError;
 use crate::client::Client;
-use crate::offsets::Place;
+use crate::offsets::PartitionName;
 use highwater_client::ClientError;
 use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use highwater_core::coordinator::transaction::TransactionState;
@@ -39,7 +39,7 @@ pub struct Transaction {
     /// `null` unless it is open.
     pub open_seconds: Option<f64>,
     /// The partitions that still need the transaction's marker.
-    pub partitions: Vec<Place>,
+    pub partitions: Vec<PartitionName>,
 }
 
 impl Transaction {
@@ -50,7 +50,7 @@ impl Transaction {
         let places = description
             .topics
             .iter()
-            .flat_map(|topic| topic.partitions.iter().map(|index| Place::new(&topic.topic, *index)));
+            .flat_map(|topic| topic.partitions.iter().map(|index| PartitionName::new(&topic.topic, *index)));
         Self {
             partitions: SortedSet::from_iter(places).into_iter().collect(),
             transactional_id: description.transactional_id,

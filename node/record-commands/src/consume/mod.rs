@@ -19,7 +19,7 @@ use highwater_input::position::{self, EndPosition, LogPosition};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::committed;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 use highwater_records::codec::CodecOptions;
 use highwater_records::filter::{Filter, Selector, TimeRange};
 use highwater_records::reader::{
@@ -152,7 +152,7 @@ async fn consume(args: &ConsumeArgs, output: Output, cluster: Client) -> Result<
     let range = reader.resolve(&partitions, start, args.end()).await?;
     range.notes.iter().for_each(note);
     if let Some((partition, _)) = range.unstable.iter().next() {
-        let name = Place::from(partition);
+        let name = PartitionName::from(partition);
         let offset = range.offsets[partition].end;
         note(format!("an open transaction holds {name} at offset {offset}; `highwater txn list` shows it"));
     }
@@ -246,7 +246,7 @@ async fn warn_of_unordered_timestamps(
 async fn warn_of_deleted_records(group: &str, logs: &OffsetRanges, cluster: &Client) {
     let Ok(committed) = committed::offsets_in_known_topics(cluster, group).await else { return };
     let deleted = Vec::from_iter(logs.iter().filter_map(|(partition, log)| {
-        let name = Place::from(partition);
+        let name = PartitionName::from(partition);
         let first = committed.get(&name).filter(|offset| **offset < log.start)?;
         Some(format!("offsets {first} to {} of {name}", log.start - 1))
     }));

@@ -4,7 +4,7 @@ use super::format::Format;
 use highwater_client::ConsumedRecord;
 use highwater_command_support::Output;
 use highwater_command_support::output::note;
-use highwater_command_support::waiting::Rarely;
+use highwater_command_support::waiting::ReportBackoff;
 use highwater_os::os;
 use highwater_records::codec::DecodedRecord;
 use highwater_records::export::write_json;
@@ -82,7 +82,7 @@ impl<'a> Printer<'a> {
         if !self.is_pipe {
             return Ok(());
         }
-        let mut backoff = Rarely::new();
+        let mut backoff = ReportBackoff::new();
         loop {
             // The order matters, because the reader may drain the pipe and exit between the two checks.
             let reader = self.check_reader();

@@ -8,7 +8,7 @@ use super::printer::Printer;
 use highwater_command_support::hangup::Hangup;
 use highwater_command_support::output::{count, note};
 use highwater_command_support::registry::Decoding;
-use highwater_command_support::waiting::Rarely;
+use highwater_command_support::waiting::ReportBackoff;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::Offset;
 use highwater_core::sorted::SortedMap;
@@ -106,7 +106,7 @@ impl<'a> Reading<'a> {
         let mut committed_at = Instant::now();
         let mut assigned_at = Instant::now();
         let mut busy_polls = 0_u32;
-        let mut backoff = Rarely::new();
+        let mut backoff = ReportBackoff::new();
         while self.left > 0 && !self.stream.is_finished() {
             if self.interrupted.load(Relaxed) {
                 let unfinished = || Failure::Other(CliError::new("interrupted before the last record"));
@@ -211,9 +211,9 @@ impl<'a> Reading<'a> {
         committed.and(closed).map_err(|error| CliError::call("the group was not left in order", &error))
     }
 
-    fn report_unreadable(&mut self, backoff: &mut Rarely) {
+    fn report_unreadable(&mut self, backoff: &mut ReportBackoff) {
         let Some((Lane { topic, partition }, time)) = self.stream.consumer().unreadable() else {
-            *backoff = Rarely::new();
+            *backoff = ReportBackoff::new();
             return;
         };
         if backoff.is_due(time) {
@@ -289,7 +289,7 @@ fn interrupted() -> Arc<AtomicBool> {
     let raised = flag.clone();
     tokio::spawn(async move {
         // Without a handler, the signal's default action terminates the process.
-        let (Ok(mut terminate), Ok(mut hangup)) = (signal(SignalKind::terminate()), Hangup::hear()) else {
+        let (Ok(mut terminate), Ok(mut hangup)) = (signal(SignalKind::terminate()), Hangup::listen()) else {
             return;
         };
         loop {

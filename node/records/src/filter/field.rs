@@ -2,7 +2,7 @@
 //!
 //! The document is never built in memory: the parser skips everything outside the path, and numbers keep their digits.
 
-use super::Sought;
+use super::SearchText;
 use super::operand::{FieldValue, Operand};
 use highwater_schema::typed_json::{BRANCH_PREFIX, split_numeric};
 use serde::Deserialize;
@@ -44,7 +44,7 @@ struct Condition {
     operator: Operator,
     operand: Operand,
     /// The operand as text to look for.
-    pattern: Sought,
+    pattern: SearchText,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl Condition {
             path: dotted(path.trim()),
             operator,
             operand: if is_quoted { Operand::quoted(operand) } else { Operand::unquoted(operand) },
-            pattern: Sought::new(operand),
+            pattern: SearchText::new(operand),
         };
         Some((condition, rest))
     }

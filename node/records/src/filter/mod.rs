@@ -6,7 +6,7 @@ mod selector;
 mod text;
 
 pub use selector::{Selector, TimeRange};
-pub use text::Sought;
+pub use text::SearchText;
 
 use bytes::Bytes;
 use clap::Args;
@@ -20,13 +20,13 @@ use serde::{Deserialize, Deserializer};
 pub struct Filter {
     /// Print only records with this text in key, value or headers, in small or capital letters
     #[arg(long = "contains", id = "contains", value_name = "TEXT", allow_hyphen_values = true)]
-    text: Option<Sought>,
+    text: Option<SearchText>,
     /// Print only records with this text in the key
     #[arg(long = "key-contains", id = "key_contains", value_name = "TEXT", allow_hyphen_values = true)]
-    key: Option<Sought>,
+    key: Option<SearchText>,
     /// Print only records with this text in the name or value of a header
     #[arg(long = "header-contains", id = "header_contains", value_name = "TEXT", allow_hyphen_values = true)]
-    header: Option<Sought>,
+    header: Option<SearchText>,
     /// Print only records whose JSON or decoded value has such a field, as in customer.city=Paris; also with != < <= > >= and ~
     /// (contains); may be repeated
     #[arg(long = "where", id = "where", value_name = "CONDITION")]
@@ -60,7 +60,7 @@ impl Filter {
     fn matches(&self, record: &ConsumedRecord, decoded: DecodedText<'_>) -> bool {
         let in_key = |pattern| has(pattern, record.key.as_ref(), decoded.key);
         let in_value = |pattern| has(pattern, record.value.as_ref(), decoded.value);
-        let in_headers = |pattern: &Sought| {
+        let in_headers = |pattern: &SearchText| {
             let mut headers = record.headers.iter();
             headers.any(|header| pattern.is_in(&header.key) || has(pattern, header.value.as_ref(), None))
         };
@@ -82,11 +82,11 @@ struct DecodedText<'a> {
 }
 
 /// Treats an empty text as absent, because a form also submits its empty fields.
-fn given(pattern: &Option<Sought>) -> Option<&Sought> {
+fn given(pattern: &Option<SearchText>) -> Option<&SearchText> {
     pattern.as_ref().filter(|pattern| !pattern.is_empty())
 }
 
-fn has(pattern: &Sought, bytes: Option<&Bytes>, decoded: Option<&str>) -> bool {
+fn has(pattern: &SearchText, bytes: Option<&Bytes>, decoded: Option<&str>) -> bool {
     decoded.map(str::as_bytes).or(bytes.map(|bytes| &**bytes)).is_some_and(|bytes| pattern.is_in(bytes))
 }
 

@@ -8,13 +8,13 @@ use unicode_normalization::UnicodeNormalization;
 
 /// A search text. An empty one matches everything.
 #[derive(Clone, Debug, Default)]
-pub struct Sought {
+pub struct SearchText {
     /// The text as typed, and a second form with the web UI's escapes for hidden characters, such as `\u{1b}`,
     /// resolved.
     forms: Vec<Finder<'static>>,
 }
 
-impl Sought {
+impl SearchText {
     /// Prepares the text for many searches.
     pub fn new(text: &str) -> Self {
         if text.is_empty() {
@@ -54,13 +54,13 @@ impl Sought {
     }
 }
 
-impl From<&str> for Sought {
+impl From<&str> for SearchText {
     fn from(text: &str) -> Self {
         Self::new(text)
     }
 }
 
-impl<'de> Deserialize<'de> for Sought {
+impl<'de> Deserialize<'de> for SearchText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Cow::<str>::deserialize(deserializer).map(|text| Self::new(&text))
     }
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     fn finds(pattern: &str, text: &str) -> bool {
-        Sought::new(pattern).is_in(text.as_bytes())
+        SearchText::new(pattern).is_in(text.as_bytes())
     }
 
     #[test]
@@ -209,8 +209,8 @@ mod tests {
     fn what_has_no_letters_is_found_as_the_page_shows_it() {
         assert!(finds("\\u{1b}[31mred", "\u{1b}[31mRED") && finds("\\u{1b}", "a \\u{1b} in letters"));
         assert!(finds("\\u{zz}", "\\u{zz}") && !finds("\\u{1b}", "[31m"));
-        assert!(!Sought::new("AP8=").is_in(b"\0\xff"), "the Base64 of the bytes is not their text");
-        assert!(Sought::new("red").is_in(b"\xffRed"));
+        assert!(!SearchText::new("AP8=").is_in(b"\0\xff"), "the Base64 of the bytes is not their text");
+        assert!(SearchText::new("red").is_in(b"\xffRed"));
     }
 
     #[test]

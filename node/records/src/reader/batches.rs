@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use highwater_client::{ConsumedRecord, Lane};
 use highwater_cluster_client::CliError;
-use highwater_cluster_client::offsets::Place;
+use highwater_cluster_client::offsets::PartitionName;
 use highwater_core::batch::{self, BatchError, Record, RecordIter};
 use highwater_core::client::consumer::FetchedBatch;
 use std::ops::Range;
@@ -53,7 +53,7 @@ impl PartitionRecords {
         self.offsets.start = self.fill(&mut records).map_err(|error| {
             CliError::new(format!(
                 "{} has a corrupt batch at or after offset {start}: {error}; read from a later offset",
-                Place::from(&self.partition)
+                PartitionName::from(&self.partition)
             ))
         })?;
         Ok(Some(Chunk {

@@ -1,7 +1,7 @@
 //! Offsets that a reader had to omit.
 
 use highwater_client::{Lane, LostRecords};
-use highwater_cluster_client::offsets::Place;
+use highwater_cluster_client::offsets::PartitionName;
 use highwater_core::ids::Offset;
 use std::fmt;
 use std::ops::Range;
@@ -37,7 +37,7 @@ impl GapCause {
 
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = Place::from(&self.partition);
+        let name = PartitionName::from(&self.partition);
         let Range { start, end } = self.offsets;
         match self.cause {
             GapCause::Deleted => {

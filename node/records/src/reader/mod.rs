@@ -35,7 +35,7 @@ pub use window::Order;
 use highwater_client::{Consumer, ConsumerOptions, Reset, Topic};
 use highwater_cluster_client::CliError;
 use highwater_cluster_client::client::{Client, Route};
-use highwater_cluster_client::offsets::{self, Place};
+use highwater_cluster_client::offsets::{self, PartitionName};
 use highwater_core::client::producer::Lane;
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::SortedMap;
@@ -113,7 +113,7 @@ impl RecordReader {
         timestamp: Timestamp,
         isolation: Isolation,
     ) -> Result<SortedMap<Lane, i64>, CliError> {
-        let names = Vec::from_iter(partitions.iter().map(Place::from));
+        let names = Vec::from_iter(partitions.iter().map(PartitionName::from));
         let listed = offsets::list_readable(&self.client, &names, timestamp, isolation).await?;
         Ok(listed.iter().map(|(name, offset)| (name.to_lane(), *offset)).collect())
     }

@@ -4,7 +4,7 @@ use super::window::Windows;
 use super::{OffsetRanges, Order, ReaderOptions, RecordReader, ScanEvent};
 use highwater_client::Lane;
 use highwater_cluster_client::CliError;
-use highwater_cluster_client::offsets::{EARLIEST, LATEST, Place};
+use highwater_cluster_client::offsets::{EARLIEST, LATEST, PartitionName};
 use highwater_cluster_client::words::abbreviated_list;
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::SortedMap;
@@ -214,10 +214,9 @@ fn count_backwards(runs: &[Range<i64>], missing: &mut i64) -> Option<i64> {
 fn describe_outside(offset: i64, logs: &OffsetRanges) -> Option<String> {
     let is_in_future = logs.values().all(|log| offset > log.end);
     let outside = logs.iter().filter(|(_, log)| is_in_future || offset < log.start);
-    let outside = Vec::from_iter(
-        outside
-            .map(|(partition, log)| format!("{} has {} to {}", Place::from(partition), log.start, log.end)),
-    );
+    let outside = Vec::from_iter(outside.map(|(partition, log)| {
+        format!("{} has {} to {}", PartitionName::from(partition), log.start, log.end)
+    }));
     let advice = if offset >= TIMESTAMP_MIN { format!("; a time is @{offset}") } else { String::new() };
     (!outside.is_empty())
         .then(|| format!("offset {offset} is outside of the log: {}{advice}", abbreviated_list(&outside)))

@@ -102,7 +102,7 @@ impl Contents {
             reads.push(async move {
                 match target.config(name).await {
                     // The error recurs when the import writes the subject, which then reports it.
-                    Err(error) if !error.concerns_all_calls() => Ok(None),
+                    Err(error) if !error.affects_all_requests() => Ok(None),
                     response => response,
                 }
             });
@@ -133,7 +133,7 @@ impl Contents {
             Ok(settings) if settings != Settings::default() => {
                 contents.contexts.insert(GLOBAL_CONTEXT.to_owned(), settings);
             }
-            Err(error) if error.concerns_all_calls() => return Err(error),
+            Err(error) if error.affects_all_requests() => return Err(error),
             _ => {}
         }
         for chunk in names.chunks(SUBJECTS_PER_REPORT) {

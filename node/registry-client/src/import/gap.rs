@@ -57,7 +57,7 @@ impl Gaps {
             }
             let floor = floor_above(highest);
             match self.make(target, &context, floor).await {
-                Err(error) if error.concerns_all_calls() => return Err(error),
+                Err(error) if error.affects_all_requests() => return Err(error),
                 // A registry that refuses is past this id already, or is read-only and assigns none. The next copy
                 // tries again.
                 _ => {}

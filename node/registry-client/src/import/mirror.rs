@@ -110,7 +110,7 @@ impl Copier {
                 // After a refusal, the subject's conflict still blocks the promotion.
                 if !is_ambiguous
                     && let Err(error) = self.import_id(subject::split(name).0, version).await
-                    && error.concerns_all_calls()
+                    && error.affects_all_requests()
                 {
                     return Err(error);
                 }

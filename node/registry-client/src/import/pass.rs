@@ -102,7 +102,7 @@ impl<'a> Pass<'a> {
                 Step::Config(..) => self.changes.configured += 1,
                 Step::Open(_) | Step::Unalias(_) | Step::Mode(..) => {}
             },
-            Err(error) if error.concerns_all_calls() => return Err(error),
+            Err(error) if error.affects_all_requests() => return Err(error),
             Err(error) => {
                 let (scope, what) = match step {
                     Step::Register(name, it) => (name, format!("version {} (id {})", it.version, it.id)),
@@ -305,7 +305,7 @@ impl<'a> Pass<'a> {
                 Ok(()) => {
                     self.changes.new_ids_above.insert(context, floor);
                 }
-                Err(error) if error.concerns_all_calls() => return Err(error),
+                Err(error) if error.affects_all_requests() => return Err(error),
                 Err(error) => {
                     self.fail(&context, format!("the ids up to {source_id} cannot be kept free: {error}"));
                 }

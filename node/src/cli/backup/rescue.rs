@@ -5,7 +5,7 @@ use crate::cli::restore::target;
 use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 use highwater_tier::control::BackupOverview;
 use std::time::Duration;
 
@@ -13,7 +13,10 @@ use std::time::Duration;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns a line on the backup of each partition, or nothing if the cluster has no store.
-pub(in crate::cli) async fn describe_saved_records(client: &Client, partitions: &[Place]) -> Vec<String> {
+pub(in crate::cli) async fn describe_saved_records(
+    client: &Client,
+    partitions: &[PartitionName],
+) -> Vec<String> {
     if partitions.is_empty() {
         return Vec::new();
     }
@@ -36,7 +39,7 @@ pub(in crate::cli) async fn describe_saved_records(client: &Client, partitions: 
     }
 }
 
-fn describe(status: &BackupOverview, name: &Place) -> String {
+fn describe(status: &BackupOverview, name: &PartitionName) -> String {
     let topic = status.topics.iter().find(|topic| topic.name == *name.topic);
     let end = topic.and_then(|topic| *topic.backup_ends.get(usize::try_from(name.partition.0).ok()?)?);
     match end {

@@ -14,7 +14,7 @@ use highwater_input::datetime::parse_positive_duration;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::lag::duration;
-use highwater_operations::offsets::{self, EARLIEST, Place};
+use highwater_operations::offsets::{self, EARLIEST, PartitionName};
 use highwater_tier::control::{
     BackupControlReply, BackupControlRequest, BackupOverview, LostOffsetRange, TopicBackupStatus,
 };
@@ -45,7 +45,7 @@ pub(in crate::cli) struct StatusArgs {
 }
 
 /// The offset range of each partition that has a leader.
-pub(super) type OffsetRanges = SortedMap<Place, Range<i64>>;
+pub(super) type OffsetRanges = SortedMap<PartitionName, Range<i64>>;
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -105,8 +105,8 @@ pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<
     Ok(status)
 }
 
-fn partition_names(topic: &TopicBackupStatus) -> impl Iterator<Item = Place> {
-    topic.backup_ends.iter().zip(0..).map(|(_, index)| Place::new(&topic.name, index))
+fn partition_names(topic: &TopicBackupStatus) -> impl Iterator<Item = PartitionName> {
+    topic.backup_ends.iter().zip(0..).map(|(_, index)| PartitionName::new(&topic.name, index))
 }
 
 /// Fetches the offset ranges from the leaders. An unresponsive leader leaves only its own topics unknown.
@@ -128,7 +128,7 @@ async fn logs_of(client: &Client, topics: &[TopicBackupStatus]) -> Result<Offset
     let ends = offsets::ends(client, &all.iter().collect()).await?;
     let ends = SortedMap::from_iter(ends.into_iter().filter_map(|(partition, end)| Some((partition, end?))));
     let starts = offsets::list(client, &Vec::from_iter(ends.keys().cloned()), EARLIEST).await?;
-    let range = |(partition, end): (Place, i64)| {
+    let range = |(partition, end): (PartitionName, i64)| {
         let start = *starts.get(&partition)?;
         Some((partition, start..end))
     };

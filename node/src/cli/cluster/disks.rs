@@ -3,7 +3,7 @@
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::client::Client;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -36,7 +36,7 @@ pub(super) async fn unfit(client: &Client, ids: impl Iterator<Item = i32>) -> So
 }
 
 /// Returns the partitions whose logs a broker has open, or `None` if the broker does not report them.
-pub(super) async fn open_logs(client: &Client, id: i32) -> Option<SortedSet<Place>> {
+pub(super) async fn open_logs(client: &Client, id: i32) -> Option<SortedSet<PartitionName>> {
     let response =
         describe_log_dirs(client, id, &DescribeLogDirsRequest { topics: None, ..Default::default() }).await?;
     if response.results.is_empty() {
@@ -44,7 +44,7 @@ pub(super) async fn open_logs(client: &Client, id: i32) -> Option<SortedSet<Plac
     }
     let topics = response.results.iter().flat_map(|dir| &dir.topics);
     let partitions = topics.flat_map(|topic| {
-        topic.partitions.iter().map(|partition| Place::new(&topic.name, partition.partition_index))
+        topic.partitions.iter().map(|partition| PartitionName::new(&topic.name, partition.partition_index))
     });
     Some(partitions.collect())
 }

@@ -20,7 +20,7 @@ use highwater_input::datetime::parse_seconds;
 use highwater_operations::CliError;
 use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_operations::client::Client;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 use highwater_operations::permissions;
 use highwater_protocol::messages::UnregisterBrokerRequest;
 use serde::Serialize;
@@ -201,7 +201,7 @@ async fn plan_evacuation(
     client: &Client,
     node: i32,
     placement: &mut Placement,
-    assigned: &SortedSet<Place>,
+    assigned: &SortedSet<PartitionName>,
 ) -> Result<Vec<Move>, CliError> {
     let others = state::brokers(client).await?.brokers.into_iter();
     let others = others.filter(|broker| !broker.is_fenced && broker.broker_id != node);
@@ -223,7 +223,7 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     let mut placement = Placement::read(client).await?;
     hidden::check_none_on(client, node).await?;
     let assigned = placement.partitions.iter().filter(|partition| placement.is_on(partition, node));
-    let assigned: SortedSet<Place> = assigned.map(Partition::place).collect();
+    let assigned: SortedSet<PartitionName> = assigned.map(Partition::place).collect();
     let is_broker = state::brokers(client).await?.brokers.iter().any(|broker| broker.broker_id == node);
     if assigned.is_empty() && !is_broker {
         return decommission_controller(client, node, args.dry_run.mode()).await;

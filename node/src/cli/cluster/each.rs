@@ -12,7 +12,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The brokers' responses to one query.
 #[derive(Debug)]
-pub(in crate::cli) struct Heard<T> {
+pub(in crate::cli) struct BrokerResponses<T> {
     pub(in crate::cli) answers: Vec<(BrokerId, T)>,
     /// The registered brokers whose query failed. They may be stopped.
     pub(in crate::cli) unheard: Vec<i32>,
@@ -22,11 +22,11 @@ pub(in crate::cli) struct Heard<T> {
 pub(in crate::cli) async fn each_broker<T, F>(
     client: &Client,
     query: impl Fn(BrokerId) -> F,
-) -> Result<Heard<T>, CliError>
+) -> Result<BrokerResponses<T>, CliError>
 where
     F: Future<Output = Result<T, CliError>>,
 {
-    let mut collected = Heard { answers: Vec::new(), unheard: Vec::new() };
+    let mut collected = BrokerResponses { answers: Vec::new(), unheard: Vec::new() };
     let mut failed = None;
     for broker in state::brokers(client).await?.brokers {
         let id = BrokerId(broker.broker_id);

@@ -16,7 +16,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
 use highwater_operations::change::ChangeMode;
 use highwater_operations::client::Client;
-use highwater_operations::offsets::{Place, Scope};
+use highwater_operations::offsets::{PartitionName, Scope};
 use highwater_operations::permissions;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -232,7 +232,7 @@ async fn unclean(client: &Client, scopes: &[Scope], mode: ChangeMode) -> Result<
     if scopes.is_empty() && !super::hidden::by_node(client).await.is_ok_and(|counts| counts.is_empty()) {
         note("--all skips the topics that you may not describe, whose partitions may have no leader");
     }
-    let names = Vec::from_iter(partitions.iter().map(|p| Place::new(&p.topic, p.index)));
+    let names = Vec::from_iter(partitions.iter().map(|p| PartitionName::new(&p.topic, p.index)));
     advice.extend(describe_saved_records(client, &names).await);
     if mode.is_dry_run() {
         add_eligible_replicas(client, &mut partitions).await?;
@@ -326,17 +326,17 @@ async fn elect(client: &Client, election: Kind, partitions: Vec<Partition>) -> R
     } else {
         request_elections(client, election, Some(topics)).await?
     };
-    let failures: SortedMap<Place, String> = results
+    let failures: SortedMap<PartitionName, String> = results
         .into_iter()
         .filter(|(_, result)| result.is_err())
         .map(|(name, result)| (name, result.expect_err("all others were left out").to_string()))
         .collect();
     let running = running(client).await?;
-    let requested = partitions.iter().map(|p| Place::new(&p.topic, p.index));
-    let elected: SortedSet<Place> = requested.filter(|name| !failures.contains_key(name)).collect();
+    let requested = partitions.iter().map(|p| PartitionName::new(&p.topic, p.index));
+    let elected: SortedSet<PartitionName> = requested.filter(|name| !failures.contains_key(name)).collect();
     let leaders = leaders(client, &partitions, &elected).await?;
     let partition = |before: Partition| {
-        let name = Place::new(&before.topic, before.index);
+        let name = PartitionName::new(&before.topic, before.index);
         let leader = leaders.get(&name).copied().flatten();
         let error = failures.get(&name).cloned();
         Election { leader, error, ..Election::of(before, &running) }
@@ -349,15 +349,15 @@ async fn elect(client: &Client, election: Kind, partitions: Vec<Partition>) -> R
 async fn leaders(
     client: &Client,
     before: &[Partition],
-    elected: &SortedSet<Place>,
-) -> Result<SortedMap<Place, Option<i32>>, CliError> {
+    elected: &SortedSet<PartitionName>,
+) -> Result<SortedMap<PartitionName, Option<i32>>, CliError> {
     let started_at = Instant::now();
     loop {
         let now = state::partitions(client).await?;
-        let now = now.into_iter().map(|p| (Place::new(&p.topic, p.index), p.leader));
-        let now: SortedMap<Place, Option<i32>> = now.collect();
+        let now = now.into_iter().map(|p| (PartitionName::new(&p.topic, p.index), p.leader));
+        let now: SortedMap<PartitionName, Option<i32>> = now.collect();
         let is_propagated = |before: &Partition| {
-            let name = Place::new(&before.topic, before.index);
+            let name = PartitionName::new(&before.topic, before.index);
             !elected.contains(&name) || now.get(&name).is_some_and(|leader| *leader != before.leader)
         };
         if before.iter().all(is_propagated) || started_at.elapsed() > PROPAGATION_TIMEOUT {
@@ -374,7 +374,7 @@ async fn running(client: &Client) -> Result<SortedSet<i32>, CliError> {
 }
 
 /// The outcome of one partition's election.
-type ElectionResult = (Place, Result<(), CliError>);
+type ElectionResult = (PartitionName, Result<(), CliError>);
 
 /// Requests elections in `topics`, or in all partitions for `None`. The result omits partitions that need no election.
 pub(super) async fn request_elections(
@@ -398,7 +398,7 @@ pub(super) async fn request_elections(
     let mut outcomes = Vec::new();
     for topic in response.replica_election_results {
         for partition in topic.partition_result {
-            let name = Place::new(&topic.topic, partition.partition_id);
+            let name = PartitionName::new(&topic.topic, partition.partition_id);
             let outcome = match partition.error_code {
                 ErrorCode::None => Ok(()),
                 ErrorCode::ElectionNotNeeded => continue,

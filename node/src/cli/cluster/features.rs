@@ -1,7 +1,7 @@
 //! `highwater cluster features`: the feature levels (KIP-584), which enable requests and formats once all nodes support
 //! them.
 
-use super::each::{Heard, each_broker};
+use super::each::{BrokerResponses, each_broker};
 use super::state::accept;
 use clap::{Args, ValueEnum};
 use highwater_broker::start::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION};
@@ -184,7 +184,7 @@ async fn features(client: &Client) -> Result<Features, CliError> {
         accept(what, response.error_code, None)?;
         Ok(response)
     };
-    let Heard { answers, unheard } = each_broker(client, query).await?;
+    let BrokerResponses { answers, unheard } = each_broker(client, query).await?;
     let answers: Vec<_> = answers.into_iter().map(|(_, response)| response).collect();
     Ok(Features { features: merge_features(&answers), unheard })
 }

@@ -11,7 +11,7 @@ use highwater_command_support::output::{count, note};
 use highwater_core::coordinator::internal_topics::CoordinatorTopic;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 use serde::Serialize;
 
 /// Names the command that adds the missing replicas.
@@ -69,7 +69,7 @@ async fn configured_factor(client: &Client, broker_racks: &BrokerRacks, setting:
 pub(super) async fn plan(
     client: &Client,
     placement: &Placement,
-) -> Result<(Vec<Move>, Vec<Place>), CliError> {
+) -> Result<(Vec<Move>, Vec<PartitionName>), CliError> {
     let (all, broker_racks) = (&placement.partitions, reassign::usable(client).await?);
     let mut moves = Vec::new();
     for short in short(client, all, &broker_racks).await {

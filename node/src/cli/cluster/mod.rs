@@ -28,7 +28,7 @@ mod strays;
 mod throttle;
 mod voters;
 
-pub(super) use each::{Heard, each_broker};
+pub(super) use each::{BrokerResponses, each_broker};
 
 use clap::{Args, Subcommand};
 use highwater_command_support::Output;

@@ -12,7 +12,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
 use highwater_operations::change::after_applying;
 use highwater_operations::client::Client;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest, ReassignablePartition,
@@ -38,8 +38,8 @@ pub(super) struct OngoingMove {
 }
 
 impl OngoingMove {
-    pub(super) fn place(&self) -> Place {
-        Place::new(&self.topic, self.partition)
+    pub(super) fn place(&self) -> PartitionName {
+        PartitionName::new(&self.topic, self.partition)
     }
 
     fn origin(&self) -> Vec<i32> {
@@ -62,7 +62,7 @@ impl OngoingMove {
 pub(super) struct Placement {
     /// All partitions in the order of their names, each with the replicas that it has once its move is over.
     pub(super) partitions: Vec<Partition>,
-    moving: SortedMap<Place, OngoingMove>,
+    moving: SortedMap<PartitionName, OngoingMove>,
 }
 
 impl Placement {
@@ -85,11 +85,11 @@ impl Placement {
         Self { partitions, moving }
     }
 
-    pub(super) fn is_moving(&self, partition: &Place) -> bool {
+    pub(super) fn is_moving(&self, partition: &PartitionName) -> bool {
         self.moving.contains_key(partition)
     }
 
-    pub(super) fn leaderless(&self) -> SortedSet<Place> {
+    pub(super) fn leaderless(&self) -> SortedSet<PartitionName> {
         self.partitions.iter().filter(|partition| partition.leader.is_none()).map(Partition::place).collect()
     }
 
@@ -130,7 +130,7 @@ impl Placement {
     /// Adds to `moves` the ongoing reassignments of `chosen` that the plan does not replace, so that a repeated command
     /// waits for them too.
     pub(super) fn with_ongoing(&self, mut moves: Vec<Move>, chosen: &[Partition]) -> Vec<Move> {
-        let planned: SortedSet<Place> = moves.iter().map(Move::place).collect();
+        let planned: SortedSet<PartitionName> = moves.iter().map(Move::place).collect();
         let ongoing = chosen.iter().filter(|p| self.is_moving(&p.place()) && !planned.contains(&p.place()));
         moves.extend(ongoing.map(|p| Move {
             topic: p.topic.clone(),
@@ -243,7 +243,7 @@ async fn alter<'a>(
 
 /// Waits until the moves end. After a day, prints a note and returns `false`.
 pub(super) async fn wait(client: &Client, moves: &[Move]) -> bool {
-    let own_partitions: SortedSet<Place> = moves.iter().map(Move::place).collect();
+    let own_partitions: SortedSet<PartitionName> = moves.iter().map(Move::place).collect();
     let left = || async {
         let ongoing = list_ongoing(client).await?;
         let brokers = state::brokers(client).await?.brokers;

@@ -14,7 +14,7 @@ use highwater_command_support::output::{align_right, count, note, table, text};
 use highwater_core::healing::assignment::{AssignmentGoal, TooFewBrokers};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 use highwater_operations::permissions;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -146,7 +146,7 @@ impl ReassignArgs {
     }
 
     /// Returns the partitions that the arguments select.
-    async fn named(&self, client: &Client) -> Result<Vec<Place>, CliError> {
+    async fn named(&self, client: &Client) -> Result<Vec<PartitionName>, CliError> {
         let all = state::partitions(client).await?;
         Ok(all.iter().filter(|p| self.selects(&p.topic, p.index)).map(Partition::place).collect())
     }
@@ -183,7 +183,7 @@ pub(super) async fn execute(
     options: MoveOptions,
     placement: &Placement,
     moves: &[Move],
-    named: &[Place],
+    named: &[PartitionName],
 ) -> Result<bool, CliError> {
     moving::check_no_empty_leader(client, placement, moves).await?;
     let rates = match options.throttle {
@@ -234,7 +234,7 @@ fn warn_about_leaderless(placement: &Placement, moves: &[Move]) {
 
 /// Removes any throttle that an earlier command has left. A failure is only a note, because a user who may move
 /// replicas may lack the permission to read settings.
-pub(super) async fn lift_if_any(client: &Client, partitions: &[Place]) {
+pub(super) async fn lift_if_any(client: &Client, partitions: &[PartitionName]) {
     if let Err(error) = throttle::lift(client, partitions, &Rates::default()).await {
         note(error.context("if these moves were throttled"));
     }
@@ -273,7 +273,7 @@ async fn plan_moves(
     client: &Client,
     args: &ReassignArgs,
     placement: &mut Placement,
-) -> Result<(Vec<Move>, Vec<Place>), CliError> {
+) -> Result<(Vec<Move>, Vec<PartitionName>), CliError> {
     if let Some(name) = args.topics.iter().find(|name| placement.target(name, 0).is_none()) {
         return Err(CliError::no_topic(name));
     }

@@ -5,7 +5,7 @@ use super::state::Partition;
 use highwater_core::healing::assignment::{Assignment, AssignmentGoal, AssignmentRequest, TooFewBrokers};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 
 /// New replicas for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,8 +16,8 @@ pub(super) struct Move {
 }
 
 impl Move {
-    pub(super) fn place(&self) -> Place {
-        Place::new(&self.topic, self.index)
+    pub(super) fn place(&self) -> PartitionName {
+        PartitionName::new(&self.topic, self.index)
     }
 }
 
@@ -28,7 +28,7 @@ pub(super) type BrokerRacks = SortedMap<i32, Option<String>>;
 #[derive(Debug, Default)]
 pub(super) struct MovePlan {
     pub(super) moves: Vec<Move>,
-    pub(super) unplaced: Vec<(Place, TooFewBrokers)>,
+    pub(super) unplaced: Vec<(PartitionName, TooFewBrokers)>,
 }
 
 impl MovePlan {
@@ -80,7 +80,7 @@ fn plan(
     let brokers = brokers.iter().map(|(id, rack)| (BrokerId(*id), rack.clone())).collect();
     let request =
         AssignmentRequest { goal, brokers: &brokers, frozen: &broker_ids(frozen), replication_factor };
-    let names: SortedSet<Place> = selected.iter().map(Partition::place).collect();
+    let names: SortedSet<PartitionName> = selected.iter().map(Partition::place).collect();
     let fixed: Vec<_> =
         all.iter().filter(|partition| !names.contains(&partition.place())).map(assignment).collect();
     let outcomes = request.plan(&Vec::from_iter(selected.iter().map(assignment)), &fixed);

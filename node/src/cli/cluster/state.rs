@@ -3,12 +3,12 @@
 use highwater_client::ClientError;
 use highwater_command_support::alter;
 use highwater_command_support::output::{note, progress};
-use highwater_command_support::waiting::{Outlook, Rarely, format_name_list, stale};
+use highwater_command_support::waiting::{ClusterProbe, ReportBackoff, format_name_list, stale};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 use highwater_protocol::messages::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeConfigsRequest, DescribeConfigsResource,
     MetadataRequest, MetadataResponse,
@@ -50,8 +50,8 @@ impl Partition {
             .or(self.leader)
     }
 
-    pub(super) fn place(&self) -> Place {
-        Place::new(&self.topic, self.index)
+    pub(super) fn place(&self) -> PartitionName {
+        PartitionName::new(&self.topic, self.index)
     }
 
     /// The replicas that are not in sync.
@@ -115,7 +115,8 @@ pub(super) fn describe_staleness(age: Duration) -> String {
 
 /// Returns the error that `what` is unknown, with `reason` and any fault of the cluster.
 pub(super) async fn unknown(client: &Client, what: &str, reason: &str) -> CliError {
-    let fault = Outlook::of(client).await.trouble().map_or_else(String::new, |fault| format!("; {fault}"));
+    let fault =
+        ClusterProbe::of(client).await.trouble().map_or_else(String::new, |fault| format!("; {fault}"));
     CliError::new(format!("nobody can tell {what}: {reason}{fault}"))
 }
 
@@ -262,7 +263,7 @@ where
             None => left().await,
         }
     };
-    until_empty(what, time_limit, left, async || Outlook::of(client).await.trouble()).await
+    until_empty(what, time_limit, left, async || ClusterProbe::of(client).await.trouble()).await
 }
 
 async fn until_empty(
@@ -278,7 +279,7 @@ async fn until_empty(
     let initial_count = now.len();
     let bar = progress(Some(initial_count as u64), "{bar:30} {pos} of {len}  {msg}  {elapsed}");
     bar.set_message(what.to_owned());
-    let mut rarely = Rarely::new();
+    let mut rarely = ReportBackoff::new();
     while !now.is_empty() {
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             bar.finish_and_clear();

@@ -13,7 +13,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
 use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_operations::client::Client;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, IncrementalAlterConfigsRequestResource,
@@ -97,7 +97,7 @@ pub(super) async fn limit(
     moves: &[(Vec<i32>, &Move)],
     bytes_per_second: u64,
 ) -> Result<Rates, CliError> {
-    let own_partitions: SortedSet<Place> = moves.iter().map(|(_, planned)| planned.place()).collect();
+    let own_partitions: SortedSet<PartitionName> = moves.iter().map(|(_, planned)| planned.place()).collect();
     let mut others = list_ongoing(client).await?;
     others.retain(|moving| !own_partitions.contains(&moving.place()));
     let topics: SortedSet<&str> = own_partitions.iter().map(|partition| partition.topic.as_str()).collect();
@@ -127,9 +127,13 @@ pub(super) async fn limit(
 }
 
 /// Removes the throttle of those `partitions` that no longer move. `rates` holds this command's own changes.
-pub(super) async fn lift(client: &Client, partitions: &[Place], rates: &Rates) -> Result<(), CliError> {
+pub(super) async fn lift(
+    client: &Client,
+    partitions: &[PartitionName],
+    rates: &Rates,
+) -> Result<(), CliError> {
     let moving = list_ongoing(client).await?;
-    let mut over: SortedSet<Place> = partitions.iter().cloned().collect();
+    let mut over: SortedSet<PartitionName> = partitions.iter().cloned().collect();
     for moving in &moving {
         over.remove(&moving.place());
     }
@@ -137,7 +141,7 @@ pub(super) async fn lift(client: &Client, partitions: &[Place], rates: &Rates) -
     let mut lists = read(client, NOT_LIFTED, &topics, &moving).await?;
     let (mut changes, mut brokers) = (Vec::new(), rates.brokers.clone());
     for (topic, lists) in &mut lists {
-        let named = lists.remove(|index| over.contains(&Place::new(topic, index)));
+        let named = lists.remove(|index| over.contains(&PartitionName::new(topic, index)));
         if !named.is_empty() {
             changes.push(lists.change(topic));
         }
@@ -160,12 +164,12 @@ pub(super) async fn lift(client: &Client, partitions: &[Place], rates: &Rates) -
 /// `is_whole`, clears their topics' lists entirely.
 pub(super) async fn lift_now(
     client: &Client,
-    partitions: &[Place],
+    partitions: &[PartitionName],
     is_whole: bool,
     mode: ChangeMode,
 ) -> Result<(), CliError> {
     let moving = list_ongoing(client).await?;
-    let chosen: SortedSet<&Place> = partitions.iter().collect();
+    let chosen: SortedSet<&PartitionName> = partitions.iter().collect();
     let topics: SortedSet<&str> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
     let mut lists = read(client, NOT_LIFTED, &topics, &moving).await?;
     let mut changes = Vec::new();
@@ -173,7 +177,7 @@ pub(super) async fn lift_now(
         if is_whole {
             *lists = ThrottledReplicas::default();
         } else {
-            lists.remove(|index| chosen.contains(&Place::new(topic, index)));
+            lists.remove(|index| chosen.contains(&PartitionName::new(topic, index)));
         }
         changes.push(lists.change(topic));
     }
@@ -183,7 +187,10 @@ pub(super) async fn lift_now(
 }
 
 /// Returns those of `partitions` that a list of throttled replicas names.
-pub(super) async fn listed(client: &Client, mut partitions: Vec<Place>) -> Result<Vec<Place>, CliError> {
+pub(super) async fn listed(
+    client: &Client,
+    mut partitions: Vec<PartitionName>,
+) -> Result<Vec<PartitionName>, CliError> {
     let topics = partitions.iter().map(|partition| partition.topic.as_str()).collect();
     let lists = read(client, "the throttles are unknown", &topics, &[]).await?;
     partitions.retain(|id| lists.get(&id.topic).is_some_and(|lists| lists.has_partition(id.partition.0)));

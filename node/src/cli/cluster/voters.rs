@@ -12,7 +12,7 @@ use highwater_command_support::alter;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
-use highwater_command_support::waiting::{Rarely, format_name_list};
+use highwater_command_support::waiting::{ReportBackoff, format_name_list};
 use highwater_core::cluster_control::ControlOperation;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::voting::REPLACING_SETTING;
@@ -262,7 +262,7 @@ async fn wait_until_admitted(client: &Client, node: i32, wait: Duration) -> Resu
     if !state::partitions(client).await?.iter().any(|partition| partition.replicas.contains(&node)) {
         return await_quorum_contact(client, node, wait.min(NEW_DISK_TIMEOUT)).await;
     }
-    let (started_at, mut rarely) = (Instant::now(), Rarely::new());
+    let (started_at, mut rarely) = (Instant::now(), ReportBackoff::new());
     while state::setting_with_timeout(client, node, "node.id").await.is_none() {
         let waited = started_at.elapsed();
         if waited >= NEW_DISK_TIMEOUT && quorum::describe(client).await?.is_silent(node) {
@@ -341,7 +341,7 @@ async fn end_replacing(client: &Client, node: i32) -> Result<(), CliError> {
 
 /// The directory with which a node follows the quorum without a vote. `None` if it runs with the one that has its vote.
 async fn new_disk(client: &Client, node: i32) -> Result<Option<Uuid>, CliError> {
-    let (started_at, mut rarely) = (Instant::now(), Rarely::new());
+    let (started_at, mut rarely) = (Instant::now(), ReportBackoff::new());
     loop {
         let waited = started_at.elapsed();
         let quorum = quorum::describe(client).await?;
@@ -432,7 +432,7 @@ async fn change<R: Request + Sync>(
     code_of: impl Fn(&R::Response) -> ErrorCode,
 ) -> Result<R::Response, CliError> {
     let started_at = Instant::now();
-    let mut rarely = Rarely::new();
+    let mut rarely = ReportBackoff::new();
     loop {
         let response =
             client.send_to_controller(request).await.map_err(|error| CliError::call(what, &error))?;

@@ -1,6 +1,6 @@
 //! `highwater config get`, `set` and `unset`: settings of running brokers, topics and groups (KIP-226, KIP-339).
 
-use super::super::cluster::{Heard, each_broker};
+use super::super::cluster::{BrokerResponses, each_broker};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::alter::{self, BROKER, TOPIC, parse_setting};
@@ -337,7 +337,7 @@ async fn describe(
     client: &Client,
     target: &Resource,
     names: Option<&[&str]>,
-) -> Result<Heard<Vec<DescribeConfigsResourceResult>>, CliError> {
+) -> Result<BrokerResponses<Vec<DescribeConfigsResourceResult>>, CliError> {
     let id = match target {
         Resource::AllBrokers => {
             let query =
@@ -351,7 +351,7 @@ async fn describe(
         }
     };
     let settings = describe_one(client, id, target, names).await?;
-    Ok(Heard { answers: vec![(id, settings)], unheard: Vec::new() })
+    Ok(BrokerResponses { answers: vec![(id, settings)], unheard: Vec::new() })
 }
 
 async fn describe_one(
@@ -400,7 +400,7 @@ pub(super) fn run_get(args: &GetArgs, output: Output) -> Result<(), CliError> {
         let target = target.clone();
         async move { describe(&client, &target, None).await }
     })?;
-    let Heard { answers, unheard } = responses;
+    let BrokerResponses { answers, unheard } = responses;
     let brokers = answers.len() + unheard.len();
     let has_brokers = matches!(target, Resource::AllBrokers | Resource::Broker(_));
     let is_default =

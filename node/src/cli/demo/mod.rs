@@ -87,7 +87,7 @@ pub(super) fn run(command: &DemoCommand, output: Output) -> Result<(), CliError>
         let hear =
             |kind| signal(kind).map_err(|error| CliError::new(format!("signals cannot be heard: {error}")));
         let (mut interrupt, mut terminate) = (hear(SignalKind::interrupt())?, hear(SignalKind::terminate())?);
-        let mut hangup = Hangup::hear().map_err(CliError::new)?;
+        let mut hangup = Hangup::listen().map_err(CliError::new)?;
         // Every branch drops the nodes, which kills them.
         tokio::select! {
             biased;

@@ -32,7 +32,7 @@ impl Nodes {
     /// Starts the nodes on consecutive ports from `port`. They allow cross-origin requests from the UI at `page_port`.
     pub(super) async fn start(port: u16, page_port: u16) -> Result<Self, CliError> {
         let dir = EphemeralDir::make(&std::env::temp_dir())?;
-        dir.sweep_beside();
+        dir.remove_abandoned_siblings();
         let layout = Layout {
             nodes: NODES,
             port,

@@ -12,10 +12,10 @@ use highwater_operations::CliError;
 use highwater_operations::client::{Client, Route};
 use highwater_operations::dead_letters::reading::first_left;
 use highwater_operations::dead_letters::redrive::Redrive;
-use highwater_operations::dead_letters::topics::LETTERS_TOPIC;
+use highwater_operations::dead_letters::topics::DEAD_LETTER_TOPIC_SETTING;
 use highwater_operations::groups::describe::describe;
 use highwater_operations::groups::describe_share::Sharing;
-use highwater_operations::offsets::{self, Place};
+use highwater_operations::offsets::{self, PartitionName};
 use serde::Serialize;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -75,7 +75,7 @@ impl Orders {
         repair_marker: PathBuf,
     ) -> Result<Arc<Self>, CliError> {
         let settings = [
-            (LETTERS_TOPIC, DEAD_LETTER_TOPIC),
+            (DEAD_LETTER_TOPIC_SETTING, DEAD_LETTER_TOPIC),
             ("share.delivery.count.limit", "3"),
             ("highwater.retry.delay.ms", "500"),
         ];
@@ -113,7 +113,7 @@ impl Orders {
     }
 
     async fn count(&self) -> Result<OrdersSnapshot, CliError> {
-        let orders: Vec<_> = (0..PARTITIONS).map(|partition| Place::new(TOPIC, partition)).collect();
+        let orders: Vec<_> = (0..PARTITIONS).map(|partition| PartitionName::new(TOPIC, partition)).collect();
         let taken = offsets::list(&self.client, &orders, offsets::LATEST).await?;
         let group = describe(&self.client, GROUP).await?;
         let letter = first_left(&self.client, DEAD_LETTER_TOPIC).await?;

@@ -143,7 +143,7 @@ impl Dev {
             |kind| signal(kind).map_err(|error| CliError::new(format!("signals cannot be heard: {error}")));
         let (mut interrupt, mut terminate) =
             (subscribe(SignalKind::interrupt())?, subscribe(SignalKind::terminate())?);
-        let mut hangup = Hangup::hear().map_err(CliError::new)?;
+        let mut hangup = Hangup::listen().map_err(CliError::new)?;
         let stop = async {
             tokio::select! {
                 biased;

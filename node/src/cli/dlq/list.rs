@@ -5,7 +5,7 @@ use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{self, align_right, note, table, text};
 use highwater_operations::CliError;
-use highwater_operations::dead_letters::topics::{LETTERS_TOPIC, count, topics_of_groups};
+use highwater_operations::dead_letters::topics::{DEAD_LETTER_TOPIC_SETTING, count, topics_of_groups};
 use serde::Serialize;
 
 /// Flags of `highwater dlq list`.
@@ -57,7 +57,9 @@ pub(in crate::cli) fn run(args: &ListArgs, output: Output) -> Result<(), CliErro
         }
         output.print(&Listing { groups }, |listing| {
             if listing.groups.is_empty() {
-                return format!("no group has a dead-letter queue: {LETTERS_TOPIC} of a group turns it on");
+                return format!(
+                    "no group has a dead-letter queue: {DEAD_LETTER_TOPIC_SETTING} of a group turns it on"
+                );
             }
             let mut table = table(["GROUP", "TOPIC", "RECORDS", "NOT SENT BACK"]);
             align_right(&mut table, &[2, 3]);

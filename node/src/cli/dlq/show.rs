@@ -10,7 +10,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_operations::dead_letters::memory::Memory;
-use highwater_operations::dead_letters::reading::{Letter, Reading, Selection, Story};
+use highwater_operations::dead_letters::reading::{DeadLetter, Reading, Selection, Story};
 use highwater_operations::dead_letters::sent::Sent;
 use highwater_records::codec::{CodecOptions, DecodedRecord, RecordPart};
 use serde::Serialize;
@@ -53,9 +53,9 @@ struct DeadLetterView {
 }
 
 impl DeadLetterView {
-    fn new(letter: &Letter, decoded: DecodedRecord, sent: &SortedMap<PartitionIndex, Sent>) -> Self {
+    fn new(letter: &DeadLetter, decoded: DecodedRecord, sent: &SortedMap<PartitionIndex, Sent>) -> Self {
         let text = |bytes: &bytes::Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let Letter { record, headers, .. } = letter;
+        let DeadLetter { record, headers, .. } = letter;
         Self {
             partition: record.lane.partition.0,
             offset: record.offset.0,

@@ -6,7 +6,7 @@ use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_operations::CliError;
 use highwater_operations::groups::delete::delete_offsets;
-use highwater_operations::offsets::{Place, Scope};
+use highwater_operations::offsets::{PartitionName, Scope};
 use serde::Serialize;
 
 /// Flags of `highwater group delete-offsets`.
@@ -37,7 +37,7 @@ struct Deleted<'a> {
 #[derive(Serialize)]
 struct DeletedOffset {
     #[serde(flatten)]
-    place: Place,
+    place: PartitionName,
     offset: i64,
 }
 

@@ -7,7 +7,7 @@
 use highwater_broker::config::text::{self, EncodingFallback};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 use std::path::Path;
 
 /// A file with offsets is small.
@@ -29,7 +29,7 @@ const OFFSETS: &[&str] = &[
 ];
 
 /// Reads the offsets of a group.
-pub(super) fn read(path: &Path, group: &str) -> Result<SortedMap<Place, i64>, CliError> {
+pub(super) fn read(path: &Path, group: &str) -> Result<SortedMap<PartitionName, i64>, CliError> {
     // Topic names are ASCII, but other fields may use a legacy encoding.
     let offsets =
         text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1).and_then(|text| parse(&text, group));
@@ -39,7 +39,7 @@ pub(super) fn read(path: &Path, group: &str) -> Result<SortedMap<Place, i64>, Cl
 /// The 1-based line number and the fields of a non-empty line.
 type Row = (u64, Vec<String>);
 
-fn parse(text: &str, group: &str) -> Result<SortedMap<Place, i64>, String> {
+fn parse(text: &str, group: &str) -> Result<SortedMap<PartitionName, i64>, String> {
     if text.trim_start().starts_with('{') {
         return Err(
             "this is JSON; `group reset-offsets --export` writes a file that can be read here".to_owned()
@@ -135,7 +135,7 @@ struct Columns {
 /// A parsed row.
 struct Entry {
     of: Option<String>,
-    place: Place,
+    place: PartitionName,
     offset: i64,
 }
 
@@ -199,7 +199,7 @@ impl Columns {
         let partition = i32::try_from(partition).map_err(|_| format!("has a partition {partition}"))?;
         let offset = number("offset", field(self.offset))?;
         let of = self.group.map(|at| field(at).to_owned());
-        Ok(Entry { of, place: Place::new(topic, partition), offset })
+        Ok(Entry { of, place: PartitionName::new(topic, partition), offset })
     }
 }
 
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn files_with_offsets_are_read() {
-        let expect = SortedMap::from([(Place::new("t", 0), 5), (Place::new("t", 1), 7)]);
+        let expect = SortedMap::from([(PartitionName::new("t", 0), 5), (PartitionName::new("t", 1), 7)]);
         for text in [
             "t,0,5\nt,1,7\n",
             "\"t\",0,5\r\n\r\nt, 1, 7",

@@ -2,7 +2,7 @@
 
 use highwater_client::ClientError;
 use highwater_command_support::output::note;
-use highwater_command_support::waiting::{Rarely, format_name_list};
+use highwater_command_support::waiting::{ReportBackoff, format_name_list};
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest, MirrorScope, STILL_READING};
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
@@ -23,7 +23,7 @@ pub(super) async fn send(
     command: &MirrorControlRequest,
 ) -> Result<MirrorControlReply, CliError> {
     let started = Instant::now();
-    let (mut last_reply_at, mut rarely) = (started, Rarely::new());
+    let (mut last_reply_at, mut rarely) = (started, ReportBackoff::new());
     loop {
         let attempt = async { highwater_mirror_link::send_command(&client.any().await?, command).await };
         match attempt.await {

@@ -8,7 +8,7 @@ use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
-use highwater_command_support::waiting::Rarely;
+use highwater_command_support::waiting::ReportBackoff;
 use highwater_core::metadata::MirrorPhase;
 use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
@@ -153,7 +153,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
 async fn attempts(client: &Client, args: &PromoteArgs, scope: &MirrorScope) -> Result<Vec<String>, CliError> {
     let command = MirrorControlRequest::Promote { scope: scope.clone(), fence_source: args.fence };
     let started = Instant::now();
-    let mut rarely = Rarely::new();
+    let mut rarely = ReportBackoff::new();
     loop {
         let waits = match controller::send_scoped(client, "promote", scope, &command).await? {
             MirrorControlReply::Promoted(topics) => return Ok(topics),

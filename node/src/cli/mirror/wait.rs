@@ -2,7 +2,7 @@
 
 use super::controller;
 use highwater_command_support::output::{note, progress};
-use highwater_command_support::waiting::Rarely;
+use highwater_command_support::waiting::ReportBackoff;
 use highwater_mirror::message::MirrorScope;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -19,7 +19,7 @@ const BAR: &str = "{wide_bar} {human_pos} of {human_len} records, {eta} left";
 /// Returns the mirror once it has caught up. Fails if a paused or stopped partition makes that impossible.
 pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Result<MirrorView, CliError> {
     let started = Instant::now();
-    let mut rarely = Rarely::new();
+    let mut rarely = ReportBackoff::new();
     let bar = progress(None, BAR);
     // The source may have topics and partitions that the last round has not seen.
     let mut view = MirrorView::of(&controller::compared(client, "status", scope).await?);

@@ -11,19 +11,19 @@ use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_operations::offsets::{LATEST, Place};
+use highwater_operations::offsets::{LATEST, PartitionName};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use highwater_tier::restore::RestorePlan;
 use std::cell::RefCell;
 
 /// The partitions that do not serve yet, each with the offset that its log has to reach.
-type PendingPartitions = SortedMap<Place, Offset>;
+type PendingPartitions = SortedMap<PartitionName, Offset>;
 
 /// Waits for the partitions of a plan.
 pub(super) async fn wait_for_plan(client: &Client, plan: &RestorePlan) -> Result<(), CliError> {
     let ends = plan.partitions.iter().map(|end| {
-        let key = Place::new(&end.topic, end.partition.partition.0);
+        let key = PartitionName::new(&end.topic, end.partition.partition.0);
         (key, end.restored.map_or(Offset::ZERO, |pointer| pointer.end))
     });
     wait(client, ends.collect()).await;
@@ -39,7 +39,8 @@ pub(super) async fn wait_for_topics(client: &Client, only: Option<&str>) -> Resu
         let Some(name) = topic.name.as_deref().filter(|name| only.is_none_or(|only| only == *name)) else {
             continue;
         };
-        let keys = topic.partitions.iter().map(|partition| Place::new(name, partition.partition_index));
+        let keys =
+            topic.partitions.iter().map(|partition| PartitionName::new(name, partition.partition_index));
         awaited.extend(keys.map(|key| (key, Offset::ZERO)));
     }
     wait(client, awaited).await;
@@ -87,7 +88,7 @@ async fn poll(client: &Client, awaited: &mut PendingPartitions) -> usize {
     for topic in &metadata.topics {
         let name = topic.name.as_deref().unwrap_or_default();
         for partition in &topic.partitions {
-            let key = Place::new(name, partition.partition_index);
+            let key = PartitionName::new(name, partition.partition_index);
             let Some(end) = awaited.get(&key) else { continue };
             seen.insert(key, *end);
             if partition.leader_id < 0 {
@@ -111,7 +112,7 @@ async fn poll(client: &Client, awaited: &mut PendingPartitions) -> usize {
             for partition in
                 topic.partitions.iter().filter(|partition| partition.error_code == ErrorCode::None)
             {
-                let key = Place::new(&topic.name, partition.partition_index);
+                let key = PartitionName::new(&topic.name, partition.partition_index);
                 if seen.get(&key).is_some_and(|end| partition.offset >= end.0) {
                     seen.remove(&key);
                     awaited.remove(&key);

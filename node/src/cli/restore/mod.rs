@@ -17,7 +17,7 @@ use highwater_command_support::Output;
 use highwater_command_support::alter::parse_setting;
 use highwater_command_support::connect::{ConnectArgs, block_on};
 use highwater_command_support::output::note;
-use highwater_command_support::waiting::Rarely;
+use highwater_command_support::waiting::ReportBackoff;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{is_internal, validate_topic_name};
 use highwater_core::time::Timestamp;
@@ -232,7 +232,7 @@ async fn finish(
 /// Runs `work`. If that takes long, periodically prints the status that `what` returns.
 pub(super) async fn with_progress<T>(what: impl Fn() -> String, work: impl Future<Output = T>) -> T {
     let started_at = Instant::now();
-    let mut rarely = Rarely::new();
+    let mut rarely = ReportBackoff::new();
     let mut work = std::pin::pin!(work);
     loop {
         tokio::select! {

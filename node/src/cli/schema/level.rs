@@ -165,7 +165,7 @@ pub(super) async fn check_mode(
                 format!("mode {mode} forbids this change; see `highwater schema mode --set READWRITE`");
             Err(RegistryError::Refused { status: 422, code: NOT_PERMITTED, message })
         }
-        Err(error) if error.concerns_all_calls() => Err(error),
+        Err(error) if error.affects_all_requests() => Err(error),
         _ => Ok(()),
     }
 }

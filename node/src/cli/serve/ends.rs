@@ -29,7 +29,7 @@ impl ShutdownSignals {
         Ok(Self {
             terminate: signal(SignalKind::terminate()).map_err(failed)?,
             interrupt: signal(SignalKind::interrupt()).map_err(failed)?,
-            hangup: Hangup::hear().map_err(failed)?,
+            hangup: Hangup::listen().map_err(failed)?,
             parent,
         })
     }

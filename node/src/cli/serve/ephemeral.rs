@@ -59,7 +59,7 @@ impl EphemeralDir {
     }
 
     /// Removes, on a background thread, the sibling directories that killed brokers left behind.
-    pub(in crate::cli) fn sweep_beside(&self) {
+    pub(in crate::cli) fn remove_abandoned_siblings(&self) {
         let own = self.path.clone();
         // If the thread cannot be spawned, the next broker cleans up.
         let _ = std::thread::Builder::new().name("hw-sweeper".to_owned()).spawn(move || {

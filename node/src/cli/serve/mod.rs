@@ -212,7 +212,7 @@ impl DataDir {
 /// Creates an ephemeral directory, and starts removing those that killed brokers left behind.
 fn ephemeral_dir() -> Result<EphemeralDir, CliError> {
     let dir = EphemeralDir::make(&std::env::temp_dir())?;
-    dir.sweep_beside();
+    dir.remove_abandoned_siblings();
     Ok(dir)
 }
 
@@ -302,7 +302,12 @@ async fn serve(
         http: records.as_ref().map(|port| port.url.clone()),
         page: admin.page.map(|at| format!("{}://{at}/", if keys.admin.is_some() { "https" } else { "http" })),
     };
-    admin.pages.show_doors(ports::log_listeners(config, &addresses.clients, addresses.peer, &optional_ports));
+    admin.pages.set_listeners(ports::log_listeners(
+        config,
+        &addresses.clients,
+        addresses.peer,
+        &optional_ports,
+    ));
     admin.pages.running(broker.node(), broker.server(), peer_listener.local_addr());
     let serving = async {
         ready::registered(broker.node()).await;

@@ -121,8 +121,9 @@ impl AdminPort {
         connections_max: usize,
     ) -> Result<Self, CliError> {
         let pages = Admin::new(log.losses()).secured(keys.clone(), config.access.clone());
-        let pages = pages.with_schema_registry(highwater_command_support::registry::of_page(&config.fixed)?);
-        let pages = pages.apart_from(Handle::current());
+        let pages =
+            pages.with_schema_registry(highwater_command_support::registry::web_ui_registry(&config.fixed)?);
+        let pages = pages.with_node_runtime(Handle::current());
         let runtime = admin_runtime()
             .map_err(|error| CliError::new(format!("no thread for the admin port: {error}")))?;
         // A socket belongs to the runtime on which it was made.

@@ -6,7 +6,7 @@ use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{align_right, bytes, count, note, table, text};
 use highwater_command_support::topic_configs::{self, Setting};
-use highwater_command_support::waiting::{Outlook, stale};
+use highwater_command_support::waiting::{ClusterProbe, stale};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedMap;
@@ -97,7 +97,8 @@ pub(super) fn run(args: &DescribeArgs, output: Output) -> Result<(), CliError> {
 
 /// Warns that part of the output is stale or missing, and gives the cause.
 async fn warn_incomplete(cluster: &Client, stale: Option<Duration>, silent: usize) {
-    let cause = Outlook::of(cluster).await.trouble().map_or_else(String::new, |reason| format!("; {reason}"));
+    let cause =
+        ClusterProbe::of(cluster).await.trouble().map_or_else(String::new, |reason| format!("; {reason}"));
     let many = count(silent as u64, "partition has", "partitions have");
     note(match stale {
         Some(age) => format!("leaders and replicas in sync are those of {} s ago{cause}", age.as_secs()),

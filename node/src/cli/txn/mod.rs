@@ -8,7 +8,7 @@ use clap::Subcommand;
 use highwater_command_support::Output;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 
 /// What to do with transactions.
 #[derive(Debug, Subcommand)]
@@ -32,13 +32,15 @@ pub(super) fn run(command: &TxnCommand, output: Output) -> Result<(), CliError> 
 }
 
 /// The partitions of some topics, or of all.
-async fn places(cluster: &Client, topics: Option<&[&str]>) -> Result<Vec<Place>, CliError> {
+async fn places(cluster: &Client, topics: Option<&[&str]>) -> Result<Vec<PartitionName>, CliError> {
     let metadata = cluster.refresh(topics).await.map_err(|error| match topics {
         Some([name]) => CliError::of_topic(name, &error),
         _ => CliError::call("partitions cannot be listed", &error),
     })?;
     let named = metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, &topic.partitions)));
     Ok(named
-        .flat_map(|(name, partitions)| partitions.iter().map(|at| Place::new(name, at.partition_index)))
+        .flat_map(|(name, partitions)| {
+            partitions.iter().map(|at| PartitionName::new(name, at.partition_index))
+        })
         .collect())
 }

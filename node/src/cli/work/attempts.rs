@@ -3,7 +3,7 @@
 use highwater_client::{AcknowledgeType, SharedRecord};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_operations::dead_letters::topics::LETTERS_TOPIC;
+use highwater_operations::dead_letters::topics::DEAD_LETTER_TOPIC_SETTING;
 use highwater_operations::groups::settings::read_all as read_group_settings;
 
 const ATTEMPTS: &str = "share.delivery.count.limit";
@@ -20,12 +20,15 @@ pub(super) struct Attempts {
 impl Attempts {
     /// Fetches the group's settings.
     pub(super) async fn of(cluster: &Client, group: &str) -> Result<Self, CliError> {
-        let read = read_group_settings(cluster, [group.to_owned()], &[ATTEMPTS, LETTERS_TOPIC]).await?;
+        let read =
+            read_group_settings(cluster, [group.to_owned()], &[ATTEMPTS, DEAD_LETTER_TOPIC_SETTING]).await?;
         let settings = read.into_iter().next().and_then(|(_, settings)| settings.ok()).unwrap_or_default();
         let max = settings.get(ATTEMPTS).and_then(|max| max.parse().ok()).unwrap_or(UNKNOWN);
         Ok(Self {
             max,
-            has_dead_letter_queue: settings.get(LETTERS_TOPIC).is_some_and(|topic| !topic.is_empty()),
+            has_dead_letter_queue: settings
+                .get(DEAD_LETTER_TOPIC_SETTING)
+                .is_some_and(|topic| !topic.is_empty()),
         })
     }
 
@@ -35,7 +38,7 @@ impl Attempts {
         let warning = || {
             format!(
                 "group {group} has no dead-letter queue: a record whose work fails {max} times is given up for good. To keep \
-                 such records: highwater group alter {group} --config {LETTERS_TOPIC}=dlq.{group}"
+                 such records: highwater group alter {group} --config {DEAD_LETTER_TOPIC_SETTING}=dlq.{group}"
             )
         };
         (!has_dead_letter_queue && *max != UNKNOWN).then(warning)

@@ -262,7 +262,7 @@ struct ShutdownSignals {
 
 impl ShutdownSignals {
     fn install() -> io::Result<Self> {
-        let hung_up = Hangup::hear()?;
+        let hung_up = Hangup::listen()?;
         let (interrupted, terminated) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         Ok(Self { interrupted, terminated, hung_up })
     }

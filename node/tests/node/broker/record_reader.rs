@@ -16,6 +16,7 @@ use highwater_records::reader::{
 };
 use highwater_registry_client::SchemaResolver;
 use proptest::prelude::*;
+use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -42,8 +43,12 @@ fn draw<S: Strategy>(runner: &mut TestRunner, strategy: S) -> S::Value {
 }
 
 fn connect(broker: &Broker) -> Client {
-    Cluster::new(Route::Told(Default::default()), &broker.address().to_string(), ClusterOptions::default())
-        .unwrap()
+    Cluster::new(
+        Route::Advertised(Default::default()),
+        &broker.address().to_string(),
+        ClusterOptions::default(),
+    )
+    .unwrap()
 }
 
 /// Writes random transactions, and returns the number of their records.
@@ -63,7 +68,7 @@ async fn write(client: &Client, runner: &mut TestRunner) -> usize {
             };
             let record = NewRecord {
                 timestamp: Timestamp(FIRST_TIME + TIME_STEP * (step + draw(runner, -4..5_i64))),
-                key: Some(draw(runner, 0..40).to_string().into()),
+                key: Some(draw(runner, 0..40_u8).to_string().into()),
                 value: Some(value),
                 headers: Vec::from_iter(should_abort.then(|| Header { key: "aborted".into(), value: None })),
             };
@@ -159,7 +164,7 @@ impl Query {
             LogPosition::Offset(start) => records.retain(|record| record.offset.0 >= start),
             LogPosition::Time(start) => records.retain(|record| record.timestamp >= start),
             LogPosition::BeforeEnd(count) => {
-                drop(records.drain(..records.len().saturating_sub(count as usize)))
+                drop(records.drain(..records.len().saturating_sub(count as usize)));
             }
             _ => {}
         }

@@ -111,7 +111,8 @@ async fn a_schema_rule_stops_a_write() {
     let body = json!({ "schema": "\"string\"", "ruleSet": { "domainRules": [rule] } });
     let definition = serde_json::from_value(body).unwrap();
     let client =
-        Cluster::new(Route::Told(Default::default()), &broker.address, ClusterOptions::default()).unwrap();
+        Cluster::new(Route::Advertised(Default::default()), &broker.address, ClusterOptions::default())
+            .unwrap();
     Registry::of_cluster(client).register("t-value", &definition, false).await.unwrap();
     broker.run_with("produce t --schema t-value", b"\"4111\"").tells(1, &["hide (ENCRYPT)", "--skip-rules"]);
     assert_eq!(broker.run("consume t").ok(), "");

@@ -9,7 +9,7 @@ use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
 use highwater_input::position::{self, EndPosition, LogPosition};
 use highwater_operations::CliError;
-use highwater_operations::offsets::Place;
+use highwater_operations::offsets::PartitionName;
 use highwater_operations::words::abbreviated_list;
 use highwater_records::codec::{CodecOptions, Decoder};
 use highwater_records::filter::{Filter, Selector, TimeRange};
@@ -156,7 +156,7 @@ fn non_blank(field: &str) -> Option<&str> {
 }
 
 fn describe_leaderless(partitions: &[Lane]) -> String {
-    let names = Vec::from_iter(partitions.iter().map(|partition| Place::from(partition).to_string()));
+    let names = Vec::from_iter(partitions.iter().map(|partition| PartitionName::from(partition).to_string()));
     format!(
         "Without a leader, {} cannot be read now. Start the nodes that are down, or choose another partition.",
         abbreviated_list(&names)

@@ -12,7 +12,7 @@ use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{self, bytes, count};
-use highwater_command_support::waiting::Rarely;
+use highwater_command_support::waiting::ReportBackoff;
 use highwater_core::metadata::MirrorOptions;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::SourceCatalog;
@@ -83,7 +83,7 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
 }
 
 async fn report_waiting() {
-    let (started, mut rarely) = (tokio::time::Instant::now(), Rarely::new());
+    let (started, mut rarely) = (tokio::time::Instant::now(), ReportBackoff::new());
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;
         if rarely.is_due(started.elapsed()) {

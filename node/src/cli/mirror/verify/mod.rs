@@ -13,7 +13,7 @@ use futures_util::{StreamExt, stream};
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{self, count, note, progress};
-use highwater_command_support::waiting::Rarely;
+use highwater_command_support::waiting::ReportBackoff;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::Offset;
 use highwater_core::metadata::{MirrorPhase, is_lower_limit};
@@ -150,7 +150,7 @@ async fn settled_comparison(
     clusters: &Clusters,
     scope: &MirrorScope,
 ) -> Result<(MirrorStatus, SourceCatalog, Vec<MirrorFinding>), CliError> {
-    let (started, mut rarely) = (Instant::now(), Rarely::new());
+    let (started, mut rarely) = (Instant::now(), ReportBackoff::new());
     let mut unseen_before = Vec::new();
     loop {
         let status = controller::compared(client, "verify", scope).await?;
@@ -431,7 +431,7 @@ fn stall_reason(status: &MirrorStatus, topic_partition: &Lane) -> Option<String>
 /// Prints progress messages while the progress bar is hidden.
 async fn report_progress(bar: &ProgressBar, all: u64) {
     let started = Instant::now();
-    let mut rarely = Rarely::new();
+    let mut rarely = ReportBackoff::new();
     loop {
         sleep(Duration::from_millis(500)).await;
         if bar.is_hidden() && rarely.is_due(started.elapsed()) {
