@@ -3,7 +3,10 @@
 
 use super::ApiError;
 use crate::config::{BrokerConfig, ConfigMap};
-use crate::coordinator::internal_topics::{SCHEMAS_FIXED_SETTINGS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+use crate::coordinator::internal_topics::{
+    InternalTopic, SCHEMAS_FIXED_SETTINGS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID,
+};
+use crate::ids::TopicId;
 use crate::metadata::{MetadataImage, Topic};
 use highwater_protocol::ErrorCode;
 
@@ -57,18 +60,31 @@ pub(super) fn check_settings(topic: &Topic, before: &ConfigMap, after: &ConfigMa
     if topic.id == SCHEMAS_TOPIC_ID {
         return check_schemas_settings(before, after);
     }
-    let is_only_compacted = |settings: &ConfigMap| {
-        settings.get("cleanup.policy").is_some_and(|policy| policy.trim() == "compact")
-    };
     if topic.is_internal() && is_only_compacted(before) && !is_only_compacted(after) {
-        let message = format!(
-            "{} keeps cleanup.policy=compact, because retention would delete state that is still in use. To free space, \
-             lower its segment.bytes.",
-            topic.name
-        );
-        return Err(ApiError::new(ErrorCode::InvalidConfig, message));
+        return Err(compaction_error(&topic.name));
     }
     Ok(())
+}
+
+/// Makes a coordinator's topic compacted even if a client creates it, and rejects any other cleanup policy.
+pub(super) fn require_compaction(name: &str, id: TopicId, settings: &mut ConfigMap) -> Result<(), ApiError> {
+    if !matches!(InternalTopic::identify(name, id), Some(InternalTopic::Coordinated(_))) {
+        return Ok(());
+    }
+    settings.entry("cleanup.policy".to_owned()).or_insert_with(|| "compact".to_owned());
+    if is_only_compacted(settings) { Ok(()) } else { Err(compaction_error(name)) }
+}
+
+fn is_only_compacted(settings: &ConfigMap) -> bool {
+    settings.get("cleanup.policy").is_some_and(|policy| policy.trim() == "compact")
+}
+
+fn compaction_error(name: &str) -> ApiError {
+    let message = format!(
+        "{name} needs cleanup.policy=compact, because retention would delete state that is still in use. To free \
+         space, lower its segment.bytes."
+    );
+    ApiError::new(ErrorCode::InvalidConfig, message)
 }
 
 fn check_schemas_settings(before: &ConfigMap, after: &ConfigMap) -> Result<(), ApiError> {

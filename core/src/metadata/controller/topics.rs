@@ -198,10 +198,7 @@ impl Controller {
         planned: &mut TopicCreationBatch,
     ) -> Result<CreatableTopicResult, ApiError> {
         self.check_new_name(&topic.name, &planned.collision_keys)?;
-        let configs = self.check_new_configs(context, topic, planned)?;
-        if topic_name::is_internal(&topic.name) {
-            tiering_settings::check_internal(&topic.name, &configs)?;
-        }
+        let configs = self.check_new_configs(context, topic, id, planned)?;
         let partitions = if topic.assignments.is_empty() {
             self.place_new_topic(context, topic, id, &configs, planned)?
         } else {
@@ -265,6 +262,7 @@ impl Controller {
         &self,
         context: PlanContext<'_>,
         topic: &CreatableTopic,
+        id: TopicId,
         planned: &mut TopicCreationBatch,
     ) -> Result<ConfigMap, ApiError> {
         let invalid = |message: String| ApiError::new(ErrorCode::InvalidConfig, message);
@@ -273,8 +271,12 @@ impl Controller {
         if !null.is_empty() {
             return Err(invalid(format!("These settings have no value: {}", null.join(","))));
         }
-        let configs: ConfigMap =
+        let mut configs: ConfigMap =
             topic.configs.iter().map(|c| (c.name.clone(), c.value.clone().unwrap_or_default())).collect();
+        if topic_name::is_internal(&topic.name) {
+            tiering_settings::check_internal(&topic.name, &configs)?;
+            internal_topics::require_compaction(&topic.name, id, &mut configs)?;
+        }
         if planned.settings.as_ref().is_some_and(|(checked, _)| *checked == configs) {
             return Ok(configs);
         }

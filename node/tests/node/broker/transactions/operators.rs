@@ -125,7 +125,8 @@ async fn the_benchmark_writes_transactions_and_reads_them_back() {
 async fn the_controller_rejects_changes_that_lose_internal_state() {
     let (broker, client) = start().await;
     Writer::new(&client, "a").await;
-    client.join("readers").await;
+    tells(&broker.command("topic create __consumer_offsets -c cleanup.policy=delete"), &["INVALID_CONFIG"]);
+    client.create_topic("__consumer_offsets", 1, &[]).await;
     for topic in ["__transaction_state", "__consumer_offsets"] {
         let alter = |flags: &str| broker.command(&format!("topic alter {topic} {flags}"));
         tells(&broker.command(&format!("topic delete {topic}")), &["delete.internal.topic.enable"]);
