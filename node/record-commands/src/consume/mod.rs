@@ -15,6 +15,7 @@ use highwater_command_support::registry::{Decoding, RegistryArgs};
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::replica::Isolation;
+use highwater_core::sorted::SortedSet;
 use highwater_input::position::{self, EndPosition, LogPosition};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -258,7 +259,7 @@ async fn warn_of_deleted_records(group: &str, logs: &OffsetRanges, cluster: &Cli
 /// Fetches the topics' metadata, and checks that each topic has the partitions of `--partition`.
 async fn fetch_topics(args: &ConsumeArgs, cluster: &Client) -> Result<Vec<Arc<Topic>>, CliError> {
     let mut topics = Vec::new();
-    for name in &args.topics {
+    for name in SortedSet::from_iter(&args.topics) {
         let failed = |error| CliError::of_topic(name, &error);
         cluster.refresh(Some(&[name])).await.map_err(failed)?;
         let topic = cluster.topic(name).await.map_err(failed)?;

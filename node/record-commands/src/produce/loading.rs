@@ -115,11 +115,8 @@ impl<'a> Loading<'a> {
     ) -> Result<(), CliError> {
         let Some(json) = dumped.json else {
             let bytes = bytes_mut(record, part);
-            *bytes = bytes
-                .take()
-                .map(|text| encoders.encode_part(part, text))
-                .transpose()
-                .map_err(CliError::new)?;
+            *bytes =
+                bytes.take().map(|stored| encode_undecoded(stored, part, dumped, encoders)).transpose()?;
             return Ok(());
         };
         let dialect = dumped.schema.avro_json.unwrap_or(encoders.options.avro_json);
@@ -186,9 +183,11 @@ impl<'a> Loading<'a> {
         else {
             return Ok(());
         };
-        if decoded.json.as_ref().is_ok_and(|actual| is_same_text(actual, json)) {
-            return Ok(());
-        }
+        let difference = match decoded.json.as_deref().map(|stored| describe_difference(stored, json)) {
+            Ok(None) => return Ok(()),
+            Ok(Some(difference)) => difference,
+            Err(error) => error.to_string(),
+        };
         let name = part.name();
         let flag = if part == RecordPart::Key { "--key-schema" } else { "--schema" };
         let cause_and_flag = match decoded.schema.map(|schema| schema.id) {
@@ -209,10 +208,33 @@ impl<'a> Loading<'a> {
             }
         };
         Err(CliError::new(format!(
-            "{name}_decoded differs from the bytes of the {name}: {cause_and_flag} encodes {name}_decoded; \
+            "{name}_decoded differs from the bytes of the {name} ({difference}): \
+             {cause_and_flag} encodes {name}_decoded; \
              after `jq -c 'del(.{name}_decoded)'` the bytes are sent"
         )))
     }
+}
+
+/// Returns the bytes to send for a part that the dump has not decoded. A schema encodes them as JSON. A format never
+/// converts them, because the stored text `12` and the typed number 12 look the same.
+fn encode_undecoded(
+    stored: Bytes,
+    part: RecordPart,
+    dumped: &DumpedPart<'_>,
+    encoders: &Encoders,
+) -> Result<Bytes, CliError> {
+    let format = encoders.options.format(part);
+    if encoders.schema(part).is_some() {
+        return encoders.encode_part(part, stored).map_err(CliError::new);
+    }
+    // A dump names a format without any JSON for bytes that do not fit the format.
+    if dumped.format == format || format.decode(&stored) == Ok(None) {
+        return Ok(stored);
+    }
+    let name = part.name();
+    Err(CliError::new(format!(
+        "it has no {name}_decoded to encode as {format}\n  add that field, or omit --{name}-format to send the stored bytes"
+    )))
 }
 
 /// Rejects an encoder of another type than the dumped one. Two event types can have the same fields.
@@ -223,33 +245,49 @@ fn check_type(encoder: &Encoder, part: RecordPart, dumped: &DumpedPart<'_>) -> R
     let part = part.name();
     Err(CliError::new(format!(
         "its {part} has the type {type_name}, and {} has another\n  \
-         --keep-schemas encodes each record in its own schema; after `jq -c 'del(.{part}_schema.name)'` it is converted",
+         --keep-schemas uses each record's own schema, if this registry has the ids of the dump's; otherwise load one \
+         type at a time. After `jq -c 'del(.{part}_schema.name)'` it is converted",
         encoder.name
     )))
 }
 
-fn is_same_text(actual: &str, dumped: &str) -> bool {
-    let parsed = |json: &str| serde_json::from_str::<Value>(json).ok();
-    actual == dumped
-        || parsed(actual).zip(parsed(dumped)).is_some_and(|(actual, dumped)| is_same(&actual, &dumped))
+fn describe_difference(stored: &str, dumped: &str) -> Option<String> {
+    if stored == dumped {
+        return None;
+    }
+    match (serde_json::from_str(stored), serde_json::from_str(dumped)) {
+        (Ok(stored), Ok(dumped)) => {
+            first_difference(&stored, &dumped).map(|difference| difference.trim_start().to_owned())
+        }
+        (Err(error), _) | (_, Err(error)) => Some(error.to_string()),
+    }
 }
 
-/// Whether two documents differ at most as tools rewrite them, which turn 1.0 into 1.
-fn is_same(one: &Value, other: &Value) -> bool {
-    match (one, other) {
-        (Value::Number(one), Value::Number(other)) if one.is_f64() || other.is_f64() => {
-            one.as_f64() == other.as_f64()
+/// Names the path and both values of the first difference, so that a user notices a number that a tool has rounded.
+/// Ignores that tools rewrite 1.0 as 1.
+fn first_difference(stored: &Value, dumped: &Value) -> Option<String> {
+    let is_same = match (stored, dumped) {
+        (Value::Number(stored), Value::Number(dumped)) if stored.is_f64() || dumped.is_f64() => {
+            stored.as_f64() == dumped.as_f64()
         }
-        (Value::Array(one), Value::Array(other)) => {
-            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| is_same(one, other))
+        (Value::Array(stored), Value::Array(dumped)) if stored.len() == dumped.len() => {
+            return (0..stored.len()).find_map(|index| {
+                Some(format!("[{index}]{}", first_difference(&stored[index], &dumped[index])?))
+            });
         }
-        (Value::Object(one), Value::Object(other)) => {
-            let is_in_other =
-                |(name, one): (&String, &Value)| other.get(name).is_some_and(|other| is_same(one, other));
-            one.len() == other.len() && one.iter().all(is_in_other)
+        (Value::Object(stored), Value::Object(dumped))
+            if stored.len() == dumped.len() && stored.keys().all(|name| dumped.contains_key(name)) =>
+        {
+            return stored.iter().find_map(|(name, value)| {
+                Some(format!(".{name}{}", first_difference(value, &dumped[name])?))
+            });
         }
-        _ => one == other,
-    }
+        _ => stored == dumped,
+    };
+    (!is_same).then(|| {
+        let [stored, dumped] = [stored, dumped].map(Value::to_string);
+        format!(" was {stored:.60}, and is {dumped:.60}")
+    })
 }
 
 const fn bytes_mut(record: &mut NewRecord, part: RecordPart) -> &mut Option<Bytes> {

@@ -34,9 +34,16 @@ fn keys_and_values_have_their_own_formats() {
 
     let edited =
         broker.run(&format!("consume t {formats} --json")).ok().replace("decoded\":258", "decoded\":7");
-    broker.run_with("produce copy --from-json", edited.as_bytes()).tells(1, &["edited", "--key-format long"]);
+    broker
+        .run_with("produce copy --from-json", edited.as_bytes())
+        .tells(1, &["was 258, and is 7", "--key-format long"]);
     broker.run_with("produce copy --from-json --key-format long", edited.as_bytes()).ok();
     assert_eq!(broker.run(&format!("consume copy {formats} --format %k=%v")).ok(), "7=00ff");
+
+    let load = |line: &str| broker.run_with("produce copy --from-json --value-format long", line.as_bytes());
+    load(r#"{"value":"12"}"#).tells(1, &["no value_decoded"]);
+    load(r#"{"value":"12","value_format":"long","value_undecoded":"it has 2 bytes"}"#).ok();
+    assert_eq!(broker.run("consume copy copy --tail 1").ok(), "12\n");
 }
 
 #[test]
