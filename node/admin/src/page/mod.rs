@@ -290,7 +290,17 @@ async fn redrive(WriteAccess(viewer): WriteAccess, Json(request): Json<letters::
     respond(letters::redrive(&viewer, request).await)
 }
 
-async fn send(WriteAccess(viewer): WriteAccess, Json(request): Json<sending::SendRequest>) -> Response {
+async fn send(
+    WriteAccess(viewer): WriteAccess,
+    Query(misplaced): Query<CodecOptions>,
+    Json(request): Json<sending::SendRequest>,
+) -> Response {
+    if misplaced != CodecOptions::default() {
+        return refused(
+            StatusCode::BAD_REQUEST,
+            "put key_format, value_format and avro_json into the request's body",
+        );
+    }
     respond(sending::send(&viewer, request).await)
 }
 

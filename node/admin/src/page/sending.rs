@@ -82,7 +82,8 @@ pub(super) async fn send(viewer: &Viewer, request: SendRequest) -> Result<Receip
              `highwater produce --from-json` loads the lines of an export"
         )));
     }
-    viewer.require_topic(Operation::Write, &request.topic).await?;
+    let topic = viewer.require_topic(Operation::Write, &request.topic).await?;
+    records::check_partition(&topic, request.partition)?;
     let mut notes: Vec<_> =
         request.unknown.keys().map(|name| format!("The unknown field {name} was ignored.")).collect();
     let encoders = Encoders {

@@ -280,6 +280,8 @@ fn a_record_is_sent_in_its_topics_schema_or_again_as_it_is() {
         json!({ "key": "k", "value": null, "headers": [] })
     );
 
+    let misplaced = node.post("records?value_format=long", &json!({ "topic": "t", "value": "5" }));
+    assert!(misplaced["error"].as_str().unwrap().contains("body"));
     let unasked = node.post("records", &json!({ "topic": "t", "value": "plain" }));
     assert!(unasked["notes"].to_string().contains("readers of subject t-value may fail"));
     assert_eq!(stored(unasked)["value"], "plain");

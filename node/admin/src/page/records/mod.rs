@@ -6,7 +6,7 @@ mod query;
 
 pub(super) use live::LiveRecords;
 pub(super) use preview::{preview, previews};
-pub(super) use query::{OpenQuery, RecordQuery};
+pub(super) use query::{OpenQuery, RecordQuery, check_partition};
 
 use super::viewer::Viewer;
 use highwater_client::ConsumedRecord;

@@ -3,7 +3,7 @@
 use crate::page::viewer::Viewer;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use highwater_client::Lane;
+use highwater_client::{Lane, Topic};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
@@ -91,15 +91,7 @@ impl RecordQuery {
     ) -> Result<OpenQuery, CliError> {
         // The broker would reject a fetch, but an empty topic needs none, and a search has sent its status by then.
         let topic = viewer.require_topic(Operation::Read, &self.topic).await?;
-        if let Some(missing) =
-            self.partition.filter(|index| !topic.partitions.contains_key(&PartitionIndex(*index)))
-        {
-            let last = topic.partitions.len().saturating_sub(1);
-            return Err(CliError::not_found(format!(
-                "there is no partition {missing} in topic {}; choose one from 0 to {last}",
-                self.topic
-            )));
-        }
+        check_partition(&topic, self.partition)?;
         let (partitions, leaderless): (Vec<_>, Vec<_>) = partitions_of(&topic)
             .filter(|name| self.partition.is_none_or(|index| index == name.partition.0))
             .partition(|name| topic.leader(name.partition).is_ok());
@@ -153,6 +145,19 @@ impl OpenQuery {
 /// A form also sends its empty fields.
 fn non_blank(field: &str) -> Option<&str> {
     (!field.trim().is_empty()).then_some(field)
+}
+
+/// Fails if the request names a partition that `topic` lacks.
+pub(in crate::page) fn check_partition(topic: &Topic, partition: Option<i32>) -> Result<(), CliError> {
+    let Some(missing) = partition.filter(|index| !topic.partitions.contains_key(&PartitionIndex(*index)))
+    else {
+        return Ok(());
+    };
+    let last = topic.partitions.len().saturating_sub(1);
+    Err(CliError::not_found(format!(
+        "there is no partition {missing} in topic {}; choose one from 0 to {last}",
+        topic.name
+    )))
 }
 
 fn describe_leaderless(partitions: &[Lane]) -> String {
