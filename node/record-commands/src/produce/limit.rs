@@ -36,15 +36,20 @@ impl Limit {
     pub(super) fn refusal(self, record: &NewRecord, codec: Codec) -> Option<String> {
         // Only a record that may be too large is worth being packed twice.
         let limit = self.0.filter(|limit| record.size_bytes() + HEADER_BYTES > *limit)?;
-        let mut batch = BatchBuilder::new(codec);
-        batch.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
-        let size = batch.build().bytes().len();
+        let size = single_batch(record, codec).len();
         let text = |size: usize| bytes(size as u64);
         (size > limit).then(|| {
             let advice = if codec == Codec::None { "; it may fit with --compression zstd" } else { "" };
             format!("it has {}, but the topic takes {} ({SETTING}={limit}){advice}", text(size), text(limit))
         })
     }
+}
+
+/// Encodes `record` as a batch of its own.
+pub(super) fn single_batch(record: &NewRecord, codec: Codec) -> bytes::Bytes {
+    let mut batch = BatchBuilder::new(codec);
+    batch.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
+    batch.build().bytes().clone()
 }
 
 /// Fetches the topic's settings. The map is empty if they are unavailable.

@@ -1,5 +1,6 @@
 //! `highwater produce`: lines of standard input or a file become records.
 
+mod dry_run;
 mod dump;
 mod input;
 mod limit;
@@ -9,6 +10,7 @@ mod tally;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use dry_run::DryRun;
 use highwater_client::{Acks, ClientError, Producer, ProducerOptions};
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{bytes, count, note, progress};
@@ -104,7 +106,7 @@ pub struct ProduceArgs {
     /// Send batches of at most this size
     #[arg(long, value_name = "BYTES", default_value_t = 128 << 10, value_parser = clap::value_parser!(u32).range(1..1 << 30))]
     batch_bytes: u32,
-    /// Only check the syntax, schemas and sizes of the input, and send nothing
+    /// Only check that the topic would accept the input, and send nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -194,15 +196,19 @@ async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Re
     let resolver =
         args.from_json.then(|| args.schemas.registry.resolver(&args.connect, &cluster)).transpose()?;
     let loading = resolver.map(|resolver| Loading::new(args, partitions, &settings, resolver));
+    let dry_run =
+        if args.dry_run { Some(DryRun::new(&cluster, &args.topic, &settings).await?) } else { None };
     let producer = Producer::new(cluster.clone(), options(args, limit)).await;
-    let producer = producer.map_err(|error| CliError::call("no producer id", &error))?;
+    let producer = producer
+        .map_err(|error| CliError::call(format!("no producer id for writing to {}", args.topic), &error))?;
     let bar = progress(input.len, "{spinner} {msg}  {binary_bytes} in {elapsed}, {binary_bytes_per_sec}");
     let started = Instant::now();
     // Bounds the number of tracked in-flight records. The producer itself bounds their bytes.
     let (in_flight, deliveries) = mpsc::channel(10_000);
     let (tally, stopped) = Tally::new(args.unit());
     let tally = tokio::spawn(tally.run(deliveries));
-    let pipeline = Pipeline { loading, encoders, limit, producer: &producer, in_flight: &in_flight, stopped };
+    let pipeline =
+        Pipeline { dry_run, loading, encoders, limit, producer: &producer, in_flight: &in_flight, stopped };
     let sent = send_all(args, input, pipeline, &bar).await;
     drop(in_flight);
     producer.flush().await;
@@ -327,6 +333,7 @@ fn options(args: &ProduceArgs, limit: Limit) -> ProducerOptions {
 
 /// The stages between an input line and the topic.
 struct Pipeline<'a> {
+    dry_run: Option<DryRun>,
     loading: Option<Loading<'a>>,
     encoders: Encoders,
     limit: Limit,
@@ -420,12 +427,13 @@ impl Pipeline<'_> {
         partition: Option<PartitionIndex>,
         number: u64,
     ) -> Result<(), CliError> {
+        if let Some(dry_run) = &self.dry_run {
+            return dry_run
+                .check(&record, args.compression.codec())
+                .map_err(|error| input_error(args, number - 1, &error));
+        }
         let size_bytes = record.size_bytes();
         let outcome = match self.limit.refusal(&record, args.compression.codec()) {
-            Some(detail) if args.dry_run => {
-                return Err(input_error(args, number - 1, &CliError::new(detail)));
-            }
-            None if args.dry_run => return Ok(()),
             Some(detail) => Err(detail),
             None => match self.producer.send(&args.topic, partition, record).await {
                 Ok(sent) => Ok(sent),

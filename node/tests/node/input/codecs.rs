@@ -125,3 +125,12 @@ async fn a_schema_rule_stops_a_write() {
     assert_eq!(broker.run("consume t").ok(), "");
     broker.run_with("produce t --schema t-value --skip-rules", b"\"4111\"").ok();
 }
+
+#[test]
+fn a_dry_run_applies_the_rules_of_the_topic() {
+    let broker = start();
+    broker.run("topic create keyed __consumer_offsets --config cleanup.policy=compact").ok();
+    broker.run_with("produce keyed -K : --dry-run", b"k:v\nv").tells(1, &["line 2", "needs a key"]);
+    broker.run_with("produce __consumer_offsets -K : --dry-run", b"k:v").tells(1, &["internal topic"]);
+    assert_eq!(broker.run("consume keyed").ok(), "");
+}
