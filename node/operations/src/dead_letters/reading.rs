@@ -235,6 +235,14 @@ impl<'a> Reading<'a> {
                 ranges.insert(partition, start.max(first)..log.end.min(last.saturating_add(1)));
             }
         }
+        for (partition, offset) in &selection.places {
+            let log = bounds.get(&PartitionIndex(*partition));
+            if !log.is_some_and(|(start, _, end)| (start..end).contains(&offset)) {
+                return Err(CliError::new(format!(
+                    "there is no dead-letter record at {partition}:{offset}\n  `highwater dlq show` lists the positions"
+                )));
+            }
+        }
         Ok(Self { selection, scan: reader.scan(&ranges), bounds, others: 0 })
     }
 

@@ -92,6 +92,8 @@ async fn a_letter_goes_back_once_whoever_picked_it() {
     }
 
     let redrive = |more: &[&str]| highwater(&broker, &[&["dlq", "redrive", "dlq.billing"], more].concat()).1;
+    let missing = redrive(&["--at", "0:1", "--at", "0:99"]);
+    assert!(missing.contains("no dead-letter record at 0:99"), "{missing}");
     assert!(redrive(&["--at", "0:1"]).contains("1 record went back"));
     let again = redrive(&["--at", "0:1"]);
     assert!(again.contains("0 records went back\n1 dead-letter record was sent back before"), "{again}");
