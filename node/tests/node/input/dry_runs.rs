@@ -109,7 +109,13 @@ impl Fixture {
         let authorizer =
             "--set=authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let broker = Broker::with(
-            &["--listen", "127.0.0.1:0", authorizer, "--set=allow.everyone.if.no.acl.found=true"],
+            &[
+                "--listen",
+                "127.0.0.1:0",
+                "--schemas=127.0.0.1:0",
+                authorizer,
+                "--set=allow.everyone.if.no.acl.found=true",
+            ],
             &[],
         );
         broker.file("place.avsc", br#"{"type":"record","name":"Place","fields":[]}"#);

@@ -191,7 +191,7 @@ fn programs_still_get_the_bytes() {
         (&records[0]["value"], &records[0]["value_decoded"]),
         (&json!(fitting), &json!({ "item": "tea" }))
     );
-    assert_eq!(records[0]["value_schema"], json!({ "id": 1, "type": "AVRO" }));
+    assert_eq!(records[0]["value_schema"], json!({ "id": 1, "name": "Order", "type": "AVRO" }));
     assert!(records[2]["value_undecoded"].is_string() && records[2].get("value_decoded").is_none());
     assert_eq!(records[3], lines(broker.run("consume orders --json --raw").ok())[3]);
 }

@@ -281,7 +281,7 @@ fn a_user_changes_what_is_hers_and_is_told_what_she_lacks() {
     desk.is_refused(
         "reset-offsets",
         &json!({ "group": "ord", "to": "to-latest" }),
-        "moved, except in payroll-0",
+        "were not moved: this needs the read permission on topic payroll",
     );
 
     desk.run("acl allow -u ada -o describe --cluster", "").ok();
