@@ -45,7 +45,8 @@ pub async fn delete(
         timeout_ms: TIMEOUT_MS,
     };
     let response = cluster.send_to_controller(&request).await;
-    let response = response.map_err(|error| CliError::call("no topic was deleted", &error))?;
+    let response = response
+        .map_err(|error| CliError::call("the deletion has failed, or its outcome is unknown", &error))?;
     let mut outcome = Deleted { deleted: Vec::new(), missing: Vec::new() };
     let mut failures = Vec::new();
     for result in response.responses {
