@@ -30,11 +30,22 @@ struct CutRow {
     is_internal: bool,
     backup_end_offset: i64,
     end_offset: i64,
-    /// `later_record`, `end_of_store` or `discontinuity`.
+    /// `later_record`, `end_of_store`, `damaged_object` or `discontinuity`.
     reason: &'static str,
     uses_producer_clocks: bool,
     was_compacted: bool,
     omits_earlier_records: bool,
+}
+
+impl CutRow {
+    /// Names the clock on which the cut depends. A log that no record has stopped may depend on none.
+    fn clock(&self) -> &'static str {
+        match self.reason {
+            _ if self.uses_producer_clocks => "producers",
+            "later_record" => "brokers",
+            _ => "-",
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -64,6 +75,7 @@ impl Position {
                     CutReason::LaterRecord => "later_record",
                     CutReason::EndOfStore => "end_of_store",
                     CutReason::Discontinuity => "discontinuity",
+                    CutReason::DamagedObject => "damaged_object",
                 },
                 // Brokers stamp the records of internal topics.
                 uses_producer_clocks: cut.uses_producer_clocks && !end.is_internal,
@@ -94,7 +106,7 @@ impl Position {
                 cut.backup_end_offset.to_string(),
                 cut.end_offset.to_string(),
                 cut.reason.replace('_', " "),
-                if cut.uses_producer_clocks { "producers" } else { "brokers" }.to_owned(),
+                cut.clock().to_owned(),
             ]);
         }
         align_right(&mut cuts, &[1, 2]);

@@ -42,6 +42,20 @@ impl CommitId {
     }
 }
 
+/// The reason why a manifest adds no further records to a log.
+enum Stop {
+    Cut(CutReason),
+    Unreadable(ManifestEntry),
+}
+
+/// An unreadable entry whose next record no later manifest provides.
+struct Gap {
+    entry: ManifestEntry,
+    /// The first manifest that has the entry, and its position among those that were searched.
+    manifest: Manifest,
+    position: usize,
+}
+
 /// The log of a partition in a backup, and the later records that have been added to it.
 pub(super) struct LogExtension<'a> {
     reader: PartitionObjectReader<'a>,
@@ -53,6 +67,8 @@ pub(super) struct LogExtension<'a> {
     snapshot: ProducerSnapshot,
     cut: PartitionCut,
     has_replaced_chunks: bool,
+    /// The unreadable objects after which the log continues.
+    skipped: Vec<DamagedObject>,
     /// The transactions whose commit markers have been added.
     pub(super) commits: Vec<CommitId>,
     /// For each producer, the commit marker that is its first batch after the cut, or `None` for another batch.
@@ -86,6 +102,7 @@ impl<'a> LogExtension<'a> {
             snapshot: ProducerSnapshot::empty(saved.end),
             cut: PartitionCut { backup_end: saved.end, ..PartitionCut::default() },
             has_replaced_chunks: false,
+            skipped: Vec::new(),
             commits: Vec::new(),
             next_commits: SortedMap::new(),
         };
@@ -99,24 +116,71 @@ impl<'a> LogExtension<'a> {
             log.has_replaced_chunks = true;
         }
         log.replace_damaged_chunks(newest).await?;
-        for id in later {
-            let known_damage = log.reader.damage.len();
-            let end = log.snapshot.end;
-            let Some(manifest) = log.reader.unreferenced_manifest(id, end).await? else { continue };
-            log.cut.reason = log.append(&manifest).await?;
-            if log.snapshot.end > end || log.cut.reason == CutReason::LaterRecord {
-                // This manifest has the records that an earlier one could not provide.
-                log.reader.damage.drain(..known_damage);
-            }
-            if log.cut.reason != CutReason::EndOfStore {
+        let mut remaining = &later[..];
+        while let Some(gap) = log.append_all(remaining).await? {
+            if gap.entry.max_timestamp > point.at {
+                log.cut.reason = CutReason::DamagedObject;
                 break;
             }
+            remaining = &remaining[gap.position..];
+            log.skip(gap);
+        }
+        if log.cut.reason == CutReason::EndOfStore && !log.reader.damage.is_empty() {
+            log.cut.reason = CutReason::DamagedObject;
         }
         if is_rebuilt && !log.covers_backup() {
             // The plan reports the damage of the backup's own manifest.
             log.chunks.clear();
         }
         Ok(log)
+    }
+
+    /// Adds the records of `manifests` up to the cut, or up to the gap that it returns.
+    async fn append_all(&mut self, manifests: &[ObjectId]) -> Result<Option<Gap>, StoreError> {
+        let mut gap = None;
+        self.cut.reason = CutReason::EndOfStore;
+        for (position, &id) in manifests.iter().enumerate() {
+            let end = self.snapshot.end;
+            let Some(manifest) = self.reader.unreferenced_manifest(id, end).await? else { continue };
+            let earlier_damage = std::mem::take(&mut self.reader.damage);
+            let stop = self.append(&manifest).await?;
+            if self.snapshot.end > end || matches!(stop, Stop::Cut(CutReason::LaterRecord)) {
+                // This manifest has the records that an earlier one could not provide.
+                gap = None;
+            } else {
+                for found in std::mem::replace(&mut self.reader.damage, earlier_damage) {
+                    self.reader.record_damage(found.object, found.offsets, found.reason);
+                }
+            }
+            match stop {
+                Stop::Unreadable(entry) => gap = gap.or(Some(Gap { entry, manifest, position })),
+                Stop::Cut(CutReason::EndOfStore) => {}
+                Stop::Cut(reason) => {
+                    self.cut.reason = reason;
+                    break;
+                }
+            }
+        }
+        Ok(gap)
+    }
+
+    /// Moves the end of the log past a gap. The search that follows finds any other damage again.
+    fn skip(&mut self, Gap { entry, manifest, .. }: Gap) {
+        let name = entry.name(self.reader.partition);
+        self.skipped.extend(self.reader.damage.drain(..).filter(|found| found.object == name));
+        self.chunks
+            .push(ChunkExcerpt { offsets: self.snapshot.end..entry.end, ..ChunkExcerpt::entire(entry) });
+        self.advance_without_records(&manifest, entry.end);
+        if manifest.producer_snapshot.end == entry.end {
+            // The gap may have ended transactions.
+            self.snapshot.producers = manifest.producer_snapshot.producers;
+        }
+    }
+
+    fn advance_without_records(&mut self, manifest: &Manifest, end: Offset) {
+        let epoch = manifest.producer_snapshot.epochs.epoch_of(end.plus(-1));
+        let _ = epoch.map(|epoch| self.snapshot.epochs.assign(epoch, self.snapshot.end));
+        self.snapshot.end = end;
     }
 
     fn covers_backup(&self) -> bool {
@@ -194,7 +258,7 @@ impl<'a> LogExtension<'a> {
     }
 
     /// Adds the records of `manifest` that follow the log, and returns why it has stopped.
-    async fn append(&mut self, manifest: &Manifest) -> Result<CutReason, StoreError> {
+    async fn append(&mut self, manifest: &Manifest) -> Result<Stop, StoreError> {
         let start = manifest.entries[0].start;
         let epochs = &manifest.producer_snapshot.epochs;
         if self.chunks.is_empty() {
@@ -202,20 +266,18 @@ impl<'a> LogExtension<'a> {
         } else if start > self.snapshot.end
             || epochs.epoch_of(self.snapshot.end.plus(-1)) > Some(self.snapshot.last_epoch())
         {
-            return Ok(CutReason::Discontinuity);
+            return Ok(Stop::Cut(CutReason::Discontinuity));
         }
         for entry in self.reader.flatten(&manifest.entries, self.snapshot.end).await? {
             let from = self.snapshot.end;
             let batches = if entry.is_chunk() { self.reader.verified_batches(&entry).await? } else { None };
-            let Some(batches) = batches else { break };
+            let Some(batches) = batches else { return Ok(Stop::Unreadable(entry)) };
             let cut = find_cut(&batches, from.max(self.saved.end), self.point.at);
             let until = cut.map_or(entry.end, |(offset, _)| offset);
             self.observe(&slice_batches(&batches, &(from..until)));
             if batches.is_empty() {
                 // The cluster had already lost these records. The restore reports the placeholder.
-                let _ =
-                    epochs.epoch_of(entry.end.plus(-1)).map(|epoch| self.snapshot.epochs.assign(epoch, from));
-                self.snapshot.end = entry.end;
+                self.advance_without_records(manifest, entry.end);
             }
             if from < self.snapshot.end {
                 self.chunks
@@ -224,10 +286,10 @@ impl<'a> LogExtension<'a> {
             if let Some((_, header)) = cut {
                 self.note_batch(&header);
                 self.inspect_omitted(&batches, until);
-                return Ok(CutReason::LaterRecord);
+                return Ok(Stop::Cut(CutReason::LaterRecord));
             }
         }
-        Ok(CutReason::EndOfStore)
+        Ok(Stop::Cut(CutReason::EndOfStore))
     }
 
     fn observe(&mut self, batches: &Bytes) {
@@ -295,7 +357,7 @@ impl<'a> LogExtension<'a> {
         commits: &SortedSet<CommitId>,
         options: RestoreOptions,
     ) -> Result<ExtendedLog, StoreError> {
-        if self.cut.reason == CutReason::LaterRecord {
+        if matches!(self.cut.reason, CutReason::LaterRecord | CutReason::DamagedObject) {
             self.abort_incomplete_transactions(commits);
         }
         let has_changed = !self.chunks.is_empty()
@@ -309,7 +371,7 @@ impl<'a> LogExtension<'a> {
             pointer,
             objects,
             cut: self.cut,
-            damage: self.reader.damage,
+            damage: [self.skipped, self.reader.damage].concat(),
         })
     }
 
@@ -327,11 +389,12 @@ impl<'a> LogExtension<'a> {
         };
         let mut entries = Vec::new();
         for excerpt in std::mem::take(&mut self.chunks) {
-            if excerpt == ChunkExcerpt::entire(excerpt.source) {
+            if excerpt.source.is_chunk() && excerpt == ChunkExcerpt::entire(excerpt.source) {
                 entries.push(excerpt.source);
                 continue;
             }
-            let built = self.reader.excerpt(&excerpt).await?;
+            let is_skipped = self.skipped.iter().any(|found| found.object == excerpt.source.name(partition));
+            let built = if is_skipped { None } else { self.reader.excerpt(&excerpt).await? };
             let chunk =
                 built.unwrap_or(crate::chunk::Chunk::lost(excerpt.offsets.start, excerpt.offsets.end));
             let is_lost = chunk.footer.is_lost();

@@ -44,11 +44,13 @@ pub struct PointInTime {
 pub enum CutReason {
     /// The next record is stamped after the point in time.
     LaterRecord,
-    /// The store has no further readable record.
+    /// The store has no further record.
     #[default]
     EndOfStore,
     /// The next upload does not continue the log, because records were deleted before it or the log was truncated.
     Discontinuity,
+    /// The next object is unreadable, and may have the first record that is stamped after the point in time.
+    DamagedObject,
 }
 
 /// Describes how a restore to a point in time has determined a partition's end.
