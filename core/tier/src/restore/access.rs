@@ -1,16 +1,26 @@
 //! Compares the ACLs of a restored backup with those of its neighbours. No object records when or why an ACL changed
-//! between two backups, so a restore denies when in doubt, and reports the difference.
+//! between two backups, so a restore reports the difference. The operator decides on the removed denials of a deleted
+//! topic, if they affect anybody.
 
 use crate::backup::BackupName;
 use crate::history::{History, load_backup};
 use crate::store::{Store, StoreError};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::metadata::restoration::OriginalTopic;
-use highwater_core::security::{Acl, Permission, Resource};
+use highwater_core::metadata::restoration::{DefaultAccess, OriginalTopic};
+use highwater_core::security::{Acl, Operation, Permission, Resource};
 use highwater_core::sorted::SortedSet;
 
 /// The number of preceding backups that [`find_earlier_denials`] reads before it starts to skip some.
 const CONSECUTIVE_BACKUPS: usize = 8;
+
+/// The operator's decision on the denials that a deleted topic once had, and that were removed since.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemovedDenials {
+    /// They were removed as part of the topic's teardown.
+    Restore,
+    /// They were lifted on purpose.
+    Omit,
+}
 
 /// The ACLs in which neighbouring backups differ from the restored one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,8 +29,10 @@ pub struct AclChanges {
     pub later_denials: Vec<Acl>,
     /// The grants that the next backup no longer has.
     pub revoked_grants: Vec<Acl>,
-    /// The denials that only a topic's earlier backups have. The restore includes them if the topic was deleted.
+    /// The denials that only a topic's earlier backups have. See [`RemovedDenials`].
     pub earlier_denials: Vec<Acl>,
+    /// All ACLs of a deleted topic in its last backup.
+    pub(super) at_deletion: Vec<Acl>,
 }
 
 impl AclChanges {
@@ -38,7 +50,7 @@ impl AclChanges {
         Self {
             later_denials: only_in(next, saved, Permission::Deny),
             revoked_grants: only_in(saved, next, Permission::Allow),
-            earlier_denials: Vec::new(),
+            ..Self::default()
         }
     }
 }
@@ -69,4 +81,54 @@ pub(super) async fn find_earlier_denials(
         );
     }
     Ok(denials.into_iter().collect())
+}
+
+/// Returns the ACLs of the deleted `topic` in the last backup that has it, which is `backup` or a later one.
+pub(super) async fn find_acls_at_deletion(
+    store: &dyn Store,
+    history: &History,
+    backup: BackupName,
+    topic: &OriginalTopic,
+) -> Result<Vec<Acl>, StoreError> {
+    let mut later = history.branch_of(backup).map(|branch| branch.backups.clone()).unwrap_or_default();
+    later.retain(|name| *name > backup);
+    let mut acls = topic.acls.clone();
+    while !later.is_empty() {
+        let middle = later.len() / 2;
+        let Ok(saved) = load_backup(store, later.remove(middle)).await? else { continue };
+        if saved.image.topic_by_id(topic.id).is_some() {
+            acls = saved.image.security().acls.for_resource(Resource::topic(&topic.name)).cloned().collect();
+            later.drain(..middle);
+        } else {
+            later.truncate(middle);
+        }
+    }
+    Ok(acls)
+}
+
+/// Returns the denials of `saved` that the `current` ACLs of the same topic lack.
+pub(super) fn removed_denials(saved: &[Acl], current: &[Acl]) -> Vec<Acl> {
+    let is_in_force = |denial: &Acl| {
+        current
+            .iter()
+            .any(|rule| Acl { pattern: denial.pattern, name: denial.name.clone(), ..rule.clone() } == *denial)
+    };
+    saved.iter().filter(|acl| acl.permission == Permission::Deny && !is_in_force(acl)).cloned().collect()
+}
+
+/// Whether adding `denial` to the `current` ACLs of a topic may lock somebody out. Assumes that all hosts overlap.
+pub(super) fn may_change_access(denial: &Acl, current: &[Acl], default_access: DefaultAccess) -> bool {
+    use Operation::{All, Describe, DescribeConfigs};
+    if current.is_empty() {
+        return default_access != DefaultAccess::Denied;
+    }
+    current.iter().filter(|acl| acl.permission == Permission::Allow).any(|grant| {
+        let shares_user = grant.principal == denial.principal
+            || grant.principal == "User:*"
+            || denial.principal == "User:*";
+        // Grants of other operations imply the two that describe.
+        let shares_operation = [All, denial.operation].contains(&grant.operation)
+            || matches!(denial.operation, All | Describe | DescribeConfigs);
+        shares_user && shares_operation
+    })
 }

@@ -36,7 +36,7 @@ mod schemas;
 mod tests;
 mod torn;
 
-pub use access::AclChanges;
+pub use access::{AclChanges, RemovedDenials};
 pub use copy::CopyParams;
 pub use highwater_core::coordinator::group::LoweredOffset;
 pub use later_uploads::LaterUpload;
@@ -230,6 +230,8 @@ pub struct RestorePlan {
     pub deleted_subjects: Vec<String>,
     /// The subjects of the schemas that a restored topic has in the registry.
     pub subjects: Vec<String>,
+    /// For each of a restored topic's own subjects, the latest live version in the backup, if it has one.
+    pub latest_versions: SortedMap<String, Option<i32>>,
     /// The ids of permanently deleted schemas that a restored topic's records use, and that the backup no longer has.
     pub missing_schemas: Vec<i32>,
     /// Whether no new range of schema ids is left, so that the restored registry may assign lost ids again.

@@ -80,7 +80,7 @@ pub(super) fn find_used_schemas(catalog: &Catalog, batches: &Bytes) -> SortedSet
     references.iter().filter_map(resolve).filter(|id| catalog.is_assigned(id)).collect()
 }
 
-fn is_own_subject(subject: &Subject, topic: &str) -> bool {
+pub(super) fn is_own_subject(subject: &Subject, topic: &str) -> bool {
     [true, false].into_iter().any(|is_key| frame::is_subject_of(&subject.name, topic, is_key))
 }
 

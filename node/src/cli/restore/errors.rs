@@ -12,6 +12,8 @@ use highwater_tier::restore::command::{
 use std::fmt::Display;
 
 const USE_NEW_NAME: &str = "--as NEW brings the topic back under another name";
+const STOP_CLIENTS: &str = "if you have just deleted it, a client has created it again: stop its producers and \
+    consumers or turn off auto.create.topics.enable, save any new records, and delete it again";
 pub(super) const REPLACE_TOPIC: &str = "restore under another name with --as NEW, and delete the earlier copy only \
     after that has succeeded";
 const REPAIR_OBJECTS: &str = "if the cluster's disks still have the records, `highwater backup now TOPIC --anew` uploads \
@@ -42,6 +44,12 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             "the active controller's release cannot give the topic the ACLs of its original\n  \
              upgrade the nodes, or create the ACLs for the new name and add --allow-weaker-settings",
         ),
+        UndecidedDenials(denials) => refusal(format!(
+            "the topic once had these denials, which were removed and would change who has access:{}\n  \
+             if they were removed only to tear the topic down, add --restore-removed-denials\n  \
+             if they were lifted on purpose, add --skip-removed-denials",
+            indented(denials.iter())
+        )),
         DamagedObjects(damage) => refusal(format!(
             "{} damaged or missing:{}\n  \
              put them back, try another backup with --at, or go on without their records with --skip-damaged\n  \
@@ -116,7 +124,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             "this cluster does not hold the lease on its store\n  {}",
             fault.as_deref().unwrap_or("`highwater backup reclaim` shows who does")
         )),
-        NameTaken { name } => refusal(format!("the cluster has a topic {name}\n  {USE_NEW_NAME}")),
+        NameTaken { name } => refusal(format!("the cluster has a topic {name}\n  {USE_NEW_NAME}\n  {STOP_CLIENTS}")),
         BackupExpired(error) => describe(*error).context(
             "nothing is restored: highwater.tiering.delete.delay.ms may just have run out for this topic",
         ),

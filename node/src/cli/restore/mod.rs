@@ -26,6 +26,7 @@ use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::random::random;
 use highwater_tier::history::RequestedTime;
+use highwater_tier::restore::RemovedDenials;
 use highwater_tier::restore::command::{
     CommittedRestore, RestoreCommand, RestoreOutcome, RestoreParams, RestoreStore,
 };
@@ -77,6 +78,12 @@ pub(super) struct RestoreArgs {
     /// Restore that topic without its schemas
     #[arg(long, requires = "topic")]
     skip_schemas: bool,
+    /// Restore the denials that the deleted topic once had and that were removed since
+    #[arg(long, requires = "topic")]
+    restore_removed_denials: bool,
+    /// Restore the deleted topic without those denials
+    #[arg(long, requires = "topic", conflicts_with = "restore_removed_denials")]
+    skip_removed_denials: bool,
     /// Give that topic another name; it may then be one that still exists
     #[arg(long = "as", value_name = "NEW", requires = "topic")]
     new_name: Option<String>,
@@ -109,6 +116,11 @@ pub(super) struct RestoreArgs {
 }
 
 impl RestoreArgs {
+    fn removed_denials(&self) -> Option<RemovedDenials> {
+        let restore = self.restore_removed_denials.then_some(RemovedDenials::Restore);
+        restore.or(self.skip_removed_denials.then_some(RemovedDenials::Omit))
+    }
+
     fn params(&self) -> RestoreParams {
         RestoreParams {
             at: self.at.as_ref().map(|time| time.at),
@@ -116,6 +128,7 @@ impl RestoreArgs {
             branch: self.branch,
             topic_id: self.topic_id,
             skip_schemas: self.skip_schemas,
+            removed_denials: self.removed_denials(),
             topic: self.topic.clone(),
             new_name: self.new_name.clone(),
             is_read_only: self.read_only,
@@ -201,6 +214,7 @@ async fn finish(
                 Some(url) => Some(note_on_copy(source, &url)),
                 None => position::note_on_branches(&selection, &plan),
             });
+            notes.extend(omissions::notes_on_latest_versions(client, &plan).await);
             if let Some(name) = args.new_name.as_ref().or(args.topic.as_ref()) {
                 notes.push(format!(
                     "The offsets of groups do not come back with a topic. Consumers of {name} start where their \
@@ -222,6 +236,9 @@ async fn finish(
             );
             if topic.is_some() {
                 text.push_str(&format!(" For a newer state, {}.", errors::REPLACE_TOPIC));
+            }
+            if args.removed_denials().is_some() {
+                text.push_str(" This run has changed no denials; `highwater acl list` shows them.");
             }
             print_done_before(output, source, &text)?;
             leaders::wait_for_topics(client, topic.map(String::as_str)).await

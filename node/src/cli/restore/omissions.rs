@@ -3,6 +3,8 @@
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::security::Acl;
 use highwater_input::datetime;
+use highwater_operations::client::Client;
+use highwater_registry_client::{Deleted, Registry};
 use highwater_tier::restore::command::{Selection, TopicPresence};
 use highwater_tier::restore::{AclChanges, RestorePlan};
 use serde::Serialize;
@@ -78,9 +80,44 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
     notes
 }
 
+/// Names the restored topic's subjects whose latest version differs from the backup's. A restore neither deletes nor
+/// undeletes their versions, because it cannot tell the leftovers of an earlier attempt from versions in use.
+pub(super) async fn notes_on_latest_versions(client: &Client, plan: &RestorePlan) -> Vec<String> {
+    let registry = Registry::of_cluster(client.clone());
+    let mut notes = Vec::new();
+    for (subject, &saved) in plan.latest_versions.iter() {
+        match registry.versions(subject, Deleted::Hidden).await {
+            Ok(live) => notes.extend(note_on_versions(subject, saved, &live)),
+            Err(error) => {
+                notes.push(format!("Warning: the versions of {subject} could not be checked: {error}"));
+            }
+        }
+    }
+    notes
+}
+
+fn note_on_versions(subject: &str, saved: Option<i32>, live: &[i32]) -> Option<String> {
+    let newer = live.iter().filter(|number| Some(**number) > saved);
+    let commands =
+        Vec::from_iter(newer.map(|number| format!("`highwater schema delete {subject} {number}`")));
+    if commands.is_empty() {
+        let deleted = saved.filter(|number| !live.contains(number))?;
+        return Some(format!(
+            "Warning: version {deleted} of {subject} is the latest in the backup, but stays deleted. If producers need \
+             it, run `highwater schema register {subject} FILE`."
+        ));
+    }
+    Some(format!(
+        "Warning: {subject} keeps newer versions than the restored ones, and producers may use the latest. If they are \
+         unwanted, or left from an earlier attempt, run {}.",
+        commands.join(", ")
+    ))
+}
+
 fn notes_on_acls(changes: &AclChanges, presence: TopicPresence) -> Vec<String> {
     let earlier = if presence == TopicPresence::Deleted {
-        "These denials were removed before the topic was deleted, and are restored; `highwater acl remove` lifts them"
+        "These denials were removed before the topic was deleted, and return unless you give --skip-removed-denials; \
+         `highwater acl remove` lifts them"
     } else {
         "Warning: only earlier backups of the topic have these denials. They are restored only if the topic is known to \
          be deleted; `highwater acl deny` adds them"

@@ -7,8 +7,10 @@ use crate::cli::backup;
 use bytes::Bytes;
 use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
-use highwater_operations::CliError;
+use highwater_core::security::{Acl, AclFilter, ResourceType};
 use highwater_operations::client::Client;
+use highwater_operations::{CliError, access};
+use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
 use highwater_registry_client::Registry;
 use highwater_registry_client::import::{self, Import};
@@ -62,6 +64,16 @@ impl RestoreTarget for ConnectedCluster<'_> {
 
     async fn back_up(&self, topic: &str) -> bool {
         backup::try_back_up(self.client, topic).await
+    }
+
+    async fn topic_acls(&self, name: &str) -> Result<Option<Vec<Acl>>, CommandError> {
+        let probe = self.client.send_to_controller(&AclFilter::describe_all()).await;
+        if probe.is_ok_and(|response| response.error_code == ErrorCode::SecurityDisabled) {
+            return Ok(None);
+        }
+        let mut acls = access::rules(self.client).await.map_err(CommandError)?;
+        acls.retain(|acl| acl.resource_type == ResourceType::Topic && acl.covers_name(name));
+        Ok(Some(acls))
     }
 
     async fn has_schemas(&self, versions: &[ExportedVersion]) -> bool {

@@ -189,3 +189,80 @@ fn dry_runs_predict_refusals_and_change_nothing() {
     assert_eq!(site.done(&at, "backup reclaim --dry-run"), site.done(&at, "backup reclaim"));
     assert_eq!(site.run(&at, "backup reclaim --dry-run --execute").0, 2);
 }
+
+fn at_now() -> String {
+    format!("--at @{}", jiff::Timestamp::now().as_millisecond())
+}
+
+#[test]
+fn the_operator_decides_on_removed_denials_that_change_access() {
+    let site = Site::new();
+    let broker = site.idle_broker("data");
+    let at = address(&broker);
+    site.run_all(&at, &["acl allow -u app -o write -t orders", "acl deny -u app -o write -t orders"]);
+    site.run_all(&at, SAVE_TEN_ORDERS);
+    site.run_all(&at, &["acl remove -t orders --permission deny", "backup now", "topic delete orders"]);
+    site.refused(&at, "restore URL --topic orders", "--skip-removed-denials");
+    let has_denial = || site.done(&at, "acl list").to_lowercase().contains("deny");
+    site.done(&at, "restore URL --topic orders --as open --skip-removed-denials");
+    assert!(!has_denial());
+    site.done(&at, "restore URL --topic orders --restore-removed-denials");
+    assert!(has_denial());
+}
+
+#[test]
+fn grants_count_as_the_originals_until_its_deletion() {
+    let site = Site::new();
+    let broker = site.idle_broker("data");
+    let at = address(&broker);
+    site.run_all(&at, SAVE_TEN_ORDERS);
+    let restore = format!("restore URL --topic orders {}", at_now());
+    site.refused(&at, &restore, "auto.create.topics.enable");
+    site.run_all(&at, &["backup now", "acl allow -u bob -o read -t orders", "topic delete orders"]);
+    site.run_all(&at, &["acl allow -u eve -o read -t orders", "backup now"]);
+    site.refused(&at, &restore, "User:eve");
+    site.done(&at, "acl remove -u eve -t orders");
+    let report = site.done(&at, &restore);
+    let cut = report.lines().find(|line| line.contains("end of store")).unwrap();
+    assert!(!cut.contains("brokers"), "{report}");
+}
+
+#[test]
+fn a_second_attempt_names_the_schema_versions_that_the_first_has_left() {
+    let site = Site::new();
+    let broker = site.idle_broker("data");
+    let at = address(&broker);
+    site.run_all(&at, SAVE_TEN_ORDERS);
+    let earlier = format!("restore URL --topic orders --as copy {}", at_now());
+    site.done(&at, "schema register orders-value order.avsc");
+    assert!(!site.done(&at, "restore URL --topic orders --as copy").contains("newer versions"));
+    site.done(&at, "topic delete copy");
+    assert_line(&site.done(&at, &earlier), &["newer versions", "schema delete copy-value 1"]);
+}
+
+#[test]
+fn a_restore_to_a_time_continues_after_a_damaged_upload() {
+    let site = Site::new();
+    let old = site.idle_broker("old");
+    let at = address(&old);
+    site.run_all(&at, SAVE_TEN_ORDERS);
+    let backups = site.objects_named("/metadata/");
+    let intact = site.objects_named(".piece");
+    let before = at_now();
+    site.run_all(&at, &[PRODUCE, "backup now"]);
+    let damaged = site.objects_named(".piece").into_iter().find(|path| !intact.contains(path)).unwrap();
+    site.run_all(&at, &[PRODUCE, "backup now"]);
+    old.kill();
+    std::fs::write(damaged, "damaged").unwrap();
+    for later in site.objects_named("/metadata/").iter().filter(|path| !backups.contains(path)) {
+        std::fs::remove_file(later).unwrap();
+    }
+    let report = site.done("", &format!("restore URL --dry-run --skip-damaged {before}"));
+    assert_line(&report, &["orders-0", "damaged object"]);
+
+    let new = site.idle_broker("new");
+    let restore = format!("restore URL --force --download {}", at_now());
+    site.refused(&address(&new), &restore, "offsets 10 to 19");
+    site.done(&address(&new), &format!("{restore} --skip-damaged"));
+    assert_eq!(site.done(&address(&new), "consume orders"), numbers(0..10).repeat(2));
+}

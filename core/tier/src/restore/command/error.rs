@@ -6,6 +6,7 @@ use crate::history::{BackupSummary, Branch};
 use crate::restore::DamagedObject;
 use crate::store::StoreError;
 use highwater_core::ids::{BrokerId, TopicId};
+use highwater_core::security::Acl;
 use highwater_core::time::Timestamp;
 
 /// The reason why a [`RestoreCommand`](super::RestoreCommand) has restored nothing.
@@ -27,6 +28,8 @@ pub enum RestoreError {
     SchemaConflicts(Vec<String>),
     /// The original is protected by ACLs, and the controller's release cannot give them to a restored topic.
     ProtectionUnchecked,
+    /// These denials of a deleted topic were removed, and restoring them would change who has access.
+    UndecidedDenials(Vec<Acl>),
     /// The backup references these damaged or missing objects.
     DamagedObjects(Vec<DamagedObject>),
     /// Partitions that the brokers would download lack these records.

@@ -6,6 +6,7 @@ use crate::control::BackupOverview;
 use crate::restore::RestorePlan;
 use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
+use highwater_core::security::Acl;
 use highwater_core::time::{Instant, Now};
 use std::time::Duration;
 
@@ -77,6 +78,11 @@ pub trait RestoreTarget {
 
     /// Has the cluster upload the committed records of `topic` and write a backup. Returns whether it has saved all.
     fn back_up(&self, topic: &str) -> impl Future<Output = bool>;
+
+    /// Queries the ACLs that apply to the topic name. Returns `None` for a cluster that does not provide its ACLs.
+    fn topic_acls(&self, _name: &str) -> impl Future<Output = Result<Option<Vec<Acl>>, Self::Error>> {
+        async { Ok(None) }
+    }
 
     /// Returns whether the cluster's registry is known to have each of these schemas under the same id.
     fn has_schemas(&self, versions: &[ExportedVersion]) -> impl Future<Output = bool>;

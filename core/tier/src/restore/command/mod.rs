@@ -20,7 +20,7 @@ pub use error::{BackupSearch, Candidate, ReceiptDifference, RestoreError, TopicP
 pub use host::{ImportMode, RestoreActivity, RestoreHost, RestoreTarget};
 pub use select::Selection;
 
-use super::{RestoreOptions, RestorePlan, RestoreProgress};
+use super::{RemovedDenials, RestoreOptions, RestorePlan, RestoreProgress};
 use crate::history::SelectedBackup;
 use crate::store::Store;
 use highwater_core::config::{ConfigLayers, ConfigMap, validate_topic};
@@ -46,6 +46,8 @@ pub struct RestoreParams {
     pub topic_id: Option<TopicId>,
     /// Whether to restore `topic` without its schemas.
     pub skip_schemas: bool,
+    /// Required if `topic` is deleted, and its removed denials would change who has access.
+    pub removed_denials: Option<RemovedDenials>,
     /// The topic to restore into a running cluster. `None` restores the entire cluster.
     pub topic: Option<String>,
     /// The name under which `topic` is restored, if not its own.

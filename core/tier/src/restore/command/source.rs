@@ -5,7 +5,7 @@ use super::{
 };
 use crate::backup::{self, BackupName, MetadataBackup};
 use crate::ownership::{self, IdentifiedOwner, OwnershipMarker};
-use crate::restore::access::find_earlier_denials;
+use crate::restore::access::{find_acls_at_deletion, find_earlier_denials};
 use crate::restore::later_uploads::find_later_uploads;
 use crate::restore::schemas::BackupSchemas;
 use crate::restore::{
@@ -113,7 +113,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             plan.later_uploads =
                 self.read_source(find_later_uploads(store, backup, &generations, &plan.partitions)).await?;
         }
-        self.add_earlier_denials(selection, &mut plan).await?;
+        self.add_acls_of_other_backups(selection, &mut plan).await?;
         let mut registry = BackupSchemas::default();
         if matches!(scope, RestoreScope::Cluster) {
             // The receipt of an interrupted run has not used its range. Another store's generations are unrelated.
@@ -138,8 +138,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         Ok((plan, registry))
     }
 
-    /// Finds the denials that a topic lost before the selected backup, and restores them if the topic was deleted too.
-    async fn add_earlier_denials(
+    /// Finds the denials that a topic lost before the selected backup. If the topic was deleted, they count as
+    /// the original's, and so do its ACLs at the deletion.
+    async fn add_acls_of_other_backups(
         &self,
         selection: &Selection,
         plan: &mut RestorePlan,
@@ -151,15 +152,21 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         {
             return Ok(());
         }
-        let search = find_earlier_denials(
-            &*self.source.store,
-            &selection.history,
-            selection.selected.backup.name,
-            original,
-        );
-        let denials = self.read_source(search).await?;
+        let store = &*self.source.store;
+        let backup = selection.selected.backup.name;
+        let denials =
+            self.read_source(find_earlier_denials(store, &selection.history, backup, original)).await?;
         if selection.presence == TopicPresence::Deleted {
+            let last =
+                self.read_source(find_acls_at_deletion(store, &selection.history, backup, original)).await?;
+            // Only the original's own cluster can check that those grants still apply.
+            if !self.params.is_read_only {
+                original.acls.extend_from_slice(&last);
+            }
             original.acls.extend_from_slice(&denials);
+            original.acls.sort();
+            original.acls.dedup();
+            plan.acl_changes.at_deletion = last;
         }
         plan.acl_changes.earlier_denials = denials;
         Ok(())

@@ -7,16 +7,19 @@
 use super::target::IdentifiedCluster;
 use super::{
     ImportMode, POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome,
-    RestoreStore, RestoreTarget, Selection, Verification,
+    RestoreStore, RestoreTarget, Selection, TopicPresence, Verification,
 };
 use crate::backup::BackupName;
 use crate::garbage::RestoreHold;
 use crate::history::RestoreReceipt;
-use crate::restore::schemas::BackupSchemas;
-use crate::restore::{AclChanges, RestoreOptions, RestorePlan};
+use crate::restore::access::{may_change_access, removed_denials};
+use crate::restore::schemas::{BackupSchemas, is_own_subject};
+use crate::restore::{AclChanges, RemovedDenials, RestoreOptions, RestorePlan};
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::{DefaultAccess, RestoreTargetSummary};
+use highwater_core::security::Permission;
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Instant;
 use std::future::poll_fn;
@@ -62,6 +65,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let (selection, mut plan, schemas) = self.plan_topic(target, &summary, name, options).await?;
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
+        if selection.presence == TopicPresence::Deleted {
+            self.decide_removed_denials(target, &mut plan).await?;
+        }
         plan.rename_topic_id(self.copy_id);
         target.validate(&plan.restoration).await?;
         // Copying may take long, so the schemas that are known without it are checked first.
@@ -117,7 +123,47 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             // The controller omits and reports the grants that the cluster no longer has.
             plan.acl_changes.revoked_grants.clear();
         }
+        if !self.params.skip_schemas && summary.topics.iter().any(|topic| topic.id == SCHEMAS_TOPIC_ID) {
+            // An earlier attempt may have left subjects that this backup lacks.
+            let new_name = self.restored_name(name);
+            plan.latest_versions.extend(["key", "value"].map(|part| (format!("{new_name}-{part}"), None)));
+        }
         Ok((selection, plan, schemas))
+    }
+
+    /// Applies the operator's decision to the removed denials of a deleted topic. Without a decision, fails if they
+    /// change who has access, because a teardown looks the same as a denial that was lifted on purpose.
+    async fn decide_removed_denials<T: RestoreTarget>(
+        &self,
+        target: &T,
+        plan: &mut RestorePlan,
+    ) -> Result<(), T::Error> {
+        let protection = &mut plan.restoration.protection;
+        let Some(original) = &mut protection.topic else { return Ok(()) };
+        if self.params.removed_denials == Some(RemovedDenials::Restore)
+            || original.acls.iter().all(|acl| acl.permission == Permission::Allow)
+        {
+            return Ok(());
+        }
+        let Some(mut current) = target.topic_acls(self.restored_name(&original.name)).await? else {
+            return Ok(());
+        };
+        if original.is_foreign {
+            current.extend_from_slice(&plan.acl_changes.at_deletion);
+            current.extend(original.acls.iter().filter(|acl| acl.permission == Permission::Allow).cloned());
+        } else if self.params.new_name.is_some() {
+            current.extend(target.topic_acls(&original.name).await?.unwrap_or_default());
+        }
+        let mut removed = removed_denials(&original.acls, &current);
+        if self.params.removed_denials == Some(RemovedDenials::Omit) {
+            let AclChanges { earlier_denials, later_denials, .. } = &mut plan.acl_changes;
+            for acls in [&mut original.acls, earlier_denials, later_denials] {
+                acls.retain(|acl| !removed.contains(acl));
+            }
+            return Ok(());
+        }
+        removed.retain(|denial| may_change_access(denial, &current, protection.default_access));
+        if removed.is_empty() { Ok(()) } else { Err(RestoreError::UndecidedDenials(removed).into()) }
     }
 
     /// Copies the topic's objects, and imports the schemas that it needs. Inspects the records only if the cluster's
@@ -142,6 +188,12 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             versions.iter().filter(|version| !version.is_deleted).map(|version| version.subject.to_string()),
         );
         plan.subjects.dedup();
+        for version in
+            versions.iter().filter(|version| is_own_subject(&version.subject, self.restored_name(name)))
+        {
+            let latest = plan.latest_versions.entry(version.subject.to_string()).or_default();
+            *latest = (*latest).max((!version.is_deleted).then_some(version.number));
+        }
         if !used.is_empty() {
             import_schemas(target, &versions, ImportMode::Preview).await?;
         }
