@@ -2,7 +2,7 @@
 //! writable.
 
 use crate::finding::{FindingVerdict, MirrorFinding};
-use crate::selection::{MirrorSelection, TopicDecision};
+use crate::selection::MirrorSelection;
 use crate::status::{CopyState, MirrorStop, PartitionReport, PartitionReports};
 use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
@@ -96,12 +96,12 @@ pub(crate) fn is_earlier_stage(image: &MetadataImage, mirror: &str, id: TopicId)
         .is_some_and(|(origin, mirror)| origin.cluster_id == mirror.cluster_id && !origin.ends.is_empty())
 }
 
-/// Returns the names of the topics that a mirror selects, but that a deleted mirror of its source has promoted.
+/// Returns the names of the [`earlier_stage_topics`] that `--exclude-topics` does not match.
 pub fn earlier_promotions(image: &MetadataImage, mirror: &str, selection: &MirrorSelection) -> Vec<String> {
     earlier_stage_topics(image, mirror)
         .into_iter()
         .filter_map(|id| Some(image.topic_by_id(id)?.name.to_string()))
-        .filter(|name| selection.decide_topic(name, false) == TopicDecision::Copied)
+        .filter(|name| !selection.is_topic_excluded(name))
         .collect()
 }
 
@@ -121,8 +121,9 @@ pub fn late_write_finding(
     })?;
     let text = format!(
         "the source has received records since an earlier mirror promoted it, for example in partition {partition} \
-         from offset {end} on. If nobody needs what was written here, `highwater topic delete {topic}` has it copied \
-         again. Otherwise save the source's records, and run `highwater mirror create {mirror} --exclude-topics {topic}`."
+         from offset {end} on. If nobody needs what was written here, `highwater topic delete {topic}` lets a mirror \
+         copy it again. Otherwise save the source's records, and run \
+         `highwater mirror create {mirror} --exclude-topics {topic}`."
     );
     Some(MirrorFinding::for_topic(FindingVerdict::Differs, topic, text))
 }
