@@ -8,7 +8,7 @@
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
 use crate::promotion::is_earlier_stage;
-use crate::rollback::{conflict_from_history, returned_groups};
+use crate::rollback::{conflict_from_history, is_idle_since_stage, is_restored, returned_groups};
 use crate::status::{CopyState, MirrorStop, PartitionReports};
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic, REMOVED_OFFSET};
 use highwater_core::guard;
@@ -319,8 +319,9 @@ impl<'a> TargetOffsets<'a> {
         let mut offsets = Vec::new();
         for pair in self.topic_offsets(group).iter().filter(|pair| pair.target.is_active_locally) {
             let has_conflict = conflicts.contains_key(&(id.clone(), pair.topic_name.to_owned()));
-            let has_moved_permanently =
-                pair.is_writable() && !group.has_members && pair.first_lagging_partition().is_none();
+            let has_all_commits = pair.first_lagging_partition().is_none()
+                || is_idle_since_stage(self.image, group, pair.topic_id);
+            let has_moved_permanently = pair.is_writable() && !group.has_members && has_all_commits;
             if has_conflict || (!pair.source.is_empty() && !has_moved_permanently) {
                 offsets.extend(pair.replacement_offsets());
             }
@@ -517,36 +518,33 @@ impl<'a> TargetOffsets<'a> {
                 &format!(" It {risk}, so it may skip records. {remedy}"),
             )
         } else if let Some(partition) = pair.first_lagging_partition() {
-            let may_catch_up = is_active && !activity.has_committed_at_source;
-            let (verdict, state) = if may_catch_up {
+            let (verdict, state) = if is_active && !activity.has_committed_at_source {
                 (FindingVerdict::Pending, "works")
             } else {
                 (FindingVerdict::Differs, "has worked")
             };
-            pair.finding(
-                verdict,
-                partition,
-                &format!(" It {state} here, so its offsets do not follow. {remedy}"),
-            )
+            if is_idle_since_stage(self.image, group, pair.topic_id) {
+                pair.finding(
+                    FindingVerdict::Note,
+                    partition,
+                    " The topic has moved, so the offset here stays.",
+                )
+            } else {
+                pair.finding(
+                    verdict,
+                    partition,
+                    &format!(" It {state} here, so its offsets do not follow. {remedy}"),
+                )
+            }
         } else if group.has_members {
             let text =
                 format!("the group {} has worked on it here, and has members at the source.", group.id);
             MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text)
-        } else if ahead.is_some() && !has_members && !pair.is_writable() {
-            // `promote` shows this note once the topic is writable, when `attach` skips it.
-            let remedy = if pair.mirror_topic.is_some_and(|it| it.phase == MirrorPhase::Promoting) {
-                format!(
-                    "`highwater group reset-offsets {} --topic {}` sets its position.",
-                    group.id, pair.topic_name
-                )
-            } else {
-                remedy
-            };
-            let text = format!(
-                "the group {} has read further here than at the source. If that was a trial, {remedy}",
-                group.id
-            );
-            MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text)
+        } else if ahead.is_some()
+            && !has_members
+            && let Some(note) = self.trial_note(pair)
+        {
+            note
         } else {
             return;
         };
@@ -556,9 +554,30 @@ impl<'a> TargetOffsets<'a> {
         comparison.findings.push(finding);
     }
 
+    /// Returns the note for an idle group that is ahead in a copy. Restored offsets have their own note.
+    fn trial_note(&self, pair: &GroupTopicOffsets<'_>) -> Option<MirrorFinding> {
+        let id = &pair.group.id;
+        if pair.is_writable() || is_restored(self.image, id, pair.topic_id) {
+            return None;
+        }
+        // `promote` shows this note once the topic is writable, when `attach` skips it.
+        let remedy = if pair.mirror_topic.is_some_and(|it| it.phase == MirrorPhase::Promoting) {
+            format!("`highwater group reset-offsets {id} --topic {}` sets its position.", pair.topic_name)
+        } else {
+            self.remedy_text(pair)
+        };
+        let text =
+            format!("the group {id} has read further here than at the source. If that was a trial, {remedy}");
+        Some(MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text))
+    }
+
     fn remedy_text(&self, pair: &GroupTopicOffsets<'_>) -> String {
         let id = &pair.group.id;
-        let keep = format!("`highwater mirror create {} --exclude-groups {id}` keeps these.", self.mirror);
+        let mut keep =
+            format!("`highwater mirror create {} --exclude-groups {id}` keeps these.", self.mirror);
+        if pair.mirror_topic.is_none() {
+            keep += " An exclusion applies to all its topics. To decide later, name this stage's topics in `promote`.";
+        }
         if pair.group.is_share {
             return format!("{} {keep}", self.share_remedy(id, pair.topic_name));
         }

@@ -75,6 +75,8 @@ fn is_deletion_prepared(image: &MetadataImage, id: TopicId, group: &str) -> bool
 /// Plans to record the source's offsets of each group that has read further in the target, or is active in a copy
 /// that is being deleted. `image` must have the current offset conflicts, so that a group that keeps committing at
 /// the source causes no records.
+///
+/// A deletion also records the group's offsets in the mirror's other topics, where a commit can reveal its return.
 pub fn save_source_offsets(
     image: &MetadataImage,
     source_groups: &[SourceGroup],
@@ -83,8 +85,11 @@ pub fn save_source_offsets(
 ) -> Vec<Record> {
     let mut entries = Vec::new();
     for group in source_groups {
-        let topics = target_groups.get(&group.id).into_iter().flat_map(|it| it.topics.iter());
-        for (&copy_id, target) in topics.filter(|(_, target)| target.is_active_locally) {
+        let Some(status) = target_groups.get(&group.id) else { continue };
+        let is_rolling_back = status.topics.keys().any(|id| is_deletion_prepared(image, *id, &group.id));
+        for (&copy_id, target) in
+            status.topics.iter().filter(|(_, it)| it.is_active_locally || is_rolling_back)
+        {
             let key = key_for(image, copy_id, &group.id, CommitOrigin::Source);
             let Some((key, topic)) = key.zip(image.topic_by_id(copy_id)) else { continue };
             let offsets = group.offsets.iter().filter(|it| *it.topic == *topic.name);
@@ -100,7 +105,9 @@ pub fn save_source_offsets(
                 .history()
                 .offsets(&key)
                 .is_some_and(|it| is_earlier_stage || it.offsets == offsets);
-            let is_needed = is_ahead || is_deletion_prepared(image, copy_id, &group.id);
+            let is_needed = is_ahead
+                || is_deletion_prepared(image, copy_id, &group.id)
+                || (is_rolling_back && !is_earlier_stage);
             if is_needed && !is_saved && !offsets.is_empty() && !has_conflict(image, copy_id, &group.id) {
                 entries.push((
                     key,
@@ -141,7 +148,7 @@ pub fn save_last_copied_offsets(
 pub fn record_source_commits(target: TargetOffsets<'_>, groups: &[SourceGroup]) -> Vec<Record> {
     let image = target.image;
     let returned = returned_groups(image, target.mirror, groups);
-    let mut records = Vec::new();
+    let mut records = discard_unused_source_entries(target);
     for (key, saved) in pending_of_source(image, target.mirror) {
         if returned.contains(&key.group.as_str()) {
             let entry = SavedOffsets {
@@ -162,6 +169,54 @@ pub fn record_source_commits(target: TargetOffsets<'_>, groups: &[SourceGroup]) 
     records
 }
 
+/// Returns the source offsets of groups in topics for which they have no entry from a deleted copy.
+fn unpaired_source_entries<'a>(
+    image: &'a MetadataImage,
+    mirror: &str,
+) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets)> {
+    let Some(mirror) = image.mirrors().get(mirror) else { return Vec::new() };
+    let history = image.mirrors().history();
+    let is_unpaired = |key: &SavedOffsetsKey| {
+        history.offsets(&SavedOffsetsKey { origin: CommitOrigin::Target, ..key.clone() }).is_none()
+    };
+    history.all_offsets().filter(|(key, _)| key.cluster_id == mirror.cluster_id && is_unpaired(key)).collect()
+}
+
+/// Plans to remove the source offsets that only served a completed rollback. A later rollback would otherwise mistake
+/// the group's ordinary progress for a return.
+fn discard_unused_source_entries(target: TargetOffsets<'_>) -> Vec<Record> {
+    let image = target.image;
+    let pending =
+        image.mirrors().history().target_offsets().filter(|(_, it)| it.state == SavedOffsetsState::Pending);
+    let pending = SortedSet::from_iter(pending.map(|(key, _)| (&key.cluster_id, &key.group)));
+    let mut records = Vec::new();
+    for (key, left) in unpaired_source_entries(image, target.mirror) {
+        let current = target.groups.get(&key.group).and_then(|group| group.topics.get(&left.copy_id));
+        let is_following = image.mirrors().role_of(left.copy_id).is_some()
+            && current.is_some_and(|it| !it.is_active_locally);
+        let is_unused = is_following || image.topic_by_id(left.copy_id).is_none();
+        if is_unused && !pending.contains(&(&key.cluster_id, &key.group)) {
+            records.push(removal_record(key));
+        }
+    }
+    records
+}
+
+/// Whether `id` is a topic of an earlier stage, and the group's recorded offsets at the source are unchanged.
+pub(crate) fn is_idle_since_stage(image: &MetadataImage, group: &SourceGroup, id: TopicId) -> bool {
+    let key = key_for(image, id, &group.id, CommitOrigin::Source);
+    image.mirrors().history().topic(id).is_some()
+        && key.is_some_and(|key| offsets_left_at_source(image, &key).is_some())
+        && outdated_source_entry(image, group, id).is_none()
+}
+
+/// Whether the group got its offsets in the topic `id` from a deleted copy.
+pub(crate) fn is_restored(image: &MetadataImage, group: &str, id: TopicId) -> bool {
+    key_for(image, id, group, CommitOrigin::Target)
+        .and_then(|key| image.mirrors().history().offsets(&key))
+        .is_some_and(|saved| saved.state == SavedOffsetsState::Restored && saved.copy_id == id)
+}
+
 /// Returns the key of the group's source offsets in a topic of an earlier stage, if it has committed others since.
 fn outdated_source_entry(image: &MetadataImage, group: &SourceGroup, id: TopicId) -> Option<SavedOffsetsKey> {
     image.mirrors().history().topic(id)?;
@@ -180,9 +235,7 @@ pub(crate) fn conflict_from_history(
     if target.groups.get(&group.id)?.has_members {
         return None;
     }
-    let key = key_for(target.image, id, &group.id, CommitOrigin::Target)?;
-    let state = target.image.mirrors().history().offsets(&key).map(|saved| saved.state);
-    if state == Some(SavedOffsetsState::Restored) && returned.contains(&group.id.as_str()) {
+    if is_restored(target.image, &group.id, id) && returned.contains(&group.id.as_str()) {
         return Some(OffsetConflict::Returned);
     }
     outdated_source_entry(target.image, group, id).map(|_| OffsetConflict::BothSides)
@@ -414,15 +467,21 @@ fn pending_of_source<'a>(
         .collect()
 }
 
-/// Returns the groups that have certainly committed at the source in a topic with saved offsets. Such a group has
-/// also returned in its quiet topics, in which it has had nothing to commit.
+/// Returns the groups that have certainly committed at the source in a topic whose copy was deleted, and have
+/// saved offsets. Such a group has also returned in its quiet topics, in which it has had nothing to commit.
 pub(crate) fn returned_groups<'a>(
     image: &'a MetadataImage,
     mirror: &'a str,
     groups: &[SourceGroup],
 ) -> SortedSet<&'a str> {
+    let pending = pending_of_source(image, mirror);
+    let pending_groups = SortedSet::from_iter(pending.iter().map(|&(key, _)| key.group.as_str()));
+    let mut unconsumed = unpaired_source_entries(image, mirror);
+    unconsumed.retain(|(key, left)| {
+        pending_groups.contains(&key.group.as_str()) && image.topic_by_id(left.copy_id).is_none()
+    });
     let mut returned = SortedSet::new();
-    for (key, saved) in pending_of_source(image, mirror) {
+    for (key, saved) in pending.into_iter().chain(unconsumed) {
         if offsets_left_at_source(image, key).is_some() && has_returned(image, key, saved, groups) {
             returned.insert(key.group.as_str());
         }

@@ -2,10 +2,9 @@
 //! and the commands that discard them.
 
 use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
-use crate::message::{AttachedOffset, MirrorRejection};
+use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection};
 use crate::offsets::{SourceGroup, TargetOffsets};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
-use crate::promotion::earlier_stage_topics;
 use crate::rollback::{entries_of, is_awaiting_restore, removal_record, source_topic};
 use highwater_core::metadata::{
     CommitOrigin, MetadataImage, Record, SavedOffsets, SavedOffsetsKey, SavedOffsetsState, Topic,
@@ -218,13 +217,21 @@ fn pending_entries<'a>(
 
 /// Plans to discard the saved offsets of `groups` for `mirror attach`.
 pub fn discard_attached(image: &MetadataImage, mirror: &str, groups: &[String]) -> Vec<Record> {
-    let earlier = SortedSet::from_iter(earlier_stage_topics(image, mirror));
-    let earlier =
-        image.mirrors().history().all_offsets().filter(|(_, saved)| earlier.contains(&saved.copy_id));
-    let own = entries_of(image, mirror).into_iter().map(|(key, ..)| key).chain(earlier.map(|(key, _)| key));
+    let own = entries_of(image, mirror).into_iter().map(|(key, ..)| key);
     let mut keys = SortedSet::from_iter(own.filter(|key| groups.contains(&key.group)));
     keys.extend(groups.iter().flat_map(|group| pending_entries(image, mirror, group)).map(|(key, _)| key));
     keys.into_iter().map(removal_record).collect()
+}
+
+/// Plans to discard a group's entries in those topics of earlier stages whose offsets `mirror attach` has replaced.
+/// The entries of its other topics must stay, because they reveal later commits at the source.
+pub fn discard_replaced(image: &MetadataImage, replaced: &GroupOffsets) -> Vec<Record> {
+    let topics = SortedSet::from_iter(replaced.offsets.iter().map(|(partition, ..)| partition.topic_id));
+    let history = image.mirrors().history();
+    let earlier = topics.iter().filter_map(|id| history.topic(*id));
+    let earlier = SortedSet::from_iter(earlier.map(|topic| (&topic.cluster_id, topic.source_id)));
+    let keys = history.all_offsets().map(|(key, _)| key).filter(|key| key.group == replaced.group);
+    keys.filter(|key| earlier.contains(&(&key.cluster_id, key.source_id))).map(removal_record).collect()
 }
 
 /// Returns the pending offsets that `mirror attach` discards, each with the source's offset.

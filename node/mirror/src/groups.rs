@@ -411,6 +411,8 @@ impl MirrorService {
                 let mut conflicts = (*image.mirrors().offset_conflicts(&run.name)).clone();
                 conflicts.retain(|(group, _), _| !is_attached(group));
                 let mut records = saved_offsets::discard_attached(image, &run.name, ids);
+                records
+                    .extend(changes.iter().flat_map(|change| saved_offsets::discard_replaced(image, change)));
                 records.push(Record::Mirror(MirrorRecord::OffsetConflicts(run.name.clone(), conflicts)));
                 Ok((records, ()))
             })
