@@ -11,6 +11,7 @@ use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
+use crate::selection::MirrorSelection;
 use highwater_core::metadata::{CopiedRule, Record};
 use highwater_core::security::{
     Acl, Authorizer, Operation, PatternType, Permission, Resource, ResourceType, SecurityRecord, WILDCARD,
@@ -65,11 +66,22 @@ fn can_narrow(acl: &Acl, topics: &TargetTopics) -> bool {
     }
 }
 
-fn retained_grant_finding(acl: &Acl, consumers: &MigratedConsumers) -> MirrorFinding {
+fn retained_grant_finding(draft: &SyncDraft<'_>, acl: &Acl, consumers: &MigratedConsumers) -> MirrorFinding {
     if acl.operation == Operation::Read && !consumers.is_grant_attributed(acl) {
         let sentence = format!(
             "The source has removed this ACL, and its user is one of several who may run a moved group: {acl}. \
              `highwater acl remove` revokes it, and `highwater acl allow` for that group's exact name keeps it."
+        );
+        return MirrorFinding::new(FindingVerdict::Differs, sentence);
+    }
+    let is_excluded =
+        || MirrorSelection::compile(draft.mirror, &draft.options).is_ok_and(|it| !it.is_acl_selected(acl));
+    if acl.operation == Operation::Read && !consumers.is_grant_confirmed(acl) && !is_excluded() {
+        let sentence = format!(
+            "The source has removed this ACL, and its user's group consumed a deleted copy, perhaps as a trial: {acl}. \
+             `highwater acl remove` revokes it. To keep it, name its user or resource in \
+             `highwater mirror create {} --exclude-acls`.",
+            draft.name
         );
         return MirrorFinding::new(FindingVerdict::Differs, sentence);
     }
@@ -202,7 +214,9 @@ impl SyncDraft<'_> {
                 retained.push(Acl { operation: Operation::Write, ..acl.clone() });
             }
         }
-        self.findings.extend(retained.iter().map(|acl| retained_grant_finding(acl, consumers)));
+        let findings =
+            Vec::from_iter(retained.iter().map(|acl| retained_grant_finding(self, acl, consumers)));
+        self.findings.extend(findings);
         retained
     }
 

@@ -47,6 +47,8 @@ pub(super) struct MigratedConsumers {
     needs: SortedSet<(String, ResourceType, String)>,
     /// The part of `needs` whose principal has an ACL for the group's exact name, or is the only candidate.
     attributed: SortedSet<(String, ResourceType, String)>,
+    /// The part of `needs` that does not stem from a deleted copy, whose consumers may have been a trial.
+    confirmed: SortedSet<(String, ResourceType, String)>,
 }
 
 /// The `specificity` of an ACL that names exactly one resource.
@@ -85,10 +87,24 @@ fn consumed_topics<'a>(draft: &'a SyncDraft<'_>) -> SortedSet<(&'a str, &'a str)
     consumed
 }
 
+/// Returns the (group, topic name) pairs that stem from deleted copies, in topics that are not writable yet.
+/// Restored offsets make a group look active in the new copy, even if it has never run there.
+fn possible_trials<'a>(draft: &'a SyncDraft<'_>) -> SortedSet<(&'a str, &'a str)> {
+    let image = draft.image();
+    let entries = image.mirrors().history().target_offsets().filter(|(key, saved)| {
+        key.cluster_id == draft.mirror.cluster_id
+            && !matches!(saved.state, SavedOffsetsState::GroupReturned | SavedOffsetsState::GroupActive)
+            && image.topic(&saved.topic).is_none_or(|topic| image.mirrors().role_of(topic.id).is_some())
+    });
+    entries.map(|(key, saved)| (key.group.as_str(), saved.topic.as_str())).collect()
+}
+
 impl MigratedConsumers {
     pub(super) fn new(draft: &SyncDraft<'_>) -> Self {
         let mut needs = SortedSet::new();
         let mut attributed = SortedSet::new();
+        let mut confirmed = SortedSet::new();
+        let trials = possible_trials(draft);
         for (group, topic) in consumed_topics(draft) {
             let grants = draft
                 .image()
@@ -108,10 +124,18 @@ impl MigratedConsumers {
                 if highest == Some(EXACT_NAME) || principals.len() == 1 {
                     attributed.extend(resources.clone());
                 }
+                if !trials.contains(&(group, topic)) {
+                    confirmed.extend(resources.clone());
+                }
                 needs.extend(resources);
             }
         }
-        Self { needs, attributed }
+        Self { needs, attributed, confirmed }
+    }
+
+    /// Whether a consumer needs `grant` for another reason than its offsets from a deleted copy.
+    pub(super) fn is_grant_confirmed(&self, grant: &Acl) -> bool {
+        self.confirmed.iter().any(|need| applies_to(grant, need))
     }
 
     /// Whether the ACLs identify the principal of `grant` as a migrated consumer, and not just as a candidate.
