@@ -4,7 +4,7 @@ use crate::catalog::SourceCatalog;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::replica::is_promoted;
 use highwater_core::security::{Acl, PatternType, ResourceType, WILDCARD};
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// How a topic name in the target relates to a source cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub(crate) enum AclOwner {
 #[derive(Debug, Default)]
 pub struct TargetTopics {
     origins: SortedMap<String, TopicOrigin>,
+    /// The promoted topics that no longer belong to a mirror.
+    earlier_stages: SortedSet<String>,
     has_migrated: bool,
     /// Whether a topic was promoted from a source that the metadata no longer names.
     has_unattributed_promotion: bool,
@@ -61,7 +63,15 @@ impl TargetTopics {
                 _ => {}
             }
         }
-        Self { origins, has_migrated: mirrors.has_migrated_from(cluster_id), has_unattributed_promotion }
+        let is_mirrored = |name: &str| image.topic(name).is_some_and(|it| mirrors.topic(it.id).is_some());
+        let migrated = mirrors.history().migrated_names(cluster_id);
+        let earlier_stages = migrated.filter(|name| !is_mirrored(name)).map(str::to_owned).collect();
+        Self {
+            origins,
+            earlier_stages,
+            has_migrated: mirrors.has_migrated_from(cluster_id),
+            has_unattributed_promotion,
+        }
     }
 
     /// Like `new`, and includes the topics of `catalog` that the target still lacks.
@@ -91,6 +101,11 @@ impl TargetTopics {
             Some(TopicOrigin::Promoted | TopicOrigin::Unrelated) => false,
             None => self.is_registry_following(),
         }
+    }
+
+    /// Whether a subject names a promoted topic that no longer belongs to a mirror. `subject` has no context prefix.
+    pub fn is_subject_of_earlier_stage(&self, subject: &str) -> bool {
+        self.topic_of_subject(subject).is_some_and(|topic| self.earlier_stages.contains(topic))
     }
 
     /// Returns the copied or promoted topic that a subject names. `subject` has no context prefix.

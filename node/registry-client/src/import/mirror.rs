@@ -93,7 +93,9 @@ impl Copier {
                 _ => format!("The subject {name} is not copied whole: {reason}."),
             },
         };
-        Ok(SchemaReport { conflicts: failed.iter().map(conflict).collect(), deviations: self.deviations() })
+        // A subject that needs a conflicting version of an earlier stage has a conflict of its own.
+        let blocking = failed.iter().filter(|(name, _)| !self.import.is_of_earlier_stage(name));
+        Ok(SchemaReport { conflicts: blocking.map(conflict).collect(), deviations: self.deviations() })
     }
 
     /// Makes the source's ids resolve in subjects whose version numbers collide, because copied records carry them.
@@ -164,7 +166,22 @@ impl Copier {
                 names.push(name.clone());
             }
         }
+        for name in desired.subjects.keys().filter(|name| self.import.is_of_earlier_stage(name)) {
+            if self.has_uncopied_version(name) && !names.contains(name) {
+                names.push(name.clone());
+            }
+        }
         names
+    }
+
+    /// Whether the target lacked one of the source's live versions of a subject at the start of the last import.
+    fn has_uncopied_version(&self, name: &str) -> bool {
+        let local = self.import.present.subjects.get(name);
+        let mut versions = self.contents.subjects.get(name).into_iter().flat_map(|it| &it.versions);
+        versions.any(|remote| {
+            !remote.deleted
+                && local.and_then(|it| it.version(remote.version)).is_none_or(|it| it.id != remote.id)
+        })
     }
 }
 

@@ -20,7 +20,7 @@ use gap::Gaps;
 use highwater_mirror_link::schemas::TargetTopics;
 use pass::{Effect, Pass};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Synchronizes one target registry with its source.
 #[derive(Debug)]
@@ -103,11 +103,34 @@ impl Import {
         self.topics.is_subject_following(subject::split(name).1)
     }
 
+    fn is_of_earlier_stage(&self, name: &str) -> bool {
+        self.topics.is_subject_of_earlier_stage(subject::split(name).1)
+    }
+
+    /// Returns the source's subjects, without those of earlier stages to which no other needed subject refers.
+    fn needed_subjects(&self) -> BTreeSet<String> {
+        let subjects = &self.desired.subjects;
+        let mut pending =
+            Vec::from_iter(subjects.keys().filter(|name| !self.is_of_earlier_stage(name)).cloned());
+        let mut needed = BTreeSet::new();
+        while let Some(name) = pending.pop() {
+            if needed.insert(name.clone())
+                && let Some(subject) = subjects.get(&name)
+            {
+                let references = subject.versions.iter().flat_map(|it| it.definition.uses(&name));
+                pending.extend(references.map(|(used, _)| used));
+            }
+        }
+        needed
+    }
+
     /// Returns the source's contents, with the target's settings and deletions wherever the target controls them.
     fn permitted_contents(&self) -> Contents {
         let mut retained = self.present.clone();
         retained.subjects.retain(|name, _| !self.is_following(name));
         let mut permitted = self.desired.clone().with_overrides_from(&retained);
+        let needed = self.needed_subjects();
+        permitted.subjects.retain(|name, _| needed.contains(name));
         if self.topics.is_registry_following() {
             permitted.global.clone_from(&self.desired.global);
             permitted.contexts.clone_from(&self.desired.contexts);
