@@ -211,14 +211,26 @@ impl SourceClient {
             // its consumers and the mirror. Otherwise only super users write to it, and no ACL stops them.
             if let Some(topic) = topics.iter().find(|topic| !acls.iter().any(|acl| covers_topic(acl, topic)))
             {
-                return Err(SourceError::Unusable(failure_message(&format!(
-                    "{topic} has no ACL there. With {ALLOW_EVERYONE}, its first one would lock out its consumers and the \
-                     mirror. Allow them to read it first, or stop the producers and leave --fence out."
-                ))));
+                let reason = unfenceable_reason(topic, self.default_access().await?);
+                return Err(SourceError::Unusable(failure_message(&reason)));
             }
         }
         Ok(())
     }
+}
+
+fn unfenceable_reason(topic: &str, access: DefaultAccess) -> String {
+    if access == DefaultAccess::Closed {
+        return format!(
+            "{topic} has no ACL there, so only super users can write to it, and no ACL stops them. Stop the producers \
+             and leave --fence out."
+        );
+    }
+    let condition = if access == DefaultAccess::Open { "Because" } else { "If" };
+    format!(
+        "{topic} has no ACL there. {condition} {ALLOW_EVERYONE} is true, its first one would lock out its consumers and \
+         the mirror. Allow them to read it first, or stop the producers and leave --fence out."
+    )
 }
 
 fn failure_message(reason: &str) -> String {

@@ -1,7 +1,8 @@
 //! `--dry-run` makes a command's checks, and changes nothing.
 
-use super::harness::{fresh, with_pair};
+use super::harness::{fresh, quick, with_pair};
 use super::waves::{commit, create_orders};
+use crate::broker::harness::Serve;
 
 #[test]
 fn dry_runs_check_and_change_nothing() {
@@ -28,5 +29,18 @@ fn dry_runs_check_and_change_nothing() {
         new.done("mirror failover old");
         new.says("mirror delete old --dry-run", 0, "would be deleted");
         assert_eq!(state(), "failed-over");
+    });
+}
+
+#[test]
+fn a_refused_fence_names_the_super_users_of_a_closed_source() {
+    let start = || {
+        let serve = quick(Serve::ephemeral()).set("authorizer.class.name=StandardAuthorizer");
+        serve.set("super.users=User:ANONYMOUS").start()
+    };
+    with_pair(start, |old, new| {
+        old.done("topic create orders");
+        new.mirror(old);
+        new.says("mirror promote old --fence --dry-run", 1, "no ACL stops them");
     });
 }
