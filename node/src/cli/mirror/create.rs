@@ -95,18 +95,22 @@ impl CreateArgs {
         if let Some(interval) = self.interval {
             mirror.interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
         }
-        match self.schemas.as_deref().map(str::trim) {
-            None => {}
-            Some("none") => mirror.schemas_url = None,
-            Some(url) if url.contains('@') => {
-                return Err(CliError::usage(
-                    "--schemas: `mirror status` shows this address, so it takes no credentials\n  write \
-                     basic.auth.user.info=USER:PASSWORD into the file of --source-config",
-                ));
-            }
-            Some(url) => mirror.schemas_url = Some(url.to_owned()),
+        if let Some(text) = &self.schemas {
+            mirror.schemas_url = parse_schemas_url(text)?;
         }
         Ok(())
+    }
+}
+
+/// Parses the value of `--schemas`, which is a URL or `none`.
+pub(super) fn parse_schemas_url(text: &str) -> Result<Option<String>, CliError> {
+    match text.trim() {
+        "none" => Ok(None),
+        url if url.contains('@') => Err(CliError::usage(
+            "--schemas: `mirror status` shows this address, so it takes no credentials\n  write \
+             basic.auth.user.info=USER:PASSWORD into the file of --source-config",
+        )),
+        url => Ok(Some(url.to_owned())),
     }
 }
 

@@ -3,6 +3,7 @@
 mod measure;
 mod target;
 
+use super::create::parse_schemas_url;
 use super::findings::{nothing_to_copy, section};
 use super::or_unknown;
 use super::selection::SelectionArgs;
@@ -13,6 +14,7 @@ use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{self, bytes, count};
 use highwater_command_support::waiting::ReportBackoff;
+use highwater_core::config::ConfigMap;
 use highwater_core::metadata::MirrorOptions;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::SourceCatalog;
@@ -21,6 +23,7 @@ use highwater_mirror::offsets::SourceGroup;
 use highwater_mirror_link::source::{DefaultAccess, SourceClient};
 use highwater_operations::CliError;
 use highwater_protocol::messages::DescribeUserScramCredentialsRequest;
+use highwater_registry_client::{Deleted, Registry, Remote};
 use measure::TopicSize;
 use serde::Serialize;
 use std::time::Duration;
@@ -42,6 +45,9 @@ pub(in crate::cli) struct CheckArgs {
     source: SourceArgs,
     #[command(flatten)]
     selection: SelectionArgs,
+    /// Check that this schema registry can be read, too
+    #[arg(long, value_name = "URL")]
+    schemas: Option<String>,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -95,6 +101,7 @@ async fn report_waiting() {
 async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
     let access = args.source.load()?;
     let (mut mirror, mut options) = (default_mirror(), MirrorOptions::default());
+    mirror.schemas_url = args.schemas.as_deref().map_or(Ok(None), parse_schemas_url)?;
     let selection = args.selection.apply(&mut mirror, &mut options)?;
     let bootstrap = access.bootstrap("")?;
     let source = access.reader(&bootstrap)?;
@@ -145,6 +152,9 @@ async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
         Err(reason) => findings.extend(target::without_target(reason, &catalog, &options)),
     }
     findings.extend(target::access_findings(source_access, target_access));
+    if let Some(url) = &mirror.schemas_url {
+        findings.extend(check_registry(url, &access.for_nodes(true)?).await?);
+    }
     let findings = merge_findings(findings);
     Ok(CheckReport {
         source: bootstrap,
@@ -162,6 +172,16 @@ async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
         }),
         excluded: format_findings(&findings, |verdict| verdict == FindingVerdict::Excluded),
     })
+}
+
+/// Returns a finding if the source's registry does not list its subjects.
+async fn check_registry(url: &str, settings: &ConfigMap) -> Result<Option<MirrorFinding>, CliError> {
+    let remote =
+        Remote::new(url, settings).map_err(|reason| CliError::usage(format!("--schemas: {reason}")))?;
+    let Err(error) = Registry::at(remote).subjects(Deleted::Included).await else { return Ok(None) };
+    let sentence =
+        format!("The schema registry cannot be read: {error}. Check --schemas and --source-config.");
+    Ok(Some(MirrorFinding::new(FindingVerdict::Unknown, sentence)))
 }
 
 /// Returns the excluded topics that exist in the target. For other topics, an `Excluded` finding may concern only a
