@@ -212,3 +212,33 @@ fn a_version_conflict_blocks_only_its_topic_and_keeps_the_sources_id() {
     target.run("mirror create old --schemas none").ok();
     assert!(target.run("mirror promote old").ok().contains("without some of the source's schemas"));
 }
+
+#[test]
+fn subjects_of_an_earlier_stage_neither_block_nor_come_back() {
+    let source = broker();
+    let target = broker();
+    source.run("topic create orders").ok();
+    register(&source, "orders-key", "\"int\"");
+    mirror(&source, &target, "1h");
+    target.run("mirror promote old").ok();
+    target.run("mirror delete old").ok();
+    purge(&target, "orders-key");
+    register(&target, "orders-value", "\"long\"");
+    register(&source, "orders-value", "\"float\"");
+    source.run("topic create other").ok();
+    mirror(&source, &target, "1h");
+    assert!(target.run("mirror promote old").ok().contains("orders-key, orders-value"));
+    assert!(ids(&target, "orders-key").is_empty());
+}
+
+#[test]
+fn check_reads_the_registry() {
+    let source = broker();
+    let target = broker();
+    source.run("topic create orders").ok();
+    let from = &source.address;
+    target.run(&format!("mirror check --from {from} --schemas {}", url(&source))).ok();
+    let refused = target.run(&format!("mirror check --from {from} --schemas http://{from}"));
+    assert_eq!(refused.code, Some(1));
+    assert!(refused.out.contains("schema registry cannot be read"), "{}", refused.out);
+}

@@ -80,7 +80,8 @@ fn a_return_after_a_restore_needs_a_decision() {
     with_pair(fresh, |old, new| {
         roll_back_trial(old, new);
         start_stage(old, new, "orders");
-        new.says("mirror verify old", 0, "got its offsets");
+        new.until("mirror verify old", "got its offsets");
+        assert!(!new.done("mirror verify old").contains("read further"));
         new.says("mirror forget old --group billing", 1, "a mirror's name");
         commit_refunds(old, 3);
         new.says("mirror promote old", 1, "may skip records");
@@ -160,6 +161,74 @@ fn a_rollback_leaves_no_revoked_grant_on_other_resources() {
             new.done("mirror delete old --delete-topics --execute");
             start_stage(old, new, "a1,a2");
             assert!(!new.done("acl list").contains("User:app"));
+        });
+    }
+}
+
+#[test]
+fn late_writes_to_an_unselected_earlier_stage_need_a_decision() {
+    with_pair(fresh, |old, new| {
+        create_topics(old);
+        complete_stage(old, new, "orders");
+        start_stage(old, new, "refunds");
+        old.produce("orders", 10..15);
+        new.says("mirror verify old", 1, "from offset 10 on");
+        new.says("mirror promote old", 1, "from offset 10 on");
+        new.done("mirror create old --exclude-topics orders");
+        new.done("mirror promote old");
+    });
+}
+
+#[test]
+fn a_return_in_a_topic_that_the_trial_did_not_read_ends_only_that_trial() {
+    with_pair(fresh, |old, new| {
+        create_topics(old);
+        new.mirror(old);
+        for (verdict, offset) in [("has lost its offsets", 2), ("got its offsets", 6)] {
+            commit(new, 6);
+            new.done("mirror delete old --delete-topics --execute");
+            commit_refunds(old, 3);
+            start_stage(old, new, "orders");
+            new.until("mirror verify old", verdict);
+            new.done("mirror verify old");
+            assert_eq!(committed(new), offset);
+        }
+    });
+}
+
+#[test]
+fn a_migrated_topic_keeps_its_offset_until_the_group_commits_at_the_source() {
+    for offset in [1, 15] {
+        with_pair(fresh, |old, new| {
+            create_topics(old);
+            complete_stage(old, new, "orders");
+            new.produce("orders", 10..15);
+            commit(new, offset);
+            start_stage(old, new, "refunds");
+            commit_refunds(new, 6);
+            new.done("mirror attach old billing --execute");
+            new.done("mirror verify old");
+            assert_eq!(committed(new), offset);
+            commit(old, 10);
+            new.says("mirror verify old", 1, "mirror attach old billing");
+            new.done("mirror promote old refunds");
+        });
+    }
+}
+
+#[test]
+fn a_revoked_reader_of_a_deleted_copy_needs_a_decision() {
+    for (decision, grants) in [("acl remove --user app", 0), ("mirror create old --exclude-acls app", 2)] {
+        with_pair(with_acls, |old, new| {
+            old.done("acl allow --user ANONYMOUS --operation all --topic * --group *");
+            old.done("acl allow --user app --operation read --topic orders --group billing");
+            roll_back_trial(old, new);
+            old.done("acl remove --user app");
+            new.mirror(old);
+            new.says("mirror promote old", 1, "perhaps as a trial");
+            new.done(decision);
+            new.done("mirror promote old");
+            assert_eq!(new.done("acl list").matches("User:app").count(), grants);
         });
     }
 }
