@@ -216,6 +216,12 @@ fn follow_advice(drill: &mut Drill, name: &str, said: &str) {
     for group in GROUPS.iter().filter(|group| said.contains("move them first") && said.contains(**group)) {
         drill.act(&highwater(&format!("mirror create {name} --exclude-groups {group}")));
     }
+    for topic in drill.migration.topics.clone() {
+        let command = format!("mirror create {name} --exclude-topics {topic}");
+        if said.contains(&format!("{command}`")) {
+            drill.act(&highwater(&command));
+        }
+    }
     for line in said.lines().filter(|line| line.contains("exists here already")) {
         let named = drill.migration.topics.iter().filter(|topic| line.contains(*topic));
         for topic in Vec::from_iter(named.cloned()) {

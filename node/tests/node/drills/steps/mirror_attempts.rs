@@ -97,14 +97,15 @@ pub(super) fn start_second_stage(drill: &mut Drill, _: &mut Dice) -> Checked {
         schema_command(format!("register {subject} - --type avro"))
     ))?;
     create_mirror(drill, "first", &flags(name))?;
-    run_mirror_command(drill, "promote first")?;
+    // The commands name their topics, because those of earlier steps may have late records at the source.
+    run_mirror_command(drill, &format!("promote first {name}"))?;
     delete_mirrors(drill)?;
     drill.insist(&highwater(&format!("acl remove --user {name}")))?;
 
     let next = new_topic(drill)?;
     create_mirror(drill, "old", &flags(&next))?;
     drill.insist(&schema_command(format!("delete {subject} --if-exists")))?;
-    run_mirror_command(drill, "verify old")?;
+    run_mirror_command(drill, &format!("verify old {next}"))?;
     check(drill, "a later stage grants a revoked ACL", name, |drill| Ok(!has_acl(drill, name)?))?;
     check(drill, "a later stage deletes a subject", name, |drill| {
         Ok(list(drill, "schema", "subjects", "subject")?.contains(subject))
