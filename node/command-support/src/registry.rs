@@ -161,7 +161,7 @@ impl RegistryArgs {
 #[derive(Debug)]
 pub struct Decoding {
     pub decoder: Decoder,
-    /// What the user can do about records that stay bytes.
+    /// A remedy to print with the first decoding error.
     advice: Option<String>,
     reported_errors: Vec<Arc<str>>,
     /// The topics and parts for which a guessed schema was reported.
@@ -213,7 +213,8 @@ impl Decoding {
         decoded
     }
 
-    /// Reports a guessed schema or a non-default message once, because the JSON shows neither.
+    /// Reports a guessed schema or a Protobuf message type other than the file's first once, because the JSON shows
+    /// neither.
     fn report_ambiguities(&mut self, record: &ConsumedRecord, part: RecordPart, it: &RecordSchema) {
         let topic = &record.lane.topic;
         let ConsumedRecord { lane, offset, .. } = record;

@@ -62,7 +62,7 @@ pub(super) struct TopicStats {
     pub(super) tiers: SortedMap<i32, Tiers>,
 }
 
-/// One point of the charts.
+/// One sample for the web UI's throughput charts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Point {
     pub(super) timestamp: i64,

@@ -47,7 +47,7 @@ pub(super) struct Sample {
     records: usize,
     /// The most frequent first, values before keys.
     carried: Vec<SchemaUsage>,
-    /// The number of further schemas that `carried` omits.
+    /// The number of schemas that the sampled records use beyond those listed in `carried`.
     others: usize,
 }
 

@@ -58,7 +58,7 @@ fn merged(views: &Router, visitor: &AdmittedUser, parameters: Vec<(String, Strin
     secured((kind, Body::from_stream(events)).into_response())
 }
 
-/// Forwards one view's events until the client disconnects.
+/// Forwards the server-sent events of one API route until the client disconnects.
 async fn follow(
     mut views: Router,
     visitor: &AdmittedUser,

@@ -53,7 +53,7 @@ pub(crate) struct Viewer {
     node: Weak<Node>,
     endpoint: ClientEndpoint,
     pub(crate) keys: Arc<NodeCredentials>,
-    /// `None` for the node's own viewer.
+    /// The user whose ACLs apply, or `None` if the node collects data with its own, unrestricted permissions.
     ui_user: Option<UiUser>,
     permissions: UserPermissions,
     /// An LRU cache of the users' viewers, with the most recent at the end.

@@ -53,7 +53,7 @@ pub struct Group {
 /// A rebalance of a group.
 #[derive(Clone, Debug, Serialize)]
 pub struct Rebalance {
-    /// When it began, in milliseconds since 1970.
+    /// The start of the rebalance, in milliseconds since 1970.
     pub timestamp: i64,
     /// The generation that it ended.
     pub generation: i32,

@@ -117,7 +117,7 @@ pub struct Standing {
     pub kind: Option<Kind>,
     /// Kafka's name of its state.
     pub state: String,
-    /// Its offset in each partition.
+    /// The group's offset in each partition before the reset.
     pub offsets: SortedMap<PartitionName, i64>,
 }
 

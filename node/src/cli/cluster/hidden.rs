@@ -9,7 +9,8 @@ use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_protocol::ErrorCode;
 
-/// Counts each broker's hidden replicas. The result is empty for Kafka, for older releases, and for a user without
+/// Counts each broker's replicas of topics that the user may not describe.
+/// The result is empty for Kafka, for older releases, and for a user without
 /// `describe` on the cluster, who cannot move replicas either.
 pub(super) async fn by_node(client: &Client) -> Result<SortedMap<BrokerId, HiddenReplicas>, CliError> {
     match send_operation(client, &CountHiddenReplicas).await {

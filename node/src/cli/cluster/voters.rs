@@ -295,7 +295,7 @@ async fn await_quorum_contact(client: &Client, node: i32, wait: Duration) -> Res
     Ok(())
 }
 
-/// Transfers a node's vote to its current disk. Returns `false` if the node is not meant to vote.
+/// Makes a node vote with the id of its current data directory. Returns `false` if the node is not meant to vote.
 async fn move_vote(client: &Client, node: i32) -> Result<bool, CliError> {
     let is_voter = async || Ok::<_, CliError>(voters(client).await?.voters.contains(&node));
     // The controller may move the vote between two of these queries.

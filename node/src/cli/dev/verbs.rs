@@ -165,7 +165,7 @@ fn wait_for_start(dir: &Path) {
     }
 }
 
-/// Waits until all nodes serve, while all of them run.
+/// Waits until all nodes serve clients. Fails if a node's process is not running.
 async fn wait(layout: &Layout) -> Result<(), CliError> {
     let started_at = Instant::now();
     while !view::is_serving(layout).await {

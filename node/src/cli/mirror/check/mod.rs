@@ -62,7 +62,7 @@ struct CheckReport {
     acls: Option<usize>,
     quotas: Option<usize>,
     users_to_create: Option<Vec<String>>,
-    /// As measured from this machine.
+    /// The rate at which this machine has fetched a sample from the source.
     bytes_per_second: Option<u64>,
     copy_ms: Option<i64>,
     /// Problems that prevent copying a topic or a group.
