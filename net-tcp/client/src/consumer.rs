@@ -107,6 +107,8 @@ struct ConsumerCore {
     out_of_range: BTreeSet<Lane>,
     /// The reset policy for partitions whose position was out of range.
     out_of_range_reset: Reset,
+    /// The partitions of [`Consumer::add_partition`].
+    added: BTreeSet<Lane>,
     group: Option<GroupState>,
     /// The time of the last metadata request for a leaderless partition.
     last_leader_lookup: Option<Instant>,
@@ -263,12 +265,15 @@ impl<D: Dial> Consumer<D> {
         Ok(partitions)
     }
 
-    /// Adds a partition to a consumer without a group, unless it is assigned already. The partition starts
-    /// according to [`Reset`]. Internal.
+    /// Announces a partition that was added to a topic. A consumer without a group assigns it to itself, and a
+    /// group member rejoins. Without a committed offset, the partition is read from its start. Internal.
     #[doc(hidden)]
     pub fn add_partition(&mut self, topic_partition: Lane) {
-        assert!(self.core.group.is_none(), "a group assigns its members' partitions");
-        self.core.positions.entry(topic_partition).or_default();
+        self.core.added.insert(topic_partition.clone());
+        match &self.core.group {
+            Some(group) => group.membership.request_rejoin(),
+            None => _ = self.core.positions.entry(topic_partition).or_default(),
+        }
     }
 
     /// Commits the positions of a group's consumer. All records that [`Consumer::poll`] has returned count as
@@ -298,6 +303,7 @@ impl ConsumerCore {
             positions,
             group,
             paused: BTreeSet::new(),
+            added: BTreeSet::new(),
             out_of_range: BTreeSet::new(),
             last_leader_lookup: None,
             lost: Vec::new(),
@@ -422,6 +428,9 @@ impl ConsumerCore {
             .into_iter()
             .partition(|topic_partition| self.out_of_range.contains(topic_partition));
         self.reset(&out_of_range, self.out_of_range_reset).await?;
+        let (added, unpositioned): (Vec<_>, Vec<_>) =
+            unpositioned.into_iter().partition(|topic_partition| self.added.contains(topic_partition));
+        self.reset(&added, Reset::Earliest).await?;
         self.reset(&unpositioned, self.options.reset).await
     }
 

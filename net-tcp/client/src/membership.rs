@@ -95,6 +95,13 @@ impl GroupMembership {
         self.generation.as_ref().is_none_or(|generation| generation.is_ended.load(Relaxed))
     }
 
+    /// Makes [`Self::should_join`] true. If this member leads the group, its join starts a rebalance.
+    pub(super) fn request_rejoin(&self) {
+        if let Some(generation) = &self.generation {
+            generation.is_ended.store(true, Relaxed);
+        }
+    }
+
     /// Combines `positions` with this member's identity, for a transactional offset commit. Without a
     /// generation it uses generation 0, which the coordinator rejects.
     pub(super) fn offsets(&self, positions: BTreeMap<Lane, Position>) -> GroupOffsets {

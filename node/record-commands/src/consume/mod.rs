@@ -15,7 +15,7 @@ use highwater_command_support::registry::{Decoding, RegistryArgs};
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::replica::Isolation;
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_input::position::{self, EndPosition, LogPosition};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -157,12 +157,18 @@ async fn consume(args: &ConsumeArgs, output: Output, cluster: Client) -> Result<
         let offset = range.offsets[partition].end;
         note(format!("an open transaction holds {name} at offset {offset}; `highwater txn list` shows it"));
     }
+    let mut stream = args.stream(&reader, &range.offsets);
     if let Some(group) = &args.group {
-        warn_of_deleted_records(group, &range.offsets, &cluster).await;
+        // If this lookup fails, the read reports the cause.
+        let committed = committed::offsets_in_known_topics(&cluster, group).await.unwrap_or_default();
+        warn_of_deleted_records(group, &range.offsets, &committed);
+        if args.from.is_none() {
+            added_partitions(partitions, &committed)
+                .for_each(|partition| stream.consumer().add_partition(partition));
+        }
     } else if matches!(args.end(), EndPosition::Time(_)) {
         warn_of_unordered_timestamps(&reader, &range, args.times()).await?;
     }
-    let stream = args.stream(&reader, &range.offsets);
     Reading::new(args, reader, stream, selector, decoding, printer).run().await
 }
 
@@ -214,10 +220,12 @@ impl ConsumeArgs {
                 let session_max = Duration::from_secs(10);
                 reader.join(MembershipOptions { session_max, ..MembershipOptions::of_group(group) }, reset)
             }
-            None if self.follow && self.partition.is_empty() => reader.follow(ranges).with_new_partitions(),
             None => reader.follow(ranges),
         };
-        if self.follow { stream } else { stream.ending_at(ranges) }
+        if !self.follow {
+            return stream.ending_at(ranges);
+        }
+        if self.partition.is_empty() { stream.with_new_partitions() } else { stream }
     }
 }
 
@@ -243,9 +251,20 @@ async fn warn_of_unordered_timestamps(
     Ok(())
 }
 
-/// Warns of records that were deleted before the group read them. If the lookup fails, the read reports the cause.
-async fn warn_of_deleted_records(group: &str, logs: &OffsetRanges, cluster: &Client) {
-    let Ok(committed) = committed::offsets_in_known_topics(cluster, group).await else { return };
+/// Returns the partitions without a committed offset in the topics that the group has read. They were probably added
+/// since, so a start at their end would skip records.
+fn added_partitions(
+    partitions: Vec<Lane>,
+    committed: &SortedMap<PartitionName, i64>,
+) -> impl Iterator<Item = Lane> {
+    let topics = SortedSet::from_iter(committed.keys().map(|name| name.topic.as_str()));
+    partitions.into_iter().filter(move |partition| {
+        topics.contains(&*partition.topic) && !committed.contains_key(&PartitionName::from(partition))
+    })
+}
+
+/// Warns of records that were deleted before the group read them.
+fn warn_of_deleted_records(group: &str, logs: &OffsetRanges, committed: &SortedMap<PartitionName, i64>) {
     let deleted = Vec::from_iter(logs.iter().filter_map(|(partition, log)| {
         let name = PartitionName::from(partition);
         let first = committed.get(&name).filter(|offset| **offset < log.start)?;

@@ -82,12 +82,16 @@ pub struct RecordReader {
     options: ReaderOptions,
     /// The id of each topic, by which the reader detects that another topic has taken its name.
     topic_ids: SortedMap<Arc<str>, Uuid>,
+    /// The number of partitions of each topic, by which a stream detects new ones.
+    partition_counts: SortedMap<Arc<str>, usize>,
 }
 
 impl RecordReader {
     pub fn new(client: Client, topics: &[Arc<Topic>], options: ReaderOptions) -> Self {
         let topic_ids = topics.iter().map(|topic| (topic.name.as_str().into(), topic.id)).collect();
-        Self { client, options, topic_ids }
+        let partition_counts =
+            topics.iter().map(|topic| (topic.name.as_str().into(), topic.partitions.len())).collect();
+        Self { client, options, topic_ids, partition_counts }
     }
 
     /// Replaces the connection, for a reader that moves to another runtime.

@@ -95,7 +95,7 @@ impl RecordStream {
         }
     }
 
-    /// Adds each further partition of the topics to the stream, from its start. A group does that by itself.
+    /// Adds each further partition of the topics to the stream, from its start.
     #[must_use]
     pub fn with_new_partitions(self) -> Self {
         Self { next_discovery: Some(Instant::now() + DISCOVERY_INTERVAL), ..self }
@@ -257,14 +257,17 @@ impl RecordStream {
         let Some(due) = self.next_discovery.as_mut().filter(|due| **due <= Instant::now()) else { return };
         *due = Instant::now() + DISCOVERY_INTERVAL;
         let client = &self.reader.client;
-        for name in self.reader.topic_ids.keys() {
+        for (name, count) in &mut self.reader.partition_counts {
             let lookup = async {
                 client.refresh(Some(&[name])).await?;
                 client.topic(name).await
             };
             // After an error, the next check finds the partitions.
             if let Ok(Ok(topic)) = timeout(METADATA_TIMEOUT, lookup).await {
-                partitions_of(&topic).for_each(|partition| self.consumer.add_partition(partition));
+                partitions_of(&topic)
+                    .skip(*count)
+                    .for_each(|partition| self.consumer.add_partition(partition));
+                *count = topic.partitions.len().max(*count);
             }
         }
     }

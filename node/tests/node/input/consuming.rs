@@ -128,3 +128,19 @@ fn until_warns_of_earlier_timestamps_after_its_position() {
     assert_eq!(broker.run("consume t --from -1h --until -30m --by-timestamp").ok(), "50\n45\n");
     broker.run(&format!("consume t --until {now}")).tells(0, &["a time is @"]);
 }
+
+#[test]
+fn followers_read_new_partitions_from_their_start() {
+    let broker = broker_with(1);
+    let add_partition =
+        |index: i32| format!("$HW topic alter t -p {} && echo new | $HW produce t -p {index}", index + 1);
+    broker.run("consume t -g g").ok();
+    shell(&broker, &add_partition(1)).ok();
+    assert_eq!(shell(&broker, "timeout 60 $HW consume t -g g -f -n 1").ok(), "new\n");
+    // The first line of the output proves that the consumer was running before the partition existed.
+    for (index, flags) in [(2, "-g other"), (3, "")] {
+        let consume = format!("timeout 60 $HW consume t {flags} --from earliest -f --format '%p\\n'");
+        let script = format!("{consume} | (read -r line; ({}) >&2; grep -m1 {index})", add_partition(index));
+        assert_eq!(shell(&broker, &script).ok(), format!("{index}\n"));
+    }
+}
