@@ -235,7 +235,9 @@ pub(crate) fn conflict_from_history(
     if target.groups.get(&group.id)?.has_members {
         return None;
     }
-    if is_restored(target.image, &group.id, id) && returned.contains(&group.id.as_str()) {
+    // Members at the source reveal a return even if they stop before their first commit.
+    let is_back_at_source = group.has_members || returned.contains(&group.id.as_str());
+    if is_back_at_source && is_restored(target.image, &group.id, id) {
         return Some(OffsetConflict::Returned);
     }
     outdated_source_entry(target.image, group, id).map(|_| OffsetConflict::BothSides)

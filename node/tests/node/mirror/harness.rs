@@ -62,6 +62,17 @@ pub(super) enum End {
     Never,
 }
 
+/// A command that runs until this value is dropped.
+pub(super) struct BackgroundCommand(std::process::Child);
+
+impl Drop for BackgroundCommand {
+    fn drop(&mut self) {
+        // SIGTERM lets a consumer leave its group.
+        let _ = std::process::Command::new("sh").args(["-c", &format!("kill {}", self.0.id())]).status();
+        let _ = self.0.wait();
+    }
+}
+
 /// Runs commands against one cluster.
 pub(super) struct Operator {
     pub(super) address: String,
@@ -93,6 +104,12 @@ impl Operator {
             said: out.clone() + &String::from_utf8(ran.stderr).unwrap(),
             out,
         }
+    }
+
+    pub(super) fn spawn(&self, words: &str) -> BackgroundCommand {
+        let mut command = plain();
+        command.args(words.split(' ')).env("HIGHWATER_BOOTSTRAP", &self.address).envs(self.variables.clone());
+        BackgroundCommand(command.stdout(Stdio::null()).spawn().unwrap())
     }
 
     /// Returns the standard output of a command that must succeed.

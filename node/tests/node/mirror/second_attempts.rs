@@ -153,3 +153,17 @@ fn deleting_restored_offsets_ends_the_trial() {
         assert!(!new.done("mirror verify old").contains("got its offsets"));
     });
 }
+
+#[test]
+fn a_conflict_of_restored_offsets_outlasts_the_members_at_the_source() {
+    check_rollback(2, |old, new| {
+        new.done("mirror delete old --delete-topics --execute");
+        old.done("topic create quiet --partitions 1");
+        new.mirror(old);
+        let member = old.spawn("consume quiet --group billing --follow");
+        new.until("mirror verify old", "may skip records");
+        drop(member);
+        new.says("mirror promote old", 1, "then at the source again");
+        new.done("mirror attach old billing --execute");
+    });
+}
