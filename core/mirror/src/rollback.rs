@@ -151,11 +151,7 @@ pub fn record_source_commits(target: TargetOffsets<'_>, groups: &[SourceGroup]) 
     let mut records = discard_unused_source_entries(target);
     for (key, saved) in pending_of_source(image, target.mirror) {
         if returned.contains(&key.group.as_str()) {
-            let entry = SavedOffsets {
-                state: SavedOffsetsState::GroupReturned,
-                offsets: PartitionOffsets::new(),
-                ..saved.clone()
-            };
+            let entry = SavedOffsets { state: SavedOffsetsState::GroupReturned, ..saved.clone() };
             records.push(source_record(SourceRecord::Offsets(key.clone(), Some(entry))));
         }
     }
@@ -390,6 +386,7 @@ impl OffsetRestore<'_> {
         let entry = SavedOffsets {
             state,
             is_share: self.saved.is_share,
+            offsets: self.saved.offsets.clone(),
             ..empty_entry(self.topic, self.saved.saved_at)
         };
         let record = source_record(SourceRecord::Offsets(self.key.clone(), Some(entry)));
@@ -491,7 +488,10 @@ pub(crate) fn returned_groups<'a>(
     returned
 }
 
-fn offsets_left_at_source<'a>(image: &'a MetadataImage, key: &SavedOffsetsKey) -> Option<&'a SavedOffsets> {
+pub(crate) fn offsets_left_at_source<'a>(
+    image: &'a MetadataImage,
+    key: &SavedOffsetsKey,
+) -> Option<&'a SavedOffsets> {
     image.mirrors().history().offsets(&SavedOffsetsKey { origin: CommitOrigin::Source, ..key.clone() })
 }
 

@@ -5,7 +5,9 @@ use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
 use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection};
 use crate::offsets::{SourceGroup, TargetOffsets};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
-use crate::rollback::{entries_of, is_awaiting_restore, removal_record, source_topic};
+use crate::rollback::{
+    entries_of, is_awaiting_restore, offsets_left_at_source, removal_record, source_topic,
+};
 use highwater_core::metadata::{
     CommitOrigin, MetadataImage, Record, SavedOffsets, SavedOffsetsKey, SavedOffsetsState, Topic,
 };
@@ -31,7 +33,7 @@ pub fn findings(image: &MetadataImage, mirror: &str, pending_verdict: FindingVer
         };
         let verdict =
             if state == SavedOffsetsState::Pending { pending_verdict } else { FindingVerdict::Note };
-        findings.push(MirrorFinding::for_topic(verdict, &topic.name, describe(key, &topic.name, state)));
+        findings.push(MirrorFinding::for_topic(verdict, &topic.name, describe(image, key, saved, state)));
     }
     for topic in unsaved_topics(image, mirror) {
         let text = format!(
@@ -51,8 +53,24 @@ fn restored_remedy(group: &str, topic: &str) -> String {
     format!("After a trial, `highwater group delete-offsets {group} --topic {topic}` removes them.")
 }
 
-fn describe(key: &SavedOffsetsKey, topic: &str, state: SavedOffsetsState) -> String {
+/// Returns a sentence, with a leading space, that lists an entry's offsets. Empty if the entry has none.
+fn list_offsets(introduction: &str, saved: &SavedOffsets) -> String {
+    if saved.offsets.is_empty() {
+        return String::new();
+    }
+    let offsets =
+        saved.offsets.iter().map(|(index, (offset, _))| format!("{} in partition {}", offset.0, index.0));
+    format!(" {introduction} {}.", format_name_list(&Vec::from_iter(offsets)))
+}
+
+fn describe(
+    image: &MetadataImage,
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+    state: SavedOffsetsState,
+) -> String {
     let group = &key.group;
+    let offsets = list_offsets("They were", saved);
     let reason = match state {
         SavedOffsetsState::Pending => {
             let remedy = forget_remedy(&key.cluster_id, group);
@@ -61,8 +79,13 @@ fn describe(key: &SavedOffsetsKey, topic: &str, state: SavedOffsetsState) -> Str
             );
         }
         SavedOffsetsState::Restored => {
-            let remedy = restored_remedy(group, topic);
-            return format!("the group {group} got its offsets from the deleted copy back. {remedy}");
+            let remedy = restored_remedy(group, &saved.topic);
+            let source = offsets_left_at_source(image, key)
+                .map(|left| list_offsets("The source had", left))
+                .unwrap_or_default();
+            return format!(
+                "the group {group} got its offsets from the deleted copy back.{offsets}{source} {remedy}"
+            );
         }
         SavedOffsetsState::GroupReturned => "it may have committed at the source since",
         SavedOffsetsState::GroupActive => "it was already in use here",
@@ -70,7 +93,9 @@ fn describe(key: &SavedOffsetsKey, topic: &str, state: SavedOffsetsState) -> Str
         SavedOffsetsState::RecordsMissing => "the source lacks records that it has read",
         SavedOffsetsState::Unusable => "none were known to be valid at the source",
     };
-    format!("the group {group} has lost its offsets from the deleted copy, because {reason}. {RESET_REMEDY}")
+    format!(
+        "the group {group} has lost its offsets from the deleted copy, because {reason}.{offsets} {RESET_REMEDY}"
+    )
 }
 
 fn is_copying(image: &MetadataImage, topic: &Topic) -> bool {
@@ -90,13 +115,14 @@ pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str, cluster_id: &s
     let mut groups = SortedSet::new();
     let mut losses = Vec::new();
     for (key, saved, topic) in entries_of(image, mirror) {
-        if key.origin == CommitOrigin::Target && !saved.offsets.is_empty() && is_copying(image, topic) {
-            groups.insert(key.group.as_str());
-        } else if key.origin == CommitOrigin::Target
-            && saved.state == SavedOffsetsState::Pending
-            && is_copying(image, topic)
-        {
+        let is_pending = key.origin == CommitOrigin::Target && saved.state == SavedOffsetsState::Pending;
+        if !is_pending || !is_copying(image, topic) {
+            continue;
+        }
+        if saved.offsets.is_empty() {
             losses.push(format!("{} in {}", key.group, saved.topic));
+        } else {
+            groups.insert(key.group.as_str());
         }
     }
     let mut notes = Vec::new();

@@ -44,6 +44,7 @@ fn a_group_that_returned_to_the_source_follows_it() {
         commit(old, 3);
         new.mirror(old);
         new.says("mirror verify old", 0, "billing has lost its offsets");
+        new.says("mirror verify old", 0, "They were 6 in partition 0.");
     });
 }
 
@@ -149,6 +150,7 @@ fn deleting_restored_offsets_ends_the_trial() {
         new.done("mirror delete old --delete-topics --execute");
         new.mirror(old);
         new.until("mirror verify old", "billing got its offsets");
+        new.says("mirror verify old", 0, "They were 6 in partition 0. The source had 2 in partition 0.");
         new.done("group delete-offsets billing --topic orders");
         assert!(!new.done("mirror verify old").contains("got its offsets"));
     });
