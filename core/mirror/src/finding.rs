@@ -22,6 +22,14 @@ pub(crate) const RESTORE_PENDING: &str =
 /// The text of the finding for a selected topic that a deleted mirror has made writable.
 pub(crate) const MOVED_EARLIER: &str = "an earlier mirror has moved it here.";
 
+/// The text of the finding for a Highwater source whose registry the mirror does not copy.
+pub const REGISTRY_NOT_COPIED: &str =
+    "The source has a schema registry. Only a mirror with --schemas URL copies it.";
+
+/// The text of the finding for another registry's topic, if the mirror does not copy that registry.
+pub(crate) const REGISTRY_TOPIC_UNUSED: &str =
+    "the registry of this cluster does not read this topic. --schemas URL copies the schemas.";
+
 /// The end of the finding for a schema conflict that the operator has left unresolved.
 pub(crate) const SCHEMAS_MISSING: &str =
     "--schemas none has left it so, and records that use it may not decode here.";
@@ -121,6 +129,11 @@ impl MirrorFinding {
     /// Whether this finding names a schema conflict that the operator has left unresolved.
     pub fn is_missing_schema(&self) -> bool {
         self.text.ends_with(SCHEMAS_MISSING)
+    }
+
+    /// Whether this finding says that the source has a schema registry which the mirror does not copy.
+    pub fn is_uncopied_registry(&self) -> bool {
+        self.text == REGISTRY_NOT_COPIED || self.text == REGISTRY_TOPIC_UNUSED
     }
 
     /// Restricts the finding to the topics that `is_selected` accepts. Returns `None` if no affected topic

@@ -5,7 +5,9 @@
 
 use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
-use crate::finding::{DELETED_AT_SOURCE, FindingVerdict, MOVED_EARLIER, MirrorFinding, merge_findings};
+use crate::finding::{
+    DELETED_AT_SOURCE, FindingVerdict, MOVED_EARLIER, MirrorFinding, REGISTRY_TOPIC_UNUSED, merge_findings,
+};
 use crate::ownership::TargetTopics;
 use crate::settings::TargetTopic;
 use highwater_core::config::ConfigMap;
@@ -366,9 +368,7 @@ impl SyncDraft<'_> {
             }
         }
         if self.mirror.schemas_url.is_none() && catalog.topic(REGISTRY_TOPIC).is_some() {
-            let text =
-                "the registry of this cluster does not read this topic. --schemas URL copies the schemas.";
-            self.add_topic_finding(FindingVerdict::Note, REGISTRY_TOPIC, text);
+            self.add_topic_finding(FindingVerdict::Note, REGISTRY_TOPIC, REGISTRY_TOPIC_UNUSED);
         }
         self.findings.extend(catalog_findings);
         self.findings.extend(history::schema_conflict_findings(&image, self.mirror));

@@ -12,7 +12,7 @@ use highwater_core::security::Operation;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, REGISTRY_NOT_COPIED};
 use highwater_mirror::selection::{MirrorSelection, TopicDecision, is_mirror_maker_topic};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -111,8 +111,7 @@ impl SourceClient {
         let by_name = |topic: MetadataResponseTopic| Some((topic.name.clone()?, topic));
         let mut listed_topics = SortedMap::from_iter(metadata.topics.into_iter().filter_map(by_name));
         if listed_topics.contains_key(SCHEMAS_TOPIC) && !selection.copy_schemas {
-            let message = "The source has a schema registry. Only a mirror with --schemas URL copies it.";
-            catalog.findings.push(MirrorFinding::new(FindingVerdict::Note, message));
+            catalog.findings.push(MirrorFinding::new(FindingVerdict::Note, REGISTRY_NOT_COPIED));
         }
         let has_mirror_maker = listed_topics.keys().any(|name| is_mirror_maker_topic(name));
         let decide_topic = |name: &String| {

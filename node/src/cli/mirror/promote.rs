@@ -120,6 +120,8 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
                 "before"
             } else if findings.iter().any(MirrorFinding::is_missing_schema) {
                 "without some of the source's schemas"
+            } else if findings.iter().any(MirrorFinding::is_uncopied_registry) {
+                "with all records, but this mirror copies no schemas"
             } else {
                 "with nothing missing"
             };

@@ -242,3 +242,13 @@ fn check_reads_the_registry() {
     assert_eq!(refused.code, Some(1));
     assert!(refused.out.contains("schema registry cannot be read"), "{}", refused.out);
 }
+
+#[test]
+fn a_promotion_without_the_registry_does_not_claim_to_be_complete() {
+    let source = broker();
+    let target = broker();
+    source.run("topic create orders").ok();
+    register(&source, "orders-value", "\"int\"");
+    target.run(&format!("mirror create old --from {}", source.address)).ok();
+    assert!(target.run("mirror promote old").ok().contains("this mirror copies no schemas: orders"));
+}
