@@ -244,6 +244,20 @@ impl MirrorService {
         }
     }
 
+    /// Copies the schemas again if a conflict could block the `pending` topics, because the operator may have
+    /// resolved it since the last copy.
+    async fn refresh_schema_conflicts(&self, run: &MirrorRun, pending: &PendingTopics) {
+        let is_in_scope =
+            |topic: &str| pending.is_for_all_topics || pending.names.iter().any(|it| it == topic);
+        let has_conflict = self
+            .schema_findings(run)
+            .iter()
+            .any(|it| it.verdict == FindingVerdict::Differs && it.restricted_to(is_in_scope).is_some());
+        if has_conflict && let Some(copier) = self.schema_copying_run(run) {
+            crate::schemas::wait_for_copy_after(self, &copier, Instant::now()).await;
+        }
+    }
+
     /// Synchronises topics, settings and group offsets with the source once, and returns the findings
     /// (remaining differences, including those of schemas) that block the promotion of the `pending` topics.
     async fn blocking_findings(
@@ -252,6 +266,7 @@ impl MirrorService {
         pending: &PendingTopics,
         round: SyncRoundKind<'_>,
     ) -> Result<Vec<MirrorFinding>, SourceError> {
+        self.refresh_schema_conflicts(run, pending).await;
         let mut findings = syncing::run_round(self, run, round).await?;
         findings.extend(self.schema_findings(run));
         findings.extend_from_slice(&run.syncing.last_round.lock().late_writes.earlier_stages);

@@ -167,7 +167,10 @@ impl MirrorService {
 /// has ended, or if this node is no longer the active controller.
 pub(crate) async fn wait_for_copy_after(mirrors: &MirrorService, run: &MirrorRun, time: Instant) {
     let has_failed = || run.schemas.state.lock().failure.is_some();
-    let is_copying = || mirrors.host.is_active_controller() && should_copy_schemas(mirrors, run);
+    // Changing or deleting a mirror ends the tasks of its run.
+    let is_current = || mirrors.find_run(&run.name).is_some_and(|it| std::ptr::eq(Arc::as_ptr(&it), run));
+    let is_copying =
+        || is_current() && mirrors.host.is_active_controller() && should_copy_schemas(mirrors, run);
     while is_copying() && request_copy_after(run, time).is_some() && !has_failed() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -170,6 +170,7 @@ fn a_version_that_both_registries_have_assigned_is_copied_once_ours_is_deleted()
     register(&source, "orders-value", "\"int\"");
     ours.run("mirror promote old").tells(1, &["delete that version permanently"]);
     purge(&ours, "orders-value");
+    ours.run("mirror promote old").ok();
     ours.run("mirror verify old").ok();
     assert_eq!(ids(&ours, "orders-value"), [1]);
 }
