@@ -8,6 +8,8 @@ use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControl
 use highwater_operations::CliError;
 use serde::Serialize;
 
+pub(super) const NOTHING_CHANGED: &str = "nothing has changed, because of --dry-run";
+
 #[derive(Serialize)]
 struct DryRunReport<'a> {
     mirror: &'a str,
@@ -33,6 +35,6 @@ pub(super) fn run(
 pub(super) fn print(mirror: &str, reply: MirrorControlReply, output: Output) -> Result<(), CliError> {
     let report = DryRunReport { mirror, dry_run: true, notes: controller::notes(reply)? };
     output.print(&report, |report| lines(&report.notes))?;
-    note("nothing has changed, because of --dry-run");
+    note(NOTHING_CHANGED);
     Ok(())
 }

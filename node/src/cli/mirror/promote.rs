@@ -2,14 +2,14 @@
 
 use super::findings::{self, FindingsReport};
 use super::values::span;
-use super::{ScopeArgs, controller, dry_run};
+use super::{ScopeArgs, controller, dry_run, lines};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
 use highwater_command_support::waiting::ReportBackoff;
-use highwater_core::metadata::MirrorPhase;
+use highwater_core::metadata::{Mirror, MirrorPhase};
 use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope};
@@ -60,14 +60,49 @@ struct Promoted {
     found: FindingsReport,
 }
 
+#[derive(Serialize)]
+struct PreviewReport<'a> {
+    mirror: &'a str,
+    dry_run: bool,
+    /// Its notes begin with the command's effects, like those of the other dry runs.
+    #[serde(flatten)]
+    found: FindingsReport,
+}
+
 /// Promotes topics, once nothing is missing.
 pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
     if args.dry_run.is_set() {
-        let request = if args.fence { DryRunRequest::FenceAndPromote } else { DryRunRequest::Promote };
-        return dry_run::run(&args.connect, "promote", scope, request, output);
+        return preview(args, scope, output);
     }
     promote(args, scope, output)
+}
+
+/// Prints what a promotion would do, and the findings that it would report.
+fn preview(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<(), CliError> {
+    let request = if args.fence { DryRunRequest::FenceAndPromote } else { DryRunRequest::Promote };
+    let command = &MirrorControlRequest::DryRun(request(scope.clone()));
+    let (effects, status) = args.connect.run(|client| async move {
+        let reply = controller::send_scoped(&client, "promote", scope, command).await?;
+        // The dry run has just compared both clusters.
+        Ok((controller::notes(reply)?, controller::status(&client, "promote", scope).await?))
+    })?;
+    let findings = [status.findings(), registry_notes(&status.mirror)].concat();
+    let mut found = FindingsReport::of(&findings::within(&findings, &scope.topics));
+    let text = lines(&effects) + &found.human();
+    found.notes.splice(0..0, effects);
+    output.print(&PreviewReport { mirror: &scope.mirror, dry_run: true, found }, |_| text.clone())?;
+    note(dry_run::NOTHING_CHANGED);
+    Ok(())
+}
+
+fn registry_notes(mirror: &Mirror) -> Vec<MirrorFinding> {
+    if mirror.schemas_url.is_none() {
+        return Vec::new();
+    }
+    [SAME_VERSIONS, findings::UNLISTED_SUBJECTS]
+        .map(|text| MirrorFinding::new(FindingVerdict::Note, text))
+        .into()
 }
 
 fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<(), CliError> {
@@ -89,10 +124,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
                 format!("What the controller has found cannot be shown: {error}"),
             )]
         });
-        if before.mirror.schemas_url.is_some() {
-            findings.push(MirrorFinding::new(FindingVerdict::Note, SAME_VERSIONS));
-            findings.push(MirrorFinding::new(FindingVerdict::Note, findings::UNLISTED_SUBJECTS));
-        }
+        findings.extend(registry_notes(&before.mirror));
         let keeps_longer = before.mirror.has_local_retention;
         let has_gap = |it: &PartitionStatus| {
             it.report

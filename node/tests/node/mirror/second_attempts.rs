@@ -151,6 +151,8 @@ fn deleting_restored_offsets_ends_the_trial() {
         new.mirror(old);
         new.until("mirror verify old", "billing got its offsets");
         new.says("mirror verify old", 0, "They were 6 in partition 0. The source had 2 in partition 0.");
+        new.says("mirror promote old --dry-run", 0, "billing got its offsets");
+        assert!(new.json("mirror promote old --dry-run")["notes"].to_string().contains("got its offsets"));
         new.done("group delete-offsets billing --topic orders");
         assert!(!new.done("mirror verify old").contains("got its offsets"));
     });
