@@ -166,12 +166,13 @@ impl MirrorService {
 /// Requests a full schema copy that starts after `time`, and waits for it. Returns early if copying fails or
 /// has ended, or if this node is no longer the active controller.
 pub(crate) async fn wait_for_copy_after(mirrors: &MirrorService, run: &MirrorRun, time: Instant) {
-    let has_failed = || run.schemas.state.lock().failure.is_some();
-    // Changing or deleting a mirror ends the tasks of its run.
-    let is_current = || mirrors.find_run(&run.name).is_some_and(|it| std::ptr::eq(Arc::as_ptr(&it), run));
-    let is_copying =
-        || is_current() && mirrors.host.is_active_controller() && should_copy_schemas(mirrors, run);
-    while is_copying() && request_copy_after(run, time).is_some() && !has_failed() {
+    // Changing a mirror replaces its run, and only the new run copies.
+    while let Some(run) = mirrors.find_run(&run.name)
+        && mirrors.host.is_active_controller()
+        && should_copy_schemas(mirrors, &run)
+        && request_copy_after(&run, time).is_some()
+        && run.schemas.state.lock().failure.is_none()
+    {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
