@@ -136,7 +136,12 @@ impl RestorePlan {
 
 impl PartitionCopyJob<'_> {
     fn reader(&self) -> PartitionObjectReader<'_> {
-        let topic = &self.plan.restoration.topics[self.restoration_index.0].name;
+        let restoration = &self.plan.restoration;
+        // Damage is reported under the original's name, because that is the topic to repair.
+        let topic = match &restoration.protection.topic {
+            Some(original) => &original.name,
+            None => &restoration.topics[self.restoration_index.0].name,
+        };
         PartitionObjectReader::new(
             self.params.source,
             &self.plan.repairs,

@@ -24,14 +24,20 @@ const START_EMPTY: &str = "to restore once more, start the nodes with empty data
 pub(super) fn describe(error: RestoreError) -> CliError {
     use RestoreError::*;
     match error {
-        StoreRequest { action, url, reason } => CliError::new(format!("{action} in {url} has failed: {reason}")),
-        PlanningFailed { url, error } => CliError::new(format!("the backup in {url} cannot be read: {error}")),
+        StoreRequest { action, url, reason } => {
+            CliError::new(format!("{action} in {url} has failed: {reason}"))
+        }
+        PlanningFailed { url, error } => {
+            CliError::new(format!("the backup in {url} cannot be read: {error}"))
+        }
         CopyFailed { url, error } => refusal(format!("copying to {url} has failed: {error}")),
         UnusedStore { url } => CliError::new(format!(
             "no cluster has ever written to {url}, or its backups (metadata/) are missing\n  the URL has to be the old cluster's highwater.tiering.url, with its prefix"
         )),
         NoBackup(search) => describe_search(&search),
-        Ambiguous { topic, candidates, current_branch } => describe_choice(topic.as_deref(), &candidates, current_branch),
+        Ambiguous { topic, candidates, current_branch } => {
+            describe_choice(topic.as_deref(), &candidates, current_branch)
+        }
         SchemaConflicts(conflicts) => refusal(format!(
             "the topic's schemas cannot be added to this cluster's registry:{}\n  \
              if a version is taken, choose other subjects with --as NEW, or remove a subject of an earlier attempt with \
@@ -62,9 +68,10 @@ pub(super) fn describe(error: RestoreError) -> CliError {
              consumers would skip the gaps without an error:{}\n  --skip-damaged accepts that",
             indented(gaps.iter())
         )),
-        LossDuringCopy(loss) => describe(*loss).context(
-            "the copy has stopped; if the owner's retention has deleted objects meanwhile, run the command again",
-        ),
+        LossDuringCopy(loss) => CliError::new(format!(
+            "{}\n  if objects are missing because retention deleted them during the copy, run the command again",
+            describe(*loss)
+        )),
         VerificationFailed { objects } => CliError::new(format!(
             "{} damaged or missing\n  {REPAIR_OBJECTS}",
             count(objects as u64, "object is", "objects are")
@@ -107,7 +114,9 @@ pub(super) fn describe(error: RestoreError) -> CliError {
              stop it first; --read-only copies from it, --dry-run rehearses beside it, \
              and --force takes the store away from it"
         )),
-        TakenOver { cluster_id, url } => refusal(format!("the cluster {cluster_id} has just taken {url} over")),
+        TakenOver { cluster_id, url } => {
+            refusal(format!("the cluster {cluster_id} has just taken {url} over"))
+        }
         MarkerLost { url } => refusal(format!("{url} does not keep the ownership marker")),
         OwnBackups { url } => CliError::new(format!(
             "this cluster has written the backups in {url}, and only an empty one can take them\n  \
@@ -124,7 +133,9 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             "this cluster does not hold the lease on its store\n  {}",
             fault.as_deref().unwrap_or("`highwater backup reclaim` shows who does")
         )),
-        NameTaken { name } => refusal(format!("the cluster has a topic {name}\n  {USE_NEW_NAME}\n  {STOP_CLIENTS}")),
+        NameTaken { name } => {
+            refusal(format!("the cluster has a topic {name}\n  {USE_NEW_NAME}\n  {STOP_CLIENTS}"))
+        }
         BackupExpired(error) => describe(*error).context(
             "nothing is restored: highwater.tiering.delete.delay.ms may just have run out for this topic",
         ),

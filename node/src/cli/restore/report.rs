@@ -371,8 +371,8 @@ fn age(ms: Option<i64>) -> String {
     duration(ms.map(|ms| ms as f64 / 1000.0))
 }
 
-/// Returns the notes that supplement the tables.
-fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
+/// Names the topics that come back without records, by cause.
+fn notes_on_empty_topics(plan: &RestorePlan) -> Vec<String> {
     let mut notes = Vec::new();
     let saved = plan.partitions.iter().filter(|end| end.saved.is_some_and(|pointer| pointer.has_records()));
     let saved = SortedSet::from_iter(saved.map(|end| &end.topic));
@@ -381,7 +381,17 @@ fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
         .topics
         .iter()
         .filter(|topic| !saved.contains(&topic.name) && topic.id != SCHEMAS_TOPIC_ID);
-    let empty = Vec::from_iter(empty.map(|topic| topic.name.clone()));
+    let uploaded = plan.partitions.iter().filter(|end| end.saved.is_some_and(|pointer| pointer.end.0 > 0));
+    let uploaded = SortedSet::from_iter(uploaded.map(|end| end.topic.clone()));
+    let (trimmed, empty): (Vec<String>, Vec<String>) =
+        empty.map(|topic| topic.name.clone()).partition(|name| uploaded.contains(name));
+    if !trimmed.is_empty() {
+        notes.push(format!(
+            "The records of these topics were trimmed, have expired or were removed from the store, so they come back \
+             EMPTY: {}. To restore the records, choose an earlier time with --at.",
+            format_name_list(&trimmed)
+        ));
+    }
     if !empty.is_empty() {
         notes.push(format!(
             "The store has no records of these topics, so they come back EMPTY: {}. It gets a topic's records with \
@@ -390,6 +400,12 @@ fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
             format_name_list(&empty)
         ));
     }
+    notes
+}
+
+/// Returns the notes that supplement the tables.
+fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
+    let mut notes = notes_on_empty_topics(plan);
     if !plan.newly_tiered.is_empty() {
         notes.push(format!(
             "These topics come back with remote.storage.enable=true, and their records stay in the store (--download copies them \
