@@ -3,7 +3,7 @@
 //! topic, if they affect anybody.
 
 use crate::backup::BackupName;
-use crate::history::{History, load_backup};
+use crate::history::{History, load_backup, newest_backup};
 use crate::store::{Store, StoreError};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::metadata::restoration::{DefaultAccess, OriginalTopic};
@@ -31,6 +31,10 @@ pub struct AclChanges {
     pub revoked_grants: Vec<Acl>,
     /// The denials that only a topic's earlier backups have. See [`RemovedDenials`].
     pub earlier_denials: Vec<Acl>,
+    /// The denials of the branch's newest backup that a restored cluster lacks.
+    pub missing_denials: Vec<Acl>,
+    /// The grants of a restored cluster that the branch's newest backup no longer has, except `revoked_grants`.
+    pub outdated_grants: Vec<Acl>,
     /// All ACLs of a deleted topic in its last backup.
     pub(super) at_deletion: Vec<Acl>,
 }
@@ -52,6 +56,25 @@ impl AclChanges {
             revoked_grants: only_in(saved, next, Permission::Allow),
             ..Self::default()
         }
+    }
+
+    /// Compares a cluster that is `restored` from `backup` with the newest readable backup of the same branch.
+    pub(super) async fn compare_with_newest(
+        &mut self,
+        store: &dyn Store,
+        history: &History,
+        backup: BackupName,
+        restored: &MetadataImage,
+    ) -> Result<(), StoreError> {
+        let mut later = history.branch_of(backup).map(|branch| branch.backups.clone()).unwrap_or_default();
+        later.retain(|name| *name > backup);
+        if let Some(newest) = newest_backup(store, &later).await? {
+            let changes = Self::between(restored, &newest.backup.image, None);
+            self.missing_denials = changes.later_denials;
+            self.outdated_grants = changes.revoked_grants;
+            self.outdated_grants.retain(|grant| !self.revoked_grants.contains(grant));
+        }
+        Ok(())
     }
 }
 

@@ -134,6 +134,15 @@ fn notes_on_acls(changes: &AclChanges, presence: TopicPresence) -> Vec<String> {
              `highwater acl remove` revokes them again",
         ),
         (&changes.earlier_denials, earlier),
+        (
+            &changes.missing_denials,
+            "Warning: the restore lacks these denials of the branch's newest backup; `highwater acl deny` adds them",
+        ),
+        (
+            &changes.outdated_grants,
+            "Warning: these grants return, although the branch's newest backup no longer has them; \
+             `highwater acl remove` revokes them again",
+        ),
     ];
     let groups = groups.into_iter().filter(|(acls, _)| !acls.is_empty());
     groups

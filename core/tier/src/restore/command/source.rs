@@ -116,6 +116,14 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.add_acls_of_other_backups(selection, &mut plan).await?;
         let mut registry = BackupSchemas::default();
         if matches!(scope, RestoreScope::Cluster) {
+            let changes = &mut plan.acl_changes;
+            self.read_source(changes.compare_with_newest(
+                store,
+                &selection.history,
+                backup.name,
+                &state.image,
+            ))
+            .await?;
             // The receipt of an interrupted run has not used its range. Another store's generations are unrelated.
             let generation = if self.params.is_read_only { u32::MAX } else { options.generation };
             plan.start_new_schema_ids(
