@@ -15,7 +15,7 @@ mod search;
 pub use branches::{Branch, History, Origin};
 pub use receipt::{ReceiptDetails, RequestedTime, RestoreReceipt};
 pub use search::{BackupSummary, SelectedBackup, newest_backup};
-pub(crate) use search::{find_topics, load_backup};
+pub(crate) use search::{find_topics, highest_leader_epoch, load_backup};
 
 use crate::backup::{self, BackupName};
 use crate::store::{Store, StoreError};

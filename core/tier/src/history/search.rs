@@ -5,7 +5,7 @@ use crate::backup::{self, BackupError, BackupName, MetadataBackup};
 use crate::parallel;
 use crate::restore::{LEADER_EPOCH_LEAP, READ_ATTEMPTS};
 use crate::store::{Store, StoreError, StoreErrorKind};
-use highwater_core::ids::TopicId;
+use highwater_core::ids::{LeaderEpoch, TopicId};
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::replica::PROMOTED_EPOCH_MIN;
 use highwater_core::sorted::SortedMap;
@@ -134,6 +134,21 @@ pub(crate) async fn find_topics(
             }
         });
     Ok(topics.collect())
+}
+
+/// Returns the highest leader epoch of the topics that have had `name` in `backups`, or 0 if there are none.
+pub(crate) async fn highest_leader_epoch(
+    store: &dyn Store,
+    backups: &[BackupName],
+    name: &str,
+) -> Result<LeaderEpoch, StoreError> {
+    let mut highest = LeaderEpoch(0);
+    for summary in find_topics(store, backups, name).await? {
+        let Ok(saved) = load_backup(store, summary.backup).await? else { continue };
+        let Some(topic) = saved.image.topic(name) else { continue };
+        highest = topic.partitions.values().map(|state| state.leader_epoch).fold(highest, Ord::max);
+    }
+    Ok(highest)
 }
 
 /// Loads a backup, with retries. The inner error describes why the backup is damaged or missing. A store

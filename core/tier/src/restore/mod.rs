@@ -254,6 +254,18 @@ impl RestorePlan {
         parallel::try_join_all(parallel::LARGE_OBJECTS, puts).await.map(drop)
     }
 
+    /// Raises the first leader epochs to a leap above `used`, if that is the epoch of an earlier restore. A consumer
+    /// of that attempt detects the truncation only if the epoch rises.
+    fn leap_over_epoch(&mut self, used: LeaderEpoch) {
+        if used.0 < LEADER_EPOCH_LEAP {
+            return;
+        }
+        let lowest = LeaderEpoch(used.0.saturating_add(LEADER_EPOCH_LEAP));
+        for partition in self.restoration.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            partition.leader_epoch = partition.leader_epoch.max(lowest);
+        }
+    }
+
     /// Whether every log is cut before a record of the store, so that further uploads would add nothing.
     fn is_cut_everywhere(&self) -> bool {
         self.partitions

@@ -195,6 +195,65 @@ fn at_now() -> String {
 }
 
 #[test]
+fn later_acls_are_named_and_protect_a_topic_from_their_branch() {
+    let site = Site::new();
+    let old = site.idle_broker("old");
+    let at = address(&old);
+    site.done(&at, "acl allow -u bob -o read -t orders");
+    site.run_all(&at, SAVE_TEN_ORDERS);
+    let moment = jiff::Timestamp::now().as_millisecond();
+    site.run_all(&at, &[PRODUCE, "backup now", PRODUCE, "backup now"]);
+    site.run_all(&at, &["acl remove -t orders", "acl deny -u eve -o read -t orders", "backup now"]);
+    old.kill();
+
+    let new = site.idle_broker("new");
+    let at = address(&new);
+    let report = site.done(&at, &format!("restore URL --force --at @{moment}"));
+    assert_line(&report, &["lacks these denials", "User:eve"]);
+    assert_line(&report, &["these grants return", "User:bob"]);
+    site.done(&at, "restore URL --branch 0 --topic orders --as copy");
+    let acls = site.done(&at, "acl list");
+    assert_line(&acls, &["User:eve", "copy"]);
+    assert_eq!(acls.matches("User:bob").count(), 1, "{acls}");
+}
+
+#[test]
+fn each_attempt_under_one_name_has_a_higher_leader_epoch() {
+    let site = Site::new();
+    let broker = site.idle_broker("data");
+    let at = address(&broker);
+    site.run_all(&at, SAVE_TEN_ORDERS);
+    for epoch in ["100001", "200001", "300001"] {
+        site.done(&at, "restore URL --topic orders --as copy");
+        assert_line(&site.done(&at, "topic describe copy"), &[epoch]);
+        site.done(&at, "topic delete copy");
+    }
+}
+
+#[test]
+fn the_advice_fits_a_damaged_or_trimmed_original() {
+    let site = Site::new();
+    let broker = site.idle_broker("data");
+    let at = address(&broker);
+    site.run_all(&at, SAVE_TEN_ORDERS);
+    for chunk in site.objects_named(".piece") {
+        let mut bytes = std::fs::read(&chunk).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        std::fs::write(chunk, bytes).unwrap();
+    }
+    let restore = "restore URL --topic orders --as copy --skip-schemas";
+    let (_, _, error) = site.run(&at, restore);
+    assert_line(&error, &["highwater: nothing is restored"]);
+    assert_line(&error, &["orders-0, offsets 0"]);
+
+    site.done(&at, "topic trim orders --all --execute");
+    let report = site.done(&at, restore);
+    assert_line(&report, &["were trimmed", "EMPTY: copy"]);
+    assert!(!report.contains("highwater.tiering.backup"), "{report}");
+}
+
+#[test]
 fn the_operator_decides_on_removed_denials_that_change_access() {
     let site = Site::new();
     let broker = site.idle_broker("data");

@@ -32,6 +32,12 @@ impl Selection {
     pub const fn starts_branch(&self, plan: &RestorePlan) -> bool {
         !self.is_newest || !plan.damage.is_empty()
     }
+
+    /// Whether the cluster of `generation` has written a backup on the selected branch.
+    pub(super) fn is_on_branch_of(&self, generation: u32) -> bool {
+        let branch = self.history.branch_of(self.selected.backup.name);
+        branch.is_some_and(|branch| branch.backups.iter().any(|name| name.generation == generation))
+    }
 }
 
 impl<H: RestoreHost> RestoreCommand<'_, H> {

@@ -11,13 +11,13 @@ use super::{
 };
 use crate::backup::BackupName;
 use crate::garbage::RestoreHold;
-use crate::history::RestoreReceipt;
+use crate::history::{RestoreReceipt, highest_leader_epoch};
 use crate::restore::access::{may_change_access, removed_denials};
 use crate::restore::schemas::{BackupSchemas, is_own_subject};
 use crate::restore::{AclChanges, RemovedDenials, RestoreOptions, RestorePlan};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::coordinator::schemas::ExportedVersion;
-use highwater_core::ids::TopicId;
+use highwater_core::ids::{LeaderEpoch, TopicId};
 use highwater_core::metadata::restoration::{DefaultAccess, RestoreTargetSummary};
 use highwater_core::security::Permission;
 use highwater_core::sorted::SortedSet;
@@ -29,6 +29,9 @@ use std::time::Duration;
 
 /// The successor of a killed controller acquires the store's lease within this time.
 const LEASE_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// How many of the newest backups are searched for earlier restores. An unused name costs a download of each.
+const RECENT_BACKUPS: usize = 64;
 
 /// The values from which the holds for one topic are written.
 struct HoldParams<'a> {
@@ -62,7 +65,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             return Ok(self.find_earlier_topic_restore(home, new_name, existing.id).await?);
         }
         let options = self.options(generation, &summary, Verification::Downloads);
+        let used_epoch = self.highest_used_epoch(home, new_name).await?;
         let (selection, mut plan, schemas) = self.plan_topic(target, &summary, name, options).await?;
+        plan.leap_over_epoch(used_epoch);
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
         if selection.presence == TopicPresence::Deleted {
@@ -101,6 +106,14 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.commit(target, home, selection, plan).await
     }
 
+    /// Returns the highest leader epoch that the recent backups in `home` record for topics with this `name`.
+    async fn highest_used_epoch(&self, home: &RestoreStore, name: &str) -> Result<LeaderEpoch, RestoreError> {
+        let backups = self.list_backups(home).await?;
+        let backups = &backups[backups.len().saturating_sub(RECENT_BACKUPS)..];
+        let action = format!("searching {} backups for earlier restores of {name}", backups.len());
+        self.request(home, &action, Box::pin(highest_leader_epoch(&*home.store, backups, name))).await
+    }
+
     /// Selects and plans the topic `name`. If it still exists, the cluster first uploads its latest records.
     async fn plan_topic(
         &self,
@@ -114,9 +127,17 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let is_saved = live.is_none() || target.back_up(name).await;
         let selection = self.select(options, existing).await?;
         let (mut plan, schemas) = self.plan(&selection, options).await?;
-        if selection.topic_id == live.map(|topic| topic.id) {
+        let is_own_branch = selection.is_on_branch_of(options.generation);
+        let is_live = selection.topic_id == live.map(|topic| topic.id);
+        if is_live {
             let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
             plan.may_lack_latest_records = !is_saved && !is_exact_backup && !plan.is_cut_everywhere();
+        }
+        if !is_own_branch && let Some(original) = &mut plan.restoration.protection.topic {
+            // Branches share topic ids, and the controller ignores the backup's ACLs if it has a topic with this id.
+            original.id = self.copy_id;
+        }
+        if is_live && is_own_branch {
             // The copy receives the original's current ACLs.
             plan.acl_changes = AclChanges::default();
         } else if existing.is_some() {
