@@ -206,6 +206,10 @@ impl PageRecords<'_> {
             }
             match self.scan.next().await? {
                 Some(ScanEvent::Records(chunk)) => self.records = chunk.records.into_iter(),
+                // The cursor has passed these records, so only a repeated request can return them.
+                Some(ScanEvent::Gap(gap)) if gap.cause.is_transient() => {
+                    return Err(CliError::new(gap).with_suffix("; repeat the request"));
+                }
                 Some(ScanEvent::Gap(gap)) => {
                     if offsets[&gap.partition].iter().any(|offset| gap.offsets.contains(offset)) {
                         self.page.gaps.push(gap);

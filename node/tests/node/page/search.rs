@@ -106,6 +106,7 @@ fn a_search_reads_each_record_of_its_span_once() {
     assert_eq!(page("")["previous"], "0:4999,1:4998");
     assert_eq!(page("before=0:4999,1:4998")["records"][2]["key"], "order-9996.");
     assert_eq!(page("from=1,234")["next"], "0:1236,1:1235");
+    assert_eq!(page("from=-1s&at=0:5,1:5")["next"], "0:7,1:6", "the time has overtaken the cursor");
     assert_eq!(page("at=0:1236,1:1235")["records"][0]["key"], "order-2471.");
 
     node.broker.run("topic alter t --partitions 3").ok();

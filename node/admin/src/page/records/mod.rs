@@ -14,7 +14,7 @@ use highwater_core::replica::Isolation;
 use highwater_operations::CliError;
 use highwater_records::codec::CodecOptions;
 use highwater_records::reader::{
-    Order, Page, PageQuery, ReaderOptions, ResolvedRange, ScanEvent, offset_count,
+    Gap, GapCause, Order, Page, PageQuery, ReaderOptions, ResolvedRange, ScanEvent, offset_count,
 };
 use highwater_records::record::RecordJson;
 use preview::ListedRecord;
@@ -97,6 +97,11 @@ pub(super) async fn select_page(
     let ResolvedRange { mut offsets, mut notes, .. } = resolve_list(open).await?;
     for (name, range) in &mut offsets {
         match (cursor.0.get(&name.partition), order) {
+            (Some(offset), Order::OldestFirst) if *offset < range.start => {
+                let gap =
+                    Gap { partition: name.clone(), offsets: *offset..range.start, cause: GapCause::Deleted };
+                notes.push(gap.to_string());
+            }
             (Some(offset), Order::OldestFirst) => range.start = *offset,
             (Some(offset), Order::NewestFirst) => range.end = range.end.min(*offset),
             (None, _) => {}

@@ -7,6 +7,7 @@ use highwater_client::{Lane, Topic};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
+use highwater_input::datetime;
 use highwater_input::position::{self, EndPosition, LogPosition};
 use highwater_operations::CliError;
 use highwater_operations::offsets::PartitionName;
@@ -104,6 +105,9 @@ impl RecordQuery {
             .transpose()
             .map_err(CliError::usage)?
             .unwrap_or_default();
+        // A relative time advances between two pages, and would then exclude the records after the cursor.
+        let is_start_outdated = self.at.is_some() && datetime::is_relative(&self.from);
+        let start = if is_start_outdated { None } else { start };
         let times = TimeRange::between(start.unwrap_or(LogPosition::Earliest), end);
         let decoder = viewer.schemas()?.decoder(self.codec);
         Ok(OpenQuery {
@@ -112,7 +116,7 @@ impl RecordQuery {
             decoder,
             partitions,
             offline: (!leaderless.is_empty()).then(|| describe_leaderless(&leaderless)),
-            start,
+            start: if self.at.is_some() { Some(LogPosition::Earliest) } else { start },
             end,
         })
     }
