@@ -125,7 +125,8 @@ impl<'a> Reading<'a> {
                 note("the group's other members have all partitions");
                 break;
             }
-            if self.args.group.is_some() && committed_at.elapsed() > COMMIT_EVERY {
+            let is_commit_due = fetch.has_new_partitions || committed_at.elapsed() > COMMIT_EVERY;
+            if self.args.group.is_some() && is_commit_due {
                 let has_backlog = std::mem::take(&mut busy_polls) >= BACKLOG_POLLS_MIN;
                 self.confirm(if has_backlog { Duration::ZERO } else { READER_EXIT_DELAY }).await?;
                 committed_at = Instant::now();

@@ -41,6 +41,8 @@ pub struct Fetch {
     pub gaps: Vec<Gap>,
     /// The topics that were deleted and created again. Only an endless stream reads the new topic, from its start.
     pub recreated: Vec<Arc<str>>,
+    /// Whether a topic has grown. A group member rejoins in the next poll, and then resumes at its committed offsets.
+    pub has_new_partitions: bool,
 }
 
 impl RecordReader {
@@ -134,7 +136,6 @@ impl RecordStream {
 
     /// Fetches from all unfinished partitions once. The result may be empty. Not cancel-safe.
     pub async fn poll(&mut self) -> Result<Fetch, CliError> {
-        self.discover_partitions().await;
         let previous = self.positions();
         for (partition, offset) in &previous {
             if *offset >= self.end(partition) {
@@ -149,7 +150,8 @@ impl RecordStream {
         let gaps = self.find_gaps(&previous).await?;
         let has_advanced = !partitions.is_empty() || !gaps.is_empty();
         self.stalled = if has_advanced { Duration::ZERO } else { self.stalled + started.elapsed() };
-        Ok(Fetch { partitions, gaps, recreated })
+        let has_new_partitions = self.discover_partitions().await;
+        Ok(Fetch { partitions, gaps, recreated, has_new_partitions })
     }
 
     /// Polls the consumer. Returns `None` if the stall timeout of a bounded stream expires first.
@@ -253,8 +255,12 @@ impl RecordStream {
         recreated
     }
 
-    async fn discover_partitions(&mut self) {
-        let Some(due) = self.next_discovery.as_mut().filter(|due| **due <= Instant::now()) else { return };
+    /// Adds new partitions to the consumer if a check is due, and returns whether there are any.
+    async fn discover_partitions(&mut self) -> bool {
+        let Some(due) = self.next_discovery.as_mut().filter(|due| **due <= Instant::now()) else {
+            return false;
+        };
+        let mut has_grown = false;
         *due = Instant::now() + DISCOVERY_INTERVAL;
         let client = &self.reader.client;
         for (name, count) in &mut self.reader.partition_counts {
@@ -267,8 +273,10 @@ impl RecordStream {
                 partitions_of(&topic)
                     .skip(*count)
                     .for_each(|partition| self.consumer.add_partition(partition));
+                has_grown |= topic.partitions.len() > *count;
                 *count = topic.partitions.len().max(*count);
             }
         }
+        has_grown
     }
 }
