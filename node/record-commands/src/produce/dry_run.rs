@@ -1,6 +1,7 @@
 //! The checks of `produce --dry-run`, which predict whether the broker would accept the records.
 
 use super::limit::single_batch;
+use highwater_command_support::output::note;
 use highwater_core::batch::{self, Codec, ValidationRules};
 use highwater_core::client::producer::NewRecord;
 use highwater_core::config::{ConfigLayers, ConfigMap, TopicConfig};
@@ -24,6 +25,11 @@ impl DryRun {
             return Err(CliError::new(format!(
                 "only the brokers write to the internal topic {topic}; choose another topic"
             )));
+        }
+        if settings.is_empty() {
+            note(format!(
+                "the settings of {topic} cannot be read, so the records are checked against Kafka's defaults"
+            ));
         }
         let none = &ConfigMap::new();
         let config = TopicConfig::resolve(

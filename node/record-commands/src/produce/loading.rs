@@ -11,7 +11,7 @@ use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_operations::CliError;
-use highwater_records::codec::{CodecOptions, DataFormat, Decoder, Encoder, Encoders, RecordPart};
+use highwater_records::codec::{CodecOptions, DataFormat, Decoded, Decoder, Encoder, Encoders, RecordPart};
 use highwater_records::reader::TransactionState;
 use highwater_records::record::framed;
 use highwater_registry_client::SchemaResolver;
@@ -97,7 +97,8 @@ impl<'a> Loading<'a> {
         match dumped {
             Some(index) if !exists(index) => Err(CliError::new(format!(
                 "it belongs in partition {index}, and {0} has {1}\n  \
-                 `highwater topic alter {0} --partitions N` adds some; --repartition chooses them anew",
+                 `highwater topic alter {0} --partitions N` adds some; --repartition chooses them by key. Use that \
+                 only for the whole input and an empty topic, or a key can end up in two partitions",
                 self.args.topic,
                 count(self.partitions as u64, "partition", "partitions")
             ))),
@@ -121,9 +122,19 @@ impl<'a> Loading<'a> {
         };
         let dialect = dumped.schema.avro_json.unwrap_or(encoders.options.avro_json);
         let original = self.as_consumed(record);
-        let own_encoder = self.own_encoder(&original, part, dumped).await?;
+        let has_own_flag =
+            encoders.schema(part).is_some() || encoders.options.format(part) != DataFormat::Auto;
+        let own_encoder = if has_own_flag { None } else { self.own_encoder(&original, part, dumped).await? };
         let encoded = if let Some(encoder) = own_encoder.as_ref().or(encoders.schema(part)) {
             check_type(encoder, part, dumped)?;
+            // Encoding an unedited key again could change its bytes, and so its identity for compaction.
+            if own_encoder.is_some()
+                && let Some(Decoded { json: Ok(stored), .. }) =
+                    self.decoder(dumped).decode_part(&original, part).await
+                && describe_difference(&stored, json).is_none()
+            {
+                return Ok(());
+            }
             encoder.encode(part, json.as_bytes(), dialect, dumped.schema.message.as_deref())
         } else {
             match encoders.options.format(part) {
@@ -143,6 +154,15 @@ impl<'a> Loading<'a> {
         let NewRecord { timestamp, key, value, headers } = record.clone();
         let lane = Lane { topic: self.args.topic.as_str().into(), partition: PartitionIndex(0) };
         ConsumedRecord { lane, offset: Offset::ZERO, timestamp, key, value, headers }
+    }
+
+    /// Returns a decoder with the options that the dump has used for a part.
+    fn decoder(&self, dumped: &DumpedPart<'_>) -> Decoder {
+        let avro_json = dumped.schema.avro_json.unwrap_or_default();
+        Decoder::new(
+            self.resolver.clone(),
+            CodecOptions { key_format: dumped.format, value_format: dumped.format, avro_json },
+        )
     }
 
     /// With `--keep-schemas`, returns the encoder for the schema that the part's dumped bytes name.
@@ -177,10 +197,7 @@ impl<'a> Loading<'a> {
         json: &str,
     ) -> Result<(), CliError> {
         let format = dumped.format;
-        let avro_json = dumped.schema.avro_json.unwrap_or_default();
-        let options = CodecOptions { key_format: format, value_format: format, avro_json };
-        let Some(decoded) = Decoder::new(self.resolver.clone(), options).decode_part(record, part).await
-        else {
+        let Some(decoded) = self.decoder(dumped).decode_part(record, part).await else {
             return Ok(());
         };
         let difference = match decoded.json.as_deref().map(|stored| describe_difference(stored, json)) {

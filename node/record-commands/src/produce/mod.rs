@@ -453,7 +453,7 @@ fn record(args: &ProduceArgs, line: Bytes) -> NewRecord {
     let (key, value) = match (&args.key, &args.key_separator) {
         (Some(key), _) => (Some(Bytes::copy_from_slice(key.as_bytes())), line),
         (None, Some(separator)) => {
-            let from = if args.schemas.has_key_schema() { schemas::document_bytes(&line) } else { 0 };
+            let from = if args.schemas.has_json_keys() { schemas::document_bytes(&line) } else { 0 };
             split(line, from, separator)
         }
         (None, None) => (None, line),

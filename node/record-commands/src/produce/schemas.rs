@@ -49,6 +49,11 @@ impl SchemaArgs {
         self.key_schema.is_some() || matches!(self.codec.key_format, DataFormat::Schema)
     }
 
+    /// Whether keys are JSON documents, which may contain the key separator.
+    pub(super) const fn has_json_keys(&self) -> bool {
+        self.has_key_schema() || matches!(self.codec.key_format, DataFormat::Json)
+    }
+
     /// Fetches the schemas that the flags name for records of `topic`.
     pub(super) async fn encoders(
         &self,

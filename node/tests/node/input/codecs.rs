@@ -97,6 +97,7 @@ fn a_load_keeps_the_type_of_each_record() {
     let edited = broker.run("consume t --json").ok().replace("amount\":5", "amount\":6");
     let load = |flags: &str| broker.run_with(&format!("produce copy --from-json {flags}"), edited.as_bytes());
     load("--schema t-Charged --dry-run").tells(1, &["line 2", "Refunded", "--keep-schemas"]);
+    load("--keep-schemas --schema t-Charged --dry-run").tells(1, &["line 2"]);
     load("--keep-schemas").ok();
     assert_eq!(broker.run("consume copy --value-format hex").ok(), "00000000010c\n00000000020c\n");
 }
@@ -130,6 +131,7 @@ async fn a_schema_rule_stops_a_write() {
 fn a_dry_run_applies_the_rules_of_the_topic() {
     let broker = start();
     broker.run("topic create keyed __consumer_offsets --config cleanup.policy=compact").ok();
+    broker.run_with("produce keyed -K : --key-format json --dry-run", br#"{"id":1}:v"#).ok();
     broker.run_with("produce keyed -K : --dry-run", b"k:v\nv").tells(1, &["line 2", "needs a key"]);
     broker.run_with("produce __consumer_offsets -K : --dry-run", b"k:v").tells(1, &["internal topic"]);
     assert_eq!(broker.run("consume keyed").ok(), "");
