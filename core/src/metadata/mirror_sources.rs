@@ -69,7 +69,7 @@ pub struct SavedOffsets {
     pub copy_id: TopicId,
     /// The topic's name.
     pub topic: String,
-    /// Whether the offsets are still to be restored. An entry in a final state has no offsets, and serves reports.
+    /// Whether the offsets are still to be restored. An entry in a final state keeps them only for reports.
     pub state: SavedOffsetsState,
     /// Whether these are the start offsets of a share group.
     pub is_share: bool,
