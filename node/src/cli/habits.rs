@@ -221,7 +221,7 @@ fn command(args: &[OsString]) -> String {
     let args = args.iter().skip(1).filter_map(|arg| arg.to_str()).skip_while(|arg| *arg == "--json");
     let args: Vec<_> = args.take(2).take_while(|arg| !arg.starts_with('-')).collect();
     match args.as_slice() {
-        [group @ ("cluster" | "config" | "group" | "log" | "schema" | "topic"), verb] => {
+        [group @ ("cluster" | "config" | "group" | "log" | "schema" | "topic" | "txn"), verb] => {
             format!("{group} {verb}")
         }
         [command, ..] => (*command).to_owned(),
@@ -303,6 +303,7 @@ mod tests {
                 "cluster elect --election-type UNCLEAN bikes --partition 0",
             ),
             ("config set --add-config a=b --entity-default", "config set a=b"),
+            ("txn describe --transactional-id billing", "txn describe billing"),
         ] {
             let translated = translate(args(&format!("highwater {typed}")));
             assert_eq!(translated, args(&format!("highwater {native}")), "{typed}");
@@ -323,6 +324,13 @@ mod tests {
             let error = Cli::try_parse_from(translate(typed.clone())).expect_err("it is not ours");
             let error = explain(error, &typed).to_string();
             assert!(error.contains(hint), "{typed:?}: {error}");
+        }
+    }
+
+    #[test]
+    fn every_command_with_aliases_is_recognised() {
+        for name in FLAG_ALIASES.iter().flat_map(|(commands, ..)| commands.iter()) {
+            assert!(is_in(&command(&args(&format!("highwater {name}"))), &[name]), "{name}");
         }
     }
 
