@@ -394,6 +394,13 @@ fn damage_and_loss_on_the_disk_are_found() {
     }
     std::fs::write(&segment, &flipped).unwrap();
     run(&format!("log dump {path}/t-0")).fails(1, &["1 place is damaged"]);
+    // A record with a negative length, under a valid checksum.
+    let mut undecodable = good[..second].to_vec();
+    undecodable[61] = 1;
+    let checksum = highwater_core::batch::crc32c(&undecodable[21..]);
+    undecodable[17..21].copy_from_slice(&checksum.to_be_bytes());
+    std::fs::write(&segment, &undecodable).unwrap();
+    run(&format!("log dump {path}/t-0 --records")).fails(1, &["1 place is damaged"]);
     std::fs::remove_dir_all(data.join("t-0")).unwrap();
     let gone = run(&format!("log verify {path}"));
     assert!(gone.out.contains("has no directory"), "{}", gone.out);

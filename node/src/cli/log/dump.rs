@@ -121,7 +121,6 @@ impl Dump<'_> {
                 Next::Batch(found) if found.header.last_offset().0 < self.args.from => {}
                 Next::Batch(found) => {
                     self.left -= 1;
-                    self.faults += u64::from(!found.has_valid_crc());
                     self.batch(segment, &found)?;
                 }
             }
@@ -145,6 +144,7 @@ impl Dump<'_> {
             true => read(found),
             false => (Vec::new(), None),
         };
+        self.faults += u64::from(!found.has_valid_crc() || error.is_some());
         if self.output.is_json() {
             let json = BatchJson {
                 records: self.args.records.then(|| content.iter().map(record_json).collect()),
