@@ -145,9 +145,24 @@ impl ReassignArgs {
             && (self.partition.is_empty() || self.partition.contains(&index))
     }
 
+    /// Fails if a named topic or partition selects nothing, so that a typing error does not count as a success.
+    fn check_selection(&self, all: &[Partition]) -> Result<(), CliError> {
+        if let Some(name) = self.topics.iter().find(|name| all.iter().all(|p| p.topic != **name)) {
+            return Err(CliError::no_topic(name));
+        }
+        let exists = |index| all.iter().any(|p| p.index == index && self.selects(&p.topic, index));
+        match self.partition.iter().find(|index| !exists(**index)) {
+            Some(index) => Err(CliError::usage(format!(
+                "no selected topic has a partition {index}; `highwater topic describe TOPIC` lists the partitions"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the partitions that the arguments select.
     async fn named(&self, client: &Client) -> Result<Vec<PartitionName>, CliError> {
         let all = state::partitions(client).await?;
+        self.check_selection(&all)?;
         Ok(all.iter().filter(|p| self.selects(&p.topic, p.index)).map(Partition::place).collect())
     }
 }
@@ -241,6 +256,7 @@ pub(super) async fn lift_if_any(client: &Client, partitions: &[PartitionName]) {
 }
 
 async fn cancel(client: &Client, args: &ReassignArgs) -> Result<Vec<OngoingMove>, CliError> {
+    let named = args.named(client).await?;
     let mut moves = moving::list_ongoing(client).await?;
     moves.retain(|moving| args.selects(&moving.topic, moving.partition));
     if args.dry_run.is_set() {
@@ -251,7 +267,7 @@ async fn cancel(client: &Client, args: &ReassignArgs) -> Result<Vec<OngoingMove>
     }
     let cancelled = moving::cancel(client, &moves).await;
     // Include partitions that are not moving: an earlier run may have been interrupted between these two steps.
-    lift_if_any(client, &args.named(client).await?).await;
+    lift_if_any(client, &named).await;
     cancelled.map(|()| moves)
 }
 
@@ -274,9 +290,7 @@ async fn plan_moves(
     args: &ReassignArgs,
     placement: &mut Placement,
 ) -> Result<(Vec<Move>, Vec<PartitionName>), CliError> {
-    if let Some(name) = args.topics.iter().find(|name| placement.target(name, 0).is_none()) {
-        return Err(CliError::no_topic(name));
-    }
+    args.check_selection(&placement.partitions)?;
     let mut to = usable(client).await?;
     if !args.to.is_empty() {
         // A named broker may be down or unknown. The controller validates that.

@@ -115,6 +115,16 @@ async fn moves_share_a_throttle(one: &Broker) {
 }
 
 async fn moves_are_cancelled(one: &Broker) {
+    for (flags, message) in [
+        ("lagre --cancel", "no topic"),
+        ("large --partition 99 --cancel", "partition 99"),
+        ("large --partition 99 --unthrottle", "partition 99"),
+        ("large --partition 99 --to 3", "partition 99"),
+    ] {
+        let output = begin(one, &format!("cluster reassign {flags}")).wait_with_output().expect("it ends");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && stderr.contains(message), "{flags}: {stderr}");
+    }
     run(one, "cluster reassign --cancel --dry-run");
     assert_eq!(moving(one), 2);
     let waiting = begin(one, "cluster reassign large --partition 1 --to 3");
