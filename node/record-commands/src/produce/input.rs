@@ -12,6 +12,8 @@ use tokio::sync::mpsc;
 const RECORD_BYTES_MAX: usize = 256 << 20;
 /// How many records are handed over at once.
 const CHUNK_RECORDS_MAX: usize = 1000;
+/// A chunk also ends at this size, which bounds the read-ahead when lines are long.
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// How the input becomes records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,17 +110,20 @@ impl<R: Read> Records<R> {
             )));
         }
         let mut records = Vec::new();
+        let mut chunk_bytes = 0;
         loop {
             let next = self.next()?;
             let is_end = next.is_none();
+            chunk_bytes += next.as_ref().map_or(0, Bytes::len);
             records.extend(next);
+            let is_full = records.len() >= CHUNK_RECORDS_MAX || chunk_bytes >= CHUNK_BYTES;
             // Send interactive input at once, and a file in larger chunks.
-            let is_due = is_end || records.len() >= CHUNK_RECORDS_MAX || self.reader.buffer().is_empty();
-            if is_due
-                && !records.is_empty()
-                && chunks.blocking_send(Ok(std::mem::take(&mut records))).is_err()
-            {
-                return Ok(());
+            let is_due = is_end || is_full || self.reader.buffer().is_empty();
+            if is_due && !records.is_empty() {
+                chunk_bytes = 0;
+                if chunks.blocking_send(Ok(std::mem::take(&mut records))).is_err() {
+                    return Ok(());
+                }
             }
             if is_end {
                 return Ok(());
@@ -191,6 +196,16 @@ mod tests {
         assert_eq!(records(b"\xff\n", Framing::Lines).expect("bytes are values, too"), [&b"\xff"[..]]);
         let refused = records(b"a\0b\0\n\0", Framing::Lines).expect_err("half of it would be zeros");
         assert!(refused.contains("UTF-16LE") && refused.contains("iconv"), "{refused}");
+    }
+
+    #[test]
+    fn long_lines_form_small_chunks() {
+        let line = "x".repeat(CHUNK_BYTES / 2) + "\n";
+        let input =
+            Input { name: "input".into(), reader: Box::new(io::Cursor::new(line.repeat(5))), len: None };
+        let mut chunks = input.records(Framing::Lines);
+        let lengths = std::iter::from_fn(|| chunks.blocking_recv()).map(|chunk| chunk.unwrap().len());
+        assert_eq!(Vec::from_iter(lengths), [2, 2, 1]);
     }
 
     #[test]
