@@ -8,6 +8,8 @@ pub const SCHEMA_BYTES_MAX: usize = 4 << 20;
 pub const REFERENCES_MAX: usize = 1_000;
 /// The maximum total size of the texts that one schema references, directly or transitively.
 pub const REFERENCES_BYTES_MAX: usize = 16 << 20;
+/// JavaScript's `Number.MAX_SAFE_INTEGER`. Above it, different integers parse to the same double.
+pub const SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
 /// The maximum nesting depth of JSON, types and values. A debug build must be able to reach this depth on a 2
 /// MB stack.
 pub const DEPTH_MAX: usize = 512;

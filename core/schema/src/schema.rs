@@ -297,6 +297,23 @@ impl Schema {
         }
     }
 
+    /// Like [`Schema::decode_with_zeros`], but prints Avro's longs as strings, as Protobuf prints its 64-bit
+    /// integers.
+    pub fn decode_lossless(&self, payload: &[u8]) -> Result<String, RecordDecodeError> {
+        match &self.0 {
+            ParsedSchema::Avro(schema) => schema.decode_lossless(payload),
+            ParsedSchema::Protobuf(_) | ParsedSchema::Json(_) => self.decode_with_zeros(payload),
+        }
+    }
+
+    /// Encodes JSON as a payload; the inverse of [`Schema::decode_lossless`]. A long may also be a number.
+    pub fn encode_lossless(&self, json: &str) -> Result<Vec<u8>, RecordEncodeError> {
+        match &self.0 {
+            ParsedSchema::Avro(schema) => schema.encode_lossless(json),
+            ParsedSchema::Protobuf(_) | ParsedSchema::Json(_) => self.encode(json, None),
+        }
+    }
+
     /// Returns the name that `RecordNameStrategy` uses: the full name of the Avro type or of the first Protobuf
     /// message, or a JSON schema's title.
     pub fn record_name(&self) -> Option<String> {

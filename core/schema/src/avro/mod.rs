@@ -150,6 +150,14 @@ impl AvroSchema {
         record::encode(&self.types, self.root, json, None, JsonDialect::Standard)
     }
 
+    pub(crate) fn decode_lossless(&self, payload: &[u8]) -> Result<String, RecordDecodeError> {
+        record::decode(&self.types, self.root, payload, JsonDialect::Lossless)
+    }
+
+    pub(crate) fn encode_lossless(&self, json: &str) -> Result<Vec<u8>, RecordEncodeError> {
+        record::encode(&self.types, self.root, json, None, JsonDialect::Lossless)
+    }
+
     pub(crate) fn record_name(&self) -> Option<String> {
         Some(self.types[self.root].named.as_ref()?.name.full().to_owned())
     }

@@ -97,9 +97,13 @@ impl RecordDecoder<'_> {
             _ if self.dialect == JsonDialect::Typed => {
                 scalar::decode_typed(leaf, &mut self.reader, &mut self.out).map_err(map_malformed(path))?;
             }
+            _ if self.dialect == JsonDialect::Lossless && scalar::is_plain_long(leaf) => {
+                let value = self.reader.read_long().map_err(map_malformed(path))?;
+                write_string(&mut self.out, &value.to_string());
+            }
             _ => {
                 let logical =
-                    if self.dialect == JsonDialect::Readable { LogicalType::from_type(leaf) } else { None };
+                    if self.dialect == JsonDialect::Standard { None } else { LogicalType::from_type(leaf) };
                 scalar::decode(leaf, logical, &mut self.reader, &mut self.out)
                     .map_err(map_malformed(path))?;
             }
@@ -149,16 +153,19 @@ impl RecordDecoder<'_> {
     fn decode_union(&mut self, branches: &[TypeId], path: &FieldPath<'_>) -> Result<(), RecordDecodeError> {
         let branch = branches[self.read_index(branches.len(), "the union has no branch", path)?];
         let types = self.types;
+        let is_value = |id: &TypeId| !types[*id].is(Primitive::Null);
+        let has_alternative = || branches.iter().any(|other| *other != branch && is_value(other));
         let tag = match self.dialect {
-            JsonDialect::Readable => union::needs_tag(types, branches, branch, self.reader, &mut self.budget)
-                .map_err(map_exhausted(path))?
-                .then(|| union::branch_tag(types, branches, branch)),
-            JsonDialect::Typed => {
-                let is_value = |id: &TypeId| !types[*id].is(Primitive::Null);
-                let has_alternative = branches.iter().any(|other| *other != branch && is_value(other));
-                (is_value(&branch) && has_alternative)
-                    .then(|| format!("{BRANCH_PREFIX}{}", union::branch_tag(types, branches, branch)).into())
+            JsonDialect::Lossless if scalar::is_plain_long(&types[branch]) => {
+                has_alternative().then(|| union::branch_tag(types, branches, branch))
             }
+            JsonDialect::Readable | JsonDialect::Lossless => {
+                union::needs_tag(types, branches, branch, self.reader, &mut self.budget)
+                    .map_err(map_exhausted(path))?
+                    .then(|| union::branch_tag(types, branches, branch))
+            }
+            JsonDialect::Typed => (is_value(&branch) && has_alternative())
+                .then(|| format!("{BRANCH_PREFIX}{}", union::branch_tag(types, branches, branch)).into()),
             // Confluent prints a value according to its own type, so a top-level union has no branch tag.
             JsonDialect::Standard if matches!(path, FieldPath::Root) || types[branch].is(Primitive::Null) => {
                 None

@@ -1,6 +1,6 @@
 //! Encodes JSON as a binary Avro record.
 
-use super::wire::{WireReader, write_bytes, write_count};
+use super::wire::{WireReader, write_bytes, write_count, write_long};
 use super::{JsonDialect, is_raw_bytes, scalar, union};
 use crate::RecordEncodeError;
 use crate::avro::format_names;
@@ -128,6 +128,12 @@ impl RecordEncoder<'_> {
         path: &FieldPath<'_>,
     ) -> Result<(), RecordEncodeError> {
         let leaf = &self.types[id];
+        if !self.in_default
+            && let Some(value) = scalar::parse_quoted_long(leaf, json, self.dialect)
+        {
+            write_long(&mut self.out, value);
+            return self.charge_for_bytes(size_of::<i64>(), path);
+        }
         let logical = if self.in_default { None } else { LogicalType::from_type(leaf) };
         let start_len = self.out.len();
         let is_standard = self.dialect == JsonDialect::Standard;

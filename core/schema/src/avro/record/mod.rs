@@ -43,6 +43,9 @@ pub(super) enum JsonDialect {
     Standard,
     /// [`JsonDialect::Readable`] with the markers of [`typed_json`](crate::typed_json). Only `decode` uses it.
     Typed,
+    /// [`JsonDialect::Readable`] with each long as a string, so that a parser which reads all numbers as
+    /// doubles loses no digit. In a union with other types than null, a long names its branch.
+    Lossless,
 }
 
 /// Whether the entire schema is the primitive `bytes`, in which case Confluent's serializers write the payload

@@ -1,12 +1,13 @@
 //! Decodes and encodes Avro's scalar values: primitives, enums and fixed types, including their logical types.
 
 use super::decimal::{self, AvroDecimal};
-use super::time;
 use super::wire::{WireError, WireReader, write_bytes, write_count, write_long};
+use super::{JsonDialect, time};
 use crate::avro::format_names;
 use crate::avro::logical::LogicalType;
 use crate::avro::model::{AvroType, Primitive, TypeShape};
-use crate::json::{Json, JsonValue, java_double, write_string};
+use crate::json::{Json, JsonNumber, JsonValue, java_double, write_string};
+use crate::limits::SAFE_INTEGER_MAX;
 use crate::typed_json::{NUMERIC_END, NUMERIC_START};
 use crate::{format_guid, parse_guid};
 
@@ -190,8 +191,29 @@ pub(super) fn encode_standard(
             }
             encode(scalar, None, json, out)
         }
-        _ => encode(scalar, Some(logical), json, out).or_else(|| encode(scalar, None, json, out)),
+        // Only a fixed type has an underlying form that `encode` rejects. A UUID in a string has one form, and
+        // must be valid.
+        _ if matches!(scalar.shape, TypeShape::Fixed(_)) => {
+            encode(scalar, Some(logical), json, out).or_else(|| encode(scalar, None, json, out))
+        }
+        _ => encode(scalar, Some(logical), json, out),
     }
+}
+
+/// Whether the type is a long without a logical type.
+pub(super) fn is_plain_long(scalar: &AvroType) -> bool {
+    scalar.is(Primitive::Long) && LogicalType::from_type(scalar).is_none()
+}
+
+/// Parses a long that is written as a string, if `dialect` allows that form for `scalar`. A time may be quoted
+/// only if a double cannot hold it, because a string such as "20240531" is more likely a malformed date.
+pub(super) fn parse_quoted_long(scalar: &AvroType, json: &Json, dialect: JsonDialect) -> Option<i64> {
+    if dialect == JsonDialect::Readable || !scalar.is(Primitive::Long) {
+        return None;
+    }
+    let value = JsonNumber::new(json.as_str()?)?.as_i64()?;
+    let is_always_quoted = dialect == JsonDialect::Lossless && is_plain_long(scalar);
+    (is_always_quoted || value.unsigned_abs() > SAFE_INTEGER_MAX).then_some(value)
 }
 
 /// Whether a string given as a decimal's raw bytes looks like a number instead. Read as bytes, "12.50" would be

@@ -30,6 +30,8 @@ enum BranchMatch {
     Loose,
     /// The union branch is a float, which would lose some digits of the JSON number.
     Rounded,
+    /// The union branch is a long, and the JSON value is an integer in quotes.
+    Quoted,
     /// The JSON object has this many keys that are not fields of the union branch's record. The encoder tries
     /// such a branch only to produce its error message.
     UnknownKeys(usize),
@@ -102,6 +104,7 @@ fn match_branch(branch: &AvroType, json: &Json) -> Option<BranchMatch> {
         (JsonValue::Number(_), _) if is_logical => BranchMatch::Loose,
         (JsonValue::String(_), Plain(Float | Double)) => BranchMatch::Converted,
         (JsonValue::String(_), Plain(Bytes) | TypeShape::Fixed(_)) => BranchMatch::Loose,
+        (JsonValue::String(text), Plain(Long)) if text.parse::<i64>().is_ok() => BranchMatch::Quoted,
         (JsonValue::Object(_), TypeShape::Map(_)) => BranchMatch::General,
         (JsonValue::Object(members), TypeShape::Record(record)) => {
             match members.iter().filter(|(key, _)| record.field(key).is_none()).count() {

@@ -43,6 +43,37 @@ fn a_decimal_in_quotes_is_not_taken_for_its_bytes() {
 }
 
 #[test]
+fn lossless_json_quotes_longs_and_keeps_the_branch_of_a_union() {
+    let cases: [(&str, &str, &[u8]); 6] = [
+        (r#""long""#, r#""7""#, b"\x0e"),
+        (r#"["null","long"]"#, r#""7""#, b"\x02\x0e"),
+        (r#"["long","string"]"#, r#"{"long":"7"}"#, b"\0\x0e"),
+        (r#"["long","string"]"#, r#""7""#, b"\x02\x027"),
+        (r#"["long","bytes"]"#, r#""7""#, b"\x02\x027"),
+        (DECIMAL, r#""12.30""#, b"\x04\x04\xce"),
+    ];
+    for (field_type, value, bytes) in cases {
+        let json = format!(r#"{{"f":{value}}}"#);
+        assert_eq!(record_of(field_type).decode_lossless(bytes).unwrap(), json);
+        assert_eq!(record_of(field_type).encode_lossless(&json).unwrap(), bytes, "{json}");
+    }
+    let time = record_of(r#"{"type":"long","logicalType":"timestamp-nanos"}"#);
+    assert!(time.encode_lossless(r#"{"f":"20240531"}"#).is_err());
+    assert!(time.encode_standard(r#"{"f":"1795375800123456789"}"#).is_ok());
+}
+
+#[test]
+fn standard_json_validates_uuids() {
+    let text = record_of(r#"["null",{"type":"string","logicalType":"uuid"}]"#);
+    assert!(text.encode_standard(r#"{"f":{"string":"123e4567-e89b-12d3-a456-426614174000"}}"#).is_ok());
+    for invalid in [r#"{"f":""}"#, r#"{"f":{"string":"undefined"}}"#] {
+        assert!(text.encode_standard(invalid).unwrap_err().to_string().contains("UUID"), "{invalid}");
+    }
+    let fixed = record_of(r#"{"type":"fixed","name":"U","size":16,"logicalType":"uuid"}"#);
+    assert_eq!(fixed.encode_standard(r#"{"f":"sixteen raw byte"}"#).unwrap(), b"sixteen raw byte");
+}
+
+#[test]
 fn a_time_that_is_too_exact_is_told_so() {
     let schema = record_of(r#"{"type":"long","logicalType":"timestamp-millis"}"#);
     let refusal = schema.encode_standard(r#"{"f":"2024-05-31T10:00:00.1239Z"}"#).unwrap_err().to_string();
