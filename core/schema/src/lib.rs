@@ -15,7 +15,6 @@ pub mod json;
 pub mod json_schema;
 pub mod limits;
 pub mod protobuf;
-pub mod rules;
 mod schema;
 mod schema_type;
 mod tags;

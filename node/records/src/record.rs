@@ -2,8 +2,9 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::ConsumedRecord;
+use highwater_codec::Frame;
 use highwater_core::batch::Header;
-use highwater_schema::frame::{self, SchemaId};
+use highwater_schema::frame::SchemaId;
 use serde::Serialize;
 use serde::ser::{SerializeMap, Serializer};
 use std::borrow::Cow;
@@ -19,19 +20,10 @@ pub fn part_bytes(record: &ConsumedRecord, part: RecordPart) -> Option<&[u8]> {
     }
 }
 
-/// The header that names the schema of a part.
-#[inline]
-pub fn schema_header(record: &ConsumedRecord, part: RecordPart) -> Option<&[u8]> {
-    record.headers.iter().rev().find(|it| it.key == part.header_name().as_bytes())?.value.as_deref()
-}
-
 /// Returns the schema id that a part names, and its payload.
 #[inline]
 pub fn framed(record: &ConsumedRecord, part: RecordPart) -> Option<(SchemaId, Cow<'_, [u8]>)> {
-    let bytes = part_bytes(record, part)?;
-    let (id, payload) = frame::split_record(schema_header(record, part), bytes)?;
-    // Every small 8-byte integer looks like schema id 0, and registries count from 1.
-    if matches!(id, SchemaId::Id(0)) { None } else { Some((id, payload)) }
+    Frame::parse(part, part_bytes(record, part)?, &record.headers).map(|frame| (frame.id, frame.payload))
 }
 
 /// A record as JSON. Bytes that are not UTF-8 appear in `key_base64` and `value_base64` instead.

@@ -1,13 +1,13 @@
 //! The cache of a [`SchemaResolver`](crate::SchemaResolver): parsed schemas, failed lookups and registry outages.
 
 use crate::RecordPart;
+use highwater_codec::{GenerationalCache, UnsupportedRules};
 use highwater_schema::Schema;
 use highwater_schema::frame::SchemaId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const SCHEMAS_MAX: usize = 1000;
 /// Limit on the total size of the cached schema texts, including referenced schemas.
 const TEXT_BYTES_MAX: usize = 16 << 20;
 /// How long a failed lookup stays cached.
@@ -34,7 +34,7 @@ pub struct ResolvedSchema {
     pub schema: Arc<Schema>,
     /// The result of [`Schema::record_name`].
     pub record_name: Option<Arc<str>>,
-    pub rule_set: Option<Arc<serde_json::Value>>,
+    pub unsupported_rules: Option<Arc<UnsupportedRules>>,
     /// Whether the schema is known to belong to the topic and record part that it was resolved for.
     pub belongs: bool,
     /// The topic's subjects whose contexts give the id different meanings. `schema` is that of the first.
@@ -44,22 +44,18 @@ pub struct ResolvedSchema {
 /// A schema, or why there is none.
 pub(crate) type Resolution = Result<ResolvedSchema, Arc<str>>;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Cache {
-    schemas: BTreeMap<Key, Entry>,
-    text_bytes: usize,
-    /// A logical clock for LRU eviction. Each hit and insertion advances it.
-    uses: u64,
+    schemas: GenerationalCache<Key, ResolvedSchema>,
     misses: BTreeMap<(RecordPart, Arc<str>), Misses>,
     /// The end of the backoff after a registry failure, and the failure's reason.
     backoff: Option<(Instant, Arc<str>)>,
 }
 
-#[derive(Debug)]
-struct Entry {
-    schema: ResolvedSchema,
-    text_bytes: usize,
-    last_use: u64,
+impl Default for Cache {
+    fn default() -> Self {
+        Self { schemas: GenerationalCache::new(TEXT_BYTES_MAX), misses: BTreeMap::new(), backoff: None }
+    }
 }
 
 #[derive(Debug)]
@@ -71,10 +67,8 @@ struct Misses {
 impl Cache {
     /// Returns the cached result, or `None` if the caller must query the registry.
     pub(crate) fn find(&mut self, key: &Key, now: Instant) -> Option<Resolution> {
-        if let Some(entry) = self.schemas.get_mut(key) {
-            self.uses += 1;
-            entry.last_use = self.uses;
-            return Some(Ok(entry.schema.clone()));
+        if let Some(schema) = self.schemas.find(key) {
+            return Some(Ok(schema.clone()));
         }
         if let Some(misses) = self.misses.get(&(key.part, key.topic.clone())).filter(|it| now < it.until) {
             if let Some(reason) = misses.reasons.get(&key.name) {
@@ -92,16 +86,7 @@ impl Cache {
 
     /// Inserts a schema, evicting the least recently used entries if necessary.
     pub(crate) fn insert(&mut self, key: Key, schema: ResolvedSchema, text_bytes: usize) {
-        while self.schemas.len() >= SCHEMAS_MAX || self.text_bytes + text_bytes > TEXT_BYTES_MAX {
-            let oldest =
-                self.schemas.iter().min_by_key(|(_, entry)| entry.last_use).map(|(key, _)| key.clone());
-            let Some(dropped) = oldest.and_then(|key| self.schemas.remove(&key)) else { break };
-            self.text_bytes -= dropped.text_bytes;
-        }
-        self.uses += 1;
-        self.text_bytes += text_bytes;
-        let replaced = self.schemas.insert(key, Entry { schema, text_bytes, last_use: self.uses });
-        assert!(replaced.is_none(), "only one caller at a time asks for what is not known");
+        self.schemas.insert(key, schema, text_bytes);
     }
 
     /// Records that an id has no usable schema.
@@ -130,25 +115,10 @@ mod tests {
         ResolvedSchema {
             schema: Arc::new(Schema::parse(SchemaType::Avro, "\"int\"", &[]).unwrap()),
             record_name: None,
-            rule_set: None,
+            unsupported_rules: None,
             belongs: true,
             candidates: Arc::default(),
         }
-    }
-
-    #[test]
-    fn evicts_the_least_recently_used_schema() {
-        let (mut cache, now) = (Cache::default(), Instant::now());
-        for id in 0..SCHEMAS_MAX {
-            cache.insert(key(id, RecordPart::Value), schema(), 1);
-        }
-        cache.find(&key(0, RecordPart::Value), now);
-        cache.insert(key(SCHEMAS_MAX, RecordPart::Value), schema(), 1);
-        assert!(cache.find(&key(0, RecordPart::Value), now).is_some());
-        assert!(cache.find(&key(1, RecordPart::Value), now).is_none());
-
-        cache.insert(key(0, RecordPart::Key), schema(), TEXT_BYTES_MAX - 1);
-        assert_eq!((cache.schemas.len(), cache.text_bytes), (2, TEXT_BYTES_MAX));
     }
 
     #[test]

@@ -3,14 +3,14 @@
 
 use crate::cache::Key;
 use crate::routes::{SchemaResponse, escaped, optional};
-use crate::{Definition, RecordPart, Registry, RegistryError, Unregistered, subject};
-use highwater_schema::frame::{self, SchemaId};
+use crate::{Definition, Registry, RegistryError, Unregistered, subject};
+use highwater_schema::frame::SchemaId;
 use std::collections::BTreeSet;
 
 impl Key {
     /// Whether serializers use this subject for this part of this topic.
     pub(crate) fn has_subject(&self, name: &str) -> bool {
-        frame::is_subject_of(subject::split(name).1, &self.topic, self.part == RecordPart::Key)
+        subject::belongs_to(name, &self.topic, self.part)
     }
 }
 
@@ -45,8 +45,9 @@ impl Registry {
             let Some(SchemaResponse { definition, .. }) = self.find_schema(context, key.name).await? else {
                 continue;
             };
-            let used = self.used_by(&registration.subject, &definition, Unregistered::new()).await?;
-            let texts = Vec::from_iter(used.into_values().map(|it| it.schema));
+            let resolver =
+                self.resolve_references(&registration.subject, &definition, &Unregistered::new()).await?;
+            let texts = Vec::from_iter(resolver.references().map(|reference| reference.text.to_owned()));
             if seen.insert((definition.schema.clone(), texts)) {
                 candidate_schemas.push((registration.subject, definition));
             }

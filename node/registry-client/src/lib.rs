@@ -29,13 +29,13 @@ mod remote;
 mod resolver;
 pub mod review;
 mod routes;
-pub mod subject;
 pub mod summary;
 pub mod verdict;
 
 pub use cache::ResolvedSchema;
-pub use definition::{Definition, Reference, Unregistered, Version};
+pub use definition::Unregistered;
 pub use error::RegistryError;
+pub use highwater_codec::{Definition, Reference, Version, subject};
 pub use highwater_schema::frame::RecordPart;
 pub use registry::Registry;
 pub use remote::{REGISTRY_SETTINGS, Remote, URL_SETTING};

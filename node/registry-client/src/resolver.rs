@@ -97,6 +97,6 @@ async fn fetch(registry: &Registry, key: &Key) -> Result<(ResolvedSchema, usize)
         }
     };
     let record_name = schema.record_name().map(Arc::from);
-    let rule_set = found.definition.rule_set.map(Arc::new);
-    Ok((ResolvedSchema { schema, record_name, rule_set, belongs, candidates }, text_bytes))
+    let unsupported_rules = found.definition.check_rules().err().map(Arc::new);
+    Ok((ResolvedSchema { schema, record_name, unsupported_rules, belongs, candidates }, text_bytes))
 }

@@ -1,6 +1,6 @@
 //! Parses the query parameters of `GET /topics/T/events`.
 
-use crate::formats::RenderMode;
+use crate::formats::{PartFormat, RenderMode};
 use crate::{QueryParameters, RestApiError, RestErrorCode};
 use highwater_core::client::position::LogPosition;
 use highwater_core::ids::{Offset, PartitionIndex};
@@ -13,7 +13,8 @@ pub const PARTITIONS_MAX: usize = 1000;
 const KEYS_MAX: usize = 100;
 const KEY_BYTES_MAX: usize = 8192;
 
-const PARAMETERS: [&str; 5] = ["key", "from", "partition", "format", "access_token"];
+const PARAMETERS: [&str; 8] =
+    ["key", "from", "partition", "format", "key_format", "value_format", "avro_json", "access_token"];
 
 /// The query parameters that can carry the last event id, in order of precedence: the two names that
 /// `EventSource` polyfills use, then Highwater's own. The polyfills come first because they append the latest
@@ -74,17 +75,14 @@ impl StreamRequest {
         parse_time: fn(&str) -> Option<Timestamp>,
     ) -> Result<Self, RestApiError> {
         check_names(query)?;
-        let keys = Vec::from_iter(query.all("key").map(<[u8]>::to_vec));
+        let render_mode = parse_render_mode(query)?;
+        let keys =
+            query.all("key").map(|key| encode_key(key, query, render_mode)).collect::<Result<Vec<_>, _>>()?;
         if keys.len() > KEYS_MAX || keys.iter().map(Vec::len).sum::<usize>() > KEY_BYTES_MAX {
             return Err(bad_request(format!(
                 "A stream follows at most {KEYS_MAX} keys of {KEY_BYTES_MAX} bytes in all. Open several streams."
             )));
         }
-        let render_mode = match single_value(query, "format")?.as_str() {
-            "" | "auto" | "json" | "avro" | "protobuf" | "jsonschema" => RenderMode::Automatic,
-            "binary" => RenderMode::Binary,
-            _ => return Err(bad_request("The parameter format must be auto or binary.")),
-        };
         let mut ids = vec![id_header];
         for name in ID_PARAMETERS {
             ids.push(query.text(name)?);
@@ -113,6 +111,35 @@ impl StreamRequest {
             StreamStart::Time(time) => now.ms_since(time) > RECENT_MS,
         };
         is_old && self.last_event_id.is_none()
+    }
+}
+
+fn parse_render_mode(query: &QueryParameters) -> Result<RenderMode, RestApiError> {
+    let format = match single_value(query, "format")?.as_str() {
+        "" | "auto" | "json" | "avro" | "protobuf" | "jsonschema" => PartFormat::AUTO,
+        "binary" => PartFormat::BINARY,
+        _ => {
+            return Err(bad_request(
+                "The parameter format must be auto or binary. For other formats, use key_format and value_format.",
+            ));
+        }
+    };
+    let names = ["key_format", "value_format", "avro_json"];
+    RenderMode::uniform(format).with_options(names, RestErrorCode::BadRequest, |name| {
+        Ok(Some(single_value(query, name)?).filter(|value| !value.is_empty()))
+    })
+}
+
+/// Converts a `key` parameter from `key_format` to the stored bytes. The parameter `format` does not affect it.
+fn encode_key(key: &[u8], query: &QueryParameters, render_mode: RenderMode) -> Result<Vec<u8>, RestApiError> {
+    match render_mode.key {
+        PartFormat::Codec(format) if format.is_binary() && !single_value(query, "key_format")?.is_empty() => {
+            let encoded = format.encode(key.to_vec().into());
+            encoded
+                .map(Vec::from)
+                .map_err(|error| bad_request(format!("The parameter key must match key_format: {error}.")))
+        }
+        _ => Ok(key.to_vec()),
     }
 }
 

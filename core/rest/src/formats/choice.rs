@@ -3,7 +3,6 @@
 use super::{RecordPart, SchemaVersion, schema_missing, unusable_schema};
 use crate::{RestApiError, RestErrorCode};
 use highwater_core::coordinator::schemas::SUBJECT_BYTES_MAX;
-use highwater_schema::json::shortened;
 use highwater_schema::limits::check_sizes;
 use highwater_schema::{Schema, SchemaError, SchemaType};
 use std::sync::Arc;
@@ -113,24 +112,21 @@ impl SchemaChoice {
     }
 
     /// Fails if `version` cannot be used for this request: its schema type differs from the requested type, or
-    /// it has an encryption rule, which the HTTP API cannot apply.
+    /// it has a rule that writers must run.
     pub fn check_version(&self, part: RecordPart, version: &SchemaVersion) -> Result<(), RestApiError> {
         let id = version.id;
         if let Some(kind) = self.kind.filter(|kind| *kind != version.kind) {
             let reason = format!(
-                "Schema {id} has the type {}, and the request says {kind}: change one of them.",
+                "Schema {id} has the type {}, and the request specifies {kind}: change one of them.",
                 version.kind
             );
             return Err(unusable_schema(part, &reason));
         }
-        if let Some(rule) = &version.encryption_rule {
-            let reason = format!(
-                "Schema {id} has the rule {}, which encrypts data, and this port runs no rules: write with a Kafka client.",
-                shortened(rule)
-            );
-            return Err(unusable_schema(part, &reason));
-        }
-        Ok(())
+        version.definition.check_rules().map_err(|rules| {
+            let remedy =
+                "Write with a Kafka client that runs them, or use a version in which they are disabled.";
+            unusable_schema(part, &format!("Schema {id} has {rules}. {remedy}"))
+        })
     }
 }
 

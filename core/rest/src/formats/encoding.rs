@@ -1,8 +1,10 @@
 //! Encodes the JSON keys or values of a produce request with a schema, one record per step.
 
-use super::{RecordPart, text};
+use super::RecordPart;
 use crate::{RestApiError, RestErrorCode};
 use bytes::Bytes;
+use highwater_codec::json::count_values;
+use highwater_codec::{AvroJson, JsonDialect};
 use highwater_schema::Schema;
 use highwater_schema::frame::{self, SchemaId};
 use std::ops::Range;
@@ -28,6 +30,7 @@ pub type PathFormatter = fn(usize, RecordPart) -> String;
 #[derive(Debug)]
 pub struct PartEncoder {
     schema: Arc<Schema>,
+    dialect: JsonDialect,
     part: RecordPart,
     format_path: PathFormatter,
     /// The JSON text of each record's key or value. `None` represents null.
@@ -44,6 +47,7 @@ impl PartEncoder {
     /// called.
     pub fn new(
         schema: Arc<Schema>,
+        avro_json: Option<AvroJson>,
         part: RecordPart,
         texts: Vec<Option<Bytes>>,
         format_path: PathFormatter,
@@ -51,6 +55,7 @@ impl PartEncoder {
         let json_bytes: usize = texts.iter().flatten().map(Bytes::len).sum();
         let bytes_max = ENCODED_BYTES_BASE + BYTES_PER_JSON_BYTE * json_bytes;
         Self {
+            dialect: JsonDialect::Standard.with_avro_json(avro_json, &schema),
             schema,
             part,
             format_path,
@@ -77,7 +82,7 @@ impl PartEncoder {
         let error_for = |code, reason: String| {
             RestApiError::new(code, format!("{} {reason}.", (self.format_path)(index, self.part)))
         };
-        if json.len() > VALUES_MAX && text::count_values(json) > VALUES_MAX {
+        if json.len() > VALUES_MAX && count_values(json) > VALUES_MAX {
             return Err(error_for(
                 RestErrorCode::TooLarge,
                 format!("has more than {VALUES_MAX} JSON values: split it, or send it as binary data"),
@@ -85,7 +90,7 @@ impl PartEncoder {
         }
         let json = str::from_utf8(json)
             .map_err(|_| error_for(RestErrorCode::BadRequest, "is not UTF-8".to_owned()))?;
-        let payload = self.schema.encode_standard(json).map_err(|reason| {
+        let payload = self.dialect.encode(&self.schema, json, None).map_err(|reason| {
             error_for(RestErrorCode::Conversion, format!("does not fit its schema: {reason}"))
         })?;
         let start = self.encoded.len();

@@ -1,24 +1,23 @@
-//! Encodes and decodes keys and values that have schemas, and renders stored records as JSON.
+//! Applies [`highwater_codec`] to the HTTP API: how requests select formats and schemas, and the JSON of a record.
 //!
 //! ```text
 //!  writing   SchemaChoice ─▶ VersionRequest ─▶ SchemaVersion ─▶ Schema ─▶ PartEncoder ─▶ bytes with the schema's id
 //!  reading   StoredRecord ─▶ VersionRequest ─▶ SchemaVersion ─▶ Schema ─▶ DecodedPart ─▶ one line of JSON
 //! ```
 
-mod cache;
 mod choice;
 mod encoding;
+mod mode;
 mod registry;
 mod stored;
-mod text;
 
-pub use cache::GenerationalCache;
 pub use choice::{SchemaChoice, UsedSchema};
 pub use encoding::{PartEncoder, PathFormatter};
 pub use highwater_schema::SchemaType;
 pub use highwater_schema::frame::RecordPart;
-pub use registry::{ReferenceResolver, RegistryFailure, SchemaVersion, VersionRequest};
-pub use stored::{DecodedPart, DecodedRecord, RenderMode, StoredRecord};
+pub use mode::{PartFormat, RenderMode, requested_avro_json};
+pub use registry::{RegistryFailure, SchemaVersion, VersionRequest};
+pub use stored::{DecodedPart, DecodedRecord, StoredRecord};
 
 use crate::{RestApiError, RestErrorCode};
 use highwater_schema::frame::{self, SchemaId};

@@ -3,16 +3,13 @@
 use super::{RecordPart, UsedSchema, unusable_schema};
 use crate::{RestApiError, RestErrorCode};
 use bytes::Bytes;
+use highwater_codec::{Definition, DefinitionError, Reference, subject};
 use highwater_core::coordinator::schemas::Subject;
-use highwater_core::sorted::SortedSet;
-use highwater_registry::RegistryResponse;
+use highwater_registry::{RegistryErrorCode, RegistryResponse};
+use highwater_schema::SchemaType;
 use highwater_schema::frame::SchemaId;
-use highwater_schema::json::{self, Json, write_string};
-use highwater_schema::limits::{REFERENCES_BYTES_MAX, REFERENCES_MAX};
-use highwater_schema::rules::{WriteRule, write_rules};
-use highwater_schema::{ResolvedReference, Schema, SchemaType};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
-use std::collections::VecDeque;
+use serde::Deserialize;
 
 /// A request to the schema registry's REST API whose response describes one version of a subject.
 #[derive(Clone, Debug)]
@@ -37,18 +34,27 @@ pub struct SchemaVersion {
     pub kind: SchemaType,
     /// Whether the version is soft-deleted.
     pub is_deleted: bool,
-    /// The name of an enabled rule that requires producers to encrypt data, if the version has one.
-    pub(super) encryption_rule: Option<String>,
+    pub definition: Definition,
     guid: String,
-    text: String,
-    references: VecDeque<SchemaReference>,
 }
 
-#[derive(Clone, Debug)]
-struct SchemaReference {
-    name: String,
-    subject: Subject,
+/// The body of a successful response. Which of the optional fields it has depends on the route.
+#[derive(Deserialize)]
+struct VersionBody {
+    subject: Option<String>,
     version: i32,
+    id: Option<i32>,
+    guid: String,
+    #[serde(default)]
+    deleted: bool,
+    #[serde(flatten)]
+    definition: Definition,
+}
+
+#[derive(Deserialize)]
+struct ErrorBody {
+    error_code: i32,
+    message: String,
 }
 
 /// The reason why a schema could not be obtained from the registry. Each variant holds a message for the
@@ -89,28 +95,30 @@ impl VersionRequest {
         Self::get(format!("/subjects/{}/versions/{version_segment}", escaped(subject)))
     }
 
+    /// Creates a request for a referenced version, which may be soft-deleted.
+    pub fn by_reference(reference: &Reference) -> Self {
+        Self::get(Self::by_version(&reference.subject, Some(reference.version)).target + "?deleted=true")
+    }
+
     /// Creates a request for the version of `subject` that has the given schema text.
     pub fn by_text(subject: &str, kind: SchemaType, text: &str) -> Self {
-        Self::lookup(subject, kind, text, &VecDeque::new())
+        Self::lookup(subject, kind, text, Vec::new())
     }
 
     /// Creates a request for the version of `subject` that has the same schema as `example`.
     pub fn by_example(subject: &str, example: &SchemaVersion) -> Self {
-        Self::lookup(subject, example.kind, &example.text, &example.references)
+        let mut references = example.definition.references.clone();
+        for reference in &mut references {
+            reference.subject = subject::referenced(&example.subject.to_string(), &reference.subject);
+        }
+        Self::lookup(subject, example.kind, &example.definition.schema, references)
     }
 
-    fn lookup(subject: &str, kind: SchemaType, text: &str, references: &VecDeque<SchemaReference>) -> Self {
-        let references = references.iter().map(|reference| {
-            let name = Json::from(reference.name.as_str());
-            let subject = Json::from(reference.subject.to_string().as_str());
-            format!(r#"{{"name":{name},"subject":{subject},"version":{}}}"#, reference.version)
-        });
-        let mut body = format!(
-            r#"{{"schemaType":"{kind}","references":[{}],"schema":"#,
-            Vec::from_iter(references).join(",")
-        );
-        write_string(&mut body, text);
-        body.push('}');
+    fn lookup(subject: &str, kind: SchemaType, text: &str, references: Vec<Reference>) -> Self {
+        let schema_type = Some(kind.to_string());
+        let definition =
+            Definition { schema_type, schema: text.to_owned(), references, ..Definition::default() };
+        let body = serde_json::to_vec(&definition).expect("a definition has only string keys");
         let target = format!("/subjects/{}", escaped(subject));
         Self { method: "POST", target, body: body.into(), subject: subject.to_owned(), id: 0 }
     }
@@ -124,50 +132,34 @@ impl VersionRequest {
 
     /// Parses the registry's response to this request.
     pub fn parse_response(&self, response: &RegistryResponse) -> Result<SchemaVersion, RegistryFailure> {
-        let unreadable = || RegistryFailure::Other("The schema registry's answer cannot be read.".to_owned());
-        let body = str::from_utf8(&response.body)
-            .ok()
-            .and_then(|text| json::parse(text).ok())
-            .ok_or_else(unreadable)?;
+        let unreadable = || RegistryFailure::Other("The schema registry's response is malformed.".to_owned());
         if response.status == 200 {
-            return self.parse_version(&body).ok_or_else(unreadable);
+            return self.parse_version(&response.body).ok_or_else(unreadable);
         }
-        let message = text(&body, "message").ok_or_else(unreadable)?.to_owned();
-        let has_code =
-            |code: highwater_registry::RegistryErrorCode| number(&body, "error_code") == Some(code as i32);
+        let ErrorBody { error_code, message } =
+            serde_json::from_slice(&response.body).map_err(|_| unreadable())?;
+        let has_code = |code: RegistryErrorCode| error_code == code as i32;
         Err(match response.status {
             404 => RegistryFailure::NotFound(message),
             403 => RegistryFailure::Forbidden(message),
-            _ if has_code(highwater_registry::RegistryErrorCode::InvalidSchema) => {
-                RegistryFailure::Invalid(message)
-            }
+            _ if has_code(RegistryErrorCode::InvalidSchema) => RegistryFailure::Invalid(message),
             // Not retriable: a schema that was lost to disk corruption must not block its consumers forever.
-            _ if has_code(highwater_registry::RegistryErrorCode::Internal) => RegistryFailure::Other(message),
+            _ if has_code(RegistryErrorCode::Internal) => RegistryFailure::Other(message),
             429 | 500.. => RegistryFailure::Unavailable(message),
             _ => RegistryFailure::Other(message),
         })
     }
 
-    fn parse_version(&self, body: &Json) -> Option<SchemaVersion> {
-        let subject = Subject::parse(text(body, "subject").unwrap_or(&self.subject));
-        let mut references = VecDeque::new();
-        for reference in list(body, "references") {
-            references.push_back(SchemaReference {
-                name: text(reference, "name")?.to_owned(),
-                subject: Subject::parse_in(&subject.context, text(reference, "subject")?),
-                version: number(reference, "version")?,
-            });
-        }
+    fn parse_version(&self, body: &[u8]) -> Option<SchemaVersion> {
+        let body: VersionBody = serde_json::from_slice(body).ok()?;
         Some(SchemaVersion {
-            subject,
-            number: number(body, "version")?,
-            id: number(body, "id").unwrap_or(self.id),
-            kind: text(body, "schemaType")?.parse().ok()?,
-            is_deleted: is_set(body, "deleted"),
-            encryption_rule: body.get("ruleSet").and_then(encryption_rule),
-            guid: text(body, "guid")?.to_owned(),
-            text: text(body, "schema")?.to_owned(),
-            references,
+            subject: Subject::parse(body.subject.as_deref().unwrap_or(&self.subject)),
+            number: body.version,
+            id: body.id.unwrap_or(self.id),
+            kind: body.definition.type_name().parse().ok()?,
+            is_deleted: body.deleted,
+            definition: body.definition,
+            guid: body.guid,
         })
     }
 }
@@ -177,6 +169,15 @@ impl SchemaVersion {
     /// share the key. The key changes if the id is reassigned to another schema.
     pub fn fingerprint(&self) -> String {
         format!("{} {} {}", self.guid, self.id, self.subject.context)
+    }
+
+    /// Returns the registry's path that lists all subjects with this schema.
+    pub fn subjects_target(&self) -> String {
+        format!(
+            "/schemas/ids/{}/subjects?deleted=true&subject={}",
+            self.id,
+            escaped(&self.subject.to_string())
+        )
     }
 
     /// Returns the details of this version that a produce response reports.
@@ -219,82 +220,13 @@ impl RegistryFailure {
     }
 }
 
-/// Collects the texts of all schemas that a schema references, directly or transitively, in the order in which
-/// the registry parses them.
-#[derive(Debug)]
-pub struct ReferenceResolver {
-    root: SchemaVersion,
-    /// The stack of versions whose references are being resolved, each with the name by which it is referenced.
-    path: Vec<(String, SchemaVersion)>,
-    /// The name of the reference that is currently being requested.
-    pending_name: String,
-    names: SortedSet<String>,
-    /// The names and texts of the resolved references, each after the references that it depends on.
-    resolved: Vec<(String, String)>,
-    bytes: usize,
-}
-
-impl ReferenceResolver {
-    /// Creates a resolver for the references of `root`.
-    pub fn new(root: SchemaVersion) -> Self {
-        Self {
-            root,
-            path: Vec::new(),
-            pending_name: String::new(),
-            names: SortedSet::new(),
-            resolved: Vec::new(),
-            bytes: 0,
+impl From<DefinitionError> for RegistryFailure {
+    fn from(error: DefinitionError) -> Self {
+        match error {
+            DefinitionError::Invalid(reason) => Self::Invalid(format!("Invalid schema: {reason}")),
+            error => Self::Other(format!("The schema cannot be resolved: {error}.")),
         }
     }
-
-    /// Returns the registry request for the next unresolved schema reference, or `None` if all are resolved.
-    /// Pass the version in the response to [`ReferenceResolver::add`].
-    pub fn next_request(&mut self) -> Option<VersionRequest> {
-        loop {
-            let referrer = self.path.last_mut().map_or(&mut self.root, |(_, version)| version);
-            let Some(SchemaReference { name, subject, version }) = referrer.references.pop_front() else {
-                let (name, complete) = self.path.pop()?;
-                self.resolved.push((name, complete.text));
-                continue;
-            };
-            // Only the first reference with a given name is followed, which also breaks cycles.
-            if self.names.insert(name.clone()) {
-                self.pending_name = name;
-                let request = VersionRequest::by_version(&subject.to_string(), Some(version));
-                return Some(VersionRequest::get(request.target + "?deleted=true"));
-            }
-        }
-    }
-
-    /// Adds the referenced schema version that the registry returned for the last request from `next_request`.
-    /// Its own references are resolved next. Fails if the references exceed the count or size limit.
-    pub fn add(&mut self, version: SchemaVersion) -> Result<(), RegistryFailure> {
-        self.bytes += version.text.len();
-        if self.names.len() > REFERENCES_MAX || self.bytes > REFERENCES_BYTES_MAX {
-            return Err(RegistryFailure::Other("It refers to too many other schemas.".to_owned()));
-        }
-        self.path.push((std::mem::take(&mut self.pending_name), version));
-        Ok(())
-    }
-
-    /// Returns the total text size of the schema that this resolver was created for, and of the referenced
-    /// schemas added so far.
-    pub fn text_bytes(&self) -> usize {
-        self.root.text.len() + self.bytes
-    }
-
-    /// Parses the schema that this resolver was created for, together with its resolved references. Parsing can
-    /// be slow.
-    pub fn parse(&self) -> Result<Schema, RegistryFailure> {
-        let sources =
-            Vec::from_iter(self.resolved.iter().map(|(name, text)| ResolvedReference { name, text }));
-        Schema::parse(self.root.kind, &self.root.text, &sources)
-            .map_err(|reason| RegistryFailure::Invalid(format!("Invalid schema: {reason}")))
-    }
-}
-
-fn encryption_rule(rule_set: &Json) -> Option<String> {
-    write_rules(rule_set).find(WriteRule::is_encryption).map(|rule| rule.name.to_owned())
 }
 
 fn escaped(subject: &str) -> PercentEncode<'_> {
@@ -302,20 +234,4 @@ fn escaped(subject: &str) -> PercentEncode<'_> {
     // them.
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
     utf8_percent_encode(subject, ESCAPED)
-}
-
-fn text<'a>(object: &'a Json, key: &str) -> Option<&'a str> {
-    object.get(key)?.as_str()
-}
-
-fn number(object: &Json, key: &str) -> Option<i32> {
-    object.get(key)?.as_number()?.as_i64()?.try_into().ok()
-}
-
-fn is_set(object: &Json, key: &str) -> bool {
-    object.get(key).and_then(Json::as_bool) == Some(true)
-}
-
-fn list<'a>(object: &'a Json, key: &str) -> &'a [Json] {
-    object.get(key).and_then(Json::as_array).unwrap_or_default()
 }

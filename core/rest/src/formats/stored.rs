@@ -1,43 +1,21 @@
 //! Renders a stored record as one line of JSON. Rendering never fails: a key or value that does not fit the
 //! requested format is written as Base64, and marked as such.
 
-use super::RecordPart;
-use super::text::{write_base64, write_json, write_number, write_string};
-use crate::EmbeddedFormat;
+use super::{PartFormat, RecordPart, RenderMode};
+use highwater_codec::json::{quote_inexact_numbers, write_base64, write_json, write_number, write_string};
+use highwater_codec::{DataFormat, FormatError, Frame};
 use highwater_core::batch::{Header, Record};
 use highwater_core::ids::PartitionIndex;
-use highwater_schema::frame::{self, SchemaId};
-use highwater_schema::{Schema, SchemaType};
-use std::borrow::Cow;
+use highwater_schema::Schema;
+use highwater_schema::frame::SchemaId;
 
 /// The fixed part of the limit on the JSON size of a decoded key or value. The limit grows by
 /// `DECODED_BYTES_PER_BYTE` for each stored byte. Without a limit, field names could make the JSON far larger
 /// than the stored record, and so exceed the memory that a read request reserves from the stored size.
 const DECODED_BYTES_BASE: usize = 256 << 10;
 const DECODED_BYTES_PER_BYTE: usize = 32;
-
-/// The way in which a record's key and value are rendered in JSON output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RenderMode {
-    /// Renders a key or value in the first form that applies: decoded with its schema, as in
-    /// `highwater consume`; JSON; text; Base64.
-    Automatic,
-    /// Renders the bytes as a Base64 string.
-    Binary,
-    Json,
-    /// Decodes the bytes with their schema, into the same JSON as Confluent's REST Proxy.
-    Schema,
-}
-
-impl From<EmbeddedFormat> for RenderMode {
-    fn from(format: EmbeddedFormat) -> Self {
-        match format {
-            EmbeddedFormat::Binary => Self::Binary,
-            EmbeddedFormat::Json => Self::Json,
-            EmbeddedFormat::Avro | EmbeddedFormat::JsonSchema | EmbeddedFormat::Protobuf => Self::Schema,
-        }
-    }
-}
+/// The most control characters in a key or value that is rendered as text. JSON needs six bytes for each.
+const CONTROL_CHARACTERS_MAX: usize = 64 << 10;
 
 /// A borrowed record to render, with its topic, partition and offset.
 #[derive(Clone, Copy, Debug)]
@@ -55,8 +33,13 @@ pub struct StoredRecord<'a> {
 /// The result of decoding a key or value that carries a schema id.
 #[derive(Debug)]
 pub enum DecodedPart {
-    /// The schema id, and the decoded data as one line of JSON.
-    Json(SchemaId, Vec<u8>),
+    Json {
+        id: SchemaId,
+        /// The decoded data on one line.
+        json: Vec<u8>,
+        /// Whether the bytes may fit the schema only by coincidence.
+        is_guess: bool,
+    },
     /// Decoding failed for this reason, so the raw bytes are rendered as Base64.
     Failed(String),
 }
@@ -72,30 +55,29 @@ pub struct DecodedRecord {
 impl DecodedPart {
     /// Decodes `payload`, the bytes that follow the schema id, to JSON. The result is `Failed` if the bytes do
     /// not match the schema or the JSON is too large. Decoding can be slow.
-    pub fn new(schema: &Schema, id: SchemaId, payload: &[u8], render_mode: RenderMode) -> Self {
-        if schema.schema_type() == SchemaType::Json {
-            let mut json = Vec::with_capacity(payload.len());
-            return if write_json(&mut json, payload) {
-                Self::Json(id, json)
-            } else {
-                Self::Failed(format!("The bytes name schema {id}, but are not JSON."))
-            };
-        }
-        // Protobuf omits fields whose value is zero, but applications expect to find them, for example a
-        // latitude of 0.
-        let decoded = if render_mode == RenderMode::Schema {
-            schema.decode_standard(payload)
-        } else {
-            schema.decode_with_zeros(payload)
+    pub fn new(
+        schema: &Schema,
+        id: SchemaId,
+        payload: &[u8],
+        part: RecordPart,
+        render_mode: RenderMode,
+    ) -> Self {
+        let format = render_mode.format(part);
+        let dialect = format.default_dialect().with_avro_json(render_mode.avro_json, schema);
+        let mut json = match dialect.decode(schema, id, payload) {
+            Ok(json) => json.into_bytes(),
+            Err(error) => return Self::Failed(format!("The {error}.")),
         };
         let bytes_max = DECODED_BYTES_BASE + DECODED_BYTES_PER_BYTE * payload.len();
-        match decoded {
-            Ok(json) if json.len() <= bytes_max => Self::Json(id, json.into_bytes()),
-            Ok(_) => {
-                Self::Failed(format!("With schema {id}, the JSON would have more than {bytes_max} bytes."))
-            }
-            Err(reason) => Self::Failed(format!("The bytes do not fit schema {id}: {reason}.")),
+        if json.len() > bytes_max {
+            return Self::Failed(format!(
+                "With schema {id}, the JSON would have more than {bytes_max} bytes."
+            ));
         }
+        if format == PartFormat::Codec(DataFormat::Schema) {
+            quote_inexact_numbers(&mut json, 0);
+        }
+        Self::Json { id, json, is_guess: false }
     }
 }
 
@@ -117,29 +99,26 @@ impl<'a> StoredRecord<'a> {
     /// with schemas and the key or value has a schema id. If not, the output does not depend on the caller's
     /// registry permissions.
     pub fn needs_schemas(&self, render_mode: RenderMode) -> bool {
-        matches!(render_mode, RenderMode::Automatic | RenderMode::Schema)
-            && (self.split(RecordPart::Value).is_some() || self.split(RecordPart::Key).is_some())
+        self.frame(RecordPart::Value, render_mode).is_some()
+            || self.frame(RecordPart::Key, render_mode).is_some()
     }
 
-    /// Splits the key or value into its schema id, from its prefix or from a header, and its payload. Returns
-    /// `None` if the part is null, has no schema id, or has the id 0, which registries do not assign.
-    pub fn split(&self, part: RecordPart) -> Option<(SchemaId, Cow<'a, [u8]>)> {
+    /// Splits the key or value into its schema id and its payload. Returns `None` if the part is null or names
+    /// no schema, or if its format uses none.
+    pub fn frame(&self, part: RecordPart, render_mode: RenderMode) -> Option<Frame<'a>> {
         let bytes = match part {
             RecordPart::Key => self.key?,
             RecordPart::Value => self.value?,
         };
-        let header = self.headers.iter().rfind(|header| header.key == part.header_name().as_bytes());
-        let framed = frame::split_record(header.and_then(|header| header.value.as_deref()), bytes);
-        // Registries assign ids from 1, and every small 64-bit integer would look like the id 0.
-        framed.filter(|(id, _)| *id != SchemaId::Id(0))
+        if render_mode.format(part).uses_schema() { Frame::parse(part, bytes, self.headers) } else { None }
     }
 
     /// Appends the record to `out` as a JSON object, without a line break.
     pub fn write(&self, render_mode: RenderMode, decoded: &DecodedRecord, out: &mut Vec<u8>) {
         out.extend_from_slice(br#"{"topic":"#);
         write_string(out, self.topic);
-        write_part(out, RecordPart::Key, self.key, render_mode, decoded.key.as_ref());
-        write_part(out, RecordPart::Value, self.value, render_mode, decoded.value.as_ref());
+        write_part(out, RecordPart::Key, self.key, render_mode.key, decoded.key.as_ref());
+        write_part(out, RecordPart::Value, self.value, render_mode.value, decoded.value.as_ref());
         for (name, number) in
             [("partition", self.partition.into()), ("offset", self.offset), ("timestamp", self.timestamp)]
         {
@@ -161,37 +140,96 @@ fn write_part(
     out: &mut Vec<u8>,
     part: RecordPart,
     bytes: Option<&[u8]>,
-    render_mode: RenderMode,
+    format: PartFormat,
     decoded: Option<&DecodedPart>,
 ) {
     let name = part.name();
     start_field(out, name, "");
     let Some(bytes) = bytes else { return out.extend_from_slice(b"null") };
-    match (decoded, render_mode) {
-        (Some(DecodedPart::Json(id, json)), _) => {
+    match (decoded, format) {
+        (Some(DecodedPart::Json { id, json, is_guess }), _) => {
             out.extend_from_slice(json);
-            if render_mode == RenderMode::Automatic {
+            // The id also distinguishes a decoded null from a tombstone.
+            if format != PartFormat::ConfluentSchema || json == b"null" {
                 write_schema_id(out, name, *id);
             }
+            if *is_guess && format == PartFormat::AUTO {
+                write_text_field(out, name, "_guess", "schema");
+            }
         }
-        (Some(DecodedPart::Failed(reason)), _) => {
-            write_marked_base64(out, name, bytes);
-            start_field(out, name, "_error");
-            write_string(out, reason);
-        }
-        (None, RenderMode::Binary) => write_base64(out, bytes),
-        (None, RenderMode::Schema) => write_marked_base64(out, name, bytes),
-        (None, RenderMode::Json) => {
-            if !write_json(out, bytes) {
+        (Some(DecodedPart::Failed(reason)), _) => write_undecoded(out, name, bytes, reason),
+        (None, PartFormat::BINARY) => write_base64(out, bytes),
+        (None, PartFormat::ConfluentSchema) => write_marked_base64(out, name, bytes),
+        (None, PartFormat::ConfluentJson) => {
+            if write_json(out, bytes) {
+                mark_json_null(out, name, bytes);
+            } else {
                 write_marked_base64(out, name, bytes);
             }
         }
-        (None, RenderMode::Automatic) => {
-            if !write_json(out, bytes) {
-                write_text_or_base64(out, name, bytes);
+        (None, PartFormat::AUTO) => write_guessed(out, name, bytes),
+        (None, PartFormat::Codec(format)) => {
+            if let Err(error) = write_lossless(out, name, bytes, format) {
+                write_undecoded(out, name, bytes, &format!("The {name} cannot be decoded: {error}."));
             }
         }
     }
+}
+
+/// Appends bytes without a schema as JSON, text or Base64. A number, boolean or null may just as well be plain
+/// text, so it is marked as a guess and repeated as a string.
+fn write_guessed(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
+    if !write_json(out, bytes) {
+        write_text_or_base64(out, name, bytes);
+    } else if !matches!(out.last(), Some(b'}' | b']' | b'"')) {
+        write_text_field(out, name, "_guess", "json");
+        write_text_field(out, name, "_text", &String::from_utf8_lossy(bytes));
+    }
+}
+
+/// Appends bytes without a schema in the format that the client has named. Appends nothing on failure.
+fn write_lossless(
+    out: &mut Vec<u8>,
+    name: &str,
+    bytes: &[u8],
+    format: DataFormat,
+) -> Result<(), FormatError> {
+    if format == DataFormat::Json {
+        let start = out.len();
+        if !write_json(out, bytes) {
+            return Err(FormatError::Invalid(format));
+        }
+        quote_inexact_numbers(out, start);
+        mark_json_null(out, name, bytes);
+        return Ok(());
+    }
+    match format.decode(bytes)? {
+        Some(digits) if format == DataFormat::Long => write_string(out, &digits),
+        Some(json) => out.extend_from_slice(json.as_bytes()),
+        None => match str::from_utf8(bytes) {
+            Ok(text) if text.bytes().filter(is_control).count() <= CONTROL_CHARACTERS_MAX => {
+                write_string(out, text)
+            }
+            _ => write_marked_base64(out, name, bytes),
+        },
+    }
+    Ok(())
+}
+
+/// Distinguishes the JSON text `null` from a tombstone.
+fn mark_json_null(out: &mut Vec<u8>, name: &str, json: &[u8]) {
+    if json.trim_ascii() == b"null" {
+        write_text_field(out, name, "_text", &String::from_utf8_lossy(json));
+    }
+}
+
+fn write_undecoded(out: &mut Vec<u8>, name: &str, bytes: &[u8], reason: &str) {
+    write_marked_base64(out, name, bytes);
+    write_text_field(out, name, "_error", reason);
+}
+
+const fn is_control(byte: &u8) -> bool {
+    *byte < b' ' && !byte.is_ascii_whitespace()
 }
 
 fn write_schema_id(out: &mut Vec<u8>, name: &str, id: SchemaId) {
@@ -199,19 +237,17 @@ fn write_schema_id(out: &mut Vec<u8>, name: &str, id: SchemaId) {
         start_field(out, name, "_schema_id");
         write_number(out, number.into());
     } else {
-        start_field(out, name, "_schema_guid");
-        write_string(out, &id.to_string());
+        write_text_field(out, name, "_schema_guid", &id.to_string());
     }
 }
 
 fn write_text_or_base64(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
     // Small binary numbers are valid UTF-8, too.
-    let is_binary = bytes.iter().any(|byte| *byte < b' ' && !byte.is_ascii_whitespace());
+    let is_binary = bytes.iter().any(is_control);
     match str::from_utf8(bytes) {
         Ok(text) if !is_binary => {
             write_string(out, text);
-            start_field(out, name, "_encoding");
-            write_string(out, "text");
+            write_text_field(out, name, "_encoding", "text");
         }
         _ => write_marked_base64(out, name, bytes),
     }
@@ -219,8 +255,7 @@ fn write_text_or_base64(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
 
 fn write_marked_base64(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
     write_base64(out, bytes);
-    start_field(out, name, "_encoding");
-    write_string(out, "base64");
+    write_text_field(out, name, "_encoding", "base64");
 }
 
 /// Appends a record header in the JSON form that produce requests use.
@@ -230,8 +265,13 @@ fn write_header(out: &mut Vec<u8>, header: &Header) {
         Ok(name) => write_string(out, name),
         Err(_) => write_marked_base64(out, "name", &header.key),
     }
-    write_part(out, RecordPart::Value, header.value.as_deref(), RenderMode::Binary, None);
+    write_part(out, RecordPart::Value, header.value.as_deref(), PartFormat::BINARY, None);
     out.push(b'}');
+}
+
+fn write_text_field(out: &mut Vec<u8>, name: &str, suffix: &str, text: &str) {
+    start_field(out, name, suffix);
+    write_string(out, text);
 }
 
 fn start_field(out: &mut Vec<u8>, name: &str, suffix: &str) {

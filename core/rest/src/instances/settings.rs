@@ -1,6 +1,7 @@
 //! Parses the settings with which a client creates a consumer instance.
 
 use super::fields::JsonFields;
+use crate::formats::RenderMode;
 use crate::{EmbeddedFormat, RestApiError, RestErrorCode};
 use highwater_core::replica::Isolation;
 use std::time::Duration;
@@ -10,6 +11,9 @@ const POLL_WAIT_DEFAULT: Duration = Duration::from_secs(1);
 
 const NAME: &str = "name";
 const FORMAT: &str = "format";
+const KEY_FORMAT: &str = "key.format";
+const VALUE_FORMAT: &str = "value.format";
+const AVRO_JSON: &str = "avro.json";
 const RESET: &str = "auto.offset.reset";
 const AUTO_COMMIT: &str = "auto.commit.enable";
 const BYTES_MIN: &str = "fetch.min.bytes";
@@ -34,8 +38,10 @@ pub enum OffsetReset {
 pub struct InstanceSettings {
     /// The instance name, if the client chose one.
     pub name: Option<String>,
-    /// The format in which polls return keys and values.
+    /// The media type of polls, and the default format of their keys and values.
     pub format: EmbeddedFormat,
+    /// `format`, as overridden by `key.format`, `value.format` and `avro.json`.
+    pub render_mode: RenderMode,
     /// `auto.offset.reset`: where to start if the committed offset is missing or out of range.
     pub reset: OffsetReset,
     /// `auto.commit.enable`: whether the instance commits offsets automatically. An automatic commit covers a
@@ -62,6 +68,9 @@ impl InstanceSettings {
             .deny_unknown(&[
                 NAME,
                 FORMAT,
+                KEY_FORMAT,
+                VALUE_FORMAT,
+                AVRO_JSON,
                 RESET,
                 AUTO_COMMIT,
                 BYTES_MIN,
@@ -78,6 +87,11 @@ impl InstanceSettings {
             .map_or(Some(EmbeddedFormat::Binary), |name| EmbeddedFormat::from_name(&name));
         let format =
             format.ok_or_else(|| fields.invalid(FORMAT, "binary, json, avro, jsonschema or protobuf"))?;
+        let render_mode = RenderMode::from(format).with_options(
+            [KEY_FORMAT, VALUE_FORMAT, AVRO_JSON],
+            RestErrorCode::InvalidConsumerConfig,
+            |name| fields.keyword(name),
+        )?;
         let reset = match fields.keyword(RESET)?.as_deref() {
             None | Some("latest" | "largest") => OffsetReset::Latest,
             Some("earliest" | "smallest") => OffsetReset::Earliest,
@@ -101,6 +115,7 @@ impl InstanceSettings {
             poll_records_max: number(RECORDS_MAX)?.unwrap_or(usize::MAX),
             name,
             format,
+            render_mode,
             reset,
             auto_commit,
             isolation,

@@ -6,6 +6,7 @@ use super::{NewRecord, ProducedRecord, RecordDraft};
 use crate::formats::{SchemaChoice, SchemaType, UsedSchema};
 use crate::{RestApiError, RestErrorCode};
 use bytes::Bytes;
+use highwater_codec::DataFormat;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::time::Timestamp;
 use highwater_schema::json::write_string;
@@ -16,6 +17,20 @@ pub const EXAMPLE: &str = r#"{"value": {"type": "JSON", "data": ...}}"#;
 
 /// The approximate size of one record's delivery report.
 pub const REPORT_BYTES: usize = 200;
+
+/// The types without a schema. Confluent's REST Proxy has the first three.
+const PLAIN_TYPES: [(&str, DataFormat); 10] = [
+    ("BINARY", DataFormat::Base64),
+    ("JSON", DataFormat::Json),
+    ("STRING", DataFormat::Text),
+    ("HEX", DataFormat::Hex),
+    ("SHORT", DataFormat::Short),
+    ("INT", DataFormat::Int),
+    ("LONG", DataFormat::Long),
+    ("FLOAT", DataFormat::Float),
+    ("DOUBLE", DataFormat::Double),
+    ("UUID", DataFormat::Uuid),
+];
 
 /// One parsed record of a produce request to version 3 of the REST API.
 #[derive(Debug)]
@@ -30,10 +45,10 @@ pub struct ParsedRecord {
 #[derive(Debug)]
 pub enum PartEncoding {
     /// The key or value is null, and needs no conversion. The request omits it, or gives no data, no schema
-    /// fields and none of the types `BINARY`, `JSON` and `STRING`.
+    /// fields and no schemaless type.
     Absent,
     /// The key or value has no schema, and the parsed record already holds its final bytes. The string is the
-    /// request's `type` field: `BINARY`, `JSON` or `STRING`.
+    /// request's `type` field, such as `STRING`.
     Plain(&'static str),
     /// The parsed record holds this key or value as JSON, which still has to be encoded with the selected
     /// schema.
@@ -101,20 +116,21 @@ fn parse_part(reader: &mut JsonReader<'_>, data: &mut Option<Bytes>) -> Result<P
     let has_schema_fields = choice != SchemaChoice::default();
     if let Some(name) = name {
         let is_named = |known: &str| name.eq_ignore_ascii_case(known);
-        if let Some(plain) = ["BINARY", "JSON", "STRING"].into_iter().find(|known| is_named(known)) {
+        if let Some((plain, format)) = PLAIN_TYPES.into_iter().find(|(known, _)| is_named(known)) {
             if has_schema_fields {
                 let message =
                     format!("the type {plain} takes no schema or subject; leave out either them or the type");
                 return Err(reader.invalid(message));
             }
-            *data = data.take().map_or(Ok(None), |json| plain_bytes(plain, json))?;
+            *data = data.take().map_or(Ok(None), |json| plain_bytes(plain, format, json))?;
             return Ok(PartEncoding::Plain(plain));
         }
         choice.kind = [SchemaType::Avro, SchemaType::Json, SchemaType::Protobuf]
             .into_iter()
             .find(|kind| is_named(type_name(*kind)));
         if choice.kind.is_none() {
-            return Err(reader.invalid("the type must be JSON, STRING, BINARY, AVRO, JSONSCHEMA or PROTOBUF"));
+            let plain = PLAIN_TYPES.map(|(name, _)| name).join(", ");
+            return Err(reader.invalid(format!("the type must be {plain}, AVRO, JSONSCHEMA or PROTOBUF")));
         }
     }
     let needs_registry = has_schema_fields || data.is_some();
@@ -123,13 +139,17 @@ fn parse_part(reader: &mut JsonReader<'_>, data: &mut Option<Bytes>) -> Result<P
 
 /// Converts the `data` field of a schemaless key or value to bytes, according to the type `name`. The field was
 /// first parsed as JSON, because `type` may follow it.
-fn plain_bytes(name: &str, json: Bytes) -> Result<Option<Bytes>, RestApiError> {
-    let result = match name {
-        "BINARY" => JsonReader::new(&json, RestErrorCode::BadRequest)?.base64(),
-        "STRING" => {
+fn plain_bytes(name: &str, format: DataFormat, json: Bytes) -> Result<Option<Bytes>, RestApiError> {
+    let result = match format {
+        DataFormat::Base64 => JsonReader::new(&json, RestErrorCode::BadRequest)?.base64(),
+        DataFormat::Text => {
             JsonReader::new(&json, RestErrorCode::BadRequest)?.text().map(|text| text.map(Bytes::from))
         }
-        _ => Ok(Some(json)),
+        DataFormat::Json => Ok(Some(json)),
+        _ => format
+            .encode(json)
+            .map(Some)
+            .map_err(|error| RestApiError::new(RestErrorCode::BadRequest, error.to_string())),
     };
     result.map_err(|error| RestApiError {
         message: format!("data of the type {name}: {}", error.message),

@@ -1,21 +1,18 @@
 //! Decodes keys and values in the formats that the user has named.
 
-use super::{AvroJson, CodecOptions, DataFormat, Decoded, DecodedRecord, RecordPart, RecordSchema};
-use crate::record::{framed, part_bytes, schema_header};
+use super::{CodecOptions, DataFormat, Decoded, DecodedRecord, RecordPart, RecordSchema};
+use crate::record::{framed, part_bytes};
 use highwater_client::ConsumedRecord;
+use highwater_codec::{Frame, JsonDialect};
 use highwater_core::share::parse_origin;
 use highwater_registry_client::{ResolvedSchema, SchemaResolver};
-use highwater_schema::{RecordDecodeError, Schema, SchemaType};
 use std::sync::Arc;
-
-/// A method of [`Schema`] that decodes a payload into one dialect of JSON.
-type DecodeFn = fn(&Schema, &[u8]) -> Result<String, RecordDecodeError>;
 
 /// Decodes records. Clones share one schema cache.
 #[derive(Clone, Debug)]
 pub struct Decoder {
-    resolver: Arc<SchemaResolver>,
-    options: CodecOptions,
+    pub(super) resolver: Arc<SchemaResolver>,
+    pub(super) options: CodecOptions,
 }
 
 impl Decoder {
@@ -42,32 +39,25 @@ impl Decoder {
 
     /// Decodes a key or value. Returns `None` if it is null, or if its format displays the stored bytes.
     pub async fn decode_part(&self, record: &ConsumedRecord, part: RecordPart) -> Option<Decoded> {
-        let decode: DecodeFn = match self.options.avro_json {
-            AvroJson::Readable => Schema::decode,
-            AvroJson::Standard => |schema, payload| match schema.schema_type() {
-                SchemaType::Avro => schema.decode_standard(payload),
-                _ => schema.decode(payload),
-            },
-        };
-        self.decode_with(record, part, decode).await
+        self.decode_with(record, part, JsonDialect::Sparse).await
     }
 
     /// Decodes the value into the typed JSON on which a filter evaluates its conditions.
     pub(crate) async fn decode_typed_value(&self, record: &ConsumedRecord) -> Option<Decoded> {
-        self.decode_with(record, RecordPart::Value, Schema::decode_typed).await
+        self.decode_with(record, RecordPart::Value, JsonDialect::Typed).await
     }
 
     async fn decode_with(
         &self,
         record: &ConsumedRecord,
         part: RecordPart,
-        decode: DecodeFn,
+        dialect: JsonDialect,
     ) -> Option<Decoded> {
         let format = self.options.format(part);
-        let uses_schema = matches!(format, DataFormat::Auto | DataFormat::Schema);
-        let frame = if uses_schema { framed(record, part) } else { None };
-        let Some((id, payload)) = frame else {
-            let json = format.decode(part_bytes(record, part)?).transpose()?;
+        let bytes = part_bytes(record, part)?;
+        let frame = if format.uses_schema() { Frame::parse(part, bytes, &record.headers) } else { None };
+        let Some(Frame { id, payload, may_be_coincidence }) = frame else {
+            let json = format.decode(bytes).transpose()?;
             return Some(Decoded {
                 format,
                 schema: None,
@@ -85,15 +75,14 @@ impl Decoder {
                     });
                 }
             };
-        let json = decode(&schema, &payload)
-            .map_err(|error| format!("the bytes do not fit schema {id}: {error}").into());
-        let may_be_coincidence =
-            format == DataFormat::Auto && !belongs && schema_header(record, part).is_none();
+        let dialect = dialect.with_avro_json(Some(self.options.avro_json), &schema);
+        let json = dialect.decode(&schema, id, &payload).map_err(|error| format!("the {error}").into());
+        let is_unconfirmed = format == DataFormat::Auto && may_be_coincidence && !belongs;
         let schema = RecordSchema {
             id,
             kind: Some(schema.schema_type()),
             record_name,
-            is_guess: json.is_ok() && (may_be_coincidence || !candidates.is_empty()),
+            is_guess: json.is_ok() && (is_unconfirmed || !candidates.is_empty()),
             candidates,
             message: schema.non_default_message(&payload).map(str::to_owned),
             avro_json: self.options.avro_json,
@@ -103,7 +92,7 @@ impl Decoder {
 }
 
 /// Returns the topic whose subjects apply to `record`. For a dead letter, that is the topic of the original record.
-fn schema_topic(record: &ConsumedRecord) -> Arc<str> {
+pub(super) fn schema_topic(record: &ConsumedRecord) -> Arc<str> {
     match parse_origin(&record.headers) {
         Some((origin, _)) => origin.topic.into(),
         None => record.lane.topic.clone(),

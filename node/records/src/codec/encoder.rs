@@ -3,12 +3,12 @@
 use super::{AvroJson, CodecOptions, FormatError, RecordPart};
 use bytes::Bytes;
 use highwater_cluster_client::CliError;
+use highwater_codec::{JsonDialect, UnsupportedRules};
 use highwater_core::client::producer::NewRecord;
 use highwater_input::text::{self, EncodingFallback};
 use highwater_registry_client::{Deleted, Registry, RegistryError, ResolvedSchema};
 use highwater_schema::frame::{self, SchemaId};
-use highwater_schema::rules::write_rules;
-use highwater_schema::{Schema, SchemaType, json};
+use highwater_schema::{Schema, SchemaType};
 use std::sync::Arc;
 
 /// The encoding of both parts of a record. A part without a schema has its format in `options`.
@@ -27,7 +27,7 @@ pub struct Encoder {
     id: SchemaId,
     schema: Arc<Schema>,
     record_name: Option<Arc<str>>,
-    rule_set: Option<Arc<serde_json::Value>>,
+    unsupported_rules: Option<Arc<UnsupportedRules>>,
     /// The Protobuf message that the user has named.
     message: Option<String>,
 }
@@ -100,33 +100,25 @@ impl Encoder {
             id: SchemaId::Id(version.id),
             record_name: schema.record_name().map(Arc::from),
             schema,
-            rule_set: version.definition.rule_set.map(Arc::new),
+            unsupported_rules: version.definition.check_rules().err().map(Arc::new),
             message,
         })
     }
 
     /// Creates an encoder for the schema that an existing record names.
     pub fn from_resolved(id: SchemaId, resolved: ResolvedSchema) -> Self {
-        let ResolvedSchema { schema, record_name, rule_set, .. } = resolved;
-        Self { name: format!("schema {id}"), id, schema, record_name, rule_set, message: None }
+        let ResolvedSchema { schema, record_name, unsupported_rules, .. } = resolved;
+        Self { name: format!("schema {id}"), id, schema, record_name, unsupported_rules, message: None }
     }
 
     /// Fails if the schema has a rule that writers must run, because this encoder runs none.
     pub fn check_rules(&self) -> Result<(), CliError> {
-        let Some(rule_set) = &self.rule_set else { return Ok(()) };
-        let rule_set =
-            json::parse(&rule_set.to_string()).map_err(|error| CliError::new(error).context(&self.name))?;
-        let rules =
-            Vec::from_iter(write_rules(&rule_set).map(|rule| format!("{} ({})", rule.name, rule.executor)));
-        if rules.is_empty() {
-            return Ok(());
-        }
+        let Some(rules) = &self.unsupported_rules else { return Ok(()) };
         Err(CliError::new(format!(
-            "{} has rules that Highwater does not run: {}\n  \
+            "{} has {rules}\n  \
              write with a Kafka client that runs them; `highwater produce --skip-rules` stores the data unchecked and \
              unencrypted",
-            self.name,
-            rules.join(", ")
+            self.name
         )))
     }
 
@@ -164,11 +156,8 @@ impl Encoder {
         let json =
             text::decode(json, EncodingFallback::Reject).map_err(|error| mismatch(error.to_string()))?;
         let message = self.message.as_deref().or(original_message);
-        let payload = match self.schema.schema_type() {
-            SchemaType::Protobuf => self.schema.encode(&json, message),
-            SchemaType::Avro if dialect == AvroJson::Standard => self.schema.encode_standard(&json),
-            _ => self.schema.encode(&json, None),
-        };
+        let dialect = JsonDialect::Sparse.with_avro_json(Some(dialect), &self.schema);
+        let payload = dialect.encode(&self.schema, &json, message);
         let payload = payload.map_err(|error| mismatch(format!("{error}{}", self.advice(&json, message))))?;
         Ok(frame::join(self.id, &payload).into())
     }

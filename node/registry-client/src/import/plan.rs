@@ -4,6 +4,7 @@
 use super::contents::{Contents, GLOBAL_CONTEXT, Subject};
 use super::settings::{MODE, NO_SETTINGS};
 use crate::{Config, Definition, Version, subject};
+use highwater_codec::ReferenceResolver;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const IMPORT: &str = "IMPORT";
@@ -219,8 +220,12 @@ pub(super) fn is_same_schema(
         return true;
     }
     let [first, second] = [one, other].map(|(contents, definition)| {
-        let parsed = definition.parse(name, &|subject, number| contents.definition(subject, number));
-        parsed.ok().and_then(|schema| schema.normalized().ok())
+        let mut resolver = ReferenceResolver::new(name, definition.clone());
+        while let Some(reference) = resolver.next_reference() {
+            let referenced = contents.definition(&reference.subject, reference.version)?.clone();
+            resolver.add(reference, referenced).ok()?;
+        }
+        resolver.parse().ok()?.normalized().ok()
     });
     first.zip(second).is_some_and(|(first, second)| first.text() == second.text())
 }

@@ -3,10 +3,11 @@
 use super::fact::{Excerpt, beginning};
 use super::{Fact, printable};
 use bytes::Bytes;
+use highwater_codec::Frame;
 use highwater_core::batch::Record;
 use highwater_core::coordinator::schemas::{self, Catalog, StoredSchema, Subject};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_schema::frame::{self, SchemaId};
+use highwater_schema::frame::{self, RecordPart, SchemaId};
 use highwater_schema::{ResolvedReference, Schema, SchemaType};
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub(super) struct Encoded {
     is_key: bool,
     id: SchemaId,
     /// Whether the bytes may only happen to begin like an id. A header or a GUID is no accident.
-    may_be_chance: bool,
+    may_be_coincidence: bool,
     /// `None` if it is too long.
     payload: Option<Bytes>,
 }
@@ -27,15 +28,12 @@ pub(super) struct Encoded {
 impl Encoded {
     /// The parts of a record that name a schema.
     pub(super) fn of(record: &Record) -> Vec<Self> {
-        let parts = [(true, &record.key, frame::KEY_HEADER), (false, &record.value, frame::VALUE_HEADER)];
-        let encoded = parts.into_iter().filter_map(|(is_key, bytes, header)| {
-            let header = record.headers.iter().rev().find(|it| it.key == header.as_bytes());
-            let header = header.and_then(|it| it.value.as_deref());
-            let (id, payload) = frame::split_record(header, bytes.as_ref()?)?;
-            let may_be_chance = header.is_none() && matches!(id, SchemaId::Id(_));
+        let parts = [(RecordPart::Key, &record.key), (RecordPart::Value, &record.value)];
+        let encoded = parts.into_iter().filter_map(|(part, bytes)| {
+            let Frame { id, payload, may_be_coincidence } =
+                Frame::parse(part, bytes.as_ref()?, &record.headers)?;
             let payload = (payload.len() <= PAYLOAD_BYTES_MAX).then(|| Bytes::copy_from_slice(&payload));
-            // Every small number of eight bytes begins with id 0, and registries count from 1.
-            (id != SchemaId::Id(0)).then_some(Self { is_key, id, may_be_chance, payload })
+            Some(Self { is_key: part == RecordPart::Key, id, may_be_coincidence, payload })
         });
         encoded.collect()
     }
@@ -82,7 +80,7 @@ impl Schemas {
             let shown = if part.is_key { &mut record.key } else { &mut record.value };
             let bytes = shown.take().unwrap_or_default();
             *shown = Some(match self.json(topic, &part) {
-                Ok(json) if part.may_be_chance && !self.belongs(topic, &part) => format!(
+                Ok(json) if part.may_be_coincidence && !self.belongs(topic, &part) => format!(
                     "{} (a guess: schema {} is not this topic's)",
                     beginning(json.as_bytes()),
                     part.id

@@ -1,119 +1,135 @@
-//! Records with schemas. The registry is asked as the caller, so its ACLs hold; parsed schemas are shared.
+//! Encodes and decodes records that have schemas.
+//!
+//! Requests to the registry carry the caller's identity, so the registry enforces its ACLs. All callers share the
+//! parsed schemas.
 
 mod decode;
 mod encode;
+mod lookup;
 
 pub(crate) use decode::{may_see, show};
-pub(crate) use encode::{Encoded, Encoder, encode};
+pub(crate) use encode::{EncodedParts, Encoder};
 
 use super::Gateway;
 use super::caller::Caller;
+use bytes::Bytes;
 use highwater_broker::config::HTTP_LISTENER;
 use highwater_broker::schemas::SchemaCall;
+use highwater_codec::{GenerationalCache, ReferenceResolver};
 use highwater_core::sync::Mutex;
+use highwater_registry::RegistryResponse;
 use highwater_rest::RestApiError;
-use highwater_rest::formats::{
-    GenerationalCache, ReferenceResolver, RegistryFailure, SchemaVersion, VersionRequest,
-};
+use highwater_rest::formats::{RegistryFailure, SchemaVersion, VersionRequest};
 use highwater_schema::Schema;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The texts of the schemas that each cache holds.
+/// Limit on the size of the schema texts in each cache.
 const CACHE_BYTES_MAX: usize = 16 << 20;
-/// A longer response of the registry is read by a worker.
-const QUICK_RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// A worker parses registry responses above this size.
+const INLINE_RESPONSE_BYTES_MAX: usize = 64 << 10;
 
-/// What a node remembers of schemas.
+/// A node's schema caches.
 #[derive(Debug)]
 pub(crate) struct Formats {
-    /// By [`SchemaVersion::fingerprint`], which only those know to whom the registry has shown the version.
-    parsed: Mutex<GenerationalCache<Parsed>>,
-    meanings: decode::Meanings,
+    /// Keyed by [`SchemaVersion::fingerprint`]. A caller obtains a key only from the registry, which checks its ACLs.
+    parsed: Mutex<GenerationalCache<String, ParsedSchema>>,
+    lookups: lookup::LookupCache,
 }
 
 impl Default for Formats {
     fn default() -> Self {
         Self {
             parsed: Mutex::new(GenerationalCache::new(CACHE_BYTES_MAX)),
-            meanings: decode::Meanings::default(),
+            lookups: lookup::LookupCache::default(),
         }
     }
 }
 
 #[derive(Clone, Debug)]
-struct Parsed {
+struct ParsedSchema {
     schema: Arc<Schema>,
-    /// With those of its references.
+    /// The size of the schema's text and of its references.
     text_bytes: usize,
 }
 
-/// The schema registry as one caller sees it.
+/// A client of the schema registry with the permissions of one caller.
 #[derive(Clone, Copy)]
 struct Registry<'a> {
     gateway: &'a Gateway,
     caller: &'a Caller,
-    /// For each call.
-    patience: Duration,
+    /// The timeout of each request.
+    timeout: Duration,
 }
 
 impl Registry<'_> {
-    async fn ask(self, question: VersionRequest) -> Result<SchemaVersion, RegistryFailure> {
+    async fn call(
+        self,
+        method: &str,
+        target: String,
+        body: Bytes,
+    ) -> Result<RegistryResponse, RegistryFailure> {
         let call = SchemaCall {
-            method: question.method.to_owned(),
-            target: question.target.clone(),
-            body: question.body.clone(),
+            method: method.to_owned(),
+            target,
+            body,
             principal: self.caller.principal().clone(),
             host: self.caller.host(),
         };
         let schemas = self.gateway.node.schemas().clone();
-        let called =
+        let task =
             self.gateway.node_runtime.spawn(async move { schemas.call_via(HTTP_LISTENER, call).await });
-        let Ok(Ok(response)) = timeout(self.patience, called).await else { return Err(no_answer()) };
-        if response.body.len() <= QUICK_RESPONSE_BYTES_MAX {
-            return question.parse_response(&response);
-        }
-        self.gateway
-            .apart_for(self.caller, move || question.parse_response(&response))
-            .await
-            .map_err(no_worker)?
+        let Ok(Ok(response)) = timeout(self.timeout, task).await else { return Err(registry_timeout()) };
+        Ok(response)
     }
 
-    /// The schema of a version, with all that it refers to.
-    async fn parse(self, version: &SchemaVersion) -> Result<Parsed, RegistryFailure> {
+    async fn fetch(self, request: VersionRequest) -> Result<SchemaVersion, RegistryFailure> {
+        let response = self.call(request.method, request.target.clone(), request.body.clone()).await?;
+        if response.body.len() <= INLINE_RESPONSE_BYTES_MAX {
+            return request.parse_response(&response);
+        }
+        self.gateway
+            .apart_for(self.caller, move || request.parse_response(&response))
+            .await
+            .map_err(worker_failure)?
+    }
+
+    /// Returns the parsed schema of `version`. On a cache miss, fetches its references first.
+    async fn parse(self, version: &SchemaVersion) -> Result<ParsedSchema, RegistryFailure> {
         let cache = &self.gateway.formats.parsed;
         let fingerprint = version.fingerprint();
         if let Some(parsed) = cache.lock().find(&fingerprint) {
             return Ok(parsed.clone());
         }
-        let mut sources = ReferenceResolver::new(version.clone());
-        while let Some(question) = sources.next_request() {
-            sources.add(self.ask(question).await?)?;
+        let mut resolver = ReferenceResolver::new(&version.subject.to_string(), version.definition.clone());
+        while let Some(reference) = resolver.next_reference() {
+            let referenced = self.fetch(VersionRequest::by_reference(&reference)).await?;
+            resolver.add(reference, referenced.definition)?;
         }
-        let text_bytes = sources.text_bytes();
+        let text_bytes = resolver.text_bytes();
         let schema = self
             .gateway
-            .apart_for(self.caller, move || sources.parse().map(Arc::new))
+            .apart_for(self.caller, move || resolver.parse().map(Arc::new))
             .await
-            .map_err(no_worker)??;
-        let parsed = Parsed { schema, text_bytes };
+            .map_err(worker_failure)??;
+        let parsed = ParsedSchema { schema, text_bytes };
         cache.lock().insert(fingerprint, parsed.clone(), text_bytes);
         Ok(parsed)
     }
 }
 
-fn no_answer() -> RegistryFailure {
+fn registry_timeout() -> RegistryFailure {
     RegistryFailure::Unavailable(
-        "The schema registry does not answer: try again when the topic __schemas has a leader.".to_owned(),
+        "The schema registry does not respond: try again when the topic __schemas has a leader.".to_owned(),
     )
 }
 
-/// The workers are busy, or the work has panicked.
-fn no_worker(problem: RestApiError) -> RegistryFailure {
-    if problem.status == 503 {
-        RegistryFailure::Unavailable(problem.message)
+/// Converts the error of a job that found all workers busy, which is retriable, or that panicked.
+fn worker_failure(error: RestApiError) -> RegistryFailure {
+    if error.status == 503 {
+        RegistryFailure::Unavailable(error.message)
     } else {
-        RegistryFailure::Other(problem.message)
+        RegistryFailure::Other(error.message)
     }
 }

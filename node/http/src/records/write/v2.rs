@@ -1,11 +1,11 @@
 //! `POST /topics/T`: every record is checked before the first is written.
 
 use super::{PARTS, bytes_of, compute, data_of, destination, enlarge, reserve};
-use crate::records::caller::{Caller, counted};
-use crate::records::formats::{self, Encoded};
+use crate::records::caller::counted;
+use crate::records::formats::{EncodedParts, Encoder};
 use crate::records::{Call, Gateway, Response};
 use bytes::Bytes;
-use highwater_rest::formats::{RecordPart, SchemaChoice, schema_missing};
+use highwater_rest::formats::{RecordPart, SchemaChoice, requested_avro_json, schema_missing};
 use highwater_rest::write::v2::{self, ProduceBody, with_record_index};
 use highwater_rest::write::{RecordDraft, estimate_memory_bytes};
 use highwater_rest::{RestApiError, RestErrorCode, media};
@@ -35,7 +35,8 @@ pub(crate) async fn answer(
 
     let mut encoded = [None, None];
     if v2::schema_kind(format).is_some() {
-        encoded = Box::pin(encode(gateway, &caller, &topic, &schemas, &mut drafts)).await?;
+        let encoder = Encoder::new(gateway, &caller, &topic, requested_avro_json(&call.query)?);
+        encoded = Box::pin(encode(encoder, &schemas, &mut drafts)).await?;
         enlarge(gateway, &mut room, bytes_of(&drafts))?;
     } else if schemas != [None, None] {
         refuse_unused_schema(call.header("content-type"))?;
@@ -78,12 +79,10 @@ pub(crate) async fn answer(
 
 /// Encodes keys and values, but registers nothing yet. The drafts get the bytes for the checks.
 async fn encode(
-    gateway: &Arc<Gateway>,
-    caller: &Caller,
-    topic: &str,
+    mut encoder: Encoder<'_>,
     schemas: &[Option<SchemaChoice>; 2],
     drafts: &mut [RecordDraft],
-) -> Result<[Option<Encoded>; 2], RestApiError> {
+) -> Result<[Option<EncodedParts>; 2], RestApiError> {
     let place = |index, part: RecordPart| format!("records[{index}].{}", part.name());
     let mut parts = [None, None];
     for ((part, choice), slot) in PARTS.into_iter().zip(schemas).zip(&mut parts) {
@@ -94,7 +93,7 @@ async fn encode(
             }
             continue;
         };
-        let encoded = formats::encode(gateway, caller, topic, part, choice, data, place).await?;
+        let encoded = encoder.encode(part, choice, data, place).await?;
         for (index, draft) in drafts.iter_mut().enumerate() {
             *data_of(draft, part) = encoded.bytes_of(index).map(Bytes::copy_from_slice);
         }

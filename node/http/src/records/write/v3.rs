@@ -5,11 +5,12 @@
 use super::input::Input;
 use super::{Destination, PARTS, Room, compute, data_of, destination, enlarge, reports, reserve};
 use crate::records::caller::{Caller, Share, counted};
-use crate::records::formats::{Encoded, Encoder};
+use crate::records::formats::{EncodedParts, Encoder};
 use crate::records::{Call, Gateway, RequestBody, Response, node_stops};
 use bytes::Bytes;
+use highwater_codec::AvroJson;
 use highwater_core::time::Timestamp;
-use highwater_rest::formats::RecordPart;
+use highwater_rest::formats::{RecordPart, requested_avro_json};
 use highwater_rest::topics::check_cluster;
 use highwater_rest::write::v3::{self, ParsedRecord, PartEncoding, ReportWriter};
 use highwater_rest::write::{RecordDraft, RecordOutcome, estimate_memory_bytes};
@@ -47,6 +48,7 @@ pub(crate) async fn answer(
         gateway: gateway.clone(),
         caller,
         topic,
+        avro_json: requested_avro_json(&call.query)?,
         is_stream,
         began: Instant::now(),
         place: None,
@@ -64,6 +66,7 @@ struct Session {
     gateway: Arc<Gateway>,
     caller: Caller,
     topic: String,
+    avro_json: Option<AvroJson>,
     /// The body comes in chunks.
     is_stream: bool,
     began: Instant,
@@ -221,7 +224,7 @@ impl Session {
         let gateway = self.gateway.clone();
         let caller = self.caller.clone();
         let topic = self.topic.clone();
-        let mut encoder = Encoder::new(&gateway, &caller, &topic);
+        let mut encoder = Encoder::new(&gateway, &caller, &topic, self.avro_json);
         // Only a valid record creates the topic.
         let mut found: Option<Arc<Destination>> = None;
         let mut checked = Checked::default();
@@ -251,7 +254,7 @@ impl Session {
             if checked.bytes > room.num_permits() {
                 self.store(std::mem::take(&mut checked), found.as_deref(), room).await;
             }
-            tokio::task::coop::consume_budget().await;
+            real_tokio::task::coop::consume_budget().await;
         }
         self.store(checked, found.as_deref(), room).await;
         Ok(())
@@ -302,7 +305,7 @@ impl Session {
 }
 
 /// A record, and those of its parts that a schema has encoded.
-type Unregistered = (ParsedRecord, Vec<(RecordPart, Encoded)>);
+type Unregistered = (ParsedRecord, Vec<(RecordPart, EncodedParts)>);
 
 async fn encode(encoder: &mut Encoder<'_>, mut request: ParsedRecord) -> Result<Unregistered, RestApiError> {
     let mut parts = Vec::new();

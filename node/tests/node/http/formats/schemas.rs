@@ -2,7 +2,7 @@
 
 use super::next_record;
 use crate::broker::harness::{Broker, Serve};
-use crate::http::client::{AVRO, BINARY, Http, Reply};
+use crate::http::client::{AVRO, BINARY, Http, Reply, V2};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -138,12 +138,16 @@ fn a_refused_request_leaves_neither_records_nor_a_schema() {
     let rule = json!({"name": "hide", "kind": "TRANSFORM", "type": "ENCRYPT", "mode": "WRITEREAD"});
     let encrypted =
         user.register("t-value", &json!({"schema": "\"double\"", "ruleSet": {"domainRules": [rule]}}));
+    let rule = json!({"name": "positive", "kind": "CONDITION", "type": "CEL", "mode": "WRITE"});
+    let conditional =
+        user.register("t-value", &json!({"schema": "\"double\"", "ruleSet": {"domainRules": [rule]}}));
     for (field, schema, code) in [
         ("value_schema", json!("{"), 42205),
         ("value_schema", json!("\"int\""), 42207),
         ("value_schema_id", json!(99), 42207),
         ("value_schema_id", foreign, 42207),
         ("value_schema_id", encrypted, 42207),
+        ("value_schema_id", conditional, 42207),
         ("value_schema", Value::Null, 42202),
     ] {
         assert_eq!(
@@ -153,6 +157,53 @@ fn a_refused_request_leaves_neither_records_nor_a_schema() {
         );
     }
     assert_eq!(user.records.get("/topics/t/partitions/0/offsets").ok()["end_offset"], 0);
+}
+
+#[test]
+fn streams_and_instances_return_the_lossless_json_that_was_written() {
+    let broker = serve().start();
+    let user = User::of(&broker);
+    let price = r#"{"type":"bytes","logicalType":"decimal","precision":30,"scale":2}"#;
+    let schema = position(&format!(r#",{{"name":"id","type":"long"}},{{"name":"price","type":{price}}}"#));
+    let value = json!({"rider": 7, "id": "1795375800123456789", "price": "12345678901234567890.10"});
+    let body = json!({"value_schema": schema, "records": [{"value": value}]});
+    assert_eq!(user.v2(AVRO, &body).refusal(), (422, 42203));
+    user.records.post("/topics/t?avro_json=readable", AVRO, body.to_string()).ok();
+    assert_eq!(user.read("from=0&value_format=schema")["value"], value);
+    assert_eq!(user.read("from=0")["value"]["id"], 1_795_375_800_123_456_789_i64);
+    let standard = user.read("from=0&value_format=schema&avro_json=standard")["value"].take();
+    assert_ne!(standard["price"], value["price"]);
+    user.v3(&json!({"data": standard})).ok();
+    assert_eq!(user.read("from=1&value_format=schema")["value"], value);
+
+    let settings = json!({"name": "i", "value.format": "schema", "auto.offset.reset": "earliest"});
+    user.records.post("/consumers/g", V2, settings.to_string()).ok();
+    let assignment = r#"{"partitions": [{"topic": "t", "partition": 0}]}"#;
+    assert_eq!(user.records.post("/consumers/g/instances/i/assignments", V2, assignment).status, 204);
+    assert_eq!(user.records.get("/consumers/g/instances/i/records?timeout=20000").ok()[0]["value"], value);
+}
+
+#[test]
+fn auto_marks_the_schema_of_another_topic_as_a_guess() {
+    let broker = serve().start();
+    let user = User::of(&broker);
+    let schema = json!({"schema": position(r#",{"name":"a","type":"int"},{"name":"b","type":"int"}"#)});
+    for subject in ["other-value", "t-x.Position"] {
+        assert_eq!(user.register(subject, &schema), 1);
+    }
+    // As a long, this number starts like the schema id 1.
+    user.v3(&json!({"type": "LONG", "data": "16909320"})).ok();
+    let bytes = user.read("from=0&format=binary")["value"].take();
+    user.v2(BINARY, &json!({"records": [{"key": bytes, "value": bytes}]})).ok();
+
+    let guessed = user.read("from=1");
+    assert_eq!(guessed["key"], guessed["value"]);
+    assert_eq!([&guessed["key_guess"], &guessed["value_guess"]], [&json!("schema"), &Value::Null]);
+    let named = user.read("from=0&key_format=long&key=16909320");
+    assert_eq!([&named["key"], &named["value"]], [&json!("16909320"), &guessed["value"]]);
+    for invalid in ["key_format=long&key=x", "value_format=xml", "avro_json=plain"] {
+        assert_eq!(user.records.get(&format!("/topics/t/events?{invalid}")).status, 400, "{invalid}");
+    }
 }
 
 #[test]

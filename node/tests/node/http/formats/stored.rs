@@ -2,16 +2,16 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use highwater_codec::{DataFormat, GenerationalCache};
 use highwater_core::batch::Header;
 use highwater_core::random::SplitMix64;
 use highwater_rest::formats::{
-    DecodedRecord, GenerationalCache, PartEncoder, RecordPart, RenderMode, SchemaType, StoredRecord,
-    framed_string,
+    DecodedRecord, PartEncoder, PartFormat, RecordPart, RenderMode, SchemaType, StoredRecord, framed_string,
 };
 use highwater_schema::Schema;
 use serde_json::{Value, json};
 
-fn shown(value: &[u8], headers: &[Header], showing: RenderMode) -> String {
+fn render(value: &[u8], headers: &[Header], format: PartFormat) -> String {
     let record = StoredRecord {
         topic: "t",
         partition: 1,
@@ -22,7 +22,7 @@ fn shown(value: &[u8], headers: &[Header], showing: RenderMode) -> String {
         headers,
     };
     let mut out = Vec::new();
-    record.write(showing, &DecodedRecord::default(), &mut out);
+    record.write(RenderMode::uniform(format), &DecodedRecord::default(), &mut out);
     String::from_utf8(out).unwrap()
 }
 
@@ -35,7 +35,7 @@ fn a_record_keeps_its_digits_and_its_headers() {
         r#""headers":[{"name":"a","value":"Yg=="},{"name":"/w==","name_encoding":"base64","value":null}]}"#
     );
     assert_eq!(
-        shown(b" [0.10000000000000000001,\r\n 1e999, \"a \\\" b\"]\n", &headers, RenderMode::Json),
+        render(b" [0.10000000000000000001,\r\n 1e999, \"a \\\" b\"]\n", &headers, PartFormat::ConfluentJson),
         expected
     );
 }
@@ -64,14 +64,14 @@ fn any_bytes_give_one_line_from_which_they_can_be_told() {
     let deep: Vec<u8> = ["[".repeat(50_000), "]".repeat(50_000)].concat().into();
     for bytes in drawn.chain([deep]) {
         let as_json = serde_json::from_slice::<Value>(&bytes).ok();
-        for showing in [RenderMode::Automatic, RenderMode::Json] {
-            let line = shown(&bytes, &[], showing);
+        for format in [PartFormat::AUTO, PartFormat::ConfluentJson] {
+            let line = render(&bytes, &[], format);
             assert!(!line.contains(['\r', '\n']), "{line}");
             let record: Value = serde_json::from_str(&line).unwrap();
             let expected = match (record["value_encoding"].as_str(), &as_json) {
                 (None, Some(json)) => json.clone(),
                 (Some("base64"), None) => json!(STANDARD.encode(&bytes)),
-                (Some("text"), None) if showing == RenderMode::Automatic => {
+                (Some("text"), None) if format == PartFormat::AUTO => {
                     json!(str::from_utf8(&bytes).unwrap())
                 }
                 _ => panic!("{bytes:?} is shown as {line}"),
@@ -83,7 +83,7 @@ fn any_bytes_give_one_line_from_which_they_can_be_told() {
 
 fn encoding(kind: SchemaType, schema: &str, json: String, count: usize) -> PartEncoder {
     let schema = Schema::parse(kind, schema, &[]).unwrap();
-    PartEncoder::new(schema.into(), RecordPart::Key, vec![Some(json.into()); count], |index, _| {
+    PartEncoder::new(schema.into(), None, RecordPart::Key, vec![Some(json.into()); count], |index, _| {
         index.to_string()
     })
 }
@@ -113,12 +113,51 @@ fn a_short_request_cannot_take_much_memory() {
 }
 
 #[test]
+fn named_formats_survive_a_parser_that_has_only_doubles() {
+    let cases: [(DataFormat, &[u8], &str); 12] = [
+        (DataFormat::Text, b"1795375800123456789", r#""1795375800123456789""#),
+        (DataFormat::Text, b"null", r#""null""#),
+        (DataFormat::Long, b"\0\0\0\0\0\0\0\x07", r#""7""#),
+        (DataFormat::Int, b"\0\0\0\x07", "7"),
+        (DataFormat::Raw, b"\xff", r#""/w==","value_encoding":"base64""#),
+        (DataFormat::Json, b"null", r#"null,"value_text":"null""#),
+        (
+            DataFormat::Json,
+            b"[9007199254740991, -9007199254740992]",
+            r#"[9007199254740991,"-9007199254740992"]"#,
+        ),
+        (
+            DataFormat::Json,
+            b"[0.30000000000000004,0.30000000000000001]",
+            r#"[0.30000000000000004,"0.30000000000000001"]"#,
+        ),
+        (DataFormat::Json, b"[1e999,1e-999,1.50E3,0e0,true]", r#"["1e999","1e-999",1.50E3,0e0,true]"#),
+        (DataFormat::Json, br#"{"1e999":"\"1e999"}"#, r#"{"1e999":"\"1e999"}"#),
+        (DataFormat::Auto, b"1.10", r#"1.10,"value_guess":"json","value_text":"1.10""#),
+        (DataFormat::Auto, b"[1e999]", "[1e999]"),
+    ];
+    for (format, bytes, expected) in cases {
+        let line = render(bytes, &[], PartFormat::Codec(format));
+        assert!(line.contains(&format!(r#""value":{expected},"partition""#)), "{format}: {line}");
+    }
+}
+
+#[test]
+fn bytes_that_do_not_fit_a_named_format_arrive_as_base64_with_the_reason() {
+    for format in [DataFormat::Text, DataFormat::Json, DataFormat::Long, DataFormat::Uuid, DataFormat::Schema]
+    {
+        let line = render(b"\xff", &[], PartFormat::Codec(format));
+        assert!(line.contains(r#""value":"/w==","value_encoding":"base64","value_error":"#), "{line}");
+    }
+}
+
+#[test]
 fn the_cache_is_bounded_and_keeps_what_is_used() {
     let mut cache = GenerationalCache::new(1 << 20);
     for number in 0..100 {
-        cache.insert(number.to_string(), number, 100 << 10);
-        assert_eq!(cache.find("0"), Some(&mut 0));
+        cache.insert(number, number, 100 << 10);
+        assert_eq!(cache.find(&0), Some(&mut 0));
     }
-    assert!((1..90).all(|number| cache.find(&number.to_string()).is_none()));
-    assert_eq!(cache.find("99"), Some(&mut 99));
+    assert!((1..90).all(|number| cache.find(&number).is_none()));
+    assert_eq!(cache.find(&99), Some(&mut 99));
 }

@@ -1,84 +1,31 @@
 //! The formats that a user can name for keys and values, and the conversions of those that need no schema.
 
-use super::RecordPart;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use clap::{Args, ValueEnum};
-use highwater_cluster_client::CliError;
 use highwater_core::client::position::parse_integer;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Debug, Write};
 use std::str::FromStr;
 
-// The flags of `produce` and `consume`, and the parameters of the web UI. clap would print a doc comment as help.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args, Deserialize)]
-#[serde(default)]
-pub struct CodecOptions {
-    /// Treat keys as this format
-    #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
-    pub key_format: DataFormat,
-    /// Treat values as this format
-    #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
-    pub value_format: DataFormat,
-    /// Use this JSON dialect for Avro; Confluent's tools use the standard one
-    #[arg(long, value_name = "DIALECT", value_enum, default_value_t)]
-    pub avro_json: AvroJson,
-}
-
-impl CodecOptions {
-    /// Returns the subject in which to write `part`: the `named` one, or the topic's if the format is `schema`.
-    pub fn subject(
-        self,
-        part: RecordPart,
-        topic: &str,
-        named: Option<&str>,
-    ) -> Result<Option<String>, CliError> {
-        match (self.format(part), named) {
-            (DataFormat::Auto | DataFormat::Schema, Some(subject)) => Ok(Some(subject.to_owned())),
-            (DataFormat::Schema, None) => Ok(Some(part.subject(topic))),
-            (_, None) => Ok(None),
-            (format, Some(subject)) => Err(CliError::usage(format!(
-                "the {} cannot have both the format {format} and the subject {subject}; remove one",
-                part.name()
-            ))),
-        }
-    }
-
-    pub const fn format(self, part: RecordPart) -> DataFormat {
-        match part {
-            RecordPart::Key => self.key_format,
-            RecordPart::Value => self.value_format,
-        }
-    }
-}
-
-/// The JSON representation of Avro values: Highwater's readable one, or that of the Avro specification.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum AvroJson {
-    #[default]
-    Readable,
-    Standard,
-}
-
 /// The format of a key or value. Numbers and UUIDs have the bytes of Kafka's serializers of the same names.
 ///
 /// `Auto` reads bytes that start with a schema id as `Schema`, and otherwise equals `Raw`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum DataFormat {
     #[default]
     Auto,
     Raw,
-    #[value(alias = "string")]
+    #[cfg_attr(feature = "clap", value(alias = "string"))]
     #[serde(alias = "string")]
     Text,
     Json,
     Hex,
     Base64,
     Short,
-    #[value(alias = "integer")]
+    #[cfg_attr(feature = "clap", value(alias = "integer"))]
     #[serde(alias = "integer")]
     Int,
     Long,
@@ -98,8 +45,23 @@ pub enum FormatError {
 }
 
 impl DataFormat {
+    /// Parses a format's lower-case name.
+    pub fn from_name(name: &str) -> Option<Self> {
+        serde_json::from_value(name.into()).ok()
+    }
+
+    /// Whether the text of a value differs from its stored bytes, although the format uses no schema.
+    pub const fn is_binary(self) -> bool {
+        !matches!(self, Self::Auto | Self::Raw | Self::Text | Self::Json | Self::Uuid | Self::Schema)
+    }
+
+    /// Whether this format decodes bytes that name a schema.
+    pub const fn uses_schema(self) -> bool {
+        matches!(self, Self::Auto | Self::Schema)
+    }
+
     /// Whether an empty text is a value of this format.
-    pub(super) const fn accepts_empty_text(self) -> bool {
+    pub const fn accepts_empty_text(self) -> bool {
         matches!(self, Self::Auto | Self::Raw | Self::Text | Self::Hex | Self::Base64)
     }
 
@@ -118,7 +80,7 @@ impl DataFormat {
     }
 
     /// Returns the bytes to store for `input`, which is the JSON of [`Self::decode`] with or without its quotes.
-    pub(super) fn encode(self, input: Bytes) -> Result<Bytes, FormatError> {
+    pub fn encode(self, input: Bytes) -> Result<Bytes, FormatError> {
         let text = || str::from_utf8(&input).ok().map(|text| text.trim().trim_matches('"'));
         let integer = || text().and_then(parse_integer);
         let encoded = match self {

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use highwater_schema::limits::DEPTH_MAX;
+use highwater_schema::limits::{DEPTH_MAX, SAFE_INTEGER_MAX};
 use serde_json::value::RawValue;
 
 /// Appends `bytes` without insignificant whitespace if they are valid JSON. Otherwise appends nothing and
@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 ///
 /// JSON that is nested too deeply is treated as invalid, because the client's parser would fail on the entire
 /// response.
-pub(super) fn write_json(out: &mut Vec<u8>, bytes: &[u8]) -> bool {
+pub fn write_json(out: &mut Vec<u8>, bytes: &[u8]) -> bool {
     if serde_json::from_slice::<&RawValue>(bytes).is_err() {
         return false;
     }
@@ -36,8 +36,49 @@ pub(super) fn write_json(out: &mut Vec<u8>, bytes: &[u8]) -> bool {
     true
 }
 
+/// Puts quotes around each number in the valid JSON `out[start..]` that JavaScript's `JSON.parse` would round.
+pub fn quote_inexact_numbers(out: &mut Vec<u8>, start: usize) {
+    let json = &out[start..];
+    let is_in_number = |byte: &&u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
+    let mut quoted = Vec::new();
+    let mut copied = 0;
+    let mut number_end = 0;
+    for (index, byte) in outside_of_strings(json) {
+        if index < number_end || !matches!(byte, b'-' | b'0'..=b'9') {
+            continue;
+        }
+        number_end = index + json[index..].iter().take_while(is_in_number).count();
+        let number = &json[index..number_end];
+        if !str::from_utf8(number).is_ok_and(round_trips_as_double) {
+            for fragment in [&json[copied..index], b"\"", number, b"\""] {
+                quoted.extend_from_slice(fragment);
+            }
+            copied = number_end;
+        }
+    }
+    out.splice(start..start + copied, quoted);
+}
+
+/// Whether a JSON number has the same value after it was parsed as a double and printed again.
+fn round_trips_as_double(number: &str) -> bool {
+    if number.len() <= f64::DIGITS as usize && !number.contains(['e', 'E']) {
+        return true;
+    }
+    if !number.contains(['.', 'e', 'E']) {
+        return number.parse::<i64>().is_ok_and(|integer| integer.unsigned_abs() <= SAFE_INTEGER_MAX);
+    }
+    number.parse::<f64>().is_ok_and(|double| {
+        double.is_finite() && significant_digits(&format!("{double:e}")).eq(significant_digits(number))
+    })
+}
+
+fn significant_digits(number: &str) -> impl Iterator<Item = u8> {
+    let mantissa = number.split_once(['e', 'E']).map_or(number, |(mantissa, _)| mantissa);
+    mantissa.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit)
+}
+
 /// Estimates the number of values in a JSON text.
-pub(super) fn count_values(json: &[u8]) -> usize {
+pub fn count_values(json: &[u8]) -> usize {
     outside_of_strings(json).filter(|(_, byte)| matches!(byte, b',' | b'[' | b'{')).count()
 }
 
@@ -57,16 +98,18 @@ fn outside_of_strings(json: &[u8]) -> impl Iterator<Item = (usize, u8)> {
     })
 }
 
-pub(super) fn write_string(out: &mut Vec<u8>, text: &str) {
+/// Appends `text` as a JSON string.
+pub fn write_string(out: &mut Vec<u8>, text: &str) {
     serde_json::to_writer(out, text).expect("writing to a Vec cannot fail");
 }
 
-pub(super) fn write_number(out: &mut Vec<u8>, number: i64) {
+/// Appends an integer.
+pub fn write_number(out: &mut Vec<u8>, number: i64) {
     serde_json::to_writer(out, &number).expect("writing to a Vec cannot fail");
 }
 
 /// Appends `bytes` as a JSON string in Base64.
-pub(super) fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
+pub fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
     let start = out.len();
     out.resize(start + bytes.len().div_ceil(3) * 4, 0);

@@ -1,5 +1,12 @@
 //! Names of subjects. `:.test:orders-value` is the subject `orders-value` in the context `.test`.
 
+use highwater_schema::frame::{self, RecordPart};
+
+/// Whether serializers use `subject`, in any context, for this part of the topic's records.
+pub fn belongs_to(subject: &str, topic: &str, part: RecordPart) -> bool {
+    frame::is_subject_of(split(subject).1, topic, part == RecordPart::Key)
+}
+
 /// The context of a subject, such as `:.test:`, and the name within it. The default context is empty.
 pub fn split(subject: &str) -> (&str, &str) {
     let Some(rest) = subject.strip_prefix(":.") else { return ("", subject) };
