@@ -679,6 +679,42 @@ AssignmentEpoch,
     /// Ensures that the highest version number of a subject is not reused after that version was permanently
     /// deleted.
     SchemaVersionOnce,
+    // -- records over HTTP
+    /// Checks that a request to the `base_uri` of a deleted consumer instance does not reach a later instance of
+    /// the same name.
+    InstanceIncarnation,
+    /// Checks that a consumer instance advances past a poll's records only if the client's connection has
+    /// accepted the response.
+    InstanceResponseDelivered,
+    /// Checks that a request which reached a consumer instance before a poll's response was sent does not
+    /// acknowledge the records of that response.
+    InstanceRequestOrder,
+    /// Checks that a node serves a consumer instance only under an uninterrupted lease, or after it has verified
+    /// that no other node declared the instance lost.
+    InstanceLease,
+    /// Checks that a consumer instance neither returns nor commits records of partitions that its group has
+    /// taken away.
+    InstanceOwnsRecords,
+    /// Checks that a consumer instance uses a fetch response only if it continues the instance's position: the
+    /// request had the current offset and epoch, and the leader's log has not diverged (KIP-320).
+    InstanceFetchContinues,
+    /// Checks that offsets from an HTTP client, in a commit or in an event id, are not applied to a later topic
+    /// of the same name.
+    HttpOffsetTopicId,
+    /// Checks that an event stream resumes without a gap only if the record before its position is the one that
+    /// the event id describes. Offsets and leader epochs both repeat after disks are restored.
+    StreamLogUnchanged,
+    /// Checks that an event stream reads from a position only if the leader's log contains that offset in that
+    /// leader epoch (KIP-320).
+    StreamPositionEpoch,
+    /// Checks that event streams ignore the response to a request of an earlier leader epoch.
+    StreamResponseEpoch,
+    /// Checks that the HTTP port's producer applies a leader's reply only to the attempt that caused it. A late
+    /// reply would otherwise acknowledge the records of a newer batch.
+    HttpReplyMatchesAttempt,
+    /// Ensures that the HTTP port's producer bumps a partition's epoch when it abandons a batch, which fences
+    /// delayed copies of that batch (KIP-360).
+    HttpAbandonedBatchFenced,
     // -- mirrors
     /// Checks that a partition into which a mirror copies records from another cluster rejects all writes other
     /// than the mirror's own appends.

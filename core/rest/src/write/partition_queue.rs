@@ -12,6 +12,7 @@ use crate::{RestApiError, RestErrorCode};
 use bytes::Bytes;
 use highwater_core::batch::{BatchBuilder, Codec, TimestampType};
 use highwater_core::ids::{BrokerId, Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
+use highwater_core::planted;
 use highwater_core::time::{Instant, Timestamp};
 use highwater_protocol::ErrorCode;
 use std::collections::VecDeque;
@@ -286,7 +287,7 @@ impl PartitionQueue {
         self.waiting.retain(is_open);
         if self.batch.take_if(|batch| !batch.records.iter().any(is_open)).is_some() {
             self.in_flight = None;
-            self.producer.bump();
+            planted!(HttpAbandonedBatchFenced, (), self.producer.bump());
         }
     }
 }

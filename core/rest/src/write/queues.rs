@@ -7,6 +7,7 @@
 use super::partition_queue::{BatchAttempt, BatchReply, PartitionQueue, ProducerSequence};
 use super::{NewRecord, RecordOutcome};
 use highwater_core::batch::TimestampType;
+use highwater_core::guard;
 use highwater_core::ids::{BrokerId, PartitionIndex, ProducerId, Token, TopicId, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Instant;
@@ -251,7 +252,9 @@ impl ProduceQueues {
         *self.in_flight.entry(produce.link).or_default() -= 1;
         for (BatchAttempt { partition, number, .. }, reply) in produce.attempts.into_iter().zip(replies) {
             let Some(queue) = self.busy.get_mut(&partition) else { continue };
-            let is_awaited = queue.in_flight == Some((produce.link.broker, number));
+            let is_awaited = queue.in_flight.is_some_and(|attempt| {
+                guard!(HttpReplyMatchesAttempt, attempt == (produce.link.broker, number))
+            });
             if !is_awaited {
                 continue;
             }

@@ -216,6 +216,37 @@ fn a_batch_goes_to_the_new_leader_although_the_old_one_never_answers() {
 }
 
 #[test]
+pub(crate) fn a_late_reply_does_not_acknowledge_a_newer_batch() {
+    let mut world = World::default();
+    world.submit(&[(0, "abandoned")], 0);
+    world.pass(TICK_INTERVAL);
+    let late = world.under_way.remove(0);
+    world.pass(TIMEOUT);
+    let newer = world.submit(&[(0, "newer")], 0);
+    world.pass(TICK_INTERVAL);
+    assert_eq!(world.under_way.len(), 1);
+    world.deliver(late);
+    world.pass(Duration::ZERO);
+    assert!(!world.answers.contains_key(&newer));
+}
+
+#[test]
+pub(crate) fn an_abandoned_batch_is_fenced_by_its_successor() {
+    let mut world = World::default();
+    world.submit(&[(0, "abandoned")], 0);
+    world.pass(TICK_INTERVAL);
+    let late = world.under_way.remove(0);
+    world.pass(TIMEOUT);
+    world.submit(&[(0, "newer")], 0);
+    world.drive();
+    assert!(matches!(
+        world.append(&late.attempts[0]),
+        BatchReply::Failed(ErrorCode::InvalidProducerEpoch, _)
+    ));
+    assert_eq!(world.logs[0].values, ["newer"]);
+}
+
+#[test]
 fn a_batch_that_failed_is_retried_apart_from_healthy_partitions() {
     let mut world = World::default();
     world.submit(&[(0, "a")], 0);
