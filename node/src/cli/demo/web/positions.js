@@ -5,11 +5,11 @@
 
 /** A stream that moves to another node when its own fails. Behind a load balancer, `EventSource` would do that alone. */
 export class Positions {
-  /** The last position of each rider, and when it came. @type {Map<number, {lat: number, lon: number, time: number}>} */
+  /** The last position of each rider, and its arrival time. @type {Map<number, {lat: number, lon: number, time: number}>} */
   latest = new Map();
-  /** How many have come. */
+  /** The number of positions received. */
   count = 0;
-  /** The node that was asked last. */
+  /** The node of the latest connection attempt. */
   node = 0;
   /** @type {EventSource | null} */
   #source = null;
@@ -28,11 +28,11 @@ export class Positions {
     const serving = nodes.filter(({ http }) => http);
     const next = serving.find(({ id }) => id > this.node) ?? serving[0];
     if (this.#source || !next) return;
-    const url = new URL(`${next.http}/topics/${topic}/events`);
+    const url = new URL(`${next.http}/topics/${topic}/events?key_format=text&value_format=json`);
     if (this.#lastEventId) url.searchParams.set("last_event_id", this.#lastEventId);
     const source = new EventSource(url);
     source.addEventListener("position", (event) => (this.#lastEventId = event.lastEventId));
-    source.onmessage = (event) => this.#hear(event);
+    source.onmessage = (event) => this.#handleRecord(event);
     source.onerror = () => {
       source.close();
       this.#source = null;
@@ -42,7 +42,7 @@ export class Positions {
   }
 
   /** @param {MessageEvent<string>} event */
-  #hear(event) {
+  #handleRecord(event) {
     this.#lastEventId = event.lastEventId;
     const { rider, lat, lon } = JSON.parse(event.data).value ?? {};
     // Anybody may write to the topic.
