@@ -1,5 +1,6 @@
 //! Maps the method and path of an HTTP request to a [`Route`].
 
+use crate::instances::fencing::InstanceIncarnation;
 use crate::{RestApiError, RestErrorCode};
 use highwater_schema::json::shortened;
 use percent_encoding::percent_decode_str;
@@ -45,7 +46,7 @@ pub enum MetadataRoute {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConsumerRoute {
     Create,
-    Instance { name: String, action: InstanceAction },
+    Instance { name: String, incarnation: Option<InstanceIncarnation>, action: InstanceAction },
 }
 
 /// The operation that a request performs on a consumer instance.
@@ -128,12 +129,9 @@ impl Route {
             ("POST", ["consumers", group]) => {
                 Self::Consumers { group: decode_name(group)?, call: ConsumerRoute::Create }
             }
-            (_, ["consumers", group, "instances", instance, rest @ ..]) => {
-                let Some(action) = InstanceAction::find(method, rest) else { return Ok(None) };
-                Self::Consumers {
-                    group: decode_name(group)?,
-                    call: ConsumerRoute::Instance { name: decode_name(instance)?, action },
-                }
+            (_, ["consumers", group, rest @ ..]) => {
+                let Some(call) = ConsumerRoute::find_instance(method, group, rest)? else { return Ok(None) };
+                Self::Consumers { group: decode_name(group)?, call }
             }
             ("GET" | "HEAD", []) => Self::Root,
             ("GET" | "HEAD", ["topics", topic, "events"]) => Self::Events { topic: decode_name(topic)? },
@@ -160,6 +158,25 @@ impl MetadataRoute {
             ["v3", "clusters", cluster] => Self::Cluster { cluster: decode_name(cluster)? },
             _ => return Ok(None),
         }))
+    }
+}
+
+impl ConsumerRoute {
+    /// Finds the route of an instance from the path segments after `/consumers/GROUP`.
+    /// [`created_json`](crate::instances::created_json) builds the paths that have an incarnation.
+    fn find_instance(method: &str, group: &str, segments: &[&str]) -> Result<Option<Self>, RestApiError> {
+        let mut incarnation = None;
+        let mut segments = segments;
+        if let ["incarnations", id, "consumers", repeated_group, rest @ ..] = segments
+            && *repeated_group == group
+            && let Some(id) = InstanceIncarnation::parse(id)
+        {
+            incarnation = Some(id);
+            segments = rest;
+        }
+        let ["instances", name, rest @ ..] = segments else { return Ok(None) };
+        let Some(action) = InstanceAction::find(method, rest) else { return Ok(None) };
+        Ok(Some(Self::Instance { name: decode_name(name)?, incarnation, action }))
     }
 }
 

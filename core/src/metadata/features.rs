@@ -55,6 +55,10 @@ pub(crate) const FORMAT_MIRROR_OPTIONS: i16 = 7;
 /// It suffices that the broker supports this level; the level need not be finalized.
 const FORMAT_CALLS: i16 = 7;
 
+/// The metadata format level from which a broker's HTTP port accepts the incarnation in a consumer instance's
+/// URL, and ends each poll within 30 seconds. The level need not be finalized.
+const FORMAT_INSTANCE_INCARNATIONS: i16 = 8;
+
 /// The first metadata format level in which the cluster compares copies before it discards one, and in which
 /// the controller restores the redundancy of voters and replicas.
 pub const FORMAT_REDUNDANCY: i16 = 8;
@@ -74,6 +78,15 @@ impl super::BrokerRegistration {
     /// Whether the broker accepts requests that other nodes forward from their HTTP ports. A broker of an older
     /// release would close the inter-node connection on receiving one.
     pub fn supports_calls(&self) -> bool {
-        self.features.iter().any(|range| range.name == FORMAT_FEATURE && range.max >= FORMAT_CALLS)
+        self.supports_format(FORMAT_CALLS)
+    }
+
+    /// Whether the broker's HTTP port accepts the incarnation in a consumer instance's URL.
+    pub fn supports_instance_incarnations(&self) -> bool {
+        self.supports_format(FORMAT_INSTANCE_INCARNATIONS)
+    }
+
+    fn supports_format(&self, level: i16) -> bool {
+        self.features.iter().any(|range| range.name == FORMAT_FEATURE && range.max >= level)
     }
 }

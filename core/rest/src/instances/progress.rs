@@ -7,11 +7,22 @@
 //!    move to another group member.
 //! 3. *Done*, once the client polls again or commits the record. Only then does an automatic commit cover it.
 
+use super::order::{PollDecision, RequestOrder};
 use crate::RestApiError;
 use highwater_core::client::consumer::Position;
+use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
+
+/// The outcome of sending a poll's response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeliveryOutcome {
+    /// The client's connection has accepted the whole response.
+    Confirmed,
+    /// The response was dropped, or its confirmation has not arrived in time.
+    Unconfirmed,
+}
 
 /// A consumer instance's progress in one partition.
 #[derive(Debug, Default)]
@@ -25,6 +36,9 @@ pub struct PartitionProgress {
     /// epoch. `InstanceProgress::with_epoch` uses them to find the leader epoch for a commit.
     epochs: Vec<Position>,
     committed: Option<Offset>,
+    /// The offset at which the last response started, while the instance executes requests that arrived before
+    /// that response was sent. Those requests neither commit nor finish the records from this offset on.
+    unacknowledged_from: Option<Offset>,
     /// The offset after the last record that is in the current poll's response or that the client is still
     /// processing. `None` if the client has finished all records, by polling again or by committing them.
     unfinished_end: Option<Offset>,
@@ -75,6 +89,7 @@ impl PartitionProgress {
     pub fn seek(&mut self, position: Position) {
         self.position = Some(position);
         self.lookup_started_at = None;
+        self.unacknowledged_from = None;
         self.epochs = vec![position];
         self.staged = None;
         self.is_out_of_range = false;
@@ -95,6 +110,7 @@ impl PartitionProgress {
 pub struct InstanceProgress {
     partitions: SortedMap<TopicPartition, PartitionProgress>,
     polls: u64,
+    order: RequestOrder,
     has_lost_unfinished_records: bool,
 }
 
@@ -143,15 +159,52 @@ impl InstanceProgress {
 
     /// Returns whether the instance lost a partition while the client was still processing records from it.
     /// `finish_records` clears this flag.
-    pub const fn has_lost_unfinished_records(&self) -> bool {
-        self.has_lost_unfinished_records
+    pub fn has_lost_unfinished_records(&self) -> bool {
+        !guard!(InstanceOwnsRecords, !self.has_lost_unfinished_records)
+    }
+
+    /// Records that the instance starts its next request. The caller must first report the outcome of the
+    /// previous poll to [`InstanceProgress::complete_delivery`].
+    pub fn start_request(&mut self) {
+        if !self.order.is_next_overlapping() {
+            self.partitions.values_mut().for_each(|progress| progress.unacknowledged_from = None);
+        }
+        self.order.start_request();
+    }
+
+    /// Decides whether the current poll returns the records that it has staged, given the number of requests
+    /// that have arrived since the poll. Withheld records will be read again.
+    pub fn decide_poll(&mut self, queued_requests: usize) -> PollDecision {
+        let decision = self.order.decide(queued_requests);
+        if decision == PollDecision::Withhold {
+            self.discard_staged();
+        }
+        decision
+    }
+
+    /// Returns whether an earlier poll has withheld records. The current poll then must not wait for more.
+    pub const fn has_withheld_records(&self) -> bool {
+        self.order.is_withholding()
+    }
+
+    /// Advances past the staged records if their response was delivered, and otherwise discards them.
+    pub fn complete_delivery(&mut self, outcome: DeliveryOutcome) {
+        if guard!(InstanceResponseDelivered, outcome == DeliveryOutcome::Confirmed) {
+            self.mark_delivered();
+        } else {
+            self.discard_staged();
+        }
     }
 
     /// Marks all delivered records as processed by the client, which lets automatic commits cover them and
     /// revoked partitions be released. Also clears `has_lost_unfinished_records`.
     pub fn finish_records(&mut self) {
         self.has_lost_unfinished_records = false;
-        self.partitions.values_mut().for_each(|progress| progress.unfinished_end = None);
+        for progress in self.partitions.values_mut() {
+            if progress.unacknowledged_from.is_none() {
+                progress.unfinished_end = None;
+            }
+        }
     }
 
     /// Records that the current poll has read `partition` up to `next`. `last` is the offset of the last record
@@ -174,6 +227,10 @@ impl InstanceProgress {
     pub fn mark_delivered(&mut self) {
         self.polls += 1;
         for progress in self.partitions.values_mut() {
+            if self.order.is_next_overlapping() && progress.staged.is_some() {
+                let start = progress.position.map(|position| position.offset);
+                progress.unacknowledged_from = progress.unacknowledged_from.or(start);
+            }
             progress.position = progress.staged.take().or(progress.position);
         }
     }
@@ -183,7 +240,9 @@ impl InstanceProgress {
     pub fn discard_staged(&mut self) {
         for progress in self.partitions.values_mut() {
             if progress.staged.take().is_some() {
-                progress.unfinished_end = None;
+                // The records of an earlier response remain unfinished until a request acknowledges them.
+                let delivered_end = progress.position.map(|position| position.offset);
+                progress.unfinished_end = progress.unacknowledged_from.and(delivered_end);
                 progress.is_out_of_range = false;
             }
         }
@@ -255,11 +314,15 @@ impl InstanceProgress {
 
     /// Returns the offset of the next record to deliver, for each partition whose position is known. If nothing
     /// was delivered since the start or the last seek, that is the offset at which reading starts. A commit
-    /// request without explicit offsets commits these.
+    /// request without explicit offsets commits these. They exclude a response that was sent after the current
+    /// request arrived.
     pub fn delivered_offsets(&self) -> Vec<(TopicPartition, Offset)> {
         self.partitions
             .iter()
-            .filter_map(|(partition, progress)| Some((*partition, progress.position?.offset)))
+            .filter_map(|(partition, progress)| {
+                let next = progress.position?.offset;
+                Some((*partition, progress.unacknowledged_from.map_or(next, |start| start.min(next))))
+            })
             .collect()
     }
 

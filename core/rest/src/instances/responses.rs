@@ -1,5 +1,6 @@
 //! Builds the response bodies for consumer instances, in the format of Confluent's REST Proxy.
 
+use super::fencing::InstanceIncarnation;
 use super::{NamedOffset, NamedPartition};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -9,10 +10,19 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 
 /// Builds the response to the creation of a consumer instance, with the instance's name and its URL under
 /// `base_url`.
-pub fn created_json(base_url: &str, group: &str, name: &str) -> String {
+///
+/// A URL with an incarnation names the group twice. It must start with `/consumers/GROUP/`, by which proxies route
+/// and authorize requests. It must also end with Confluent's complete path, which clients expect.
+pub fn created_json(
+    base_url: &str,
+    group: &str,
+    name: &str,
+    incarnation: Option<InstanceIncarnation>,
+) -> String {
     let [group, segment] = [group, name].map(|text| utf8_percent_encode(text, ESCAPED));
-    json!({"instance_id": name, "base_uri": format!("{base_url}/consumers/{group}/instances/{segment}")})
-        .to_string()
+    let prefix = incarnation.map(|id| format!("/consumers/{group}/incarnations/{id}")).unwrap_or_default();
+    let base_uri = format!("{base_url}{prefix}/consumers/{group}/instances/{segment}");
+    json!({"instance_id": name, "base_uri": base_uri}).to_string()
 }
 
 /// Builds the response that lists an instance's subscribed topics.

@@ -99,7 +99,7 @@ pub(super) async fn show(
     }
     let borrowed = StoredRecord::new(&named.topic, named.index, record);
     if size <= INLINE_BYTES_MAX || borrowed.needs_schemas(showing) {
-        formats::show(gateway, caller, showing, borrowed, out).await?;
+        formats::render_record(gateway, caller, showing, borrowed, out).await?;
     } else {
         let named = named.clone();
         let record = record.clone();

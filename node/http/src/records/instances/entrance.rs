@@ -5,7 +5,7 @@ use super::home::Seat;
 use super::instance::Instance;
 use super::messages::{Answer, InstanceId, Question};
 use super::source::check_group;
-use super::{POLL_WAIT_MAX, tenure, unavailable};
+use super::{tenure, unavailable};
 use crate::records::caller::Caller;
 use crate::records::{Call, Gateway, Response};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use highwater_client::{BrokerId, Uuid};
 use highwater_core::metadata::BrokerState;
 use highwater_net_tcp::contain_task;
 use highwater_rest::instances::{InstanceSettings, check_body_size, check_name, created_json};
-use highwater_rest::{ConsumerRoute, EmbeddedFormat, RestApiError, RestErrorCode, media};
+use highwater_rest::{ConsumerRoute, EmbeddedFormat, InstanceAction, RestApiError, RestErrorCode, media};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +27,10 @@ pub(super) const SURVEY_MAX: Duration = Duration::from_millis(1800);
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// The most homes that are remembered. Forgetting one costs a survey.
 const HOMES_MAX: usize = 8192;
+/// The time after which a poll fails, whatever delays it. Some load balancers time out after 30 seconds.
+const POLL_TIMEOUT: Duration = Duration::from_secs(28);
+/// The maximum time for which a poll waits for records on a node of an earlier release.
+const LEGACY_POLL_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Answers a request below `/consumers`.
 pub(crate) async fn answer(
@@ -41,10 +45,9 @@ pub(crate) async fn answer(
     if !body.is_empty() {
         media::expect_json(call.header("content-type"))?;
     }
-    let ConsumerRoute::Instance { name, .. } = route else {
+    let ConsumerRoute::Instance { name, action, .. } = route else {
         check_group(&call.caller, &group)?;
-        let name = create(gateway, &call.caller, &group, InstanceSettings::parse(&body)?).await?;
-        return Ok(Response::json(media::V2, created_json(&call.base_url(), &group, &name)));
+        return create(gateway, call, &group, InstanceSettings::parse(&body)?).await;
     };
     let id = InstanceId { principal: call.caller.principal().to_string(), group, name };
     let question = Question::Request {
@@ -53,23 +56,43 @@ pub(crate) async fn answer(
         target: call.target().to_owned(),
         accept: call.header("accept").map(str::to_owned),
     };
-    let question = question.encode(&id, &body);
-    if let Some(home) = known_home(gateway, &id)
-        && let Some(response) = pass_on(gateway, &call.caller, home, question.clone()).await?
+    let response = locate_and_forward(gateway, &call.caller, &id, question.encode(&id, &body));
+    if action != InstanceAction::Records || !is_cluster_upgraded(gateway) {
+        return response.await;
+    }
+    // The timeout abandons the call, so the instance reads the poll's records again.
+    let result = timeout(POLL_TIMEOUT, response).await;
+    result.unwrap_or_else(|_| Err(unavailable("The poll has timed out, and has consumed no records")))
+}
+
+async fn locate_and_forward(
+    gateway: &Arc<Gateway>,
+    caller: &Caller,
+    id: &InstanceId,
+    question: Bytes,
+) -> Result<Response, RestApiError> {
+    if let Some(home) = known_home(gateway, id)
+        && let Some(response) = pass_on(gateway, caller, home, question.clone()).await?
     {
         return Ok(response);
     }
-    let home = find_home(gateway, &id).await?;
-    pass_on(gateway, &call.caller, home, question).await?.ok_or_else(|| not_found(gateway))
+    let home = find_home(gateway, id).await?;
+    pass_on(gateway, caller, home, question).await?.ok_or_else(|| not_found(gateway))
 }
 
-/// Returns the name of the new instance.
+/// Returns whether every broker accepts URLs with an incarnation, and ends its polls before [`POLL_TIMEOUT`]. A load
+/// balancer can send a request to any of them.
+fn is_cluster_upgraded(gateway: &Gateway) -> bool {
+    gateway.node.image().brokers().all(|(_, broker)| broker.supports_instance_incarnations())
+}
+
 async fn create(
     gateway: &Arc<Gateway>,
-    caller: &Caller,
+    call: Call,
     group: &str,
     settings: InstanceSettings,
-) -> Result<String, RestApiError> {
+) -> Result<Response, RestApiError> {
+    let caller = &call.caller;
     let name =
         settings.name.clone().unwrap_or_else(|| format!("rest-consumer-{}", Uuid(gateway.node.uuid())));
     let id =
@@ -90,11 +113,12 @@ async fn create(
     if !seat.occupy(gateway.instances.count.take(caller, 1)?) {
         return Err(exists());
     }
+    let incarnation = is_cluster_upgraded(gateway).then_some(seat.incarnation);
     tokio::spawn(contain_task(
         "a consumer instance",
         Instance::new(gateway.clone(), owner, settings, seat).run(),
     ));
-    Ok(name)
+    Ok(Response::json(media::V2, created_json(&call.base_url(), group, &name, incarnation)))
 }
 
 fn known_home(gateway: &Gateway, id: &InstanceId) -> Option<BrokerId> {
@@ -120,7 +144,7 @@ async fn find_home(gateway: &Arc<Gateway>, id: &InstanceId) -> Result<BrokerId, 
 fn not_found(gateway: &Gateway) -> RestApiError {
     let message = format!(
         "Consumer instance not found. An instance belongs to the user who created it, and ends with its node or after {:?} \
-         without a request. Create it again with POST /consumers/GROUP.",
+         without a request. Create it again with POST /consumers/GROUP, and use the new base_uri.",
         gateway.settings.instance_idle_max
     );
     RestApiError::new(RestErrorCode::InstanceNotFound, message)
@@ -133,7 +157,7 @@ async fn pass_on(
     home: BrokerId,
     question: Bytes,
 ) -> Result<Option<Response>, RestApiError> {
-    let patience = POLL_WAIT_MAX + 2 * gateway.settings.request_timeout;
+    let patience = LEGACY_POLL_WAIT_MAX + 2 * gateway.settings.request_timeout;
     let (answer, body, receipt) = match ask(gateway, home, question, patience).await {
         Ok(answered) => answered,
         Err(PeerCallError::NotServed) => return Ok(None),

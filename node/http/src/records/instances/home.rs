@@ -9,7 +9,8 @@ use crate::records::Gateway;
 use crate::records::caller::Share;
 use bytes::Bytes;
 use highwater_broker::peers::calls::CallResponder;
-use highwater_rest::{RestApiError, RestErrorCode};
+use highwater_rest::instances::fencing::InstanceIncarnation;
+use highwater_rest::{ConsumerRoute, InstanceAction, QueryParameters, RestApiError, RestErrorCode, Route};
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -23,6 +24,7 @@ const QUEUE_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Resident {
     queue: mpsc::Sender<(Request, CallResponder)>,
+    incarnation: InstanceIncarnation,
     pub(super) reserved_at: Instant,
     /// False while the name is only reserved.
     is_occupied: bool,
@@ -31,8 +33,9 @@ pub(super) struct Resident {
 /// A request of an instance's owner.
 pub(super) struct Request {
     pub(super) host: IpAddr,
-    pub(super) method: String,
-    pub(super) target: String,
+    pub(super) received_at: Instant,
+    pub(super) action: InstanceAction,
+    pub(super) query: QueryParameters,
     pub(super) accept: Option<String>,
     pub(super) body: Bytes,
 }
@@ -41,6 +44,7 @@ pub(super) struct Request {
 pub(super) struct Seat {
     gateway: Arc<Gateway>,
     pub(super) id: InstanceId,
+    pub(super) incarnation: InstanceIncarnation,
     pub(super) requests: mpsc::Receiver<(Request, CallResponder)>,
     share: Option<Share>,
 }
@@ -53,8 +57,12 @@ impl Seat {
             return None;
         }
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
-        residents.insert(id.clone(), Resident { queue, reserved_at: Instant::now(), is_occupied: false });
-        Some(Self { gateway: gateway.clone(), id, requests, share: None })
+        let incarnation = InstanceIncarnation::from_uuid(gateway.node.uuid());
+        residents.insert(
+            id.clone(),
+            Resident { queue, incarnation, reserved_at: Instant::now(), is_occupied: false },
+        );
+        Some(Self { gateway: gateway.clone(), id, incarnation, requests, share: None })
     }
 
     /// Whether its entry was removed. The table may then have another one of this name.
@@ -112,6 +120,7 @@ fn handle(gateway: &Gateway, question: &Bytes, reply: CallResponder) {
     if matches!(question, Question::WrittenOff) {
         return tenure::answer(gateway, reply.caller()).post(reply, Bytes::new());
     }
+    let is_owner = tenure::holds(gateway);
     let mut residents = gateway.instances.residents.lock();
     let Some(resident) = residents.get(&id) else { return Answer::Absent.post(reply, Bytes::new()) };
     let gives_way =
@@ -123,11 +132,34 @@ fn handle(gateway: &Gateway, question: &Bytes, reply: CallResponder) {
         }
         (Question::Claim, _) | (Question::Find, true) => Answer::Present,
         (Question::Request { host, method, target, accept }, true) => {
-            return resident.enqueue(Request { host, method, target, accept, body }, reply);
+            let (path, query) = target.split_once('?').unwrap_or((&target, ""));
+            match parse_route(&method, path) {
+                Ok((incarnation, action)) if resident.incarnation.accepts(incarnation) => {
+                    let query = QueryParameters::parse(query);
+                    let request = Request { host, received_at: Instant::now(), action, query, accept, body };
+                    return resident.enqueue(request, reply);
+                }
+                Ok(_) if is_owner => Answer::Absent,
+                // The local instance may be the stale one, and the request may be for its successor on another node.
+                Ok(_) => tenure::no_lease_error(gateway).into(),
+                Err(error) => error.into(),
+            }
         }
         _ => Answer::Absent,
     };
     answer.post(reply, Bytes::new());
+}
+
+fn parse_route(
+    method: &str,
+    path: &str,
+) -> Result<(Option<InstanceIncarnation>, InstanceAction), RestApiError> {
+    match Route::parse(method, path)? {
+        Route::Consumers { call: ConsumerRoute::Instance { incarnation, action, .. }, .. } => {
+            Ok((incarnation, action))
+        }
+        _ => Err(RestApiError::new(RestErrorCode::NotFound, "This is not a route of a consumer instance.")),
+    }
 }
 
 impl Resident {

@@ -16,7 +16,7 @@ use highwater_rest::instances::{
     InstanceCommand, InstanceProgress, InstanceSettings, NamedOffset, NamedPartition, assignment_json,
     offsets_json, subscription_json,
 };
-use highwater_rest::{ConsumerRoute, QueryParameters, RestApiError, RestErrorCode, Route, media};
+use highwater_rest::{RestApiError, RestErrorCode, media};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,11 +93,14 @@ impl Instance {
                 break;
             };
             self.settle_delivery().await;
+            self.progress.start_request();
             match self.seat.require_tenure().await.and_then(|()| self.admit(&request)) {
                 // The entrance looks for a successor.
                 Err(_) if self.seat.is_lost() => Answer::Absent.post(reply, Bytes::new()),
                 Err(problem) => Answer::from(problem).post(reply, Bytes::new()),
-                Ok(InstanceCommand::Poll(limits)) => Box::pin(self.poll(limits, reply)).await,
+                Ok(InstanceCommand::Poll(limits)) => {
+                    Box::pin(self.poll(limits, request.received_at, reply)).await
+                }
                 Ok(command) => match self.carry_out(&command).await {
                     Ok(_) if matches!(command, InstanceCommand::Delete) => {
                         // The name is free before the client hears of it.
@@ -116,19 +119,9 @@ impl Instance {
 
     /// Reads a request, and checks the permission on the group.
     fn admit(&mut self, request: &Request) -> Result<InstanceCommand, RestApiError> {
-        let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
-        let Route::Consumers { call: ConsumerRoute::Instance { action, .. }, .. } =
-            Route::parse(&request.method, path)?
-        else {
-            return Err(RestApiError::new(
-                RestErrorCode::NotFound,
-                "This is not a route of a consumer instance.",
-            ));
-        };
-        let command =
-            InstanceCommand::parse(action, &QueryParameters::parse(query), &request.body, |text| {
-                datetime::parse(text).ok()
-            })?;
+        let command = InstanceCommand::parse(request.action, &request.query, &request.body, |text| {
+            datetime::parse(text).ok()
+        })?;
         let caller = match request.host == self.caller.host() {
             true => self.caller.clone(),
             false => Caller::passed_on(&self.gateway, self.caller.principal().clone(), request.host)?,

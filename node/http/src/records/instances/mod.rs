@@ -41,8 +41,8 @@ const BACKOFF: Duration = Duration::from_millis(50);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// How long instances may take to leave their groups.
 const LEAVE_MAX: Duration = Duration::from_secs(2);
-/// A longer `timeout` is cut to this.
-const POLL_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The maximum time for which a poll waits for records, including its time in the instance's queue.
+const POLL_WAIT_MAX: Duration = Duration::from_secs(25);
 /// The memory for records that are being read, and as much again for answers that clients have yet to take. A user gets half.
 const MEMORY_BYTES_MAX: usize = 128 << 20;
 /// One fetch or answer counts for at most this, so that a huge record cannot block its partition.

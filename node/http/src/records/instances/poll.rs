@@ -14,7 +14,7 @@ use highwater_client::{ErrorCode, LeaderEpoch, Position};
 use highwater_core::client::consumer::memory_size;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::sorted::SortedMap;
-use highwater_rest::instances::{NamedPartition, PollLimits};
+use highwater_rest::instances::{DeliveryOutcome, NamedPartition, PollDecision, PollLimits, fencing};
 use highwater_rest::{RestApiError, RestErrorCode};
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -50,12 +50,19 @@ struct Draft {
 }
 
 impl Instance {
-    pub(super) async fn poll(&mut self, limits: PollLimits, reply: CallResponder) {
+    pub(super) async fn poll(&mut self, limits: PollLimits, received_at: Instant, reply: CallResponder) {
         if !reply.is_awaited() {
             return;
         }
-        match self.gather(limits, &reply).await {
+        let wait_max = POLL_WAIT_MAX.saturating_sub(received_at.elapsed());
+        let wait = limits.wait.unwrap_or(self.settings.poll_wait).min(wait_max);
+        match self.gather(wait, limits.bytes_max, &reply).await {
             Ok(mut draft) => {
+                if draft.records > 0
+                    && self.progress.decide_poll(self.seat.requests.len()) == PollDecision::Withhold
+                {
+                    return Answer::records(self.settings.format).post(reply, Bytes::from_static(b"[]"));
+                }
                 draft.json.push(b']');
                 draft.json.shrink_to_fit();
                 if draft.records > 0 {
@@ -78,28 +85,26 @@ impl Instance {
     /// Decides whether the last poll's records were returned. In doubt they were not.
     pub(super) async fn settle_delivery(&mut self) {
         let Some(mut delivery) = self.delivery.take() else { return };
-        if matches!(timeout(RECEIPT_LAG_MAX, &mut delivery).await, Ok(Ok(true))) {
-            self.progress.mark_delivered();
-        } else {
-            delivery.abort();
-            self.progress.discard_staged();
-        }
+        let outcome = match timeout(RECEIPT_LAG_MAX, &mut delivery).await {
+            Ok(Ok(true)) => DeliveryOutcome::Confirmed,
+            _ => DeliveryOutcome::Unconfirmed,
+        };
+        delivery.abort();
+        self.progress.complete_delivery(outcome);
     }
 
-    async fn gather(&mut self, limits: PollLimits, reply: &CallResponder) -> Result<Draft, RestApiError> {
+    async fn gather(
+        &mut self,
+        wait: Duration,
+        bytes_max: usize,
+        reply: &CallResponder,
+    ) -> Result<Draft, RestApiError> {
         let began = Instant::now();
-        let wait = limits.wait.unwrap_or(self.settings.poll_wait).min(POLL_WAIT_MAX);
+        let bytes_min = if self.progress.has_withheld_records() { 0 } else { self.settings.poll_bytes_min };
         self.begin_poll().await?;
         let memory = self.gateway.instances.reading.take(&self.caller, 0)?;
-        let mut draft = Draft {
-            json: vec![b'['],
-            records: 0,
-            bytes: 0,
-            bytes_max: limits.bytes_max,
-            is_full: false,
-            memory,
-            turn: None,
-        };
+        let mut draft =
+            Draft { json: vec![b'['], records: 0, bytes: 0, bytes_max, is_full: false, memory, turn: None };
         let mut group_problem = None;
         let mut waits = false;
         loop {
@@ -119,8 +124,7 @@ impl Instance {
             let has_advanced = !is_throttled && self.take_arrived(arrived, &mut draft).await;
             waits = !is_throttled && !has_advanced;
 
-            let has_enough =
-                draft.is_full || (draft.records > 0 && draft.bytes >= self.settings.poll_bytes_min);
+            let has_enough = draft.is_full || (draft.records > 0 && draft.bytes >= bytes_min);
             let is_busy =
                 (has_advanced || self.fetches.is_answer_near()) && began.elapsed() < FIRST_FETCH_MAX;
             let is_in_the_way = !self.seat.requests.is_empty() && began.elapsed() >= LOOK_INTERVAL;
@@ -218,7 +222,7 @@ impl Instance {
             let Some(named) = name_of(&image, at).filter(|named| may_read(&self.caller, &named.topic)) else {
                 continue;
             };
-            if asked != position || draft.is_full {
+            if !fencing::is_fetch_current(asked, position) || draft.is_full {
                 continue;
             }
             let records_before = draft.records;
@@ -267,13 +271,9 @@ impl Instance {
             }
             code => return Err(unavailable(format!("The leader of {named} answers {code}"))),
         }
-        if data.diverging_epoch.end_offset >= 0 {
-            // An unclean election has removed what was read beyond this offset (KIP-320).
-            self.progress.stage(
-                at,
-                None,
-                without_epoch(position.offset.min(Offset(data.diverging_epoch.end_offset))),
-            );
+        let diverging_end = Offset(data.diverging_epoch.end_offset);
+        if let Some(earlier) = fencing::position_after_divergence(position, diverging_end) {
+            self.progress.stage(at, None, earlier);
             return Ok(());
         }
         if data.records.as_ref().is_none_or(Bytes::is_empty) {
@@ -317,15 +317,9 @@ impl Instance {
             if draft.records > 0 {
                 draft.json.push(b',');
             }
-            let shown = show(
-                &self.gateway,
-                &self.caller,
-                self.settings.format.into(),
-                named,
-                record,
-                &mut draft.json,
-            )
-            .await;
+            let shown =
+                show(&self.gateway, &self.caller, self.settings.render_mode, named, record, &mut draft.json)
+                    .await;
             shown.inspect_err(|_| draft.json.truncate(before))?;
             draft.records += 1;
             draft.bytes += bytes;

@@ -7,10 +7,11 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_rest::instances::{NamedPartition, TopicSubscription};
+use highwater_rest::instances::{NamedPartition, TopicSubscription, fencing};
 use highwater_rest::{RestApiError, RestErrorCode};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// After this time the matching of a pattern lets other work pass.
 const TURN_MAX: Duration = Duration::from_millis(5);
@@ -128,7 +129,7 @@ impl Origins {
 
     /// Whether the client's offsets in this partition are those of an earlier topic.
     pub(super) fn is_outdated(&self, named: &NamedPartition, present: TopicId) -> bool {
-        self.0.get(named).is_some_and(|origin| *origin != present)
+        !fencing::is_same_topic(self.0.get(named).copied(), present)
     }
 }
 

@@ -13,13 +13,12 @@ use highwater_client::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_rest::RestApiError;
+use highwater_rest::instances::fencing::{LeaseStatus, is_newer_than_loss};
 use std::sync::Weak;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// A lease that was not watched for longer may have had a break, as in a process that was paused.
-const UNWATCHED_MAX: Duration = Duration::from_millis(500);
 /// How long a request waits for the tenure.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -33,17 +32,22 @@ pub(super) struct Tenure {
 
 pub(super) fn holds(gateway: &Gateway) -> bool {
     let confirmed_at = *gateway.instances.tenure.confirmed_at.lock();
-    confirmed_at.is_some_and(|at| at.elapsed() < UNWATCHED_MAX) && gateway.node.membership().has_lease()
+    let confirmation_age = confirmed_at.map(|time| time.elapsed());
+    LeaseStatus { has_lease: gateway.node.membership().has_lease(), confirmation_age }.is_uninterrupted()
+}
+
+pub(super) fn no_lease_error(gateway: &Gateway) -> RestApiError {
+    let node = gateway.node.id();
+    unavailable(format!(
+        "Node {node} serves no consumer instance until it is in contact with its cluster again"
+    ))
 }
 
 pub(super) async fn require(gateway: &Gateway) -> Result<(), RestApiError> {
     let deadline = Instant::now() + WAIT_MAX;
     while !holds(gateway) {
         if Instant::now() >= deadline {
-            return Err(unavailable(format!(
-                "Node {} serves no consumer instance until it is in contact with its cluster again",
-                gateway.node.id()
-            )));
+            return Err(no_lease_error(gateway));
         }
         sleep(BACKOFF).await;
     }
@@ -94,9 +98,9 @@ async fn end_written_off(gateway: &Gateway) -> bool {
     for node in other_brokers(gateway) {
         match ask(gateway, node, question.clone(), SURVEY_MAX).await {
             Ok((Answer::WrittenOff { ago_ms }, ..)) => {
-                residents
-                    .lock()
-                    .retain(|_, resident| resident.reserved_at.elapsed() < Duration::from_millis(ago_ms));
+                residents.lock().retain(|_, resident| {
+                    is_newer_than_loss(resident.reserved_at.elapsed(), Duration::from_millis(ago_ms))
+                });
             }
             Ok((Answer::Absent, ..)) | Err(PeerCallError::NotServed) => {}
             _ if is_present(gateway, node) => return false,

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod groups;
+mod late_requests;
 mod progress;
 mod reading;
 

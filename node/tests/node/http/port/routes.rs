@@ -11,7 +11,8 @@ fn paths_are_read_as_tools_write_them() {
     }
     let v3 = Route::ProduceV3 { cluster: "c".into(), topic: "t".into() };
     assert_eq!(Route::parse("POST", "/kafka/v3/clusters/c/topics/t/records"), Ok(v3));
-    let call = ConsumerRoute::Instance { name: "a+b".into(), action: InstanceAction::Delete };
+    let call =
+        ConsumerRoute::Instance { name: "a+b".into(), incarnation: None, action: InstanceAction::Delete };
     let delete = Route::Consumers { group: "x/y z".into(), call };
     assert_eq!(Route::parse("DELETE", "/consumers/x%2Fy%20z/instances/a+b"), Ok(delete));
 

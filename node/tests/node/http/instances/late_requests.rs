@@ -1,0 +1,40 @@
+//! Requests that arrive after their instance was deleted, or while a poll is still running.
+
+use super::*;
+
+#[test]
+fn requests_to_a_deleted_instance_do_not_reach_its_successor() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 0..3);
+    let settings = json!({"name": "a", "auto.commit.enable": false});
+    let old = Instance::subscriber(&http, &settings);
+    old.delete();
+    let new = Instance::subscriber(&http, &settings);
+    assert_eq!(retry_unavailable(|| old.get("records")).refusal(), (404, 40403));
+    assert_eq!(new.read(3), [0, 1, 2]);
+    assert_eq!(retry_unavailable(|| old.post("offsets", &json!({}))).refusal(), (404, 40403));
+    assert_eq!(retry_unavailable(|| http.delete(&old.path)).refusal(), (404, 40403));
+    assert_eq!(http.delete(&new.path.replacen("/g/", "/other/", 1)).refusal(), (404, 404));
+    assert_eq!(new.committed(0), None);
+
+    let by_name = Instance { http, path: "/consumers/g/instances/a".into() };
+    by_name.tell("offsets", &json!({}));
+    assert_eq!(new.committed(0), Some(3));
+}
+
+#[test]
+fn a_commit_does_not_cover_the_poll_that_it_interrupts() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 0..3);
+    let reader = Instance::subscriber(&http, &json!({"fetch.min.bytes": 1000}));
+    let observer = Instance::create(&http, &json!({}));
+    std::thread::scope(|scope| {
+        let abandoned = scope.spawn(|| reader.poll("timeout=60000"));
+        // The poll commits its start position, reads the records, and then waits for more.
+        until("the poll", || observer.committed(0) == Some(0));
+        reader.tell("offsets", &json!({}));
+        assert_eq!(observer.committed(0), Some(0));
+        assert!(abandoned.join().unwrap().is_empty());
+    });
+    assert_eq!(reader.read(3), [0, 1, 2]);
+}
