@@ -2,18 +2,25 @@
 //! the state needed to resume a stream.
 //!
 //! An id is the URL-safe Base64 encoding of a version, a checksum of the topic id, two varints for each
-//! partition, and a checksum over all of these and the [`IdScope`]. An id grants no access, so it needs no
-//! signature. Clients store ids, so later releases must be able to decode them.
+//! partition, optionally a [`RecordFingerprint`] for each partition, and a checksum over all of these and the
+//! [`IdScope`]. An id grants no access, so it needs no signature. Clients store ids, so later releases must be able
+//! to decode them. Earlier releases ignore the fingerprints.
 
-use super::PartitionSelection;
+use super::{PartitionSelection, PrecedingRecord, RecordFingerprint};
 use crate::{RestApiError, RestErrorCode};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use highwater_core::batch::crc32c;
+use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use highwater_core::time::Timestamp;
+use std::num::NonZeroU16;
 
 const VERSION: u8 = 1;
+
+/// An id omits the fingerprints that would take it beyond this size. As Base64, it then fits into the 8 KiB that
+/// proxies allow for a header.
+const ID_BYTES_MAX: usize = 5990;
 
 /// The special ListOffsets timestamp that requests the earliest offset.
 const LOG_START: Timestamp = Timestamp(-2);
@@ -34,7 +41,9 @@ pub enum StreamPosition {
     /// The next offset to read, and the epoch of the leader that served the preceding records, or
     /// `LeaderEpoch::NONE`. After a leader change, the stream uses the epoch to check whether the new leader's
     /// log contains those records (KIP-320).
-    At(Offset, LeaderEpoch),
+    ///
+    /// The preceding record reveals a log that has changed although its epochs are the same.
+    At(Offset, LeaderEpoch, PrecedingRecord),
     /// An unresolved position: the stream starts at the offset that ListOffsets will return for this timestamp.
     Lookup(Timestamp),
     /// An unresolved position: the stream starts the given number of offsets before the offset that ListOffsets
@@ -48,7 +57,19 @@ impl StreamPosition {
 
     /// Offset 0, where a stream starts in a new partition. Unlike with [`Self::EARLIEST`], deleted records are
     /// reported as a gap.
-    pub const ZERO: Self = Self::At(Offset::ZERO, LeaderEpoch::NONE);
+    pub const ZERO: Self = Self::at(Offset::ZERO, LeaderEpoch::NONE);
+
+    /// Returns a position whose preceding record is not known yet.
+    pub const fn at(offset: Offset, epoch: LeaderEpoch) -> Self {
+        Self::At(offset, epoch, PrecedingRecord::Unknown)
+    }
+
+    const fn fingerprint(self) -> Option<RecordFingerprint> {
+        match self {
+            Self::At(.., preceding) => preceding.fingerprint(),
+            Self::Lookup(_) | Self::Before(..) => None,
+        }
+    }
 }
 
 /// An event stream's positions in all its partitions, ordered by partition index.
@@ -56,14 +77,19 @@ impl StreamPosition {
 pub struct StreamCursor(pub Vec<(PartitionIndex, StreamPosition)>);
 
 impl StreamCursor {
-    /// Moves the position in `partition` to `offset` and returns the resulting position. A position that still
-    /// needs an offset lookup is left unchanged. Returns `None` if the cursor does not contain the partition.
-    pub fn advance(&mut self, partition: PartitionIndex, offset: Offset) -> Option<StreamPosition> {
-        let (_, position) = self.0.iter_mut().find(|(index, _)| *index == partition)?;
-        if let StreamPosition::At(next, _) = position {
-            *next = offset;
+    /// Returns the position in `partition`, or `None` if the cursor does not contain the partition.
+    pub fn position(&self, partition: PartitionIndex) -> Option<StreamPosition> {
+        self.0.iter().find(|(index, _)| *index == partition).map(|(_, position)| *position)
+    }
+
+    /// Moves the position in `partition` past the record that has this offset and fingerprint. A position that
+    /// still needs an offset lookup is left unchanged.
+    pub fn advance(&mut self, partition: PartitionIndex, offset: Offset, fingerprint: RecordFingerprint) {
+        let entry = self.0.iter_mut().find(|(index, _)| *index == partition);
+        if let Some((_, StreamPosition::At(next, _, preceding))) = entry {
+            *next = offset.plus(1);
+            *preceding = PrecedingRecord::Verified(fingerprint);
         }
-        Some(*position)
     }
 }
 
@@ -86,14 +112,17 @@ impl IdScope {
         let mut previous = 0_i64;
         let positions = cursor.0.iter().map(|(_, position)| {
             let (number, epoch) = match position {
-                StreamPosition::At(offset, epoch) => (offset.0, epoch.0),
+                StreamPosition::At(offset, epoch, _) => (offset.0, epoch.0),
                 StreamPosition::Lookup(time) => (time.0, LOOKUP),
                 StreamPosition::Before(time, count) => (time.0, LOOKUP.saturating_sub(*count)),
             };
             (number.wrapping_sub(std::mem::replace(&mut previous, number)), epoch)
         });
         let encoded: EncodedCursor = (VERSION, self.incarnation, positions.collect());
-        let mut bytes = postcard::to_allocvec(&encoded).expect("serializing numbers to memory cannot fail");
+        let buffer = Vec::with_capacity(16 + 8 * cursor.0.len());
+        let mut bytes =
+            postcard::to_extend(&encoded, buffer).expect("serializing numbers to memory cannot fail");
+        append_fingerprints(cursor, &mut bytes);
         bytes.extend(self.checksum_of(&bytes));
         URL_SAFE_NO_PAD.encode(bytes)
     }
@@ -109,10 +138,11 @@ impl IdScope {
         id: &str,
         partitions: &[PartitionIndex],
     ) -> Result<Option<StreamCursor>, RestApiError> {
-        let Some((VERSION, incarnation, numbers)) = self.verify_and_decode(id) else {
+        let bytes = URL_SAFE_NO_PAD.decode(id).map_err(|_| invalid_id_error())?;
+        let Some(((VERSION, incarnation, numbers), trailer)) = self.verify_and_decode(&bytes) else {
             return Err(invalid_id_error());
         };
-        if incarnation != self.incarnation {
+        if !guard!(HttpOffsetTopicId, incarnation == self.incarnation) {
             return Ok(None);
         }
         if numbers.len() > partitions.len() {
@@ -121,12 +151,14 @@ impl IdScope {
         }
         let mut cursor = StreamCursor::default();
         let mut number = 0_i64;
+        let mut fingerprints = decode_fingerprints(trailer);
         for (partition, (difference, epoch)) in partitions.iter().zip(numbers) {
             number = number.wrapping_add(difference);
+            let preceding = fingerprints.next().unwrap_or(PrecedingRecord::Unknown);
             let position = match epoch {
                 LOOKUP => StreamPosition::Lookup(Timestamp(number)),
                 ..LOOKUP => StreamPosition::Before(Timestamp(number), LOOKUP - epoch),
-                _ => StreamPosition::At(Offset(number), LeaderEpoch(epoch)),
+                _ => StreamPosition::At(Offset(number), LeaderEpoch(epoch), preceding),
             };
             let is_valid = position == StreamPosition::EARLIEST || number >= 0;
             if !is_valid {
@@ -141,11 +173,27 @@ impl IdScope {
         (crc32c(bytes) ^ self.checksum).to_be_bytes()
     }
 
-    fn verify_and_decode(self, id: &str) -> Option<EncodedCursor> {
-        let bytes = URL_SAFE_NO_PAD.decode(id).ok()?;
+    fn verify_and_decode(self, bytes: &[u8]) -> Option<(EncodedCursor, &[u8])> {
         let (body, checksum) = bytes.split_last_chunk::<4>()?;
-        if *checksum == self.checksum_of(body) { postcard::from_bytes(body).ok() } else { None }
+        if *checksum == self.checksum_of(body) { postcard::take_from_bytes(body).ok() } else { None }
     }
+}
+
+/// Appends two bytes for each partition up to the last one that has a fingerprint. Zero means no fingerprint.
+fn append_fingerprints(cursor: &StreamCursor, bytes: &mut Vec<u8>) {
+    let fingerprints = cursor.0.iter().map(|(_, position)| position.fingerprint());
+    let count = fingerprints.clone().rposition(|it| it.is_some()).map_or(0, |last| last + 1);
+    let count_max = ID_BYTES_MAX.saturating_sub(bytes.len()) / size_of::<RecordFingerprint>();
+    for fingerprint in fingerprints.take(count.min(count_max)) {
+        bytes.extend(fingerprint.map_or(0, |it| it.0.get()).to_be_bytes());
+    }
+}
+
+fn decode_fingerprints(trailer: &[u8]) -> impl Iterator<Item = PrecedingRecord> {
+    trailer.as_chunks().0.iter().map(|bytes| match NonZeroU16::new(u16::from_be_bytes(*bytes)) {
+        Some(hash) => PrecedingRecord::Expected(RecordFingerprint(hash)),
+        None => PrecedingRecord::Unknown,
+    })
 }
 
 fn invalid_id_error() -> RestApiError {

@@ -11,7 +11,7 @@ pub enum ControlEvent<'a> {
     /// Carries only an event id. This event keeps the connection open and the id of an idle stream up to date.
     Position,
     Gap(OffsetGap),
-    /// The topic was deleted and recreated since the client's last event.
+    /// The topic was deleted and recreated, or restored with fewer partitions, since the client's last event.
     Reset,
     Waiting(&'a str),
     /// The stream has resumed after a `Waiting` event.
@@ -38,7 +38,7 @@ pub enum GapCause {
     Deleted,
     /// The records are corrupt, and no replica can read them.
     Damaged,
-    /// A new leader lacks records that the stream has already read, so the stream moves back.
+    /// A new leader or a restored log lacks records that the stream has already read, so the stream moves back.
     Truncated,
 }
 
@@ -49,7 +49,9 @@ impl ControlEvent<'_> {
         let (name, data) = match self {
             Self::Position => ("position", "{}".to_owned()),
             Self::Gap(gap) => ("gap", gap.json()),
-            Self::Reset => ("reset", message("The topic was created again, and is read from its start.")),
+            Self::Reset => {
+                ("reset", message("The topic was created again or restored, and is read from its start."))
+            }
             Self::Waiting(text) => ("waiting", message(text)),
             Self::Resumed => ("resumed", "{}".to_owned()),
             Self::Rejected(error) => ("refused", error.json()),

@@ -6,7 +6,7 @@ use super::pages::{PageOrigin, RecordPage};
 use super::stalls::{STALL_REPORT_DELAY, StallCause, StreamStall};
 use super::stream::HubStream;
 use super::{HubContext, HubEffect, LeaderAndEpoch, PartitionSource};
-use crate::events::StreamPosition;
+use crate::events::{PrecedingRecord, StreamPosition};
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Instant;
@@ -39,6 +39,12 @@ pub(super) struct FeedPartition {
     /// this position. While it is unknown (`None`), every stream of the partition is pinned, which means that
     /// it tracks its own position.
     pub(super) head: Option<Offset>,
+    /// The record before `head`. It comes from the last fetch of new records, or else from the first stream that
+    /// reaches the head with a verified fingerprint.
+    pub(super) before_head: PrecedingRecord,
+    /// The offset of the last failed fetch for a lagging stream. Streams do not repeat that fetch merely to obtain
+    /// a fingerprint.
+    pub(super) failed_fetch_offset: Option<Offset>,
     pub(super) log_start: Offset,
     /// An offset that the leader's log is known to have reached. If a stream's position has the current leader
     /// epoch and is at most this offset, the stream need not verify it with the leader.
@@ -155,7 +161,7 @@ impl TopicFeed {
         if partition.head != Some(page.start) || page.end <= page.start {
             return;
         }
-        let position = StreamPosition::At(page.start, partition.leadership.epoch);
+        let position = StreamPosition::At(page.start, partition.leadership.epoch, partition.before_head);
         // Visit each key hash only once, so that the cost for a key is not its records times its streams.
         let mut visited = SortedSet::new();
         for hash in page.hashes.iter().copied().map(Some).chain([None]) {
@@ -169,6 +175,7 @@ impl TopicFeed {
                 }
             }
         }
+        partition.before_head = page.record_before(page.end);
         partition.move_head(page.end, context);
         context.pages.insert(partition.id, page, PageOrigin::Live, context.now);
     }
@@ -192,6 +199,8 @@ impl FeedPartition {
             id,
             leadership,
             head: None,
+            before_head: PrecedingRecord::Unavailable,
+            failed_fetch_offset: None,
             log_start: Offset::ZERO,
             verified_end: Offset::ZERO,
             epoch_ends: SortedMap::new(),
@@ -209,7 +218,15 @@ impl FeedPartition {
     /// Returns the position that all caught-up event streams share in this partition: the offset from which the
     /// node fetches new records, with the current leader epoch. Returns `None` if that offset is unknown.
     pub(super) fn head_position(&self) -> Option<StreamPosition> {
-        self.head.map(|head| StreamPosition::At(head, self.leadership.epoch))
+        self.head.map(|head| StreamPosition::At(head, self.leadership.epoch, self.before_head))
+    }
+
+    /// Returns whether a stream that opens at `position` can share the head without any lookup.
+    pub(super) fn is_verified_head(&self, position: StreamPosition) -> bool {
+        let is_preceding_known =
+            self.before_head.fingerprint().is_some() || self.head == Some(self.log_start);
+        is_preceding_known
+            && self.head.is_some_and(|head| position == StreamPosition::at(head, self.leadership.epoch))
     }
 
     pub(super) fn record_response(

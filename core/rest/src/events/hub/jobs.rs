@@ -7,9 +7,11 @@
 
 use super::feed::FeedPartition;
 use super::pages::{PageOrigin, RecordPage};
-use super::stream::{HubStream, ReadRequirement, next_requirement};
+use super::requirement::{ReadRequirement, next_requirement};
+use super::stream::HubStream;
 use super::{HubEffect, PartitionSource, StallCause, StreamHub, StreamId, current_feed};
-use crate::events::{GapCause, OffsetGap, StreamPosition};
+use crate::events::{GapCause, OffsetGap, PrecedingRecord, StreamPosition};
+use highwater_core::guard;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
@@ -35,6 +37,16 @@ pub struct LeaderJob {
     pub source: PartitionSource,
     pub query: LeaderQuery,
     stream: StreamId,
+}
+
+impl LeaderJob {
+    /// Returns the reply to a [`LeaderQuery::Verify`] of `offset` and `epoch` if the leader's log, which ends at
+    /// `log_end`, contains that position. With `None`, the worker must reply with the start of the current epoch.
+    pub fn verified_end(&self, offset: Offset, epoch: LeaderEpoch, log_end: Offset) -> Option<Offset> {
+        // A negative end means that the log does not know the epoch, which is no evidence of truncation.
+        let is_reached = log_end >= offset || log_end < Offset::ZERO;
+        guard!(StreamPositionEpoch, epoch == self.source.epoch && is_reached).then(|| log_end.max(offset))
+    }
 }
 
 /// The information that a [`LeaderJob`] requests from a partition leader.
@@ -183,6 +195,11 @@ impl StreamHub {
                 }
             }
         }
+        if let LeaderQuery::Records(offset) = job.query
+            && failure.is_some()
+        {
+            partition.failed_fetch_offset = Some(offset);
+        }
         let Some(stream) = stream else { return };
         stream.end_job(index);
         if let Some(code) = failure
@@ -204,10 +221,14 @@ fn resolve_position(stream: &mut HubStream, partition: &FeedPartition, query: Le
     let index = partition.id.partition;
     match (query, stream.pinned.get(&index).copied()) {
         (LeaderQuery::Offset { .. }, Some(StreamPosition::Lookup(_) | StreamPosition::Before(..))) => {
-            stream.move_to(partition, resolved);
+            stream.move_to(partition, resolved, PrecedingRecord::Unknown);
         }
-        (LeaderQuery::Verify(from, epoch), Some(position)) if position == StreamPosition::At(from, epoch) => {
-            if resolved < from {
+        (LeaderQuery::Verify(from, epoch), Some(StreamPosition::At(offset, position_epoch, preceding)))
+            if offset == from && position_epoch == epoch =>
+        {
+            if guard!(StreamPositionEpoch, from <= resolved) {
+                stream.move_to(partition, from, preceding);
+            } else {
                 stream.subscription.is_replay = true;
                 stream.pending_truncations.push(OffsetGap {
                     partition: index,
@@ -215,8 +236,6 @@ fn resolve_position(stream: &mut HubStream, partition: &FeedPartition, query: Le
                     to: resolved,
                     cause: GapCause::Truncated,
                 });
-            } else {
-                stream.move_to(partition, from);
             }
         }
         _ => {}

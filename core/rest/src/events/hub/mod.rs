@@ -21,17 +21,19 @@
 mod feed;
 mod jobs;
 mod pages;
+mod requirement;
 mod stalls;
 mod stream;
 
 pub use jobs::{LeaderJob, LeaderQuery, LeaderReply, QueueId};
 pub use pages::{PageCacheLimits, RecordPage};
 pub use stalls::{STALL_REPORT_DELAY, StallCause, StreamStall};
-pub use stream::{StreamStep, StreamSubscription};
+pub use stream::{METADATA_PROPAGATION_MAX, StreamStep, StreamSubscription};
 
 use super::{StreamCursor, StreamPosition};
 use crate::{RestApiError, RestErrorCode};
 use feed::TopicFeed;
+use highwater_core::guard;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Instant;
@@ -218,6 +220,14 @@ impl StreamHub {
         Ok(id)
     }
 
+    /// Looks up the fingerprints for a new stream's first event id. Returns whether the lookups are complete; if
+    /// not, the stream is woken when it should call this method again.
+    pub fn load_fingerprints(&mut self, id: StreamId) -> bool {
+        let Some(feed) = self.feeds.get_mut(&id.topic) else { return true };
+        let Some(stream) = feed.streams.get_mut(&id.serial) else { return true };
+        stream.load_fingerprints(&mut feed.partitions, &mut self.context)
+    }
+
     pub fn close(&mut self, id: StreamId) {
         if let Some(feed) = self.feeds.get_mut(&id.topic) {
             feed.remove(id.serial, self.context.now);
@@ -346,7 +356,7 @@ fn current_feed<'a>(
 ) -> Option<&'a mut TopicFeed> {
     let feed = feeds.get_mut(&source.partition.topic_id)?;
     let partition = feed.partitions.get(source.partition.partition.0 as usize)?;
-    (partition.leadership.epoch == source.epoch).then_some(feed)
+    guard!(StreamResponseEpoch, partition.leadership.epoch == source.epoch).then_some(feed)
 }
 
 fn topic_deleted_error() -> RestApiError {

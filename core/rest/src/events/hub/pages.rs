@@ -1,12 +1,15 @@
 //! A cache of decoded record ranges (pages) that all streams of a node share. An evicted page is fetched again
 //! when needed.
 
+use crate::events::{PrecedingRecord, RecordFingerprint};
 use crate::key;
-use highwater_core::batch::{Record, crc32c};
-use highwater_core::client::consumer::memory_size;
-use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::sorted::SortedMap;
+use bytes::Bytes;
+use highwater_core::batch::{BatchError, Record, complete_batches, crc32c};
+use highwater_core::client::consumer::{Position, memory_size, read_committed_within, split_batches};
+use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Instant;
+use std::ops::Range;
 use std::time::Duration;
 
 /// The maximum time that a page (a cached range of records) of newly produced records stays cached. This can be
@@ -21,6 +24,9 @@ const BACKLOG_AGE_MAX: Duration = Duration::from_secs(10);
 /// page reaches this age or `GROWTH_BYTES`. Otherwise each record could end up in its own page.
 const GROWTH_TIME: Duration = Duration::from_millis(250);
 const GROWTH_BYTES: usize = 64 << 10;
+
+/// A decoded page ends with the record that reaches this much memory.
+const PAGE_BYTES_MAX: usize = 8 << 20;
 
 /// The memory limits of the record cache that event streams share. Newly produced (live) records and older
 /// (backlog) records have separate limits, so lagging streams cannot evict the records of streams that are
@@ -41,6 +47,10 @@ pub struct RecordPage {
     /// The [`hash`] of each record's key without its JSON quotes or schema framing, or 0 for a null key, in the
     /// same order as `records`.
     pub(super) hashes: Vec<u32>,
+    /// The fingerprint of each record, in the same order as `records`.
+    pub(super) fingerprints: Vec<RecordFingerprint>,
+    /// The offsets and fingerprints of transaction markers and aborted batches, in offset order.
+    hidden_batches: Vec<(Range<Offset>, RecordFingerprint)>,
     pub(super) is_damaged: bool,
     pub(super) buffer_bytes: usize,
     bytes: usize,
@@ -49,17 +59,60 @@ pub struct RecordPage {
 impl RecordPage {
     /// Creates a page for the offsets `start..end`. `buffer_bytes` is the size of the buffer that the records
     /// may be slices of, and counts towards the page's memory.
-    pub fn new(start: Offset, end: Offset, mut records: Vec<Record>, buffer_bytes: usize) -> Self {
+    pub fn new(
+        topic: TopicId,
+        start: Offset,
+        end: Offset,
+        mut records: Vec<Record>,
+        buffer_bytes: usize,
+    ) -> Self {
         records.shrink_to_fit();
         let hashes =
             records.iter().map(|record| key::record_key_name(record).map_or(0, |name| hash(&name))).collect();
         let bytes = size_of::<Self>() + buffer_bytes + records.iter().map(memory_size).sum::<usize>();
-        Self { start, end, records, hashes, is_damaged: false, buffer_bytes, bytes }
+        let fingerprints = records.iter().map(|record| RecordFingerprint::of_record(topic, record)).collect();
+        Self {
+            start,
+            end,
+            records,
+            hashes,
+            fingerprints,
+            hidden_batches: Vec::new(),
+            is_damaged: false,
+            buffer_bytes,
+            bytes,
+        }
+    }
+
+    /// Decodes the `batches` that a fetch from `start` has returned. `aborted` holds the first offset and the
+    /// producer of each aborted transaction.
+    pub fn decode(
+        topic: TopicId,
+        start: Offset,
+        batches: Bytes,
+        aborted: SortedSet<(Offset, ProducerId)>,
+    ) -> Result<Self, BatchError> {
+        let position = Position { offset: start, leader_epoch: LeaderEpoch::NONE };
+        let fetched = read_committed_within(batches.clone(), position, aborted.clone(), PAGE_BYTES_MAX)?;
+        let mut page = Self::new(topic, start, fetched.position.offset, fetched.records, batches.len());
+        if !complete_batches(batches.clone()).any(|(header, _)| header.attributes.is_transactional()) {
+            return Ok(page);
+        }
+        for batch in split_batches(batches, start, aborted).map_while(Result::ok) {
+            let header = &batch.header;
+            // Compaction can leave an empty batch, which no longer describes the records that it had.
+            if !batch.has_visible_records() && header.record_count > 0 && header.base_offset < page.end {
+                let fingerprint = RecordFingerprint::of_hidden_batch(topic, header);
+                page.hidden_batches.push((header.base_offset..header.next_offset(), fingerprint));
+            }
+        }
+        page.bytes += size_of_val(page.hidden_batches.as_slice());
+        Ok(page)
     }
 
     /// Creates an empty page that marks the offsets `start..end` as unreadable on every replica.
     pub fn damaged(start: Offset, end: Offset) -> Self {
-        Self { is_damaged: true, ..Self::new(start, end, Vec::new(), 0) }
+        Self { is_damaged: true, ..Self::new(TopicId::ZERO, start, end, Vec::new(), 0) }
     }
 
     /// Returns the index of the first record at or after `offset`.
@@ -67,11 +120,27 @@ impl RecordPage {
         self.records.partition_point(|record| record.offset < offset)
     }
 
+    /// Describes the record directly before `next`. The page must cover that record's offset.
+    pub(super) fn record_before(&self, next: Offset) -> PrecedingRecord {
+        let offset = next.plus(-1);
+        if let Ok(index) = self.records.binary_search_by_key(&offset, |record| record.offset) {
+            return PrecedingRecord::Verified(self.fingerprints[index]);
+        }
+        let index = self.hidden_batches.partition_point(|(offsets, _)| offsets.end <= offset);
+        match self.hidden_batches.get(index) {
+            Some((offsets, fingerprint)) if offsets.contains(&offset) => {
+                PrecedingRecord::Verified(*fingerprint)
+            }
+            _ => PrecedingRecord::Unavailable,
+        }
+    }
+
     pub(super) fn truncate(&mut self, end: Offset) {
         let count = self.index_of(end);
         self.end = self.end.min(end);
         self.records.truncate(count);
         self.hashes.truncate(count);
+        self.fingerprints.truncate(count);
     }
 }
 
@@ -152,6 +221,8 @@ impl PageCache {
             last.bytes += page.bytes;
             last.records.append(&mut page.records);
             last.hashes.append(&mut page.hashes);
+            last.fingerprints.append(&mut page.fingerprints);
+            last.hidden_batches.append(&mut page.hidden_batches);
         } else {
             self.serial += 1;
             let added = (now, self.serial);

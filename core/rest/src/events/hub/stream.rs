@@ -2,15 +2,18 @@
 //! partitions. The parent module describes the states *pinned* and *at the head*.
 
 use super::feed::FeedPartition;
-use super::jobs::{LeaderQuery, QueueId};
+use super::jobs::QueueId;
 use super::pages::{PageCache, RecordPage, hash};
+use super::requirement::{ReadRequirement, next_requirement};
 use super::stalls::{STALL_REPORT_DELAY, StallCause, StreamStall};
 use super::{HubContext, RETRY_BACKOFF, StreamId};
-use crate::events::{GapCause, OffsetGap, PartitionSelection, StreamCursor, StreamPosition};
+use crate::events::{
+    OffsetGap, PartitionSelection, PrecedingRecord, RecordFingerprint, StreamCursor, StreamPosition,
+};
 use crate::key;
 use highwater_core::batch::Record;
 use highwater_core::client::consumer::memory_size;
-use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
+use highwater_core::ids::{BrokerId, Offset, PartitionIndex};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::sync::Arc;
@@ -20,11 +23,11 @@ use std::time::Duration;
 /// lock that all streams share.
 const SCANNED_MAX: usize = 16_384;
 
-/// The maximum time that a node connected to its cluster needs to learn of a leader election.
-const ELECTION_PROPAGATION_MAX: Duration = Duration::from_secs(4);
+/// The maximum time that a node connected to its cluster needs to learn of a metadata change, such as an election.
+pub const METADATA_PROPAGATION_MAX: Duration = Duration::from_secs(4);
 
 /// The approximate number of bytes that each partition adds to an event id.
-const ID_BYTES: usize = 6;
+const ID_BYTES: usize = 9;
 
 /// The parameters of an event stream: its key filter, its partitions, and its client.
 #[derive(Debug)]
@@ -49,9 +52,9 @@ pub struct StreamSubscription {
 /// The next action for the task that serves an event stream.
 #[derive(Debug)]
 pub enum StreamStep {
-    /// Send these records. The event id of each record is `cursor`, [advanced](StreamCursor::advance) past that
-    /// record.
-    Records { partition: PartitionIndex, records: Vec<Record>, cursor: StreamCursor },
+    /// Send these records. `cursor` is the stream's position before them. The event id of each record is `cursor`,
+    /// [advanced](StreamCursor::advance) past that record.
+    Records { partition: PartitionIndex, records: Vec<(Record, RecordFingerprint)>, cursor: StreamCursor },
     /// Send an event that reports this gap. Its event id encodes the stream's current positions, from
     /// [`StreamHub::cursor`](super::StreamHub::cursor).
     Gap(OffsetGap),
@@ -115,73 +118,6 @@ struct PartitionStall {
     retry_at: Instant,
 }
 
-/// The next step that an event stream needs in order to catch up in one partition, such as a query to the
-/// leader or a read from the cache.
-pub(super) enum ReadRequirement<'a> {
-    /// The stream has caught up: its position is the offset from which the node fetches the partition's new
-    /// records.
-    Nothing,
-    /// The stream must wait until the partition's head, the offset from which the node fetches new records, is
-    /// known or advances. The cause is set if the stream's position is beyond the head.
-    Head(Option<StallCause>),
-    Query(LeaderQuery),
-    /// The position's leader epoch is newer than the local metadata. Wait for the metadata; after a timeout,
-    /// send this query to the leader.
-    MetadataUpdate(LeaderQuery),
-    Jump(OffsetGap),
-    Read(&'a RecordPage, Offset),
-}
-
-/// Determines how an event stream at `position` can advance in `partition`: by reading cached records, by
-/// jumping over a gap, by querying the leader, or by waiting.
-pub(super) fn next_requirement<'a>(
-    position: StreamPosition,
-    partition: &FeedPartition,
-    pages: &'a PageCache,
-) -> ReadRequirement<'a> {
-    let Some(head) = partition.head else { return ReadRequirement::Head(None) };
-    let (offset, epoch) = match position {
-        StreamPosition::At(offset, epoch) => (offset, epoch),
-        StreamPosition::Lookup(time) => {
-            return ReadRequirement::Query(LeaderQuery::Offset { time, head, back: 0 });
-        }
-        StreamPosition::Before(time, back) => {
-            return ReadRequirement::Query(LeaderQuery::Offset { time, head, back });
-        }
-    };
-    let jump = |to, cause| {
-        ReadRequirement::Jump(OffsetGap { partition: partition.id.partition, from: offset, to, cause })
-    };
-    if epoch > partition.leadership.epoch {
-        return ReadRequirement::MetadataUpdate(LeaderQuery::Verify(offset, epoch));
-    }
-    if epoch == partition.leadership.epoch && offset > head.max(partition.verified_end) {
-        return ReadRequirement::Query(LeaderQuery::Verify(offset, epoch));
-    }
-    if epoch != LeaderEpoch::NONE && epoch < partition.leadership.epoch {
-        match partition.epoch_ends.get(&epoch) {
-            None => return ReadRequirement::Query(LeaderQuery::EpochEnd(epoch)),
-            Some(end) if *end < offset => return jump(*end, GapCause::Truncated),
-            Some(_) => {}
-        }
-    }
-    if offset < partition.log_start {
-        return jump(partition.log_start, GapCause::Deleted);
-    }
-    if offset >= head {
-        return if offset == head {
-            ReadRequirement::Nothing
-        } else {
-            ReadRequirement::Head(Some(StallCause::Ahead(offset)))
-        };
-    }
-    match pages.find(partition.id, offset) {
-        Some(page) if page.is_damaged => jump(page.end, GapCause::Damaged),
-        Some(page) => ReadRequirement::Read(page, offset),
-        None => ReadRequirement::Query(LeaderQuery::Records(offset)),
-    }
-}
-
 impl HubStream {
     pub(super) fn new(
         id: StreamId,
@@ -193,7 +129,7 @@ impl HubStream {
             cursor.0.iter().map(|(_, position)| *position).chain(std::iter::repeat(StreamPosition::ZERO));
         let positions = subscription.selection.partitions(partitions.len()).zip(positions);
         let pinned = positions
-            .filter(|(index, position)| partitions[index.0 as usize].head_position() != Some(*position))
+            .filter(|(index, position)| !partitions[index.0 as usize].is_verified_head(*position))
             .collect();
         let mut hashes = Vec::from_iter(subscription.keys.iter().map(|name| hash(name)));
         hashes.sort_unstable();
@@ -245,7 +181,7 @@ impl HubStream {
         bytes_max: usize,
     ) -> StreamStep {
         if let Some(gap) = self.pending_truncations.pop() {
-            self.move_to(&partitions[gap.partition.0 as usize], gap.to);
+            self.move_to(&partitions[gap.partition.0 as usize], gap.to, PrecedingRecord::Unknown);
             return StreamStep::Gap(gap);
         }
         for _ in 0..self.pinned.len() {
@@ -254,8 +190,11 @@ impl HubStream {
             let Some((&index, &position)) = next else { break };
             self.next_partition = PartitionIndex(index.0 + 1);
             let partition = &partitions[index.0 as usize];
-            match next_requirement(position, partition, &context.pages) {
-                ReadRequirement::Nothing => self.unpin(index),
+            match self.requirement(position, partition, &context.pages) {
+                ReadRequirement::Confirm(_) => unreachable!("`requirement` applies confirmations"),
+                ReadRequirement::Nothing(preceding) => {
+                    self.join_head(&mut partitions[index.0 as usize], preceding)
+                }
                 ReadRequirement::Head(cause) => {
                     partitions[index.0 as usize].waiters.insert(self.id.serial);
                     if let Some(cause) = cause {
@@ -265,10 +204,10 @@ impl HubStream {
                 ReadRequirement::Query(_) => self.enqueue_job(partition, context),
                 ReadRequirement::MetadataUpdate(_) => self.await_metadata(partition, context),
                 ReadRequirement::Jump(gap) => {
-                    self.move_to(partition, gap.to);
+                    self.move_to(partition, gap.to, PrecedingRecord::Unknown);
                     return StreamStep::Gap(gap);
                 }
-                ReadRequirement::Read(page, offset) => {
+                ReadRequirement::Read(page, offset, preceding) => {
                     let id_bytes =
                         ID_BYTES * self.subscription.selection.partitions(partitions.len()).count();
                     let (records, end) = self.read(page, offset, bytes_max, id_bytes);
@@ -278,19 +217,64 @@ impl HubStream {
                     } else {
                         self.searched_bytes += std::mem::take(&mut self.fetched_bytes);
                     }
-                    self.move_to(partition, end);
-                    if records.is_empty() {
-                        return StreamStep::Scanned;
-                    }
-                    return StreamStep::Records {
-                        partition: index,
-                        records,
-                        cursor: self.cursor(partitions),
+                    let step = if records.is_empty() {
+                        StreamStep::Scanned
+                    } else {
+                        // The event ids must have the epoch of the leader that has served these records.
+                        self.move_to(partition, offset, preceding);
+                        StreamStep::Records { partition: index, records, cursor: self.cursor(partitions) }
                     };
+                    self.move_to(partition, end, page.record_before(end));
+                    return step;
                 }
             }
         }
         self.idle_step(context.now)
+    }
+
+    /// Requests the records before the stream's positions, without moving the stream. Returns whether all lookups
+    /// are complete.
+    pub(super) fn load_fingerprints(
+        &mut self,
+        partitions: &mut [FeedPartition],
+        context: &mut HubContext,
+    ) -> bool {
+        let is_unknown = |position: &StreamPosition| {
+            matches!(position, StreamPosition::At(Offset(1..), _, PrecedingRecord::Unknown))
+        };
+        let positions = self.pinned.iter().map(|(index, position)| (*index, *position));
+        let mut is_complete = true;
+        for (index, position) in Vec::from_iter(positions.filter(|(_, position)| is_unknown(position))) {
+            let partition = &mut partitions[index.0 as usize];
+            match next_requirement(position, partition, &context.pages) {
+                ReadRequirement::Confirm(confirmed) => {
+                    self.pinned.insert(index, confirmed);
+                }
+                ReadRequirement::Head(_) => {
+                    partition.waiters.insert(self.id.serial);
+                    is_complete = false;
+                }
+                ReadRequirement::Query(_) => {
+                    self.enqueue_job(partition, context);
+                    is_complete = false;
+                }
+                _ => {}
+            }
+        }
+        is_complete
+    }
+
+    /// Like [`next_requirement`], but applies a [`ReadRequirement::Confirm`] and returns the step after it.
+    fn requirement<'a>(
+        &mut self,
+        position: StreamPosition,
+        partition: &FeedPartition,
+        pages: &'a PageCache,
+    ) -> ReadRequirement<'a> {
+        let requirement = next_requirement(position, partition, pages);
+        let ReadRequirement::Confirm(confirmed) = requirement else { return requirement };
+        self.pinned.insert(partition.id.partition, confirmed);
+        next_requirement(confirmed, partition, pages)
     }
 
     fn idle_step(&self, now: Instant) -> StreamStep {
@@ -319,12 +303,13 @@ impl HubStream {
         from: Offset,
         bytes_max: usize,
         id_bytes: usize,
-    ) -> (Vec<Record>, Offset) {
+    ) -> (Vec<(Record, RecordFingerprint)>, Offset) {
         let first = page.index_of(from);
         let last = page.records.len().min(first + SCANNED_MAX);
         let mut records = Vec::new();
         let mut bytes = 0;
-        for (hash, record) in page.hashes[first..last].iter().zip(&page.records[first..last]) {
+        for (index, hash) in (first..).zip(&page.hashes[first..last]) {
+            let record = &page.records[index];
             let may_match = match self.hashes.as_slice() {
                 [] => true,
                 [only] => only == hash,
@@ -335,7 +320,7 @@ impl HubStream {
                 if bytes > bytes_max && !records.is_empty() {
                     return (records, record.offset);
                 }
-                records.push(record.clone());
+                records.push((record.clone(), page.fingerprints[index]));
             }
         }
         (records, page.records.get(last).map_or(page.end, |record| record.offset))
@@ -347,14 +332,22 @@ impl HubStream {
             || key::record_key_name(record).is_some_and(|name| keys.iter().any(|it| **it == *name))
     }
 
-    pub(super) fn move_to(&mut self, partition: &FeedPartition, offset: Offset) {
+    pub(super) fn move_to(&mut self, partition: &FeedPartition, offset: Offset, preceding: PrecedingRecord) {
         let index = partition.id.partition;
-        if partition.head == Some(offset) {
+        if partition.head == Some(offset) && partition.before_head == preceding {
             self.unpin(index);
         } else {
-            self.pinned.insert(index, StreamPosition::At(offset, partition.leadership.epoch));
+            self.pinned.insert(index, StreamPosition::At(offset, partition.leadership.epoch, preceding));
             self.stalls.remove(&index);
         }
+    }
+
+    /// Unpins a stream that has reached the head, and shares its fingerprint with the other streams there.
+    fn join_head(&mut self, partition: &mut FeedPartition, preceding: PrecedingRecord) {
+        if partition.before_head == PrecedingRecord::Unavailable {
+            partition.before_head = preceding;
+        }
+        self.unpin(partition.id.partition);
     }
 
     fn unpin(&mut self, partition: PartitionIndex) {
@@ -373,7 +366,7 @@ impl HubStream {
         let index = partition.id.partition;
         match self.stalls.get(&index).map(|it| it.since.max(context.disconnected_at)) {
             None => self.record_stall(index, StallCause::NewerEpoch, context.now),
-            Some(since) if context.now.since(since) >= ELECTION_PROPAGATION_MAX => {
+            Some(since) if context.now.since(since) >= METADATA_PROPAGATION_MAX => {
                 self.enqueue_job(partition, context);
             }
             Some(_) => {}

@@ -4,7 +4,6 @@ use crate::records::Gateway;
 use bytes::Bytes;
 use highwater_client::{ClientError, Connection};
 use highwater_core::batch::{self, Codec};
-use highwater_core::client::consumer::{Position, read_committed_within};
 use highwater_core::ids::{
     BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
@@ -24,9 +23,6 @@ const FETCH_WAIT_MS: i32 = 250;
 
 const FETCH_BYTES_MAX: i32 = 4 << 20;
 const PARTITION_BYTES_MAX: i32 = 256 << 10;
-
-/// A page ends with the record that reaches this much memory.
-const PAGE_BYTES_MAX: usize = 8 << 20;
 
 /// Up to this size, decoding takes less time than handing it to another thread.
 const INLINE_BYTES_MAX: usize = 64 << 10;
@@ -170,6 +166,7 @@ fn offset_or(code: ErrorCode, offset: i64) -> Result<Offset, ErrorCode> {
 /// The page that a fetch from `offset` has brought.
 pub(super) async fn decode(
     gateway: &Gateway,
+    topic: TopicId,
     data: PartitionData,
     offset: Offset,
 ) -> Result<RecordPage, ErrorCode> {
@@ -186,11 +183,7 @@ pub(super) async fn decode(
     let decode = move || {
         let aborted =
             aborted.iter().map(|it| (Offset(it.first_offset), ProducerId(it.producer_id))).collect();
-        let position = Position { offset, leader_epoch: LeaderEpoch::NONE };
-        match read_committed_within(batches, position, aborted, PAGE_BYTES_MAX) {
-            Ok(read) => Ok(RecordPage::new(offset, read.position.offset, read.records, size)),
-            Err(_) => Err(ErrorCode::CorruptMessage),
-        }
+        RecordPage::decode(topic, offset, batches, aborted).map_err(|_| ErrorCode::CorruptMessage)
     };
     if is_quick { decode() } else { gateway.apart(decode).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) }
 }

@@ -12,7 +12,8 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
 use highwater_rest::events::{
-    IdScope, PartitionSource, StreamCursor, StreamPosition, StreamRequest, StreamStart, StreamSubscription,
+    IdScope, METADATA_PROPAGATION_MAX, PartitionSource, StreamCursor, StreamPosition, StreamRequest,
+    StreamStart, StreamSubscription,
 };
 use highwater_rest::{RestApiError, RestErrorCode, media};
 use std::sync::Arc;
@@ -49,7 +50,7 @@ pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Re
         &request.selection,
     );
     let cursor = match &request.last_event_id {
-        Some(id) => scope.decode_id(id, &partitions)?,
+        Some(id) => resume_cursor(gateway, &topic, scope, id, &partitions).await?,
         None => Some(first_cursor(gateway, &topic, &partitions, request.start).await?),
     };
     let is_reset = cursor.is_none();
@@ -78,7 +79,7 @@ pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Re
         showing: request.render_mode,
         is_reset,
     };
-    Ok(Response::stream(media::EVENTS, Box::new(Body::new(gateway.clone(), opened, share))))
+    Ok(Response::stream(media::EVENTS, Box::new(Body::open(gateway.clone(), opened, share).await)))
 }
 
 fn keys_to_follow(caller: &Caller, asked: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, RestApiError> {
@@ -104,6 +105,32 @@ async fn find_topic(gateway: &Gateway, name: &str) -> Result<Arc<Topic>, RestApi
     }
 }
 
+/// Decodes the last event id. Returns `None` if the stream must start over with a `reset` event.
+///
+/// An id can have more partitions than `topic`. Either the local metadata lag, and the client must retry, or the
+/// cluster was restored from a time before those partitions were added, and no retry would ever succeed.
+async fn resume_cursor(
+    gateway: &Gateway,
+    topic: &Topic,
+    scope: IdScope,
+    id: &str,
+    partitions: &[PartitionIndex],
+) -> Result<Option<StreamCursor>, RestApiError> {
+    let unknown_partitions = match scope.decode_id(id, partitions) {
+        Err(error) if error.is_retriable() => error,
+        result => return result,
+    };
+    let deadline = Instant::now() + METADATA_PROPAGATION_MAX;
+    while Instant::now() < deadline {
+        sleep(TICK).await;
+        let count = gateway.node.image().topic_by_id(topic.id).map(|topic| topic.partitions.len());
+        if count != Some(topic.partitions.len()) || !gateway.node.membership().has_lease() {
+            return Err(unknown_partitions);
+        }
+    }
+    Ok(None)
+}
+
 /// The end is fixed before the answer goes out, so a stream shows every record that is written after it has opened.
 async fn first_cursor(
     gateway: &Arc<Gateway>,
@@ -117,7 +144,7 @@ async fn first_cursor(
         StreamStart::Time(time) => return Ok(everywhere(StreamPosition::Lookup(time))),
         StreamStart::Offset(offset) => {
             check_offset(gateway, topic, partitions, offset).await?;
-            return Ok(everywhere(StreamPosition::At(offset, LeaderEpoch::NONE)));
+            return Ok(everywhere(StreamPosition::at(offset, LeaderEpoch::NONE)));
         }
         StreamStart::Latest => 0,
         StreamStart::BeforeEnd(count) => count,
@@ -128,10 +155,10 @@ async fn first_cursor(
     let starts = if count > 0 { list(gateway, topic, &led, offsets::EARLIEST).await } else { ends.clone() };
     let place = |partition: PartitionIndex| {
         let start = starts.get(&partition).map_or(Offset::ZERO, |(start, _)| *start);
-        let end = ends.get(&partition).map(|(end, epoch)| StreamPosition::At(*end, *epoch));
+        let end = ends.get(&partition).map(|(end, epoch)| StreamPosition::at(*end, *epoch));
         // A partition without a leader must not keep new streams away. It ends where other streams stand, or else at this time.
         match end.or_else(|| gateway.streams.state.lock().hub.head(topic.id, partition)) {
-            Some(StreamPosition::At(end, epoch)) => StreamPosition::At(end.plus(-count).max(start), epoch),
+            Some(StreamPosition::At(end, epoch, _)) => StreamPosition::at(end.plus(-count).max(start), epoch),
             _ => i32::try_from(count)
                 .map_or(StreamPosition::EARLIEST, |count| StreamPosition::Before(now, count)),
         }

@@ -77,7 +77,7 @@ async fn fetch(
         let (source, head) = &heads[at];
         let log_start = Offset(data.log_start_offset);
         let is_held = data.last_stable_offset < data.high_watermark;
-        let page = decode(gateway, data, *head).await;
+        let page = decode(gateway, partition.topic_id, data, *head).await;
         with_state(gateway, |state| match page {
             Ok(page) => state.hub.on_fetched(source, page, log_start, is_held),
             Err(ErrorCode::OffsetOutOfRange | ErrorCode::CorruptMessage) => state.hub.on_head_lost(source),

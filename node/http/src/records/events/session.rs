@@ -9,8 +9,8 @@ use highwater_core::client::consumer::memory_size;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::quota::QuotaKind;
 use highwater_rest::events::{
-    ControlEvent, FRAGMENT_BYTES, IdScope, STALL_REPORT_DELAY, StallCause, StreamCursor, StreamId,
-    StreamStep, end_event, retry_after, start_record,
+    ControlEvent, FRAGMENT_BYTES, IdScope, RecordFingerprint, STALL_REPORT_DELAY, StallCause, StreamCursor,
+    StreamId, StreamStep, end_event, retry_after, start_record,
 };
 use highwater_rest::formats::{DecodedRecord, RenderMode, StoredRecord};
 use highwater_rest::{RestApiError, RestErrorCode};
@@ -33,6 +33,9 @@ const CUT_OFF_MAX: Duration = Duration::from_secs(15);
 
 /// Browsers reconnect after one to two times this, so that they do not all come at once.
 const RECONNECT_MS: u64 = 750;
+
+/// How long a new stream waits for the fingerprints of its first event id. Later ids get the missing ones.
+const FINGERPRINT_WAIT_MAX: Duration = Duration::from_millis(500);
 
 const MEMORY: &str = "Other streams are using this node's memory for large events.";
 
@@ -82,9 +85,9 @@ enum Turn {
 }
 
 impl Body {
-    pub(super) fn new(gateway: Arc<Gateway>, stream: Opened, share: Share) -> Self {
+    pub(super) async fn open(gateway: Arc<Gateway>, stream: Opened, share: Share) -> Self {
         gateway.counters.streams.fetch_add(1, Ordering::Relaxed);
-        Self::of(Box::new(Session {
+        let session = Box::new(Session {
             gateway,
             stream,
             _share: share,
@@ -93,7 +96,9 @@ impl Body {
             delay: None,
             told: None,
             is_behind: false,
-        }))
+        });
+        let _ = timeout(FINGERPRINT_WAIT_MAX, session.load_fingerprints()).await;
+        Self::of(session)
     }
 
     fn of(mut session: Box<Session>) -> Self {
@@ -115,6 +120,12 @@ impl Chunks for Body {
 }
 
 impl Session {
+    async fn load_fingerprints(&self) {
+        while !with_state(&self.gateway, |state| state.hub.load_fingerprints(self.stream.id)) {
+            self.stream.waker.notified().await;
+        }
+    }
+
     async fn next_chunk(&mut self) -> Option<Bytes> {
         if self.is_behind {
             // A stream with a backlog and a fast client never has to wait, and would keep the thread from the others.
@@ -240,16 +251,20 @@ impl Session {
     async fn send(
         &mut self,
         partition: PartitionIndex,
-        records: Vec<Record>,
+        records: Vec<(Record, RecordFingerprint)>,
         mut cursor: StreamCursor,
     ) -> Turn {
         let began = Instant::now();
+        let start = cursor.position(partition);
         let prepared = self.prepare(partition, &records, &mut cursor).await;
         if !matches!(self.phase, Phase::Large(_)) {
             self.gateway.streams.outgoing.lock().remove(self.stream.id);
         }
         let count = prepared.as_ref().map_or(0, |(count, _)| *count);
-        if let Some(place) = records.get(count).and_then(|unsent| cursor.advance(partition, unsent.offset)) {
+        let reached = if count == 0 { start } else { cursor.position(partition) };
+        if count < records.len()
+            && let Some(place) = reached
+        {
             self.gateway.streams.state.lock().hub.rewind(self.stream.id, partition, place);
         }
         match prepared {
@@ -265,10 +280,10 @@ impl Session {
     async fn prepare(
         &mut self,
         partition: PartitionIndex,
-        records: &[Record],
+        records: &[(Record, RecordFingerprint)],
         cursor: &mut StreamCursor,
     ) -> Result<(usize, Turn), RestApiError> {
-        let size = records.iter().map(memory_size).sum::<usize>();
+        let size = records.iter().map(|(record, _)| memory_size(record)).sum::<usize>();
         if size > STEP_BYTES / 2 {
             self.set_behind(true);
         }
@@ -281,7 +296,7 @@ impl Session {
         let mut text = Vec::with_capacity(FRAGMENT_BYTES.min(size + size / 2));
         let mut count = 0;
         let mut events = 0;
-        for record in records {
+        for (record, fingerprint) in records {
             let length = text.len();
             match self.show(partition, record, &mut text).await {
                 Ok(()) => count += 1,
@@ -291,7 +306,7 @@ impl Session {
                     break;
                 }
             }
-            cursor.advance(partition, record.offset.plus(1));
+            cursor.advance(partition, record.offset, *fingerprint);
             if text.len() > length {
                 end_event(Some(&self.stream.scope.encode_id(cursor)), &mut text);
                 events += 1;
@@ -325,12 +340,12 @@ impl Session {
     ) -> Result<(), RestApiError> {
         let showing = self.stream.showing;
         let borrowed = StoredRecord::new(&self.stream.topic, partition, record);
-        if !formats::may_see(&self.gateway, &self.stream.caller, borrowed).await? {
+        if !formats::is_visible(&self.gateway, &self.stream.caller, borrowed).await? {
             return Ok(());
         }
         start_record(out);
         if memory_size(record) <= FRAGMENT_BYTES || borrowed.needs_schemas(showing) {
-            return formats::show(&self.gateway, &self.stream.caller, showing, borrowed, out).await;
+            return formats::render_record(&self.gateway, &self.stream.caller, showing, borrowed, out).await;
         }
         // All streams of a topic get a large record at the same moment, and would hold up every other event.
         let _turn = self.gateway.streams.large_record_turn.acquire().await;

@@ -38,7 +38,7 @@ async fn ask(gateway: &Gateway, link: &Link, job: &LeaderJob) -> Result<LeaderRe
     let source = &job.source;
     let found = match job.query {
         LeaderQuery::EpochEnd(epoch) => link.epoch_end(gateway, source, epoch).await?,
-        LeaderQuery::Verify(offset, epoch) => verify(gateway, link, source, offset, epoch).await?,
+        LeaderQuery::Verify(offset, epoch) => verify(gateway, link, job, offset, epoch).await?,
         LeaderQuery::Offset { time, head, back } => {
             let found = offset(gateway, link, source, time).await?;
             let found = if found < Offset::ZERO { head } else { found };
@@ -62,16 +62,14 @@ async fn ask(gateway: &Gateway, link: &Link, job: &LeaderJob) -> Result<LeaderRe
 async fn verify(
     gateway: &Gateway,
     link: &Link,
-    source: &PartitionSource,
+    job: &LeaderJob,
     offset: Offset,
     epoch: LeaderEpoch,
 ) -> Result<Offset, ClientError> {
-    if epoch == source.epoch {
-        let log_end = link.epoch_end(gateway, source, epoch).await?;
-        // A log that knows nothing of the epoch gives no reason to go back.
-        if log_end >= offset || log_end < Offset::ZERO {
-            return Ok(log_end.max(offset));
-        }
+    let source = &job.source;
+    let log_end = link.epoch_end(gateway, source, source.epoch).await?;
+    if let Some(end) = job.verified_end(offset, epoch, log_end) {
+        return Ok(end);
     }
     let epoch_start = link.epoch_end(gateway, source, LeaderEpoch(source.epoch.0 - 1)).await?;
     Ok(epoch_start.max(Offset::ZERO))
@@ -89,7 +87,7 @@ async fn page(
     if data.error_code == ErrorCode::CorruptMessage && readable_from > offset {
         return Ok(RecordPage::damaged(offset, readable_from));
     }
-    decode(gateway, data, offset).await.map_err(ClientError::kafka)
+    decode(gateway, source.partition.topic_id, data, offset).await.map_err(ClientError::kafka)
 }
 
 async fn offset(

@@ -30,7 +30,7 @@ impl Log {
     fn page(&self, from: Offset, count: usize) -> Option<RecordPage> {
         let records = Vec::from_iter(self.records[from.0 as usize..].iter().take(count).cloned());
         (from >= offset(self.start))
-            .then(|| RecordPage::new(from, from.plus(records.len() as i64), records, PAGE_BYTES))
+            .then(|| RecordPage::new(TOPIC, from, from.plus(records.len() as i64), records, PAGE_BYTES))
     }
 
     /// The new leader lacks the last `lost` records.
@@ -44,6 +44,13 @@ impl Log {
 
 fn offset(index: usize) -> Offset {
     Offset(index as i64)
+}
+
+fn without_fingerprint(position: StreamPosition) -> StreamPosition {
+    match position {
+        StreamPosition::At(offset, epoch, _) => StreamPosition::at(offset, epoch),
+        other => other,
+    }
 }
 
 /// A client, which knows only the events that it got.
@@ -62,7 +69,7 @@ impl Follower {
     fn step(&mut self, hub: &mut StreamHub, events_max: usize) -> bool {
         match hub.next_step(self.id, 400).unwrap() {
             StreamStep::Records { partition, records, mut cursor } => {
-                for record in records.iter().take(events_max) {
+                for (record, fingerprint) in records.iter().take(events_max) {
                     let place = (partition.0, record.offset.0);
                     assert_eq!(
                         self.seen.range(place..(partition.0 + 1, 0)).next(),
@@ -70,7 +77,7 @@ impl Follower {
                         "out of order, or twice"
                     );
                     self.seen.insert(place, Some(record.timestamp));
-                    cursor.advance(partition, record.offset.plus(1));
+                    cursor.advance(partition, record.offset, *fingerprint);
                     self.last_id = cursor.clone();
                 }
                 return records.len() <= events_max;
@@ -187,7 +194,10 @@ impl World {
 
     fn reconnect(&mut self, at: usize) {
         self.hub.close(self.followers[at].id);
-        let last_id = self.followers[at].last_id.clone();
+        let scope = IdScope::new("c", "t", TOPIC, &PartitionSelection::default());
+        let partitions = Vec::from_iter(PartitionSelection::default().partitions(self.logs.len()));
+        let id = scope.encode_id(&self.followers[at].last_id);
+        let last_id = scope.decode_id(&id, &partitions).unwrap().unwrap();
         self.followers[at].id = self.open(self.followers[at].key, &last_id);
         self.followers[at].sleeps = false;
     }
@@ -255,10 +265,12 @@ impl World {
             (Some(log), LeaderQuery::EpochEnd(epoch)) => {
                 LeaderReply::Offset(offset(log.epoch_ends[epoch.0 as usize]))
             }
-            (Some(log), LeaderQuery::Verify(_, epoch)) if epoch > job.source.epoch => {
-                LeaderReply::Offset(offset(log.epoch_ends.last().copied().unwrap_or(0)))
+            (Some(log), LeaderQuery::Verify(from, epoch)) => {
+                let epoch_start = offset(log.epoch_ends.last().copied().unwrap_or(0));
+                LeaderReply::Offset(
+                    job.verified_end(from, epoch, offset(log.records.len())).unwrap_or(epoch_start),
+                )
             }
-            (Some(log), LeaderQuery::Verify(..)) => LeaderReply::Offset(offset(log.records.len())),
             (Some(_), LeaderQuery::Offset { .. }) => unreachable!("all streams begin at an offset"),
         };
         Box::new(move |hub| hub.finish_job(&job, answer))
@@ -303,12 +315,19 @@ impl World {
     fn settle(&mut self) {
         self.publish_metadata();
         let ends = Vec::from_iter(
-            self.logs.iter().map(|log| StreamPosition::At(offset(log.records.len()), log.leadership().epoch)),
+            self.logs.iter().map(|log| StreamPosition::at(offset(log.records.len()), log.leadership().epoch)),
         );
         for _ in 0..10_000 {
             self.pass(Duration::from_millis(5));
-            let is_at_end =
-                |it: &Follower| self.hub.cursor(it.id).unwrap().0.iter().map(|(_, place)| place).eq(&ends);
+            let is_at_end = |it: &Follower| {
+                self.hub
+                    .cursor(it.id)
+                    .unwrap()
+                    .0
+                    .iter()
+                    .map(|(_, position)| without_fingerprint(*position))
+                    .eq(ends.iter().copied())
+            };
             let has_workers = self.tasks.iter().any(|(task, _)| matches!(task, HubEffect::StartWorker(_)));
             if !has_workers
                 && self.followers.iter().all(|it| it.sleeps)
@@ -391,7 +410,7 @@ fn only_a_node_in_contact_with_its_cluster_doubts_an_id_of_an_unknown_epoch() {
     world.publish_metadata();
     world.follow(None);
     world.followers[0].last_id =
-        StreamCursor(vec![(PartitionIndex(0), StreamPosition::At(Offset(3), LeaderEpoch(9)))]);
+        StreamCursor(vec![(PartitionIndex(0), StreamPosition::at(Offset(3), LeaderEpoch(9)))]);
     world.reconnect(0);
     for _ in 0..20 {
         world.hub.mark_disconnected();
@@ -401,4 +420,26 @@ fn only_a_node_in_contact_with_its_cluster_doubts_an_id_of_an_unknown_epoch() {
     }
     assert_eq!(world.jobs, 0);
     world.settle();
+}
+
+#[test]
+fn streams_miss_no_record_of_restored_logs_that_reuse_offsets_and_epochs() {
+    for seed in 0..30 {
+        let mut world = World::new(seed, [1, 1 << 20][seed as usize % 2], 4);
+        world.publish_metadata();
+        [None, Some(0), Some(99)].into_iter().for_each(|key| world.follow(key));
+        (0..20).for_each(|key| world.write(key % 2));
+        world.settle();
+        for follower in &mut world.followers {
+            follower.step(&mut world.hub, usize::MAX);
+        }
+
+        world.hub = World::new(seed, [1, 1 << 20][seed as usize % 2], 4).hub;
+        world.tasks.clear();
+        world.logs.iter_mut().for_each(|log| log.records.truncate(3));
+        (0..seed as usize).for_each(|key| world.write(key % 2));
+        world.publish_metadata();
+        (0..world.followers.len()).for_each(|index| world.reconnect(index));
+        world.settle();
+    }
 }
