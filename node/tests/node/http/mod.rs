@@ -3,6 +3,7 @@
 pub(crate) mod client;
 mod events;
 mod failover;
+mod fencing;
 mod formats;
 mod instances;
 mod port;
