@@ -1,6 +1,15 @@
 //! Names of subjects. `:.test:orders-value` is the subject `orders-value` in the context `.test`.
 
+use highwater_core::batch::Header;
+use highwater_core::metadata::validate_topic_name;
+use highwater_core::share::parse_origin;
 use highwater_schema::frame::{self, RecordPart};
+
+/// Returns the original topic of a dead letter, whose subjects apply instead of those of the dead-letter topic.
+pub fn origin_topic(headers: &[Header]) -> Option<String> {
+    let (origin, _) = parse_origin(headers)?;
+    validate_topic_name(&origin.topic).is_ok().then_some(origin.topic)
+}
 
 /// Whether serializers use `subject`, in any context, for this part of the topic's records.
 pub fn belongs_to(subject: &str, topic: &str, part: RecordPart) -> bool {

@@ -3,8 +3,7 @@
 use super::{CodecOptions, DataFormat, Decoded, DecodedRecord, RecordPart, RecordSchema};
 use crate::record::{framed, part_bytes};
 use highwater_client::ConsumedRecord;
-use highwater_codec::{Frame, JsonDialect};
-use highwater_core::share::parse_origin;
+use highwater_codec::{Frame, JsonDialect, subject};
 use highwater_registry_client::{ResolvedSchema, SchemaResolver};
 use std::sync::Arc;
 
@@ -93,8 +92,5 @@ impl Decoder {
 
 /// Returns the topic whose subjects apply to `record`. For a dead letter, that is the topic of the original record.
 pub(super) fn schema_topic(record: &ConsumedRecord) -> Arc<str> {
-    match parse_origin(&record.headers) {
-        Some((origin, _)) => origin.topic.into(),
-        None => record.lane.topic.clone(),
-    }
+    subject::origin_topic(&record.headers).map_or_else(|| record.lane.topic.clone(), Arc::from)
 }

@@ -4,7 +4,7 @@ use super::lookup::{SchemaLookup, TopicSchema};
 use super::{Registry, worker_failure};
 use crate::records::Gateway;
 use crate::records::caller::Caller;
-use highwater_codec::Frame;
+use highwater_codec::{Frame, subject};
 use highwater_rest::formats::{
     DecodedPart, DecodedRecord, PartFormat, RecordPart, RegistryFailure, RenderMode, StoredRecord,
 };
@@ -22,7 +22,7 @@ const INLINE_PAYLOAD_BYTES_MAX: usize = 8 << 10;
 const INLINE_TIME_MAX: Duration = Duration::from_millis(5);
 
 /// Appends a record as one line of JSON. All errors are retriable, and leave `out` unchanged.
-pub(crate) async fn show(
+pub(crate) async fn render_record(
     gateway: &Gateway,
     caller: &Caller,
     render_mode: RenderMode,
@@ -43,7 +43,7 @@ pub(crate) async fn show(
 /// Whether the caller may see a record that has passed the key filter. For a bound token, the key must also match
 /// after decoding, because a number or a record can have the same bytes as a string. An undecodable key matches
 /// no token.
-pub(crate) async fn may_see(
+pub(crate) async fn is_visible(
     gateway: &Gateway,
     caller: &Caller,
     record: StoredRecord<'_>,
@@ -66,7 +66,9 @@ async fn decode(
 ) -> Result<Option<DecodedPart>, RestApiError> {
     let Some(frame) = record.frame(part, render_mode) else { return Ok(None) };
     real_tokio::task::coop::consume_budget().await;
-    let lookup = SchemaLookup { registry, id: frame.id, topic: record.topic, part };
+    let origin_topic = subject::origin_topic(record.headers);
+    let topic = origin_topic.as_deref().unwrap_or(record.topic);
+    let lookup = SchemaLookup { registry, id: frame.id, topic, part };
     let decoded = match lookup.resolve().await {
         Ok(schema) => decode_frame(registry, schema, frame, part, render_mode).await,
         Err(failure) => Err(failure),

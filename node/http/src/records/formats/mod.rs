@@ -7,7 +7,7 @@ mod decode;
 mod encode;
 mod lookup;
 
-pub(crate) use decode::{may_see, show};
+pub(crate) use decode::{is_visible, render_record};
 pub(crate) use encode::{EncodedParts, Encoder};
 
 use super::Gateway;
