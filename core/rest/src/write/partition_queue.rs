@@ -141,7 +141,7 @@ impl PartitionQueue {
 
     /// Returns the `Unknown` outcome for this queue's records, with the reason why they were not acknowledged.
     pub(super) fn unknown_outcome(&self) -> RecordOutcome {
-        let reason = self.stall_reason.as_deref().unwrap_or("its leader has not answered in time");
+        let reason = self.stall_reason.as_deref().unwrap_or("its leader did not respond in time");
         RecordOutcome::Unknown(
             format!("partition {} of topic {}: {reason}", self.partition.partition, self.topic).into(),
         )

@@ -1,4 +1,4 @@
-//! The body of a request of version 3, as groups of records that are written together.
+//! Splits the body of a version 3 request into groups of records that are produced together.
 
 use crate::records::caller::{Caller, Share};
 use crate::records::{Gateway, RequestBody};
@@ -10,44 +10,47 @@ use tokio::time::Instant;
 
 const GROUP_RECORDS_MAX: usize = 1000;
 
-/// The most that is read ahead of a stream.
+/// The read-ahead limit of a stream.
 const GROUP_BYTES_MAX: usize = 64 << 10;
 
-/// What a stream may hold without a share of the node's limit. Small records pass however much others hold.
+/// The bytes that a stream may buffer outside the node's limit, so that small records pass under memory pressure.
 const FREE_BYTES: usize = 16 << 10;
 
-/// A record that has begun must grow by [`FREE_BYTES`], or end, within this time.
+/// A partial record must grow by [`FREE_BYTES`], or end, within this time.
 const PROGRESS_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The most that is split before other tasks get a turn.
-const TURN_BYTES: usize = 64 << 10;
+/// The task yields after it has split this many bytes.
+const YIELD_BYTES: usize = 64 << 10;
 
-pub(super) struct Input {
-    /// `None` if the body has arrived whole.
+pub(super) struct RecordInput {
+    /// The chunked body and its memory reservation, or `None` if the complete body is already buffered.
     stream: Option<(RequestBody, Share)>,
-    /// What has arrived, and is not split yet.
-    piece: Bytes,
+    /// Received bytes that the splitter has not consumed yet.
+    chunk: Bytes,
     splitter: RecordSplitter,
     records: Vec<Vec<u8>>,
     records_bytes: usize,
-    /// Of the group that is being written.
+    /// The size of the group that is being produced.
     taken_bytes: usize,
-    /// When the unfinished record last made progress, and its size then.
-    progress: (Instant, usize),
-    /// Why no record follows `records`.
+    /// When the partial record last made progress.
+    progress_at: Instant,
+    /// The size of the partial record at `progress_at`.
+    progress_bytes: usize,
+    /// The result of reading the body, once it has ended or failed.
     end: Option<Result<(), RestApiError>>,
 }
 
-impl Input {
+impl RecordInput {
     pub(super) fn whole(gateway: &Gateway, body: Bytes) -> Self {
         Self {
             stream: None,
-            piece: body,
+            chunk: body,
             splitter: RecordSplitter::new(gateway.settings.request_bytes_max),
             records: Vec::new(),
             records_bytes: 0,
             taken_bytes: 0,
-            progress: (Instant::now(), 0),
+            progress_at: Instant::now(),
+            progress_bytes: 0,
             end: None,
         }
     }
@@ -63,84 +66,90 @@ impl Input {
 
     /// Reads until there is a group or the body ends. Cancel-safe.
     pub(super) async fn wait(&mut self) {
-        let has_all =
-            |input: &Self| input.stream.is_some() && input.piece.is_empty() && !input.records.is_empty();
-        while self.takes_more() && !has_all(self) {
+        let is_group_ready =
+            |input: &Self| input.stream.is_some() && input.chunk.is_empty() && !input.records.is_empty();
+        while self.can_read_more() && !is_group_ready(self) {
             self.step().await;
         }
     }
 
-    /// Reads the next group while the last one is written. Cancel-safe.
+    /// Reads the next group while the previous one is being produced. Cancel-safe.
     pub(super) async fn read_ahead(&mut self) {
-        while self.takes_more() {
+        while self.can_read_more() {
             self.step().await;
         }
     }
 
-    fn takes_more(&self) -> bool {
-        let has_room = self.stream.is_none() || self.records_bytes < GROUP_BYTES_MAX;
-        self.end.is_none() && self.records.len() < GROUP_RECORDS_MAX && has_room
+    fn can_read_more(&self) -> bool {
+        let has_capacity = self.stream.is_none() || self.records_bytes < GROUP_BYTES_MAX;
+        self.end.is_none() && self.records.len() < GROUP_RECORDS_MAX && has_capacity
     }
 
     async fn step(&mut self) {
-        if self.piece.is_empty() {
+        if self.chunk.is_empty() {
             let next = match &mut self.stream {
                 Some((body, _)) => body.next().await,
                 None => Ok(None),
             };
             match next {
-                Ok(Some(piece)) => self.piece = piece,
+                Ok(Some(chunk)) => self.chunk = chunk,
                 Ok(None) => self.end = Some(self.splitter.finish()),
-                Err(problem) => self.end = Some(Err(problem)),
+                Err(error) => self.end = Some(Err(error)),
             }
-        } else if let Err(problem) = self.split() {
-            self.end = Some(Err(problem));
-        } else if !self.piece.is_empty() {
+        } else if let Err(error) = self.split() {
+            self.end = Some(Err(error));
+        } else if !self.chunk.is_empty() {
             tokio::task::yield_now().await;
         }
     }
 
     fn split(&mut self) -> Result<(), RestApiError> {
-        let turn_bytes = self.piece.len().min(TURN_BYTES);
-        let mut turn = self.piece.slice(..turn_bytes);
-        while !turn.is_empty() && self.takes_more() {
+        let slice_bytes = self.chunk.len().min(YIELD_BYTES);
+        let mut slice = self.chunk.slice(..slice_bytes);
+        while !slice.is_empty() && self.can_read_more() {
             if self.splitter.partial_bytes() == 0 {
-                self.progress = (Instant::now(), 0);
+                self.record_progress();
             }
-            if let Some(record) = self.splitter.split(&mut turn)? {
+            if let Some(record) = self.splitter.split(&mut slice)? {
                 self.records_bytes += record.len();
                 self.records.push(record);
             }
         }
-        // An empty slice lets go of the body's memory.
-        self.piece = self.piece.slice(turn_bytes - turn.len()..);
-        if self.splitter.partial_bytes() >= self.progress.1 + FREE_BYTES {
-            self.progress = (Instant::now(), self.splitter.partial_bytes());
+        // An empty slice releases the body's memory.
+        self.chunk = self.chunk.slice(slice_bytes - slice.len()..);
+        if self.splitter.partial_bytes() >= self.progress_bytes + FREE_BYTES {
+            self.record_progress();
         }
-        self.count_memory()
+        self.update_reservation()
     }
 
-    fn count_memory(&mut self) -> Result<(), RestApiError> {
+    fn record_progress(&mut self) {
+        self.progress_at = Instant::now();
+        self.progress_bytes = self.splitter.partial_bytes();
+    }
+
+    fn update_reservation(&mut self) -> Result<(), RestApiError> {
         let Some((_, share)) = &mut self.stream else { return Ok(()) };
         let bytes = self.taken_bytes + self.records_bytes + self.splitter.partial_bytes();
         share.resize(bytes.saturating_sub(FREE_BYTES))
     }
 
-    /// The time in which the node has not read does not count against the client.
+    /// Restarts the progress timeout, so that time in which the node did not read does not count against the
+    /// client.
     pub(super) fn resume(&mut self) {
-        self.progress.0 = Instant::now();
+        self.progress_at = Instant::now();
     }
 
-    /// Refuses a record that arrives too slowly. Between records a stream may pause.
+    /// Fails if a record arrives too slowly. A stream may pause between records.
     pub(super) fn check_progress(&self) -> Result<(), RestApiError> {
-        if self.splitter.partial_bytes() == 0 || self.progress.0.elapsed() < PROGRESS_TIME_MAX {
+        if self.splitter.partial_bytes() == 0 || self.progress_at.elapsed() < PROGRESS_TIME_MAX {
             return Ok(());
         }
-        let why = format!("its closing brace has not come within {} s", PROGRESS_TIME_MAX.as_secs());
-        Err(RestApiError::new(RestErrorCode::RequestTimeout, self.splitter.fatal_error(&why).message))
+        let reason = format!("its closing brace did not arrive within {} s", PROGRESS_TIME_MAX.as_secs());
+        Err(RestApiError::new(RestErrorCode::RequestTimeout, self.splitter.fatal_error(&reason).message))
     }
 
-    /// The records that wait. Their memory counts until [`Self::release`].
+    /// Takes the buffered records. Their memory stays reserved until [`Self::release`].
     pub(super) fn take(&mut self) -> Vec<Vec<u8>> {
         self.taken_bytes = std::mem::take(&mut self.records_bytes);
         std::mem::take(&mut self.records)
@@ -148,8 +157,8 @@ impl Input {
 
     pub(super) fn release(&mut self) {
         self.taken_bytes = 0;
-        // It can fail only if it has failed before, which has ended the input.
-        let _ = self.count_memory();
+        // Shrinking fails only after an earlier failure, which has already ended the input.
+        let _ = self.update_reservation();
     }
 
     /// Drops the rest of the body as it arrives.
@@ -161,7 +170,7 @@ impl Input {
         }
     }
 
-    /// How the body has ended, once all its records are taken.
+    /// Returns the result of reading the body, once it has ended and all its records were taken.
     pub(super) const fn end(&self) -> Option<&Result<(), RestApiError>> {
         if self.records.is_empty() { self.end.as_ref() } else { None }
     }

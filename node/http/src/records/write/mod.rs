@@ -1,6 +1,6 @@
-//! Writing records. Handlers check all that can be checked, and then hand their records to the node's one producer.
+//! Handles produce requests. A handler validates its records, and then submits them to the node's shared producer.
 //!
-//! `highwater_rest::write` decides; here are the memory, the waiting and the connections.
+//! `highwater_rest::write` makes the decisions. This module adds memory limits, timeouts and connections.
 
 mod input;
 mod producer;
@@ -8,8 +8,8 @@ mod reports;
 mod v2;
 mod v3;
 
-pub(crate) use v2::answer as v2;
-pub(crate) use v3::answer as v3;
+pub(crate) use v2::handle as v2;
+pub(crate) use v3::handle as v3;
 
 use super::caller::{Allowance, Caller, Share};
 use super::{Gateway, Setup};
@@ -28,47 +28,49 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// A request that takes more memory is large: it is parsed on a worker, and small requests do not queue behind it.
+/// A request that needs more memory is large: a worker parses it, and small requests do not queue behind it.
 const SMALL_BYTES_MAX: usize = 128 << 10;
 
-/// The memory of all small requests from parsing to the answer. Stalled partitions leave most of it to the others.
+/// The memory pool of small requests, from parsing to the response. Stalled partitions can occupy only half of it.
 const SMALL_MEMORY_BYTES: usize = 2 * STALLED_BYTES_MAX;
 
-/// The same of large requests.
+/// The memory pool of large requests.
 const LARGE_MEMORY_BYTES: usize = 4 * STALLED_BYTES_MAX;
 
-/// The memory of the streams of version 3, for each direction. One user gets half.
+/// The memory limit of all version 3 streams, in each direction. One user may use half.
 const STREAM_MEMORY_BYTES: usize = 64 << 20;
 
-/// Streams of version 3 may be this part of the most event streams: about half of the connections that those leave free.
+/// The limit on version 3 streams is the limit on event streams divided by this number. That is about half of the
+/// connections that event streams leave free.
 const STREAMS_DIVISOR: usize = 16;
 const STREAMS_MIN: usize = 16;
 
 /// The size after which records without a key move to another partition, as with Java's `batch.size`.
 const STICKY_BYTES: usize = 16 << 10;
 
-/// In the order of the pairs in parsed requests.
+/// The order of the key and the value in the arrays of parsed requests.
 const PARTS: [RecordPart; 2] = [RecordPart::Key, RecordPart::Value];
 
-/// A request's share of the memory. Whoever works on its records holds it too, because the caller may hang up.
-type Room = Arc<OwnedSemaphorePermit>;
+/// A request's reservation in a memory pool. Workers and the producer each hold a clone, because they continue
+/// after the client disconnects.
+type MemoryPermit = Arc<OwnedSemaphorePermit>;
 
-/// What all writing requests of a node share.
+/// The producer and the limits that all produce requests of a node share.
 #[derive(Debug)]
 pub(crate) struct Writer {
     producer: Producer,
-    destinations: Mutex<Destinations>,
+    destinations: Mutex<DestinationCache>,
     small_memory: Arc<Semaphore>,
     large_memory: Arc<Semaphore>,
     open_streams: Arc<Allowance>,
     arriving_records: Arc<Allowance>,
     unread_reports: Arc<Allowance>,
-    large_answers: Arc<Allowance>,
+    large_responses: Arc<Allowance>,
 }
 
-/// Resolving a topic's settings costs more than a small request, so it is done once for each state of the metadata.
+/// Caches each topic's settings for one metadata image, because resolving them costs more than a small request.
 #[derive(Debug, Default)]
-struct Destinations {
+struct DestinationCache {
     image_offset: Offset,
     topics: SortedMap<TopicId, Arc<Destination>>,
 }
@@ -91,29 +93,31 @@ impl Writer {
             open_streams: Allowance::half_per_user("open streams of version 3", streams_max),
             arriving_records: Allowance::half_per_user("bytes in unfinished requests", bytes_max),
             unread_reports: Allowance::half_per_user("bytes of unread reports", bytes_max),
-            large_answers: Allowance::half_per_user("bytes of unread answers", LARGE_MEMORY_BYTES),
+            large_responses: Allowance::half_per_user("bytes of unread responses", LARGE_MEMORY_BYTES),
         }
     }
 
-    /// The memory for a request of this size, and its share. That is at most half, so that it can always be [enlarged](enlarge).
-    fn memory_for(&self, bytes: usize) -> (Arc<Semaphore>, u32) {
+    /// Returns the pool for a request of this size, and the permits to acquire. A request gets at most half of the
+    /// pool, so that [`grow_reservation`] can acquire a new reservation before it releases the old one.
+    fn select_pool(&self, bytes: usize) -> (Arc<Semaphore>, u32) {
         let memory = if bytes <= SMALL_BYTES_MAX { &self.small_memory } else { &self.large_memory };
         let permits =
             u32::try_from(bytes.min(LARGE_MEMORY_BYTES / 2)).expect("the memory is less than 4 GiB");
         (memory.clone(), permits)
     }
 
-    /// An answer can be far longer than its request, and its client can read slowly. So it is counted before anything is written.
-    fn reserve_answer(&self, caller: &Caller, bytes: usize) -> Result<Option<Share>, RestApiError> {
-        if bytes <= SMALL_BYTES_MAX { Ok(None) } else { self.large_answers.take(caller, bytes).map(Some) }
+    /// Reserves memory for a large response before any record is produced. A response can be far larger than its
+    /// request, and the client may read it slowly.
+    fn reserve_response(&self, caller: &Caller, bytes: usize) -> Result<Option<Share>, RestApiError> {
+        if bytes <= SMALL_BYTES_MAX { Ok(None) } else { self.large_responses.take(caller, bytes).map(Some) }
     }
 
-    fn look_up(&self, node: &Node, name: &str) -> Result<Arc<Destination>, RestApiError> {
+    fn find_destination(&self, node: &Node, name: &str) -> Result<Arc<Destination>, RestApiError> {
         let image = node.image();
         let topic = find_topic(&image, name)?;
         let mut known = self.destinations.lock();
         if known.image_offset != image.offset() {
-            *known = Destinations { image_offset: image.offset(), topics: SortedMap::new() };
+            *known = DestinationCache { image_offset: image.offset(), topics: SortedMap::new() };
         }
         if let Some(destination) = known.topics.get(&topic.id) {
             return Ok(destination.clone());
@@ -128,73 +132,73 @@ impl Writer {
         Ok(destination)
     }
 
-    /// Writes checked records, and gives the outcome of each.
+    /// Produces validated records, and returns the outcome of each.
     async fn write(
         &self,
         destination: &Destination,
         drafts: Vec<RecordDraft>,
-        room: &Room,
+        permit: &MemoryPermit,
     ) -> Vec<RecordOutcome> {
         if drafts.is_empty() {
             return Vec::new();
         }
         let Destination { target, partitioner } = destination;
         let chosen = target.choose_keyless_partition(&mut partitioner.lock(), bytes_of(&drafts));
-        self.producer.send(target.assign(drafts, chosen, room.num_permits()), room.clone()).await
+        self.producer.send(target.assign(drafts, chosen, permit.num_permits()), permit.clone()).await
     }
 }
 
-/// The topic, which is created if the settings and the caller's permissions allow that.
+/// Looks up a topic. Creates a missing topic if the settings and the caller's permissions allow that.
 async fn destination(
     gateway: &Gateway,
     caller: &Caller,
     topic: &str,
 ) -> Result<Arc<Destination>, RestApiError> {
-    match gateway.writer.look_up(&gateway.node, topic) {
-        Err(problem) if problem.has_code(RestErrorCode::TopicNotFound) => {
+    match gateway.writer.find_destination(&gateway.node, topic) {
+        Err(error) if error.has_code(RestErrorCode::TopicNotFound) => {
             Box::pin(caller.create_topic(topic)).await?;
-            gateway.writer.look_up(&gateway.node, topic)
+            gateway.writer.find_destination(&gateway.node, topic)
         }
         found => found,
     }
 }
 
-/// Waits for memory. Requests get it in the order of their arrival.
-async fn reserve(gateway: &Gateway, bytes: usize) -> Result<Room, RestApiError> {
-    let (memory, permits) = gateway.writer.memory_for(bytes);
+/// Reserves memory for a request. Requests wait in arrival order, until the request timeout.
+async fn reserve(gateway: &Gateway, bytes: usize) -> Result<MemoryPermit, RestApiError> {
+    let (memory, permits) = gateway.writer.select_pool(bytes);
     match timeout(gateway.settings.request_timeout, memory.acquire_many_owned(permits)).await {
-        Ok(Ok(room)) => Ok(Arc::new(room)),
+        Ok(Ok(permit)) => Ok(Arc::new(permit)),
         _ => Err(overloaded()),
     }
 }
 
-/// A schema's defaults can make records larger than their JSON. It does not wait, since requests that hold memory would wait for
-/// each other.
-fn enlarge(gateway: &Gateway, room: &mut Room, bytes: usize) -> Result<(), RestApiError> {
-    if bytes > room.num_permits() {
-        let (memory, permits) = gateway.writer.memory_for(bytes);
-        *room = Arc::new(memory.try_acquire_many_owned(permits).map_err(|_| overloaded())?);
+/// Grows a reservation to `bytes`, since a schema's defaults can make records larger than their JSON. Fails instead
+/// of waiting, because requests that hold memory could deadlock.
+fn grow_reservation(gateway: &Gateway, permit: &mut MemoryPermit, bytes: usize) -> Result<(), RestApiError> {
+    if bytes > permit.num_permits() {
+        let (memory, permits) = gateway.writer.select_pool(bytes);
+        *permit = Arc::new(memory.try_acquire_many_owned(permits).map_err(|_| overloaded())?);
     }
     Ok(())
 }
 
 fn overloaded() -> RestApiError {
-    let message = "This node gets records faster than it can store them. Try again, or at another node.";
+    let message = "This node receives records faster than it can store them. Try again, or use another node.";
     RestApiError::new(RestErrorCode::Unavailable, message)
 }
 
-/// Does the work of a small request at once, and that of a large one on a worker.
+/// Runs `work` inline for a small request, and on a worker for a large one.
 async fn compute<T: Send + 'static>(
     gateway: &Gateway,
     caller: &Caller,
-    room: &Room,
+    permit: &MemoryPermit,
     work: impl FnOnce() -> Result<T, RestApiError> + Send + 'static,
 ) -> Result<T, RestApiError> {
-    if room.num_permits() <= SMALL_BYTES_MAX {
+    if permit.num_permits() <= SMALL_BYTES_MAX {
         return work();
     }
-    let room = room.clone();
-    gateway.apart_for(caller, move || (work(), room).0).await?
+    let permit = permit.clone();
+    gateway.apart_for(caller, move || (work(), permit).0).await?
 }
 
 fn bytes_of(drafts: &[RecordDraft]) -> usize {

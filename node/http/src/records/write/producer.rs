@@ -1,6 +1,6 @@
 //! The node's producer: one task that drives the [`ProduceQueues`], and a short one for each request to a broker.
 
-use super::Room;
+use super::MemoryPermit;
 use crate::records::{Client, Setup};
 use highwater_broker::runtime::counters::HttpCounters;
 use highwater_broker::view::NodeView;
@@ -22,13 +22,13 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
-/// How long a leader may wait for its followers in one attempt. The answers for other partitions wait behind it.
+/// How long a leader may wait for its followers in one attempt. This wait also delays other partitions' responses.
 const REPLICATION_WAIT_MS: i32 = 500;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
-/// After this time without an answer a connection is replaced.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+/// The client replaces a connection after this time without a response.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The task ends when this is dropped.
+/// A handle to the producer's task, which ends when the handle is dropped.
 #[derive(Debug)]
 pub(super) struct Producer {
     events: mpsc::UnboundedSender<Event>,
@@ -37,20 +37,20 @@ pub(super) struct Producer {
 enum Event {
     Submitted(ProduceSubmission, Waiter),
     Replied(OutgoingProduce, Vec<BatchReply>),
-    Identified(Option<ProducerId>),
+    ProducerIdReceived(Option<ProducerId>),
 }
 
 struct Waiter {
-    tell: oneshot::Sender<Vec<RecordOutcome>>,
-    _room: Room,
+    sender: oneshot::Sender<Vec<RecordOutcome>>,
+    _permit: MemoryPermit,
 }
 
 impl Producer {
-    /// It connects when the first record comes.
+    /// Spawns the producer's task, which opens no connection before the first record.
     pub(super) fn start(setup: &Setup) -> Self {
         let client = ClientOptions {
             connect_max: CONNECT_TIME_MAX,
-            request_max: ANSWER_TIME_MAX,
+            request_max: RESPONSE_TIME_MAX,
             ..Default::default()
         };
         let options = ClusterOptions { client, ..Default::default() };
@@ -64,19 +64,23 @@ impl Producer {
             events: events.downgrade(),
             queues: ProduceQueues::default(),
             waiters: SortedMap::new(),
-            awaits_id: false,
+            is_awaiting_id: false,
         };
         tokio::spawn(driver.run(inbox));
         Self { events }
     }
 
-    /// Gives an outcome for each record. They are written even if the caller stops waiting.
-    pub(super) async fn send(&self, submission: ProduceSubmission, room: Room) -> Vec<RecordOutcome> {
+    /// Returns an outcome for each record. Dropping the future does not cancel the write.
+    pub(super) async fn send(
+        &self,
+        submission: ProduceSubmission,
+        permit: MemoryPermit,
+    ) -> Vec<RecordOutcome> {
         let count = submission.records.len();
-        let (tell, told) = oneshot::channel();
-        // If the task has ended, `told` says so.
-        let _ = self.events.send(Event::Submitted(submission, Waiter { tell, _room: room }));
-        told.await.unwrap_or_else(|_| vec![RecordOutcome::Unknown("this node is stopping".into()); count])
+        let (sender, receiver) = oneshot::channel();
+        // If the task has ended, the receiver fails below.
+        let _ = self.events.send(Event::Submitted(submission, Waiter { sender, _permit: permit }));
+        receiver.await.unwrap_or_else(|_| vec![RecordOutcome::Unknown("this node is stopping".into()); count])
     }
 }
 
@@ -89,12 +93,12 @@ struct Driver {
     events: mpsc::WeakUnboundedSender<Event>,
     queues: ProduceQueues,
     waiters: SortedMap<Token, Waiter>,
-    awaits_id: bool,
+    is_awaiting_id: bool,
 }
 
 impl Driver {
     async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<Event>) {
-        // The machine's time: a test that advances the node's clock must not time requests out.
+        // Use the runtime's clock: a test that advances the node's clock must not time requests out.
         let started = tokio::time::Instant::now();
         let mut tick = pin!(sleep(TICK_INTERVAL));
         loop {
@@ -105,13 +109,13 @@ impl Driver {
             };
             let now = Instant::ZERO + started.elapsed();
             let is_tick = event.is_none();
-            // What has arrived together leaves together.
+            // Handle all queued events before sending, so that their records share batches.
             let arrived = inbox.len();
             for event in event.into_iter().chain((0..arrived).map_while(|_| inbox.try_recv().ok())) {
                 self.handle(event, now);
             }
 
-            // Read after the requests, so that it has their topics.
+            // Load the image after the submissions, so that it contains their topics.
             let image = self.view.image();
             let leaders = |partition: TopicPartition| match image.partition(partition) {
                 Some(state) => state.leader.map_or(LeaderStatus::Leaderless, LeaderStatus::Leader),
@@ -121,9 +125,9 @@ impl Driver {
                 self.queues.tick(now, &leaders);
                 tick.as_mut().reset(tokio::time::Instant::now() + TICK_INTERVAL);
             }
-            self.answer();
-            let shipments = self.queues.take_sendable(&leaders);
-            self.send(shipments);
+            self.notify_waiters();
+            let requests = self.queues.take_sendable(&leaders);
+            self.send(requests);
         }
     }
 
@@ -133,9 +137,9 @@ impl Driver {
                 let token = self.queues.submit(submission, now, now + self.request_timeout);
                 self.waiters.insert(token, waiter);
             }
-            Event::Replied(shipment, replies) => self.queues.handle_replies(shipment, replies, now),
-            Event::Identified(id) => {
-                self.awaits_id = false;
+            Event::Replied(outgoing, replies) => self.queues.handle_replies(outgoing, replies, now),
+            Event::ProducerIdReceived(id) => {
+                self.is_awaiting_id = false;
                 if let Some(id) = id {
                     self.queues.set_producer_id(id);
                 }
@@ -143,50 +147,51 @@ impl Driver {
         }
     }
 
-    fn answer(&mut self) {
+    fn notify_waiters(&mut self) {
         for (token, outcomes) in self.queues.take_completed() {
             let stored =
                 outcomes.iter().filter(|outcome| matches!(outcome, RecordOutcome::Stored(_))).count();
             self.counters.records_written.fetch_add(stored as u64, Relaxed);
-            if let Some(tell) = self.waiters.remove(&token).map(|waiter| waiter.tell) {
-                // The caller may have hung up.
-                let _ = tell.send(outcomes);
+            if let Some(sender) = self.waiters.remove(&token).map(|waiter| waiter.sender) {
+                // The client may have disconnected.
+                let _ = sender.send(outcomes);
             }
         }
     }
 
-    fn send(&mut self, shipments: Vec<OutgoingProduce>) {
+    fn send(&mut self, requests: Vec<OutgoingProduce>) {
         let Some(events) = self.events.upgrade() else { return };
-        for shipment in shipments {
-            let client = if shipment.link.is_for_retries { &self.client_for_retries } else { &self.client };
-            tokio::spawn(produce(client.clone(), shipment, events.clone()));
+        for outgoing in requests {
+            let client = if outgoing.link.is_for_retries { &self.client_for_retries } else { &self.client };
+            tokio::spawn(produce(client.clone(), outgoing, events.clone()));
         }
-        if self.queues.needs_producer_id() && !self.awaits_id {
-            self.awaits_id = true;
-            tokio::spawn(identify(self.client_for_retries.clone(), events));
+        if self.queues.needs_producer_id() && !self.is_awaiting_id {
+            self.is_awaiting_id = true;
+            tokio::spawn(request_producer_id(self.client_for_retries.clone(), events));
         }
     }
 }
 
-async fn identify(client: Client, events: mpsc::UnboundedSender<Event>) {
+async fn request_producer_id(client: Client, events: mpsc::UnboundedSender<Event>) {
     let request = InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
-    let answer = client.send_once(&request).await.ok().filter(|answer| !answer.error_code.is_error());
-    if answer.is_none() {
+    let response = client.send_once(&request).await.ok().filter(|response| !response.error_code.is_error());
+    if response.is_none() {
         sleep(TICK_INTERVAL).await;
     }
-    let _ = events.send(Event::Identified(answer.map(|answer| ProducerId(answer.producer_id))));
+    let _ = events.send(Event::ProducerIdReceived(response.map(|response| ProducerId(response.producer_id))));
 }
 
-async fn produce(client: Client, shipment: OutgoingProduce, events: mpsc::UnboundedSender<Event>) {
-    let answered = exchange(&client, &shipment).await;
-    let replies = answered.unwrap_or_else(|error| {
-        let why = format!("its leader, broker {}, does not answer ({error})", shipment.link.broker);
-        vec![BatchReply::Failed(ErrorCode::NetworkException, why); shipment.attempts.len()]
+async fn produce(client: Client, outgoing: OutgoingProduce, events: mpsc::UnboundedSender<Event>) {
+    let result = exchange(&client, &outgoing).await;
+    let replies = result.unwrap_or_else(|error| {
+        let reason = format!("its leader, broker {}, does not respond ({error})", outgoing.link.broker);
+        vec![BatchReply::Failed(ErrorCode::NetworkException, reason); outgoing.attempts.len()]
     });
-    let is_all_failed = replies.iter().all(|reply| matches!(reply, BatchReply::Failed(..)));
-    let _ = events.send(Event::Replied(shipment, replies));
-    if is_all_failed {
-        // The broker may have a new address, and another broker its old one. If this fails too, the next attempt asks again.
+    let have_all_failed = replies.iter().all(|reply| matches!(reply, BatchReply::Failed(..)));
+    let _ = events.send(Event::Replied(outgoing, replies));
+    if have_all_failed {
+        // The broker's address may have passed to another broker. If the refresh fails, the next attempt repeats
+        // it.
         let _ = client.refresh(Some(&[])).await;
     }
 }
@@ -208,25 +213,26 @@ async fn exchange(
         ProduceRequest { transactional_id: None, acks: -1, timeout_ms: REPLICATION_WAIT_MS, topic_data };
     let response = client.send_to(link.broker, &request).await?;
 
-    // Our brokers answer in the order of the request.
-    let answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    let asked = attempts.iter().map(|attempt| attempt.partition.partition.0);
-    if !answers.clone().map(|answer| answer.index).eq(asked) {
+    // Highwater's brokers list the partitions in the order of the request.
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let requested = attempts.iter().map(|attempt| attempt.partition.partition.0);
+    if !partitions.clone().map(|response| response.index).eq(requested) {
         return Err(ClientError::Correlation);
     }
-    Ok(answers.map(reply).collect())
+    Ok(partitions.map(reply).collect())
 }
 
-fn reply(answer: &PartitionProduceResponse) -> BatchReply {
-    let of_record = answer.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
-    let why = match (answer.error_code, of_record.or(answer.error_message.as_ref())) {
+fn reply(response: &PartitionProduceResponse) -> BatchReply {
+    let record_message =
+        response.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
+    let reason = match (response.error_code, record_message.or(response.error_message.as_ref())) {
         (ErrorCode::None, _) => {
-            let append_time = Timestamp(answer.log_append_time_ms);
-            return BatchReply::Appended { offset: Offset(answer.base_offset), append_time };
+            let append_time = Timestamp(response.log_append_time_ms);
+            return BatchReply::Appended { offset: Offset(response.base_offset), append_time };
         }
         (ErrorCode::RequestTimedOut, _) => "its leader waits for a follower or for its disk".to_owned(),
         (code, Some(message)) => format!("{message} ({})", code.name()),
-        (code, None) => format!("its leader answers {}", code.name()),
+        (code, None) => format!("its leader returned {}", code.name()),
     };
-    BatchReply::Failed(answer.error_code, why)
+    BatchReply::Failed(response.error_code, reason)
 }

@@ -1,7 +1,7 @@
-//! The reports of a stream, on their way to its client.
+//! Buffers the delivery reports of a version 3 stream until the client reads them.
 //!
-//! Many libraries read nothing until they have sent their whole body, so a node that waited for them would wait for ever. Reports
-//! pile up instead. They differ in little but their offsets, so they are compressed meanwhile.
+//! Many libraries read nothing until they have sent their whole body, so waiting for them would deadlock. Buffered
+//! reports differ in little but their offsets, and are therefore compressed.
 
 use crate::records::Chunks;
 use crate::records::caller::{Allowance, Caller, Share};
@@ -16,31 +16,31 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-/// Shorter texts are not worth a compressor.
+/// Smaller groups of reports are not worth compressing.
 const COMPRESSED_BYTES_MIN: usize = 2 << 10;
 
-/// How long a client may take none of its reports once no more can pile up.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a client may go without reading once the buffer is full.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The lines for one group of records.
-struct Group {
+/// The reports for one group of records.
+struct ReportGroup {
     text: Box<[u8]>,
     is_compressed: bool,
     _share: Option<Share>,
 }
 
 pub(super) struct Sender {
-    groups: mpsc::UnboundedSender<Group>,
+    groups: mpsc::UnboundedSender<ReportGroup>,
     memory: Arc<Allowance>,
     caller: Caller,
     sent: u64,
-    /// How many groups the connection has begun.
+    /// The number of groups that the connection has dequeued.
     taken: watch::Receiver<u64>,
     is_over_limit: bool,
 }
 
 pub(super) struct Receiver {
-    groups: mpsc::UnboundedReceiver<Group>,
+    groups: mpsc::UnboundedReceiver<ReportGroup>,
     taken: watch::Sender<u64>,
     lines: Bytes,
 }
@@ -53,27 +53,27 @@ pub(super) fn channel(memory: Arc<Allowance>, caller: Caller) -> (Sender, Receiv
 }
 
 impl Sender {
-    /// Always takes the lines, since their records are written.
+    /// Queues reports even above the memory limit, because their records are already stored.
     pub(super) fn send(&mut self, mut text: Vec<u8>) {
         let is_compressed = self.has_unread() && text.len() >= COMPRESSED_BYTES_MIN;
         if is_compressed {
             text = read_all(&mut DeflateEncoder::new(&text[..], Compression::fast()));
         }
-        let share = self.memory.take(&self.caller, text.len() + size_of::<Group>()).ok();
+        let share = self.memory.take(&self.caller, text.len() + size_of::<ReportGroup>()).ok();
         self.is_over_limit = share.is_none();
         self.sent += 1;
-        // The client may have left.
-        let _ = self.groups.send(Group { text: text.into(), is_compressed, _share: share });
+        // The client may have disconnected.
+        let _ = self.groups.send(ReportGroup { text: text.into(), is_compressed, _share: share });
     }
 
     fn has_unread(&self) -> bool {
         *self.taken.borrow() < self.sent && !self.groups.is_closed()
     }
 
-    /// Waits until more records may be written.
-    pub(super) async fn until_room(&mut self) -> Result<(), RestApiError> {
+    /// If the last group exceeded the memory limit, waits until the client has read the buffered reports.
+    pub(super) async fn wait_for_capacity(&mut self) -> Result<(), RestApiError> {
         while self.is_over_limit && self.has_unread() {
-            if timeout(PATIENCE, self.taken.changed()).await.is_err() {
+            if timeout(READ_TIMEOUT, self.taken.changed()).await.is_err() {
                 let message = "Too many reports are unread. Read them while you send, or send the rest in a new request.";
                 return Err(RestApiError::new(RestErrorCode::TooManyRequests, message));
             }
@@ -81,7 +81,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Ends the answer, and waits until the connection has taken all of it or is gone.
+    /// Ends the response, and waits until the connection has dequeued all of it or has closed.
     pub(super) async fn finish(mut self) {
         drop(self.groups);
         while self.taken.changed().await.is_ok() {}
@@ -95,7 +95,7 @@ impl Chunks for Receiver {
             if let Some(end) = self.lines.iter().position(|byte| *byte == b'\n') {
                 return Poll::Ready(Some(self.lines.split_to(end + 1)));
             }
-            let Some(Group { text, is_compressed, .. }) = ready!(self.groups.poll_recv(cx)) else {
+            let Some(ReportGroup { text, is_compressed, .. }) = ready!(self.groups.poll_recv(cx)) else {
                 return Poll::Ready(None);
             };
             self.taken.send_modify(|taken| *taken += 1);
@@ -110,6 +110,6 @@ impl Chunks for Receiver {
 
 fn read_all(codec: &mut dyn Read) -> Vec<u8> {
     let mut bytes = Vec::new();
-    codec.read_to_end(&mut bytes).expect("the input is in memory, and our own");
+    codec.read_to_end(&mut bytes).expect("this module wrote the input, which is in memory");
     bytes
 }

@@ -1,6 +1,6 @@
-//! `POST /topics/T`: every record is checked before the first is written.
+//! Handles `POST /topics/T`. Validates every record before it produces the first.
 
-use super::{PARTS, bytes_of, compute, data_of, destination, enlarge, reserve};
+use super::{PARTS, bytes_of, compute, data_of, destination, grow_reservation, reserve};
 use crate::records::caller::counted;
 use crate::records::formats::{EncodedParts, Encoder};
 use crate::records::{Call, Gateway, Response};
@@ -11,7 +11,7 @@ use highwater_rest::write::{RecordDraft, estimate_memory_bytes};
 use highwater_rest::{RestApiError, RestErrorCode, media};
 use std::sync::Arc;
 
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     gateway: &Arc<Gateway>,
     mut call: Call,
     topic: String,
@@ -21,28 +21,28 @@ pub(crate) async fn answer(
     caller.check_write(&topic)?;
     let format = media::format_of_records(call.header("content-type"))?;
     let body = call.body.whole().await?;
-    let mut room = reserve(gateway, estimate_memory_bytes(&body)).await?;
+    let mut permit = reserve(gateway, estimate_memory_bytes(&body)).await?;
     let now = gateway.node.clock().timestamp();
     let sender = caller.clone();
     let parse = move || {
         let request = v2::parse(&body, format, partition, now)?;
         for (index, draft) in request.drafts.iter().enumerate() {
-            sender.check_sent(draft).map_err(|problem| with_record_index(index, problem))?;
+            sender.check_sent(draft).map_err(|error| with_record_index(index, error))?;
         }
         Ok(request)
     };
-    let ProduceBody { mut drafts, schemas } = compute(gateway, &caller, &room, parse).await?;
+    let ProduceBody { mut drafts, schemas } = compute(gateway, &caller, &permit, parse).await?;
 
     let mut encoded = [None, None];
     if v2::schema_kind(format).is_some() {
         let encoder = Encoder::new(gateway, &caller, &topic, requested_avro_json(&call.query)?);
         encoded = Box::pin(encode(encoder, &schemas, &mut drafts)).await?;
-        enlarge(gateway, &mut room, bytes_of(&drafts))?;
+        grow_reservation(gateway, &mut permit, bytes_of(&drafts))?;
     } else if schemas != [None, None] {
-        refuse_unused_schema(call.header("content-type"))?;
+        reject_unused_schema(call.header("content-type"))?;
     }
 
-    // A slow body may have outlived the permission.
+    // The permission may have been revoked while the body was arriving.
     caller.check_write(&topic)?;
     let destination = destination(gateway, &caller, &topic).await?;
     let check = {
@@ -53,17 +53,17 @@ pub(crate) async fn answer(
                 let checked = caller.check_key(draft.record.key.as_deref());
                 checked
                     .and_then(|()| destination.target.check(draft, now))
-                    .map_err(|problem| with_record_index(index, problem))?;
+                    .map_err(|error| with_record_index(index, error))?;
             }
             Ok(drafts)
         }
     };
-    let mut drafts = compute(gateway, &caller, &room, check).await?;
-    let share = gateway.writer.reserve_answer(&caller, drafts.len() * v2::OFFSET_BYTES)?;
+    let mut drafts = compute(gateway, &caller, &permit, check).await?;
+    let share = gateway.writer.reserve_response(&caller, drafts.len() * v2::OFFSET_BYTES)?;
     caller.admit_write(bytes_of(&drafts)).await?;
 
     let mut schema_ids = [None; 2];
-    // The value's schema is the one that changes. If the registry refuses it, the key's is not left behind.
+    // Register the value's schema first. It changes more often, and its rejection must not leave a new key schema.
     for ((part, encoded), id) in PARTS.into_iter().zip(encoded).zip(&mut schema_ids).rev() {
         let Some(encoded) = encoded else { continue };
         let (data, used) = Box::pin(encoded.register(gateway, &caller)).await?;
@@ -71,19 +71,19 @@ pub(crate) async fn answer(
         *id = Some(used.id);
     }
 
-    let outcomes = gateway.writer.write(&destination, drafts, &room).await;
+    let outcomes = gateway.writer.write(&destination, drafts, &permit).await;
     let (status, text) =
-        compute(gateway, &caller, &room, move || Ok(v2::build_response(&outcomes, schema_ids))).await?;
+        compute(gateway, &caller, &permit, move || Ok(v2::build_response(&outcomes, schema_ids))).await?;
     Ok(Response::json(media::V2, counted(text.into_bytes(), share)).with_status(status))
 }
 
-/// Encodes keys and values, but registers nothing yet. The drafts get the bytes for the checks.
+/// Encodes keys and values without registering their schemas. Copies the bytes into `drafts` for validation.
 async fn encode(
     mut encoder: Encoder<'_>,
     schemas: &[Option<SchemaChoice>; 2],
     drafts: &mut [RecordDraft],
 ) -> Result<[Option<EncodedParts>; 2], RestApiError> {
-    let place = |index, part: RecordPart| format!("records[{index}].{}", part.name());
+    let format_path = |index, part: RecordPart| format!("records[{index}].{}", part.name());
     let mut parts = [None, None];
     for ((part, choice), slot) in PARTS.into_iter().zip(schemas).zip(&mut parts) {
         let data = Vec::from_iter(drafts.iter_mut().map(|draft| data_of(draft, part).take()));
@@ -93,7 +93,7 @@ async fn encode(
             }
             continue;
         };
-        let encoded = encoder.encode(part, choice, data, place).await?;
+        let encoded = encoder.encode(part, choice, data, format_path).await?;
         for (index, draft) in drafts.iter_mut().enumerate() {
             *data_of(draft, part) = encoded.bytes_of(index).map(Bytes::copy_from_slice);
         }
@@ -102,12 +102,13 @@ async fn encode(
     Ok(parts)
 }
 
-/// Confluent ignores a schema if the media type asks for JSON or binary data. `application/json` does not say that much.
-fn refuse_unused_schema(content_type: Option<&str>) -> Result<(), RestApiError> {
+/// Rejects a schema in a request with a generic media type such as `application/json`. If the media type explicitly
+/// selects JSON or binary records, the schema is ignored, as in Confluent's REST Proxy.
+fn reject_unused_schema(content_type: Option<&str>) -> Result<(), RestApiError> {
     if content_type.is_some_and(|media| media.to_ascii_lowercase().contains("vnd.kafka.")) {
         return Ok(());
     }
     let message = "The body names a schema. Send it as application/vnd.kafka.avro.v2+json, or with protobuf or jsonschema \
-                   in place of avro.";
+                   in format_path of avro.";
     Err(RestApiError::new(RestErrorCode::UnsupportedMediaType, message))
 }

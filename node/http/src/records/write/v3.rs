@@ -1,9 +1,12 @@
-//! `POST /v3/clusters/ID/topics/T/records`: records one after the other, and a report for each.
+//! Handles `POST /v3/clusters/ID/topics/T/records`: a sequence of records, with a delivery report for each.
 //!
-//! The status waits for the first records. So a request with one record gets that record's status, even in chunks.
+//! The handler sends the HTTP status only after the first group of records. A request with one record therefore
+//! gets that record's status, even if it is chunked.
 
-use super::input::Input;
-use super::{Destination, PARTS, Room, compute, data_of, destination, enlarge, reports, reserve};
+use super::input::RecordInput;
+use super::{
+    Destination, MemoryPermit, PARTS, compute, data_of, destination, grow_reservation, reports, reserve,
+};
 use crate::records::caller::{Caller, Share, counted};
 use crate::records::formats::{EncodedParts, Encoder};
 use crate::records::{Call, Gateway, RequestBody, Response, node_stops};
@@ -20,19 +23,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long the refusal of a stream's first record waits for the end of the body, to become the status.
+/// If a stream's first record fails and the body ends within this time, the error becomes the HTTP status.
 const END_WAIT: Duration = Duration::from_secs(1);
 
-/// A request in chunks counts as an open stream after this time.
-const LASTING_AFTER: Duration = Duration::from_secs(1);
+/// A chunked request counts as an open stream after this time.
+const LONG_LIVED_AFTER: Duration = Duration::from_secs(1);
 
-/// How long a client may go on sending after its stream has failed.
+/// How long a client may continue to send after its stream has failed.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// How often a stream that waits looks whether it may go on.
+/// How often a waiting stream checks its permissions, its quota and the node's shutdown.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     gateway: &Arc<Gateway>,
     mut call: Call,
     cluster: String,
@@ -44,68 +47,71 @@ pub(crate) async fn answer(
     media::expect_json(call.header("content-type"))?;
     let is_stream = call.body.is_chunked();
     let reporter = ReportWriter::new(&cluster, &topic);
-    let session = Session {
+    let session = ProduceSession {
         gateway: gateway.clone(),
         caller,
         topic,
         avro_json: requested_avro_json(&call.query)?,
         is_stream,
-        began: Instant::now(),
-        place: None,
+        started_at: Instant::now(),
+        stream_slot: None,
         reporter,
         outage: None,
     };
     if is_stream {
-        session.answer_stream(call.body).await
+        session.handle_chunked(call.body).await
     } else {
-        session.answer_whole(call.body.whole().await?).await
+        session.handle_buffered(call.body.whole().await?).await
     }
 }
 
-struct Session {
+struct ProduceSession {
     gateway: Arc<Gateway>,
     caller: Caller,
     topic: String,
     avro_json: Option<AvroJson>,
-    /// The body comes in chunks.
+    /// Whether the body is chunked.
     is_stream: bool,
-    began: Instant,
-    /// Its place among the open streams. Many libraries send every request in chunks, so only one that lasts needs it.
-    place: Option<Share>,
+    started_at: Instant,
+    /// Counts the request as an open stream. Only long-lived requests need it, as many libraries chunk every
+    /// request.
+    stream_slot: Option<Share>,
     reporter: ReportWriter,
-    /// What a record has waited for in vain. The rest of its group, or of a whole body, does not wait again.
+    /// The error of a record that found the cluster unavailable. The rest of its group, or of an unchunked body,
+    /// fails with this error without waiting again.
     outage: Option<RestApiError>,
 }
 
-/// Records that are checked.
+/// Validated records that await production.
 #[derive(Default)]
-struct Checked {
+struct ValidatedGroup {
     drafts: Vec<RecordDraft>,
     bytes: usize,
-    /// For each record in its order: how its report describes it, or why it is not among the drafts.
-    verdicts: Vec<Result<String, RestApiError>>,
+    /// For each record in request order, the description for its report, or the error that excluded it from
+    /// `drafts`.
+    results: Vec<Result<String, RestApiError>>,
 }
 
-impl Session {
-    /// A body with a length is answered when all its records are done.
-    async fn answer_whole(mut self, body: Bytes) -> Result<Response, RestApiError> {
-        let room = reserve(&self.gateway, body.len()).await?;
+impl ProduceSession {
+    /// Handles an unchunked body, and responds when all its records have an outcome.
+    async fn handle_buffered(mut self, body: Bytes) -> Result<Response, RestApiError> {
+        let permit = reserve(&self.gateway, body.len()).await?;
         let text = body.clone();
-        let records = compute(&self.gateway, &self.caller, &room, move || v3::count_records(&text)).await?;
-        drop(room);
-        let share = self.gateway.writer.reserve_answer(&self.caller, records * v3::REPORT_BYTES)?;
+        let records = compute(&self.gateway, &self.caller, &permit, move || v3::count_records(&text)).await?;
+        drop(permit);
+        let share = self.gateway.writer.reserve_response(&self.caller, records * v3::REPORT_BYTES)?;
         self.caller.admit_write(body.len()).await?;
-        let mut input = Input::whole(&self.gateway, body);
+        let mut input = RecordInput::whole(&self.gateway, body);
         self.write_next(&mut input).await?;
         self.write_rest(&mut input, None).await;
         Ok(self.into_response(share))
     }
 
-    async fn answer_stream(mut self, body: RequestBody) -> Result<Response, RestApiError> {
-        let mut input = Input::stream(&self.gateway, &self.caller, body)?;
+    async fn handle_chunked(mut self, body: RequestBody) -> Result<Response, RestApiError> {
+        let mut input = RecordInput::stream(&self.gateway, &self.caller, body)?;
         self.write_next(&mut input).await?;
         if self.reporter.status() != 200 {
-            // Without an end the client is one that reads reports as it goes.
+            // If the body does not end, the client reads reports while it sends.
             let _ = timeout(END_WAIT, input.wait()).await;
         }
         if input.end().is_some() {
@@ -114,11 +120,12 @@ impl Session {
         }
         let (mut reports, unread) =
             reports::channel(self.gateway.writer.unread_reports.clone(), self.caller.clone());
-        // What has arrived is written even if the client leaves after the status.
+        // A separate task produces the received records even if the client disconnects after the status.
         tokio::spawn(async move {
             self.caller.clone().metered(pin!(self.write_rest(&mut input, Some(&mut reports)))).await;
             reports.send(self.reporter.take());
-            // A client that reads only after sending must get that far, to learn which records are stored.
+            // Drain the body, so that a client that reads only after sending still learns which records were
+            // stored.
             tokio::select! {
                 biased;
                 () = reports.finish() => {}
@@ -133,37 +140,37 @@ impl Session {
         Response::json(media::JSON, text).with_status(self.reporter.status())
     }
 
-    /// Writes all groups after the first. Reports leave between them if the answer has begun.
-    async fn write_rest(&mut self, input: &mut Input, mut reports: Option<&mut reports::Sender>) {
+    /// Produces all groups after the first. If the response is streamed, sends the reports after each group.
+    async fn write_rest(&mut self, input: &mut RecordInput, mut reports: Option<&mut reports::Sender>) {
         while input.end().is_none() {
             if let Some(reports) = &mut reports {
                 reports.send(self.reporter.take());
-                if let Err(problem) = reports.until_room().await {
-                    return self.end_with(problem);
+                if let Err(error) = reports.wait_for_capacity().await {
+                    return self.end_with(error);
                 }
             }
-            if let Err(problem) = self.write_next(input).await {
-                return self.end_with(problem);
+            if let Err(error) = self.write_next(input).await {
+                return self.end_with(error);
             }
         }
-        if let Some(Err(problem)) = input.end() {
-            self.report_failure(problem);
+        if let Some(Err(error)) = input.end() {
+            self.report_failure(error);
         }
     }
 
-    /// The response may have the status 200, so the metrics count the failure by itself.
-    fn report_failure(&mut self, problem: &RestApiError) {
-        self.gateway.counters.count_response("failed_record", problem.status);
-        self.reporter.add_failure(problem);
+    /// Reports a failed record, and counts it separately, because the response may still have the status 200.
+    fn report_failure(&mut self, error: &RestApiError) {
+        self.gateway.counters.count_response("failed_record", error.status);
+        self.reporter.add_failure(error);
     }
 
-    fn end_with(&mut self, problem: RestApiError) {
-        let message = format!("nothing is stored from this record on: {}", problem.message);
-        self.report_failure(&RestApiError { message, ..problem });
+    fn end_with(&mut self, error: RestApiError) {
+        let message = format!("nothing is stored from this record on: {}", error.message);
+        self.report_failure(&RestApiError { message, ..error });
     }
 
     /// Writes the next group of records, and reports them. After an error none of them is written or reported.
-    async fn write_next(&mut self, input: &mut Input) -> Result<(), RestApiError> {
+    async fn write_next(&mut self, input: &mut RecordInput) -> Result<(), RestApiError> {
         if self.is_stream {
             self.outage = None;
         }
@@ -187,8 +194,8 @@ impl Session {
     }
 
     fn check_running(&mut self) -> Result<(), RestApiError> {
-        if self.is_stream && self.place.is_none() && self.began.elapsed() >= LASTING_AFTER {
-            self.place = Some(self.gateway.writer.open_streams.take(&self.caller, 1)?);
+        if self.is_stream && self.stream_slot.is_none() && self.started_at.elapsed() >= LONG_LIVED_AFTER {
+            self.stream_slot = Some(self.gateway.writer.open_streams.take(&self.caller, 1)?);
         }
         if self.is_stream && self.gateway.is_stopping() {
             return Err(node_stops());
@@ -198,12 +205,13 @@ impl Session {
 
     async fn write_group(&mut self, texts: Vec<Vec<u8>>) -> Result<(), RestApiError> {
         self.check_running()?;
-        // A quota slows a stream down. A whole body was charged at once.
+        // A quota throttles a stream. An unchunked body was already charged in full.
         while self.is_stream && self.caller.admit_write(texts.iter().map(Vec::len).sum()).await.is_err() {
             sleep(CHECK_INTERVAL).await;
             self.check_running()?;
         }
-        let room = reserve(&self.gateway, texts.iter().map(|text| estimate_memory_bytes(text)).sum()).await?;
+        let permit =
+            reserve(&self.gateway, texts.iter().map(|text| estimate_memory_bytes(text)).sum()).await?;
         let now = self.gateway.node.clock().timestamp();
         let sender = self.caller.clone();
         let read = move |text: Vec<u8>| {
@@ -211,14 +219,14 @@ impl Session {
             sender.check_sent(&request.draft).map(|()| request)
         };
         let parse = move || Ok(Vec::from_iter(texts.into_iter().map(read)));
-        let requests = compute(&self.gateway, &self.caller, &room, parse).await?;
-        self.write_parsed(requests, &room, now).await
+        let requests = compute(&self.gateway, &self.caller, &permit, parse).await?;
+        self.write_parsed(requests, &permit, now).await
     }
 
     async fn write_parsed(
         &mut self,
         requests: Vec<Result<ParsedRecord, RestApiError>>,
-        room: &Room,
+        permit: &MemoryPermit,
         now: Timestamp,
     ) -> Result<(), RestApiError> {
         let gateway = self.gateway.clone();
@@ -227,43 +235,43 @@ impl Session {
         let mut encoder = Encoder::new(&gateway, &caller, &topic, self.avro_json);
         // Only a valid record creates the topic.
         let mut found: Option<Arc<Destination>> = None;
-        let mut checked = Checked::default();
+        let mut group = ValidatedGroup::default();
         for request in requests {
             let encoded = match (request, self.outage.clone()) {
-                (Err(problem), _) | (_, Some(problem)) => Err(problem),
+                (Err(error), _) | (_, Some(error)) => Err(error),
                 (Ok(request), None) => encode(&mut encoder, request).await,
             };
             let admitted = match (encoded, &found) {
-                (Err(problem), _) => Err(problem),
+                (Err(error), _) => Err(error),
                 (Ok(encoded), Some(known)) => self.admit(encoded, known, now).await,
                 (Ok(encoded), None) => {
                     let known = found.insert(destination(&gateway, &caller, &topic).await?);
                     self.admit(encoded, known, now).await
                 }
             };
-            if let Err(problem @ RestApiError { status: 503, .. }) = &admitted {
-                self.outage = Some(problem.clone());
+            if let Err(error @ RestApiError { status: 503, .. }) = &admitted {
+                self.outage = Some(error.clone());
             }
-            checked.verdicts.push(admitted.map(|request| {
+            group.results.push(admitted.map(|request| {
                 let description = request.describe();
-                checked.bytes += request.draft.record.size_bytes();
-                checked.drafts.push(request.draft);
+                group.bytes += request.draft.record.size_bytes();
+                group.drafts.push(request.draft);
                 description
             }));
             // A schema's defaults can make records far larger than their JSON.
-            if checked.bytes > room.num_permits() {
-                self.store(std::mem::take(&mut checked), found.as_deref(), room).await;
+            if group.bytes > permit.num_permits() {
+                self.store(std::mem::take(&mut group), found.as_deref(), permit).await;
             }
             real_tokio::task::coop::consume_budget().await;
         }
-        self.store(checked, found.as_deref(), room).await;
+        self.store(group, found.as_deref(), permit).await;
         Ok(())
     }
 
-    /// Checks a record. Only one that passes registers its schemas, the value's first.
+    /// Validates a record, and only then registers its schemas, starting with the value's.
     async fn admit(
         &self,
-        (mut request, parts): Unregistered,
+        (mut request, parts): UnregisteredRecord,
         destination: &Destination,
         now: Timestamp,
     ) -> Result<ParsedRecord, RestApiError> {
@@ -277,44 +285,52 @@ impl Session {
         Ok(request)
     }
 
-    async fn store(&mut self, checked: Checked, destination: Option<&Destination>, room: &Room) {
-        let mut room = room.clone();
-        let outcomes = match (destination, enlarge(&self.gateway, &mut room, checked.bytes)) {
+    async fn store(
+        &mut self,
+        group: ValidatedGroup,
+        destination: Option<&Destination>,
+        permit: &MemoryPermit,
+    ) {
+        let mut permit = permit.clone();
+        let outcomes = match (destination, grow_reservation(&self.gateway, &mut permit, group.bytes)) {
             (Some(destination), Ok(())) => {
-                self.gateway.writer.write(destination, checked.drafts, &room).await
+                self.gateway.writer.write(destination, group.drafts, &permit).await
             }
-            (_, Err(problem)) => vec![RecordOutcome::Rejected(Arc::new(problem)); checked.drafts.len()],
+            (_, Err(error)) => vec![RecordOutcome::Rejected(Arc::new(error)); group.drafts.len()],
             (None, _) => Vec::new(),
         };
         let mut outcomes = outcomes.into_iter();
-        for verdict in checked.verdicts {
-            let stored = verdict.and_then(|description| {
+        for result in group.results {
+            let stored = result.and_then(|description| {
                 let outcome = outcomes.next().expect("each draft has an outcome");
-                if let RecordOutcome::Unknown(why) = &outcome {
+                if let RecordOutcome::Unknown(reason) = &outcome {
                     self.outage =
-                        Some(RestApiError::new(RestErrorCode::Unavailable, format!("{why}; try again")));
+                        Some(RestApiError::new(RestErrorCode::Unavailable, format!("{reason}; try again")));
                 }
                 Ok((outcome.result()?, description))
             });
             match stored {
                 Ok((stored, description)) => self.reporter.add(stored, &description),
-                Err(problem) => self.report_failure(&problem),
+                Err(error) => self.report_failure(&error),
             }
         }
     }
 }
 
 /// A record, and those of its parts that a schema has encoded.
-type Unregistered = (ParsedRecord, Vec<(RecordPart, EncodedParts)>);
+type UnregisteredRecord = (ParsedRecord, Vec<(RecordPart, EncodedParts)>);
 
-async fn encode(encoder: &mut Encoder<'_>, mut request: ParsedRecord) -> Result<Unregistered, RestApiError> {
+async fn encode(
+    encoder: &mut Encoder<'_>,
+    mut request: ParsedRecord,
+) -> Result<UnregisteredRecord, RestApiError> {
     let mut parts = Vec::new();
     for (part, encoding) in PARTS.into_iter().zip(&request.encodings) {
         let PartEncoding::Pending(choice) = encoding else { continue };
         let data = data_of(&mut request.draft, part);
-        let place = |_, part: RecordPart| format!("{}.data", part.name());
-        let encoded = Box::pin(encoder.encode(part, choice, vec![data.take()], place)).await;
-        let encoded = encoded.map_err(|problem| v3::suggest_type(choice, problem))?;
+        let format_path = |_, part: RecordPart| format!("{}.data", part.name());
+        let encoded = Box::pin(encoder.encode(part, choice, vec![data.take()], format_path)).await;
+        let encoded = encoded.map_err(|error| v3::suggest_type(choice, error))?;
         *data = encoded.bytes_of(0).map(Bytes::copy_from_slice);
         parts.push((part, encoded));
     }
