@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
@@ -125,7 +126,7 @@ impl Condition {
         if needs_text && !self.pattern.is_in(document.as_bytes()) {
             return false;
         }
-        Step { condition: self, path: &self.path, depth: 0 }.holds_for(document)
+        Step { accepts: &|field| self.accepts(field), path: &self.path, depth: 0 }.holds_for(document)
     }
 
     /// Compares the JSON at the end of the path.
@@ -147,6 +148,30 @@ impl Condition {
             Operator::Contains => self.pattern.is_in(value.text().as_bytes()),
         }
     }
+}
+
+/// Returns the JSON of the fields that a condition on `path` would test, separated by commas and truncated to
+/// `bytes_max`. Returns `None` if the document has no such field.
+pub fn field_text(document: &str, path: &str, bytes_max: usize) -> Option<String> {
+    let text = RefCell::new(String::new());
+    let append = |field: &str| {
+        let mut text = text.borrow_mut();
+        if text.len() < bytes_max {
+            if !text.is_empty() {
+                text.push_str(", ");
+            }
+            let end = field.floor_char_boundary(bytes_max.saturating_sub(text.len()));
+            text.push_str(&field[..end]);
+            if end < field.len() || text.len() >= bytes_max {
+                text.push('\u{2026}');
+            }
+        }
+        // A match would end the traversal of an array.
+        false
+    };
+    let document = document.trim_start_matches('\u{feff}').trim_ascii();
+    Step { accepts: &append, path: &dotted(path.trim()), depth: 0 }.holds_for(document);
+    Some(text.into_inner()).filter(|text| !text.is_empty())
 }
 
 fn split_operand(text: &str) -> Option<(&str, &str)> {
@@ -174,7 +199,8 @@ struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 /// The evaluation of a condition at one level of a document.
 #[derive(Clone, Copy)]
 struct Step<'a> {
-    condition: &'a Condition,
+    /// Tests the JSON at the end of the path.
+    accepts: &'a dyn Fn(&str) -> bool,
     /// What is left of the path.
     path: &'a str,
     depth: usize,
@@ -184,7 +210,7 @@ impl Step<'_> {
     fn holds_for(self, json: &str) -> bool {
         let is_union = json.strip_prefix("{\"").is_some_and(|key| key.starts_with(BRANCH_PREFIX));
         if self.path.is_empty() && !json.starts_with('[') && !is_union {
-            return self.condition.accepts(json);
+            return (self.accepts)(json);
         }
         if self.depth == DEPTH_MAX || !json.starts_with(['{', '[']) {
             return false;

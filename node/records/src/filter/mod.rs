@@ -5,9 +5,11 @@ mod operand;
 mod selector;
 mod text;
 
+pub use field::field_text;
 pub use selector::{Selector, TimeRange};
 pub use text::SearchText;
 
+use crate::codec::{DataFormat, FormatError};
 use bytes::Bytes;
 use clap::Args;
 use field::Conditions;
@@ -24,6 +26,10 @@ pub struct Filter {
     /// Print only records with this text in the key
     #[arg(long = "key-contains", id = "key_contains", value_name = "TEXT", allow_hyphen_values = true)]
     key: Option<SearchText>,
+    /// Print only records whose key consists of exactly these bytes, given in hexadecimal
+    #[arg(long, value_name = "HEX", value_parser = parse_hex)]
+    #[serde(deserialize_with = "deserialize_hex")]
+    key_hex: Option<Bytes>,
     /// Print only records with this text in the name or value of a header
     #[arg(long = "header-contains", id = "header_contains", value_name = "TEXT", allow_hyphen_values = true)]
     header: Option<SearchText>,
@@ -37,7 +43,7 @@ pub struct Filter {
 impl Filter {
     /// Whether every record passes.
     pub fn is_empty(&self) -> bool {
-        !self.needs_decoding() && given(&self.header).is_none()
+        !self.needs_decoding() && given(&self.header).is_none() && self.key_hex.is_none()
     }
 
     /// Whether the filter examines keys or values, so that their decoding matters.
@@ -65,7 +71,8 @@ impl Filter {
             headers.any(|header| pattern.is_in(&header.key) || has(pattern, header.value.as_ref(), None))
         };
         let document = decoded.typed_value.map(str::as_bytes).or(record.value.as_deref()).unwrap_or_default();
-        given(&self.key).is_none_or(in_key)
+        (self.key_hex.is_none() || self.key_hex == record.key)
+            && given(&self.key).is_none_or(in_key)
             && given(&self.header).is_none_or(in_headers)
             && given(&self.text).is_none_or(|text| in_value(text) || in_key(text) || in_headers(text))
             && self.fields.iter().all(|conditions| conditions.hold_for(document))
@@ -88,6 +95,17 @@ fn given(pattern: &Option<SearchText>) -> Option<&SearchText> {
 
 fn has(pattern: &SearchText, bytes: Option<&Bytes>, decoded: Option<&str>) -> bool {
     decoded.map(str::as_bytes).or(bytes.map(|bytes| &**bytes)).is_some_and(|bytes| pattern.is_in(bytes))
+}
+
+fn parse_hex(text: &str) -> Result<Bytes, FormatError> {
+    DataFormat::Hex.encode(text.to_owned().into())
+}
+
+/// An empty parameter is absent, and `0x` is the empty key.
+fn deserialize_hex<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Bytes>, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    let bytes = (!text.is_empty()).then(|| parse_hex(&text)).transpose();
+    bytes.map_err(|_| serde::de::Error::custom("key_hex must consist of pairs of hexadecimal digits"))
 }
 
 fn typed_conditions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Conditions>, D::Error> {
