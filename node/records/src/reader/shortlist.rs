@@ -6,9 +6,12 @@ use bytes::Bytes;
 use highwater_client::ConsumedRecord;
 
 /// The memory limit. The list holds fewer records if they are large, but at least one.
-const BYTES_MAX: usize = 16 << 20;
+const BYTES_MAX: usize = 8 << 20;
 
-/// The sort key. The list prefers lower ranks.
+/// A record's timestamp, partition and offset.
+pub type SortKey = [i64; 3];
+
+/// A [`SortKey`], negated if the newest records come first. The list prefers lower ranks.
 type Rank = [i64; 3];
 
 /// The first hits in an [`Order`], by their timestamps.
@@ -19,6 +22,9 @@ pub struct Shortlist {
     entries: Vec<Entry>,
     /// The best rank that was dropped. The list admits only better ranks, so that it has no holes.
     cutoff: Option<Rank>,
+    /// The last rank of the previous page.
+    page_start: Option<Rank>,
+    preceding: u64,
 }
 
 #[derive(Debug)]
@@ -31,7 +37,26 @@ struct Entry {
 impl Shortlist {
     /// An empty list.
     pub const fn new(order: Order, count_max: usize) -> Self {
-        Self { order, count_max, entries: Vec::new(), cutoff: None }
+        Self { order, count_max, entries: Vec::new(), cutoff: None, page_start: None, preceding: 0 }
+    }
+
+    /// Retains only the hits that follow `key` in the list's order, and counts the others.
+    #[must_use]
+    pub fn starting_after(self, key: Option<SortKey>) -> Self {
+        Self { page_start: key.map(|key| self.rank(key)), ..self }
+    }
+
+    pub const fn order(&self) -> Order {
+        self.order
+    }
+
+    /// Returns the number of hits that belong to earlier pages.
+    pub const fn preceding(&self) -> u64 {
+        self.preceding
+    }
+
+    fn rank(&self, key: SortKey) -> Rank {
+        if self.order == Order::NewestFirst { key.map(i64::saturating_neg) } else { key }
     }
 
     /// Returns the records, best rank first.
@@ -43,9 +68,10 @@ impl Shortlist {
     pub fn offer(&mut self, hits: Vec<ConsumedRecord>) {
         let before = self.entries.len();
         for record in hits {
-            let age = [record.timestamp.0, record.lane.partition.0.into(), record.offset.0];
-            let rank = if self.order == Order::NewestFirst { age.map(i64::saturating_neg) } else { age };
-            if self.cutoff.is_none_or(|cutoff| rank < cutoff) {
+            let rank = self.rank([record.timestamp.0, record.lane.partition.0.into(), record.offset.0]);
+            if self.page_start.is_some_and(|start| rank <= start) {
+                self.preceding += 1;
+            } else if self.cutoff.is_none_or(|cutoff| rank < cutoff) {
                 self.entries.push(Entry { rank, record, shares_batch: true });
             }
         }

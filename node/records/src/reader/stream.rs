@@ -143,7 +143,9 @@ impl RecordStream {
             }
         }
         let started = Instant::now();
-        let Some(mut fetched) = self.poll_until_stalled().await? else { return Ok(self.abandon(previous)) };
+        let Some(mut fetched) = self.poll_until_stalled().await? else {
+            return Ok(self.abandon(previous).await);
+        };
         let recreated = self.rewind_recreated().await;
         fetched.retain(|batches| !recreated.contains(&batches.partition.topic));
         let partitions = Vec::from_iter(fetched.into_iter().filter_map(|batches| self.bound(batches)));
@@ -170,12 +172,22 @@ impl RecordStream {
         })
     }
 
-    /// Finishes a stalled stream, and reports all offsets from `positions` on as gaps.
-    fn abandon(&mut self, positions: SortedMap<Lane, i64>) -> Fetch {
+    /// Reports the offsets of a stalled stream from `positions` on as gaps. One unreachable leader stalls the
+    /// consumer's fetches from all leaders, so the stream then continues with the partitions of the other leaders.
+    async fn abandon(&mut self, positions: SortedMap<Lane, i64>) -> Fetch {
         let cause =
             if self.consumer.unreadable().is_some() { GapCause::StorageError } else { GapCause::TimedOut };
+        let unfinished = positions.iter().filter(|(partition, offset)| **offset < self.end(partition));
+        let unfinished = Vec::from_iter(unfinished.map(|(partition, _)| partition.clone()));
+        let unreachable = self.reader.unreachable_partitions(&unfinished).await;
+        self.stalled = Duration::ZERO;
         let mut fetch = Fetch::default();
         for (partition, offset) in positions {
+            if !unreachable.is_empty() && !unreachable.contains(&partition) {
+                // The cancelled poll may have advanced past records that it never returned.
+                self.consumer.seek(&partition, Offset(offset));
+                continue;
+            }
             let offsets = offset..self.end(&partition);
             self.consumer.seek(&partition, Offset(offsets.end));
             if !offsets.is_empty() {

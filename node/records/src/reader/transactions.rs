@@ -70,6 +70,15 @@ impl RecordReader {
             .collect()
     }
 
+    /// Returns the header of the batch that contains `offset`, or `None` if the leader does not return it in time.
+    pub async fn batch_header(&self, partition: &Lane, offset: Offset) -> Option<BatchHeader> {
+        let fetch = fetch_batches(&self.client, partition, offset, Isolation::ReadUncommitted);
+        let batches =
+            timeout(self.options.stall_timeout.unwrap_or(LOOKUP_TIMEOUT), fetch).await.ok()?.ok()?;
+        let mut headers = batches.into_iter().map(|batch| batch.header);
+        headers.find(|header| (header.base_offset..=header.last_offset()).contains(&offset))
+    }
+
     /// Like [`Self::transaction_states`] for the records of `chunk`. Sends no request if it has no transactions.
     pub async fn chunk_states(&self, chunk: &super::Chunk) -> Vec<Option<TransactionState>> {
         if !chunk.has_transactions {
@@ -102,7 +111,8 @@ impl StateLookup {
     /// Below the last stable offset the leader names the aborted transactions, and none is open.
     async fn settle_stable(&mut self) -> Result<(), ClientError> {
         while let Some(first) = self.unseen.first().copied() {
-            for FetchedBatch { header, is_aborted, .. } in self.fetch(first, Isolation::ReadCommitted).await?
+            for FetchedBatch { header, is_aborted, .. } in
+                fetch_batches(&self.cluster, &self.lane, first, Isolation::ReadCommitted).await?
             {
                 let offsets = self.take_seen(&header);
                 self.settle(offsets, is_aborted.then_some(TransactionState::Aborted));
@@ -126,7 +136,7 @@ impl StateLookup {
             }
             let from = next;
             for FetchedBatch { header, bytes: batch, .. } in
-                self.fetch(from, Isolation::ReadUncommitted).await?
+                fetch_batches(&self.cluster, &self.lane, from, Isolation::ReadUncommitted).await?
             {
                 next = header.next_offset();
                 let offsets = self.take_seen(&header);
@@ -187,30 +197,35 @@ impl StateLookup {
         }
         Ok(open)
     }
+}
 
-    /// Fetches the batches from an offset on, without waiting for new records.
-    async fn fetch(&self, from: Offset, isolation: Isolation) -> Result<Vec<FetchedBatch>, ClientError> {
-        let options = ConsumerOptions {
-            fetch_wait_max: Duration::ZERO,
-            partition_bytes_max: FETCH_BYTES_MAX,
-            reset: Reset::Refuse,
-            ..ConsumerOptions::default()
-        };
-        let consumer = Consumer::assign(self.cluster.clone(), options, [(self.lane.clone(), Some(from))]);
-        let mut consumer = with_isolation(consumer, isolation);
-        loop {
-            if let Some(fetched) = consumer.poll_batches().await?.pop() {
-                let end = match isolation {
-                    Isolation::ReadCommitted => fetched.last_stable_offset,
-                    Isolation::ReadUncommitted => fetched.high_watermark,
-                };
-                // An empty response before the end means that the broker is still reading the object store.
-                if from >= end || !fetched.batches.is_empty() {
-                    return Ok(fetched.batches);
-                }
+/// Fetches the batches from an offset on, without waiting for new records.
+async fn fetch_batches(
+    client: &Client,
+    partition: &Lane,
+    from: Offset,
+    isolation: Isolation,
+) -> Result<Vec<FetchedBatch>, ClientError> {
+    let options = ConsumerOptions {
+        fetch_wait_max: Duration::ZERO,
+        partition_bytes_max: FETCH_BYTES_MAX,
+        reset: Reset::Refuse,
+        ..ConsumerOptions::default()
+    };
+    let consumer = Consumer::assign(client.clone(), options, [(partition.clone(), Some(from))]);
+    let mut consumer = with_isolation(consumer, isolation);
+    loop {
+        if let Some(fetched) = consumer.poll_batches().await?.pop() {
+            let end = match isolation {
+                Isolation::ReadCommitted => fetched.last_stable_offset,
+                Isolation::ReadUncommitted => fetched.high_watermark,
+            };
+            // An empty response before the end means that the broker is still reading the object store.
+            if from >= end || !fetched.batches.is_empty() {
+                return Ok(fetched.batches);
             }
-            sleep(FETCH_AGAIN_AFTER).await;
         }
+        sleep(FETCH_AGAIN_AFTER).await;
     }
 }
 

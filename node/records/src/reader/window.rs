@@ -4,11 +4,11 @@
 use super::OffsetRanges;
 use highwater_client::Lane;
 use highwater_core::sorted::SortedMap;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
 /// The end of the logs at which a reader starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
     NewestFirst,
