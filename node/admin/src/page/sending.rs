@@ -117,14 +117,20 @@ pub(super) async fn again(
     partition: i32,
     offset: i64,
 ) -> Result<Receipt, CliError> {
-    for operation in [Operation::Write, Operation::Read] {
-        viewer
-            .require(operation, Resource::topic(topic))
-            .inspect_err(|error| viewer.audit_denial("/api/send-again", error))?;
-    }
+    authorize_copy(viewer, topic, "/api/send-again")?;
     let ConsumedRecord { key, value, headers, .. } =
         records::read_one(viewer, topic, partition, offset).await?;
     produce(viewer, topic, Some(partition), NewRecord { timestamp: Clock::wall(), key, value, headers }).await
+}
+
+/// Checks that the user may both read and write `topic`, and audits a denial under `route`.
+pub(super) fn authorize_copy(viewer: &Viewer, topic: &str, route: &str) -> Result<(), CliError> {
+    for operation in [Operation::Write, Operation::Read] {
+        viewer
+            .require(operation, Resource::topic(topic))
+            .inspect_err(|error| viewer.audit_denial(route, error))?;
+    }
+    Ok(())
 }
 
 /// Returns the encoder for a key or value, or `None` to send it verbatim.
@@ -215,7 +221,7 @@ async fn check_record_name_subjects(
     }
 }
 
-async fn produce(
+pub(super) async fn produce(
     viewer: &Viewer,
     topic: &str,
     partition: Option<i32>,

@@ -1,23 +1,21 @@
-//! Finding, exporting and sending records, through the JSON API and in a browser.
+//! Finding, exporting and sending records through the JSON API.
 
-use super::browser::Browser;
-use super::{MARKUP, pictures, unfolded};
 use crate::input::harness::Broker;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"item","type":"string"},{"name":"tip","type":"int"}]}"#;
+pub(super) const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"item","type":"string"},{"name":"tip","type":"int"}]}"#;
 
 /// A node with the topic `t`.
-struct Node {
-    broker: Broker,
-    admin: String,
+pub(super) struct Node {
+    pub(super) broker: Broker,
+    pub(super) admin: String,
 }
 
 impl Node {
-    fn with_partitions(count: usize) -> Self {
+    pub(super) fn with_partitions(count: usize) -> Self {
         let broker =
             Broker::with(&["--listen", "127.0.0.1:0", "--schemas", "127.0.0.1:0", "--admin-write"], &[]);
         broker.run(&format!("topic create t --partitions {count}")).ok();
@@ -26,7 +24,7 @@ impl Node {
         Self { broker, admin }
     }
 
-    fn load(&self, records: impl IntoIterator<Item = Value>) {
+    pub(super) fn load(&self, records: impl IntoIterator<Item = Value>) {
         let lines: Vec<_> = records.into_iter().map(|record| record.to_string()).collect();
         self.broker.run_with("produce t --from-json", lines.join("\n").as_bytes()).ok();
     }
@@ -45,16 +43,16 @@ impl Node {
         Answer { stream, is_chunked: head.contains("transfer-encoding: chunked") }
     }
 
-    fn get(&self, path: &str) -> String {
+    pub(super) fn get(&self, path: &str) -> String {
         self.begin(&format!("GET /api/{path}"), "").body().unwrap()
     }
 
-    fn post(&self, path: &str, sent: &Value) -> Value {
+    pub(super) fn post(&self, path: &str, sent: &Value) -> Value {
         self.begin(&format!("POST /api/{path}"), &sent.to_string()).body().unwrap().parse().unwrap()
     }
 
     /// The last line of a search.
-    fn search(&self, query: &str) -> Value {
+    pub(super) fn search(&self, query: &str) -> Value {
         self.get(&format!("search?topic=t&{query}")).lines().last().unwrap().parse().unwrap()
     }
 }
@@ -211,7 +209,7 @@ fn searches_are_few_and_an_export_that_misses_records_breaks_off() {
     // More than the sockets hold, so that an export lasts until it is read.
     let records = ("x".repeat(300_000) + "\n").repeat(70);
     node.broker.run_with("produce t", records.as_bytes()).ok();
-    assert_eq!(node.search("count=500")["shown"].as_array().unwrap().len(), 56, "16 MiB of hits are kept");
+    assert_eq!(node.search("count=500")["shown"].as_array().unwrap().len(), 28, "8 MiB of hits are kept");
     let export = || node.begin("GET /api/search?topic=t&export=jsonl", "");
     let mut unread: Vec<_> = (0..4).map(|_| export()).collect();
     assert!(node.search("until=1")["error"].as_str().unwrap().contains("already runs 4 searches"));
@@ -289,69 +287,4 @@ fn a_record_is_sent_in_its_topics_schema_or_again_as_it_is() {
 
     node.broker.run_with("produce t --raw -z zstd", &b"x".repeat(2 << 20)).ok();
     assert_eq!(node.post("send-again?topic=t&partition=0&offset=6", &json!({}))["offset"], 7);
-}
-
-fn click(browser: &mut Browser, within: &str, label: &str) {
-    let button =
-        format!("[...document.querySelectorAll('{within} button')].find((it) => it.innerText === '{label}')");
-    browser.until(&format!("({button}.click(), true)"));
-}
-
-fn says(browser: &mut Browser, selector: &str, text: &str) {
-    browser.until(&format!("document.querySelector('{selector}').innerText.includes({})", json!(text)));
-}
-
-#[test]
-fn a_browser_sends_finds_copies_and_exports_a_record() {
-    let Some(mut browser) = Browser::start() else { return };
-    let (browser, node) = (&mut browser, Node::with_partitions(1));
-    node.broker.run_with("schema register t-value -", ORDER.as_bytes()).ok();
-    browser.open(&format!("http://{}/#/messages?topic=t&where=tip>5", node.admin));
-    says(browser, ".found", "0 hits in 0 records");
-
-    click(browser, "main", "Send a record");
-    says(browser, "#send .command", "--schema=t-value");
-    let order = json!({ "item": MARKUP, "tip": 7 }).to_string();
-    browser.value(&format!("document.querySelector('#send [name=value]').value = {}", json!(order)));
-    browser.value("document.querySelector('#send [name=headers]').value = 'trace=a=b'");
-    click(browser, "#send", "Send");
-    says(browser, "#send [role=status]", "offset 0, with the value in t-value version 1");
-    says(browser, "#send .command", "--header=trace=a=b");
-    pictures(browser, "send");
-    click(browser, "#send", "Close");
-
-    node.broker
-        .run_with("produce t --schema t-value", "{\"item\":\"Tea\",\"tip\":1}\n".repeat(200).as_bytes())
-        .ok();
-    browser.value("document.querySelector('#asked').requestSubmit(); document.querySelector('.found [role=status] button').click()");
-    says(browser, ".found", "Stopped. Nothing was searched.");
-    click(browser, "#asked", "Search");
-    says(browser, ".found", "1 hit in 201 records: searched the whole topic.");
-    unfolded(browser, "record.querySelector('a').hash === '#/subject/t-value?version=1'");
-    pictures(browser, "search");
-
-    let printed = node.broker.run("consume t --json --count 1").out;
-    browser.value("navigator.clipboard.writeText = async (text) => { window.copied = text; }");
-    for (label, expected) in [("Copy value", &order), ("Copy record", &printed)] {
-        click(browser, ".record", label);
-        browser.until(&format!("window.copied === {}", json!(expected)));
-    }
-    let downloads = tempfile::tempdir().unwrap();
-    browser
-        .call("Page.setDownloadBehavior", json!({ "behavior": "allow", "downloadPath": downloads.path() }));
-    click(browser, "#export", "JSON lines");
-    let is_saved = (0..1200).any(|_| {
-        std::thread::sleep(Duration::from_millis(50));
-        std::fs::read_to_string(downloads.path().join("t.jsonl")).is_ok_and(|saved| saved == printed)
-    });
-    assert!(is_saved);
-
-    click(browser, ".record", "Send again");
-    click(browser, "#send", "Send");
-    says(browser, "#send [role=status]", "offset 201");
-
-    browser.call("Emulation.setTimezoneOverride", json!({ "timezoneId": "Asia/Tokyo" }));
-    browser.open(&format!("http://{}/#/messages?topic=t&text=tea&from=2020-01-01T09:30", node.admin));
-    says(browser, ".found", "searched the topic from 2020-01-01T00:30:00.000Z");
-    assert_eq!(browser.value("window.harmed ?? null"), Value::Null);
 }

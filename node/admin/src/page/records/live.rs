@@ -1,7 +1,7 @@
 //! The live view of a topic's new records.
 
 use super::query::Cursor;
-use super::{OpenQuery, PAGE_OPTIONS, RecordQuery, previews};
+use super::{OpenQuery, PAGE_OPTIONS, RecordQuery};
 use crate::page::live::View;
 use crate::page::viewer::Viewer;
 use highwater_input::position::{EndPosition, LogPosition};
@@ -18,7 +18,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of offsets per partition that the view reads of those that it has missed during a pause.
 const CATCH_UP_MAX: i64 = 1000;
 const LIVE_OPTIONS: ReaderOptions =
-    ReaderOptions { fetch_bytes_max: 16 << 20, partition_bytes_max: 1 << 20, ..PAGE_OPTIONS };
+    ReaderOptions { fetch_bytes_max: 4 << 20, partition_bytes_max: 1 << 20, ..PAGE_OPTIONS };
 
 #[derive(Debug)]
 pub(in crate::page) struct LiveRecords {
@@ -100,12 +100,13 @@ impl View for LiveRecords {
                 continue;
             }
             records.reverse();
-            sleep(UPDATE_INTERVAL).await;
             let positions =
                 self.stream.positions().into_iter().map(|(name, offset)| (name.partition, offset));
             let at = Cursor(positions.collect()).to_text();
             let skipped = std::mem::take(&mut self.arrived) - records.len();
-            let records = previews(&self.query.reader, &self.query.decoder, records).await;
+            let records = self.query.previewer().previews(&self.query.reader, records).await;
+            drop(newest);
+            sleep(UPDATE_INTERVAL).await;
             return Ok(LiveUpdate { at, records, skipped, notes });
         }
     }

@@ -1,23 +1,24 @@
 //! Lists the records of a topic page by page, and returns single records.
 
+mod detail;
+mod edit;
 mod live;
 mod preview;
 mod query;
 
+pub(super) use detail::{one, read_one};
+pub(super) use edit::{EditRequest, send_edited};
 pub(super) use live::LiveRecords;
-pub(super) use preview::{preview, previews};
+pub(super) use preview::{Previewer, preview};
 pub(super) use query::{OpenQuery, RecordQuery, check_partition};
 
 use super::viewer::Viewer;
-use highwater_client::ConsumedRecord;
 use highwater_core::replica::Isolation;
+use highwater_input::position::EndPosition;
 use highwater_operations::CliError;
-use highwater_records::codec::CodecOptions;
 use highwater_records::reader::{
-    Gap, GapCause, Order, Page, PageQuery, ReaderOptions, ResolvedRange, ScanEvent, offset_count,
+    Gap, GapCause, Order, Page, PageQuery, ReaderOptions, ResolvedRange, offset_count,
 };
-use highwater_records::record::RecordJson;
-use preview::ListedRecord;
 use query::Cursor;
 use serde::Serialize;
 use serde_json::Value;
@@ -29,7 +30,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A page needs few records from each of possibly many partitions.
 pub(super) const PAGE_OPTIONS: ReaderOptions = ReaderOptions {
     isolation: Isolation::ReadUncommitted,
-    fetch_bytes_max: 4 << 20,
+    fetch_bytes_max: 1 << 20,
     partition_bytes_max: 256 << 10,
     stall_timeout: Some(Duration::from_secs(5)),
     skip_damaged: true,
@@ -53,6 +54,12 @@ pub(super) struct Paging {
     pub(super) next: Option<String>,
     /// The parameter `before` for the older records, if the list runs backwards and has not ended.
     pub(super) previous: Option<String>,
+    /// The cursor for the opposite direction, unless this is the first page.
+    pub(super) reverse: Option<String>,
+    /// The cursor after the newest record of the list, from which a live view continues without a gap.
+    pub(super) end: String,
+    /// The number of offsets in all pages together.
+    pub(super) offsets: i64,
     pub(super) notes: Vec<String>,
 }
 
@@ -68,10 +75,11 @@ impl Paging {
 pub(super) async fn list(viewer: &Viewer, query: &RecordQuery) -> Result<RecordList, CliError> {
     let mut open = query.open(viewer, PAGE_OPTIONS).await?;
     let (mut page, paging) = select_page(query, &mut open).await?;
+    let previewer = open.previewer();
     let mut listed = Vec::new();
     let mut records = open.reader.load(&mut page);
     while let Some(record) = records.next().await? {
-        listed.push(ListedRecord::new(&record, &open.decoder).await);
+        listed.push(previewer.listed(&record).await);
     }
     listed.sort_by_key(|record| (record.timestamp, record.position.clone()));
     Ok(RecordList {
@@ -86,23 +94,17 @@ pub(super) async fn select_page(
     query: &RecordQuery,
     open: &mut OpenQuery,
 ) -> Result<(Page, Paging), CliError> {
-    let (order, cursor) = match (query.at.as_deref(), query.before.as_deref()) {
-        (Some(_), Some(_)) => return Err(CliError::usage("give either `at` or `before`")),
-        (None, None) => (open.order(), None),
-        (at, None) => (Order::OldestFirst, at),
-        (None, before) => (Order::NewestFirst, before),
-    };
-    // The cursor keeps the entries of partitions that are offline now.
-    let mut cursor = Cursor::parse(cursor)?;
-    let ResolvedRange { mut offsets, mut notes, .. } = resolve_list(open).await?;
+    let ResolvedRange { offsets: all_offsets, mut notes, .. } = resolve_list(open).await?;
+    let (order, cursor) = page_start(query, open, &mut notes).await?;
+    let mut offsets = all_offsets.clone();
     for (name, range) in &mut offsets {
         match (cursor.0.get(&name.partition), order) {
-            (Some(offset), Order::OldestFirst) if *offset < range.start => {
+            (Some(offset), Order::OldestFirst) if *offset < range.start && query.at.is_some() => {
                 let gap =
                     Gap { partition: name.clone(), offsets: *offset..range.start, cause: GapCause::Deleted };
                 notes.push(gap.to_string());
             }
-            (Some(offset), Order::OldestFirst) => range.start = *offset,
+            (Some(offset), Order::OldestFirst) => range.start = range.start.max(*offset),
             (Some(offset), Order::NewestFirst) => range.end = range.end.min(*offset),
             (None, _) => {}
         }
@@ -116,15 +118,46 @@ pub(super) async fn select_page(
         ));
     }
     notes.extend(open.selector.undecoded_note());
-    for (name, range) in &page.remaining {
-        cursor.0.insert(name.partition, if order == Order::OldestFirst { range.start } else { range.end });
+    // The cursors keep the entries of partitions that are offline now.
+    let starts = |ranges| cursor.moved_to(ranges, |range| range.start).to_text();
+    let ends = |ranges| cursor.moved_to(ranges, |range| range.end).to_text();
+    let has_more = offset_count(&page.remaining) > 0;
+    let has_skipped = offset_count(&offsets) < offset_count(&all_offsets);
+    let mut paging =
+        Paging { notes, end: ends(&all_offsets), offsets: offset_count(&all_offsets), ..Paging::default() };
+    match order {
+        Order::OldestFirst => {
+            paging.next = has_more.then(|| starts(&page.remaining));
+            paging.reverse = has_skipped.then(|| starts(&offsets));
+        }
+        Order::NewestFirst => {
+            paging.previous = has_more.then(|| ends(&page.remaining));
+            paging.reverse = has_skipped.then(|| ends(&offsets));
+        }
     }
-    let cursor = (offset_count(&page.remaining) > 0).then(|| cursor.to_text());
-    let paging = match order {
-        Order::OldestFirst => Paging { next: cursor, previous: None, notes },
-        Order::NewestFirst => Paging { next: None, previous: cursor, notes },
-    };
     Ok((page, paging))
+}
+
+/// Returns the direction of the requested page, and the cursor at which it starts.
+async fn page_start(
+    query: &RecordQuery,
+    open: &OpenQuery,
+    notes: &mut Vec<String>,
+) -> Result<(Order, Cursor), CliError> {
+    match (query.at.as_deref(), query.before.as_deref(), open.jump) {
+        (None, None, None) => Ok((open.order(), Cursor::default())),
+        (at, None, None) => Ok((Order::OldestFirst, Cursor::parse(at)?)),
+        (None, before, None) => Ok((Order::NewestFirst, Cursor::parse(before)?)),
+        (None, None, Some(position)) => {
+            let target = open.reader.resolve(&open.partitions, position, EndPosition::Latest).await?;
+            notes.extend(target.notes);
+            Ok((
+                Order::OldestFirst,
+                Cursor::default().moved_to(&target.offsets, |range| range.start.min(range.end)),
+            ))
+        }
+        _ => Err(CliError::usage("give only one of `at`, `before` and `jump`")),
+    }
 }
 
 /// Resolves the offsets of a list. It must respond within seconds, so it reads only a limited distance past its end.
@@ -142,37 +175,4 @@ async fn resolve_list(open: &OpenQuery) -> Result<ResolvedRange, CliError> {
         }
     }
     Ok(range)
-}
-
-/// Returns the JSON of one record with its entire key and value.
-pub(super) async fn one(
-    viewer: &Viewer,
-    topic: &str,
-    partition: i32,
-    offset: i64,
-    codec: CodecOptions,
-) -> Result<Value, CliError> {
-    let record = read_one(viewer, topic, partition, offset).await?;
-    let mut json = serde_json::to_value(RecordJson::new(&record)).unwrap_or_default();
-    preview::add_decoded(&mut json, &viewer.schemas()?.decoder(codec).decode(&record).await, usize::MAX);
-    Ok(json)
-}
-
-/// Reads the record at exactly this offset.
-pub(super) async fn read_one(
-    viewer: &Viewer,
-    topic: &str,
-    partition: i32,
-    offset: i64,
-) -> Result<ConsumedRecord, CliError> {
-    let open = RecordQuery::in_partition(topic, partition).open(viewer, PAGE_OPTIONS).await?;
-    let mut ranges = open.reader.log_ranges(&open.partitions).await?;
-    ranges.retain(|_, log| log.contains(&offset));
-    ranges.values_mut().for_each(|range| *range = offset..offset + 1);
-    let record = match open.reader.scan(&ranges).next().await? {
-        Some(ScanEvent::Records(mut chunk)) => chunk.records.pop(),
-        Some(ScanEvent::Gap(gap)) => return Err(CliError::new(gap)),
-        None => None,
-    };
-    record.ok_or_else(|| CliError::new(format!("{topic}-{partition} has no record at offset {offset}")))
 }

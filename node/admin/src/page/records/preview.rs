@@ -4,7 +4,8 @@ use bytes::Bytes;
 use highwater_client::{ConsumedRecord, Lane};
 use highwater_core::ids::Offset;
 use highwater_core::time::Timestamp;
-use highwater_records::codec::{DecodedRecord, Decoder};
+use highwater_records::codec::{DecodedRecord, Decoder, RecordPart};
+use highwater_records::filter::field_text;
 use highwater_records::reader::RecordReader;
 use highwater_records::record::RecordJson;
 use serde::Serialize;
@@ -12,6 +13,7 @@ use serde_json::{Value, json};
 
 /// A list has only this much of each key and value.
 const PREVIEW_BYTES_MAX: usize = 8 << 10;
+const COLUMN_BYTES_MAX: usize = 256;
 
 /// A record's preview, with the fields by which a list sorts it.
 pub(super) struct ListedRecord {
@@ -20,26 +22,42 @@ pub(super) struct ListedRecord {
     json: Value,
 }
 
-impl ListedRecord {
-    pub(super) async fn new(record: &ConsumedRecord, decoder: &Decoder) -> Self {
-        // Decoding a large record takes long, and other requests share this thread.
-        tokio::task::yield_now().await;
-        let json = preview(record, &decoder.decode(record).await);
-        Self { timestamp: record.timestamp, position: (record.lane.clone(), record.offset), json }
-    }
+/// Creates the previews of one query.
+#[derive(Clone, Debug)]
+pub(in crate::page) struct Previewer {
+    pub(in crate::page) decoder: Decoder,
+    /// The paths of the value's fields that the table displays. The node extracts them, because a field can lie
+    /// beyond the end of the preview.
+    pub(super) columns: Vec<String>,
 }
 
-/// Returns the previews of `records`, with the states of their transactions.
-pub(in crate::page) async fn previews(
-    reader: &RecordReader,
-    decoder: &Decoder,
-    records: Vec<&ConsumedRecord>,
-) -> Vec<Value> {
-    let mut listed = Vec::with_capacity(records.len());
-    for record in records {
-        listed.push(ListedRecord::new(record, decoder).await);
+impl Previewer {
+    pub(super) async fn listed(&self, record: &ConsumedRecord) -> ListedRecord {
+        // Decoding a large record takes long, and other requests share this thread.
+        tokio::task::yield_now().await;
+        let decoded = self.decoder.decode(record).await;
+        let mut json = preview(record, &decoded);
+        if !self.columns.is_empty() {
+            let document =
+                decoded.text(RecordPart::Value).or_else(|| str::from_utf8(record.value.as_ref()?).ok());
+            json["columns"] =
+                self.columns.iter().map(|path| field_text(document?, path, COLUMN_BYTES_MAX)).collect();
+        }
+        ListedRecord { timestamp: record.timestamp, position: (record.lane.clone(), record.offset), json }
     }
-    with_transaction_states(reader, listed).await
+
+    /// Returns the previews of `records`, with the states of their transactions.
+    pub(in crate::page) async fn previews(
+        &self,
+        reader: &RecordReader,
+        records: Vec<&ConsumedRecord>,
+    ) -> Vec<Value> {
+        let mut listed = Vec::with_capacity(records.len());
+        for record in records {
+            listed.push(self.listed(record).await);
+        }
+        with_transaction_states(reader, listed).await
+    }
 }
 
 /// Adds the field `transaction` to each record that a reader of committed records may not receive.
@@ -63,16 +81,30 @@ pub(in crate::page) fn preview(record: &ConsumedRecord, decoded: &DecodedRecord)
         record: RecordJson<'a>,
         key_bytes: usize,
         value_bytes: usize,
+        size: usize,
     }
-    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let mut short = RecordJson::new(record);
     short.key = short.key.map(truncate);
     short.value = short.value.map(truncate);
-    let preview =
-        Preview { record: short, key_bytes: length(&record.key), value_bytes: length(&record.value) };
+    let preview = Preview {
+        record: short,
+        key_bytes: length(record.key.as_ref()),
+        value_bytes: length(record.value.as_ref()),
+        size: record_size(record),
+    };
     let mut preview = serde_json::to_value(preview).unwrap_or_default();
     add_decoded(&mut preview, decoded, PREVIEW_BYTES_MAX);
     preview
+}
+
+/// Returns the uncompressed size of the key, the value and the headers, in bytes.
+pub(super) fn record_size(record: &ConsumedRecord) -> usize {
+    let headers = record.headers.iter().map(|header| header.key.len() + length(header.value.as_ref()));
+    length(record.key.as_ref()) + length(record.value.as_ref()) + headers.sum::<usize>()
+}
+
+fn length(bytes: Option<&Bytes>) -> usize {
+    bytes.map_or(0, Bytes::len)
 }
 
 /// Truncates `bytes` for a preview without splitting a UTF-8 character.

@@ -1,10 +1,12 @@
 //! The query that the list, the search, the live view and the export share.
 
+use super::Previewer;
 use crate::page::viewer::Viewer;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use highwater_client::{Lane, Topic};
 use highwater_core::ids::PartitionIndex;
+use highwater_core::replica::Isolation;
 use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
 use highwater_input::datetime;
@@ -14,11 +16,15 @@ use highwater_operations::offsets::PartitionName;
 use highwater_operations::words::abbreviated_list;
 use highwater_records::codec::{CodecOptions, Decoder};
 use highwater_records::filter::{Filter, Selector, TimeRange};
-use highwater_records::reader::{Order, ReaderOptions, RecordReader, ResolvedRange, partitions_of};
+use highwater_records::reader::{
+    OffsetRanges, Order, ReaderOptions, RecordReader, ResolvedRange, offset_count, partitions_of,
+};
 use serde::Deserialize;
+use std::ops::Range;
 
 const RECORDS_DEFAULT: usize = 50;
 const RECORDS_MAX: usize = 500;
+const COLUMNS_MAX: usize = 16;
 
 /// The query parameters that select records.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -34,6 +40,14 @@ pub(in crate::page) struct RecordQuery {
     pub(super) at: Option<String>,
     /// The cursor from which to continue backwards.
     pub(super) before: Option<String>,
+    /// The position of a list's first page. Unlike `from`, it does not exclude the earlier records from the list.
+    jump: String,
+    /// The end of the range to start at, if there is no cursor.
+    order: Option<Order>,
+    /// Whether to read as a `read_committed` consumer does.
+    committed: bool,
+    /// The comma-separated paths of the value's fields to add to each preview.
+    columns: String,
     count: Option<usize>,
     #[serde(flatten)]
     filter: Filter,
@@ -47,12 +61,15 @@ pub(in crate::page) struct OpenQuery {
     pub(in crate::page) reader: RecordReader,
     pub(in crate::page) decoder: Decoder,
     pub(in crate::page) selector: Selector,
-    /// The selected partitions that have a leader.
+    /// The selected partitions whose leader responds.
     pub(super) partitions: Vec<Lane>,
     /// A message that names the other selected partitions, if there are any.
     pub(in crate::page) offline: Option<String>,
     pub(super) start: Option<LogPosition>,
     pub(super) end: EndPosition,
+    pub(super) jump: Option<LogPosition>,
+    order: Option<Order>,
+    columns: Vec<String>,
 }
 
 impl RecordQuery {
@@ -88,12 +105,12 @@ impl RecordQuery {
     pub(in crate::page) async fn open(
         &self,
         viewer: &Viewer,
-        options: ReaderOptions,
+        mut options: ReaderOptions,
     ) -> Result<OpenQuery, CliError> {
         // The broker would reject a fetch, but an empty topic needs none, and a search has sent its status by then.
         let topic = viewer.require_topic(Operation::Read, &self.topic).await?;
         check_partition(&topic, self.partition)?;
-        let (partitions, leaderless): (Vec<_>, Vec<_>) = partitions_of(&topic)
+        let (mut partitions, leaderless): (Vec<_>, Vec<_>) = partitions_of(&topic)
             .filter(|name| self.partition.is_none_or(|index| index == name.partition.0))
             .partition(|name| topic.leader(name.partition).is_ok());
         if partitions.is_empty() {
@@ -110,25 +127,47 @@ impl RecordQuery {
         let start = if is_start_outdated { None } else { start };
         let times = TimeRange::between(start.unwrap_or(LogPosition::Earliest), end);
         let decoder = viewer.schemas()?.decoder(self.codec);
+        if self.committed {
+            options.isolation = Isolation::ReadCommitted;
+        }
+        let reader = RecordReader::new(viewer.client()?, &[topic], options);
+        let unreachable = reader.unreachable_partitions(&partitions).await;
+        partitions.retain(|name| !unreachable.contains(name));
         Ok(OpenQuery {
-            reader: RecordReader::new(viewer.client()?, &[topic], options),
+            reader,
             selector: Selector::new(self.filter.clone(), times, Some(decoder.clone())),
             decoder,
             partitions,
-            offline: (!leaderless.is_empty()).then(|| describe_leaderless(&leaderless)),
+            offline: describe_omitted(&leaderless, &Vec::from_iter(unreachable)),
             start: if self.at.is_some() { Some(LogPosition::Earliest) } else { start },
             end,
+            jump: non_blank(&self.jump).map(position::parse_start).transpose().map_err(CliError::usage)?,
+            order: self.order,
+            columns: self.column_paths()?,
         })
+    }
+
+    fn column_paths(&self) -> Result<Vec<String>, CliError> {
+        let paths = Vec::from_iter(self.columns.split(',').filter_map(non_blank).map(str::to_owned));
+        if paths.len() > COLUMNS_MAX {
+            return Err(CliError::usage(format!("at most {COLUMNS_MAX} fields can be columns; remove some")));
+        }
+        Ok(paths)
     }
 }
 
 impl OpenQuery {
     /// A user who names a start wants the records next to it.
     pub(in crate::page) const fn order(&self) -> Order {
-        match self.start {
-            None | Some(LogPosition::BeforeEnd(_)) => Order::NewestFirst,
-            Some(_) => Order::OldestFirst,
+        match (self.order, self.start) {
+            (Some(order), _) => order,
+            (None, None | Some(LogPosition::BeforeEnd(_))) => Order::NewestFirst,
+            (None, Some(_)) => Order::OldestFirst,
         }
+    }
+
+    pub(in crate::page) fn previewer(&self) -> Previewer {
+        Previewer { decoder: self.decoder.clone(), columns: self.columns.clone() }
     }
 
     /// Whether records after the end position can match, because timestamps need not increase within a partition.
@@ -142,7 +181,15 @@ impl OpenQuery {
     }
 
     pub(super) async fn resolve(&self, end: EndPosition) -> Result<ResolvedRange, CliError> {
-        self.reader.resolve(&self.partitions, self.start.unwrap_or(LogPosition::Earliest), end).await
+        let mut range =
+            self.reader.resolve(&self.partitions, self.start.unwrap_or(LogPosition::Earliest), end).await?;
+        let unstable = offset_count(&range.unstable);
+        if unstable > 0 {
+            range
+                .notes
+                .push(format!("The last {unstable} offsets are left out until an open transaction ends."));
+        }
+        Ok(range)
     }
 }
 
@@ -164,11 +211,30 @@ pub(in crate::page) fn check_partition(topic: &Topic, partition: Option<i32>) ->
     )))
 }
 
+fn describe_omitted(leaderless: &[Lane], unreachable: &[Lane]) -> Option<String> {
+    let mut messages = Vec::new();
+    if !leaderless.is_empty() {
+        messages.push(describe_leaderless(leaderless));
+    }
+    if !unreachable.is_empty() {
+        messages.push(format!(
+            "{} cannot be read now: the leader does not respond. Try again, or choose another partition.",
+            partition_list(unreachable)
+        ));
+    }
+    (!messages.is_empty()).then(|| messages.join(" "))
+}
+
+fn partition_list(partitions: &[Lane]) -> String {
+    abbreviated_list(&Vec::from_iter(
+        partitions.iter().map(|partition| PartitionName::from(partition).to_string()),
+    ))
+}
+
 fn describe_leaderless(partitions: &[Lane]) -> String {
-    let names = Vec::from_iter(partitions.iter().map(|partition| PartitionName::from(partition).to_string()));
     format!(
         "Without a leader, {} cannot be read now. Start the nodes that are down, or choose another partition.",
-        abbreviated_list(&names)
+        partition_list(partitions)
     )
 }
 
@@ -186,6 +252,13 @@ impl Cursor {
         });
         let positions = positions.collect::<Option<_>>();
         positions.map(Self).ok_or_else(|| CliError::usage(format!("'{text}' is not partition:offset")))
+    }
+
+    /// Returns a copy that points to `bound` of each range, and keeps the entries of all other partitions.
+    pub(super) fn moved_to(&self, ranges: &OffsetRanges, bound: fn(&Range<i64>) -> i64) -> Self {
+        let mut offsets = self.0.clone();
+        offsets.extend(ranges.iter().map(|(name, range)| (name.partition, bound(range))));
+        Self(offsets)
     }
 
     pub(super) fn to_text(&self) -> String {

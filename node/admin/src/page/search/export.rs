@@ -47,7 +47,7 @@ async fn write_hits(running: &mut Running, format: Format) -> Result<(), AbortRe
         };
         let states = running.reader.chunk_states(&chunk).await;
         for (record, state) in chunk.records.iter().zip(states) {
-            let decoded = running.decoder.decode(record).await;
+            let decoded = running.previewer.decoder.decode(record).await;
             match format {
                 Format::Csv => buffer.extend_from_slice(export::csv_line(record, &decoded)?.as_bytes()),
                 Format::Jsonl => {

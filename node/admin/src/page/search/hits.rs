@@ -1,7 +1,6 @@
 //! The response to a search: JSON lines with its progress and the hits to display.
 
 use super::{AbortReason, Running};
-use crate::page::records::previews;
 use highwater_client::ConsumedRecord;
 use highwater_records::reader::search::Progress;
 use highwater_records::reader::{Order, ScanEvent, Shortlist};
@@ -25,6 +24,8 @@ struct Line {
     order: Order,
     #[serde(flatten)]
     progress: Progress,
+    /// The number of hits on earlier pages.
+    preceding: u64,
     /// Partition and offset of the hits to show, in their order.
     shown: Vec<(i32, i64)>,
     /// The records of `shown` that the client has not received yet.
@@ -45,23 +46,19 @@ enum State {
 
 impl Listing {
     /// `offline` names the partitions that the search omits, if there are any.
-    pub(super) fn new(
-        order: Order,
-        count_max: usize,
-        mut notes: Vec<String>,
-        offline: Option<String>,
-    ) -> Self {
+    pub(super) fn new(shortlist: Shortlist, mut notes: Vec<String>, offline: Option<String>) -> Self {
         let has_gaps = offline.is_some();
         notes.extend(offline);
         let line = Line {
             state: State::Searching,
-            order,
+            order: shortlist.order(),
+            preceding: 0,
             progress: Progress::default(),
             shown: Vec::new(),
             records: Vec::new(),
             notes,
         };
-        Self { shortlist: Shortlist::new(order, count_max), line, has_gaps }
+        Self { shortlist, line, has_gaps }
     }
 
     /// Runs the search. Writes a line at the start, at regular intervals, and at the end.
@@ -94,10 +91,12 @@ impl Listing {
         let listed = self.shortlist.records();
         let added = listed.iter().copied().filter(|hit| !self.line.shown.contains(&position(hit))).collect();
         self.line.shown = listed.into_iter().map(position).collect();
-        self.line.records = previews(&running.reader, &running.decoder, added).await;
+        self.line.records = running.previewer.previews(&running.reader, added).await;
+        self.line.preceding = self.shortlist.preceding();
         self.line.progress = running.search.progress;
         let mut line = serde_json::to_vec(&self.line)?;
         line.push(b'\n');
+        self.line.records.clear();
         self.line.notes.clear();
         running.write(line).await
     }

@@ -4,7 +4,7 @@ mod export;
 mod hits;
 mod thread;
 
-use super::records::{OpenQuery, RecordQuery};
+use super::records::{OpenQuery, Previewer, RecordQuery};
 use super::viewer::Viewer;
 use super::{ReadAccess, live, respond, schemas};
 use crate::Admin;
@@ -19,9 +19,8 @@ use bytes::Bytes;
 use futures_util::stream;
 use highwater_core::replica::Isolation;
 use highwater_operations::CliError;
-use highwater_records::codec::Decoder;
 use highwater_records::reader::search::Search;
-use highwater_records::reader::{Order, ReaderOptions, RecordReader, offset_count};
+use highwater_records::reader::{Order, ReaderOptions, RecordReader, Shortlist, SortKey, offset_count};
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,19 +48,31 @@ pub(super) fn routes() -> Router<Admin> {
         .layer(Extension(Arc::new(SearchThread::new())))
 }
 
-/// If `export` is set, the response is a file with all hits.
+/// The parameters that a search has in addition to its [`RecordQuery`].
 #[derive(Debug, Deserialize)]
-struct ExportOptions {
+struct SearchOptions {
+    /// If set, the response is a file with all hits.
     export: Option<export::Format>,
     /// Whether an export includes the records of aborted and open transactions.
     #[serde(default)]
     uncommitted: bool,
+    /// `timestamp:partition:offset` of the previous page's last hit.
+    after: Option<String>,
+}
+
+impl SearchOptions {
+    fn page_start(&self) -> Result<Option<SortKey>, CliError> {
+        let Some(text) = &self.after else { return Ok(None) };
+        let numbers: Option<Vec<i64>> = text.split(':').map(|number| number.parse().ok()).collect();
+        let key = numbers.and_then(|numbers| SortKey::try_from(numbers).ok());
+        key.map(Some).ok_or_else(|| CliError::usage(format!("'{text}' is not timestamp:partition:offset")))
+    }
 }
 
 /// The reason why a response is aborted.
 #[derive(Debug, thiserror::Error)]
 enum AbortReason {
-    #[error("nobody reads the answer")]
+    #[error("the client has stopped reading the response")]
     Unread,
     #[error("{0}")]
     Gap(String),
@@ -75,7 +86,7 @@ enum AbortReason {
 struct Running {
     search: Search,
     reader: RecordReader,
-    decoder: Decoder,
+    previewer: Previewer,
     response: mpsc::Sender<Bytes>,
 }
 
@@ -95,7 +106,7 @@ impl Running {
 async fn search(
     ReadAccess(viewer): ReadAccess,
     Extension(thread): Extension<Arc<SearchThread>>,
-    Query(options): Query<ExportOptions>,
+    Query(options): Query<SearchOptions>,
     query: Result<Query<RecordQuery>, QueryRejection>,
 ) -> Response {
     let prepared = async { prepare(&viewer, RecordQuery::extract(query)?, &options).await };
@@ -113,7 +124,7 @@ async fn search(
 async fn prepare(
     viewer: &Viewer,
     query: RecordQuery,
-    options: &ExportOptions,
+    options: &SearchOptions,
 ) -> Result<(thread::Job, Response), CliError> {
     let export = options.export;
     let isolation = if export.is_some() && !options.uncommitted {
@@ -124,18 +135,20 @@ async fn prepare(
     let open = query.open(viewer, ReaderOptions { isolation, ..SEARCH_OPTIONS }).await?;
     let range = open.resolve_all().await?;
     let order = if export.is_some() { Order::OldestFirst } else { open.order() };
-    let OpenQuery { reader, decoder, selector, offline, .. } = open;
+    let previewer = open.previewer();
+    let OpenQuery { reader, selector, offline, .. } = open;
     if let Some(message) = export.and(offline.as_ref()) {
         return Err(CliError::new(message));
     }
     let held_offsets = offset_count(&range.unstable);
-    let listing = hits::Listing::new(order, query.limit(), range.notes, offline);
+    let shortlist = Shortlist::new(order, query.limit()).starting_after(options.page_start()?);
+    let listing = hits::Listing::new(shortlist, range.notes, offline);
     // A connection belongs to the thread that first uses it, so new ones keep the records off the admin port's thread.
     let reader = reader.with_client(viewer.new_client()?);
     let (sender, written) = mpsc::channel(1);
     let (complete, is_complete) = oneshot::channel();
     let search = Search::new(reader.clone(), &range.offsets, order, selector);
-    let running = Running { search, reader, decoder, response: sender.clone() };
+    let running = Running { search, reader, previewer, response: sender.clone() };
     let responding = async move {
         match export {
             Some(format) => export::write(running, format).await,

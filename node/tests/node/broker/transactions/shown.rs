@@ -37,6 +37,9 @@ async fn the_page_marks_records_of_open_and_aborted_transactions() {
     let all = "a:aborted b c:open d:aborted e f g:open";
     until(all, async || marked(&broker, "") == all).await;
     assert_eq!(marked(&broker, "&text=d"), "d:aborted");
+    assert_eq!(marked(&broker, "&committed=true"), "b");
+    let aborted = ask(&broker, &format!("/api/record?topic={TOPIC}&partition=0&offset=0"));
+    assert_eq!(aborted["transaction"], "aborted");
     let exported = |query: &str| {
         let admin = broker.told("admin").unwrap();
         let path = format!("/api/search?topic={TOPIC}&export=jsonl{query}");

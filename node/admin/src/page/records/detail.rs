@@ -1,0 +1,83 @@
+//! Reads a single record.
+
+use super::{OpenQuery, PAGE_OPTIONS, RecordQuery, preview};
+use crate::page::viewer::Viewer;
+use highwater_client::ConsumedRecord;
+use highwater_core::batch::{BatchHeader, Codec};
+use highwater_operations::CliError;
+use highwater_records::codec::CodecOptions;
+use highwater_records::reader::ScanEvent;
+use highwater_records::record::RecordJson;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// The properties that a record inherits from its batch.
+#[derive(Serialize)]
+struct BatchSummary {
+    is_transactional: bool,
+    /// `None` if the producer was not idempotent.
+    producer_id: Option<i64>,
+    compression: Option<&'static str>,
+    records: i32,
+}
+
+impl From<BatchHeader> for BatchSummary {
+    fn from(header: BatchHeader) -> Self {
+        Self {
+            is_transactional: header.attributes.is_transactional(),
+            producer_id: Some(header.producer_id.0).filter(|id| *id >= 0),
+            compression: header.attributes.codec().ok().map(Codec::name),
+            records: header.record_count,
+        }
+    }
+}
+
+/// Returns the JSON of one record with its entire key and value, its size, its batch and its transaction state.
+pub(in crate::page) async fn one(
+    viewer: &Viewer,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+    codec: CodecOptions,
+) -> Result<Value, CliError> {
+    let open = RecordQuery::in_partition(topic, partition).open(viewer, PAGE_OPTIONS).await?;
+    let record = read_at(&open, offset).await?;
+    let batch = open.reader.batch_header(&record.lane, record.offset).await.map(BatchSummary::from);
+    let mut json = serde_json::to_value(RecordJson::new(&record)).unwrap_or_default();
+    preview::add_decoded(&mut json, &viewer.schemas()?.decoder(codec).decode(&record).await, usize::MAX);
+    if batch.as_ref().is_none_or(|batch| batch.is_transactional)
+        && let [Some(state)] =
+            open.reader.transaction_states(&[(record.lane.clone(), record.offset)]).await[..]
+    {
+        json["transaction"] = json!(state);
+    }
+    json["size"] = preview::record_size(&record).into();
+    json["batch"] = json!(batch);
+    Ok(json)
+}
+
+/// Reads the record at exactly this offset.
+pub(in crate::page) async fn read_one(
+    viewer: &Viewer,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> Result<ConsumedRecord, CliError> {
+    read_at(&RecordQuery::in_partition(topic, partition).open(viewer, PAGE_OPTIONS).await?, offset).await
+}
+
+/// `open` must select a single partition.
+async fn read_at(open: &OpenQuery, offset: i64) -> Result<ConsumedRecord, CliError> {
+    let mut ranges = open.reader.log_ranges(&open.partitions).await?;
+    ranges.retain(|_, log| log.contains(&offset));
+    ranges.values_mut().for_each(|range| *range = offset..offset + 1);
+    let record = match open.reader.scan(&ranges).next().await? {
+        Some(ScanEvent::Records(mut chunk)) => chunk.records.pop(),
+        Some(ScanEvent::Gap(gap)) => return Err(CliError::new(gap)),
+        None => None,
+    };
+    let name = &open.partitions[0];
+    record.ok_or_else(|| {
+        CliError::new(format!("{}-{} has no record at offset {offset}", name.topic, name.partition))
+    })
+}

@@ -1,0 +1,142 @@
+//! The record browser's JSON API: paging, columns, exact keys, editing, and unreachable leaders.
+
+use super::search::{Node, ORDER};
+use super::story;
+use crate::broker::harness::http_page_at;
+use crate::cluster::harness::DevCluster;
+use highwater_broker::runtime::clock::Clock;
+use serde_json::{Value, json};
+
+fn list(node: &Node, query: &str) -> Value {
+    node.get(&format!("records?topic=t&{query}")).parse().unwrap()
+}
+
+fn values(page: &Value) -> String {
+    let records = page["records"].as_array().unwrap_or_else(|| panic!("{page}"));
+    records.iter().map(|record| record["value"].as_str().unwrap()).collect()
+}
+
+/// Resends a record of partition 1 with `edits`, and returns the copy or the error.
+fn resend(node: &Node, offset: i64, edits: &Value) -> Value {
+    let receipt = node.post(&format!("send-edited?topic=t&partition=1&offset={offset}"), edits);
+    if receipt["error"].is_string() {
+        return receipt;
+    }
+    node.get(&format!("record?topic=t&partition={}&offset={}", receipt["partition"], receipt["offset"]))
+        .parse()
+        .unwrap()
+}
+
+#[test]
+fn lists_and_searches_page_in_both_directions() {
+    let node = Node::with_partitions(2);
+    let start = Clock::wall().0 - 60_000;
+    node.load((0..10).map(|n| json!({ "partition": n % 2, "timestamp": start + n, "value": n.to_string() })));
+    let follow =
+        |name: &str, cursor: &Value| list(&node, &format!("count=3&{name}={}", cursor.as_str().unwrap()));
+
+    let middle = list(&node, &format!("count=3&jump=@{}", start + 5));
+    assert_eq!(values(&middle), "567");
+    assert_eq!(values(&follow("at", &middle["next"])), "89");
+    let older = follow("before", &middle["reverse"]);
+    assert_eq!(values(&older), "234");
+    assert_eq!(values(&follow("at", &older["reverse"])), "567");
+    assert_eq!(values(&follow("before", &list(&node, "jump=99")["reverse"])), "789");
+    let oldest = list(&node, "count=3&order=oldest_first");
+    assert_eq!(values(&oldest), "012");
+    assert_eq!(json!([oldest["reverse"], oldest["end"], oldest["offsets"]]), json!([null, "0:5,1:5", 10]));
+
+    for (order, expected) in
+        [("newest_first", json!([3, [[0, 3], [1, 2]]])), ("oldest_first", json!([8, [[0, 4], [1, 4]]]))]
+    {
+        let line = node.search(&format!("count=2&order={order}&after={}:1:3", start + 7));
+        assert_eq!(json!([line["preceding"], line["shown"]]), expected);
+    }
+}
+
+#[test]
+fn an_exact_key_selects_the_same_records_everywhere() {
+    let node = Node::with_partitions(1);
+    node.load([
+        json!({ "key_base64": "/wA=", "value": "a" }),
+        json!({ "key_base64": "/wAB", "value": "b" }),
+        json!({ "key": "", "value": "c" }),
+        json!({ "key": null, "value": "d" }),
+    ]);
+    for (key, value) in [("ff00", "a"), ("0x", "c")] {
+        assert_eq!(values(&list(&node, &format!("key_hex={key}"))), value);
+        assert_eq!(node.search(&format!("key_hex={key}"))["hits"], 1);
+        let export = node.get(&format!("search?topic=t&export=jsonl&key_hex={key}"));
+        assert_eq!(export.parse::<Value>().unwrap()["value"], value);
+        assert_eq!(export, node.broker.run(&format!("consume t --json --key-hex {key}")).ok());
+    }
+    assert!(list(&node, "key_hex=f")["error"].as_str().unwrap().contains("hexadecimal"));
+}
+
+#[test]
+fn columns_contain_fields_beyond_the_preview() {
+    let node = Node::with_partitions(1);
+    let padding = "x".repeat(20_000);
+    node.load([json!({ "value": format!(r#"{{"a":"{padding}","id":9007199254740993,"items":[{{"n":1}},{{"n":2}}]}}"#) })]);
+    let page = list(&node, "columns=id,items.n,missing,a");
+    let truncated = format!("\"{}\u{2026}", &padding[..255]);
+    assert_eq!(page["records"][0]["columns"], json!(["9007199254740993", "1, 2", null, truncated]));
+}
+
+#[test]
+fn an_edit_keeps_the_schema_id_and_all_unedited_bytes() {
+    let node = Node::with_partitions(2);
+    node.broker.run_with("schema register t-value -", ORDER.as_bytes()).ok();
+    node.broker.run_with("schema register t-value -", ORDER.replace("int", "long").as_bytes()).ok();
+    let headers = json!([{ "key": "z", "value_base64": "/w==" }, { "key": "z", "value": null }]);
+    let id_header = json!([{ "key": "__value_schema_id", "value": "\0\0\0\0\u{1}" }]);
+    node.load([
+        json!({ "partition": 1, "key_base64": "/v8=", "value": "\0\0\0\0\u{1}\u{2}a\u{2}", "headers": headers }),
+        json!({ "partition": 1, "value": "\u{2}a\u{2}", "headers": id_header }),
+    ]);
+    let edit = json!({ "value": { "format": "schema", "text": r#"{"item":"b","tip":2}"# } });
+    let copy = resend(&node, 0, &edit);
+    assert_eq!(copy["value"], "\0\0\0\0\u{1}\u{2}b\u{4}");
+    assert_eq!(
+        json!([copy["partition"], copy["key_base64"], copy["headers"], copy["size"]]),
+        json!([1, "/v8=", headers, 13])
+    );
+    assert_eq!(copy["batch"]["is_transactional"], false);
+    assert_eq!(resend(&node, 1, &edit)["value"], "\u{2}b\u{4}", "the id stays in the header");
+
+    let key = json!({ "format": "long", "text": "9007199254740993" });
+    let header =
+        json!({ "key": { "format": "text", "text": "h" }, "value": { "format": "hex", "text": "ff" } });
+    let tombstone = resend(&node, 0, &json!({ "key": key, "value": null, "headers": [header] }));
+    assert_eq!(tombstone["key"], "\0 \0\0\0\0\0\u{1}");
+    assert_eq!(tombstone.get("value"), Some(&Value::Null));
+    assert_eq!(tombstone["headers"], json!([{ "key": "h", "value_base64": "/w==" }]));
+
+    for (edits, error) in [
+        (json!({ "value": { "format": "schema", "text": "{}" } }), "does not fit schema 1"),
+        (json!({ "key": { "format": "schema", "text": "1" } }), "has no schema id"),
+        (json!({ "vaule": null }), "unknown field"),
+        (json!({ "target_partition": 2 }), "no partition 2"),
+    ] {
+        let response = resend(&node, 0, &edits);
+        assert!(response["error"].to_string().contains(error), "{response}");
+    }
+}
+
+#[test]
+fn an_unreachable_leader_leaves_out_only_its_partitions() {
+    // The paused node must remain the leader of its partition.
+    let cluster = DevCluster::start(&["--set", "broker.session.timeout.ms=300000"]);
+    cluster.cli(&["topic", "create", "t", "--partitions", "3", "--replication-factor", "1"]);
+    for partition in ["0", "1", "2"] {
+        story::give(&cluster, &["produce", "t", "--partition", partition], b"x");
+    }
+    let page = cluster.ready().split_whitespace().find_map(|word| word.strip_prefix("page=http://"));
+    let admin = page.unwrap().trim_end_matches('/');
+    cluster.node("pause", 3);
+    let (_, lines) = http_page_at(admin.parse().unwrap(), admin, "/api/search?topic=t&text=x");
+    cluster.node("resume", 3);
+    for expected in ["the leader does not respond", r#""state":"incomplete""#, r#""hits":2"#] {
+        assert!(lines.contains(expected), "{expected}: {lines}");
+    }
+}
