@@ -14,6 +14,6 @@ mod risk;
 pub use assessment::{Assessment, assess};
 pub use findings::{FindingKind, NodeFinding};
 pub use hidden::{CountHiddenReplicas, HiddenReplicas, count_hidden_replicas};
-pub use operations::{AssessRisks, DescribeControllerHealth, DescribeNodeHealth, NodeHealth};
+pub use operations::{AssessRisks, DescribeControllerHealth, DescribeNodeHealth, NodeGauges, NodeHealth};
 pub use quorum::{QuorumHealth, VOTER_LAG_MAX};
 pub use risk::{Cause, Consequence, FailureDomain, Risk};

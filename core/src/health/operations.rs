@@ -31,6 +31,20 @@ pub struct NodeHealth {
     /// `None` until the node has joined a cluster.
     pub cluster_id: Option<String>,
     pub findings: Vec<NodeFinding>,
+    /// `None` from nodes of older releases.
+    #[serde(default)]
+    pub gauges: Option<NodeGauges>,
+}
+
+/// Measurements that only the node itself can take. Unlike a finding, they fail no health check: the reader applies
+/// its own thresholds.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeGauges {
+    /// The time until the first of the node's TLS certificates expires, which is negative afterwards. `None` without TLS.
+    pub certificate_seconds_left: Option<i64>,
+    /// How long the metadata have had changes that no backup contains. Only the active controller reports it.
+    pub backup_lag_seconds: Option<u64>,
 }
 
 /// Returns the receiver's [`NodeHealth`].

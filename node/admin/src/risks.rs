@@ -29,6 +29,8 @@ impl Admin {
         };
         // The collection misses this node if it is a standby controller, or if the cluster has refused it.
         let local_findings = node.health_findings();
+        let local_gauges = node.health_gauges();
+        let local_id = node.id();
         drop(node);
         let mut cache = self.inner.health_report.lock().await;
         let report = match &*cache {
@@ -45,6 +47,7 @@ impl Admin {
         };
         let mut summary = report.summary(is_visible);
         summary.add_findings(local_findings);
+        summary.gauges.insert(local_id, Some(local_gauges));
         summary
     }
 }

@@ -654,6 +654,10 @@ impl<'a> ClusterAccess<'a> {
         self.0.health_findings()
     }
 
+    pub(super) fn health_gauges(self) -> highwater_core::health::NodeGauges {
+        self.0.health_gauges()
+    }
+
     pub(super) fn log_dir(self, request: DescribeLogDirsRequest) -> DescribeLogDirsResult {
         log_dir(self.0, request.topics, request.include_activity)
     }

@@ -4,9 +4,10 @@ use super::{ActiveQuorum, QUERY_TIMEOUT, with_timeout};
 use crate::client::{Client, Route};
 use highwater_client::{ClientError, Connection};
 use highwater_core::health::{
-    DescribeControllerHealth, DescribeNodeHealth, FindingKind, NodeFinding, NodeHealth,
+    DescribeControllerHealth, DescribeNodeHealth, FindingKind, NodeFinding, NodeGauges, NodeHealth,
 };
 use highwater_core::ids::BrokerId;
+use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -22,6 +23,8 @@ const ADDRESS_REMEDY: &str = "If the node runs and clients use this network, cor
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeReports {
     pub(super) findings: Vec<NodeFinding>,
+    /// Has an entry for each node that responded, which is `None` for an older release.
+    pub(super) gauges: SortedMap<BrokerId, Option<NodeGauges>>,
     /// The nodes that should be running, but whose findings are unknown.
     pub(super) unknown_nodes: Vec<BrokerId>,
     /// Why the brokers could not be listed.
@@ -68,7 +71,7 @@ impl NodeReports {
             && !is_active_broker(quorum.leader)
         {
             match with_timeout(async { client.any().await?.control(&DescribeControllerHealth).await }).await {
-                Ok(health) => reports.findings = health.findings,
+                Ok(health) => reports.add(health),
                 Err(_) => reports.unknown_nodes.push(quorum.leader),
             }
         }
@@ -78,7 +81,7 @@ impl NodeReports {
             let id = BrokerId(broker.broker_id);
 
             match (address_problem(&result, &broker, &cluster.cluster_id), result) {
-                (None, Ok(health)) => reports.findings.extend(health.findings),
+                (None, Ok(health)) => reports.add(health),
                 _ if is_down(&broker) => {}
                 (Some(problem), _) if uses_client_addresses => {
                     let kind = FindingKind::ClientAddressUnreachable;
@@ -89,6 +92,11 @@ impl NodeReports {
         }
         reports.unknown_nodes.sort();
         reports
+    }
+
+    fn add(&mut self, health: NodeHealth) {
+        self.findings.extend(health.findings);
+        self.gauges.insert(health.node, health.gauges);
     }
 }
 

@@ -1,8 +1,9 @@
 //! A health report as JSON and as text.
 
 use super::HealthReport;
-use highwater_core::health::{Consequence, FailureDomain, NodeFinding, Risk};
+use highwater_core::health::{Consequence, FailureDomain, NodeFinding, NodeGauges, Risk};
 use highwater_core::ids::BrokerId;
+use highwater_core::sorted::SortedMap;
 use highwater_core::text::format_name_list;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -20,18 +21,27 @@ pub struct HealthSummary {
     pub unknown: Vec<String>,
     /// The nodes that the risks of racks leave out.
     pub nodes_without_rack: Vec<BrokerId>,
+    /// Has an entry for each node that responded, which is `None` for an older release. Only the web UI reads it.
+    #[serde(skip)]
+    pub gauges: SortedMap<BrokerId, Option<NodeGauges>>,
 }
 
 /// A [`Risk`] with its texts.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RiskSummary {
-    failure: Option<FailureDomain>,
-    consequence: Consequence,
+    /// `None` if the consequence has already occurred.
+    pub failure: Option<FailureDomain>,
+    /// What stops, or is lost.
+    pub consequence: Consequence,
     partition_count: usize,
-    topic_count: usize,
-    topics: Vec<String>,
-    problem: String,
-    remedy: String,
+    /// The number of all affected topics.
+    pub topic_count: usize,
+    /// The first affected topics that the reader may describe.
+    pub topics: Vec<String>,
+    /// The text of [`Risk::problem`].
+    pub problem: String,
+    /// The text of [`Risk::remedy`].
+    pub remedy: String,
 }
 
 impl From<Risk> for RiskSummary {
@@ -62,6 +72,7 @@ impl HealthReport {
             }
             Err(error) => HealthSummary::unavailable(error),
         };
+        summary.gauges = self.nodes.gauges;
         summary.add_findings(self.nodes.findings);
         if let Some(error) = self.nodes.listing_error {
             summary.unknown.push(format!("the findings of the brokers are unknown: {error}"));

@@ -95,5 +95,6 @@ fn node_health(broker: &BrokerAccess, cluster: ClusterAccess<'_>) -> NodeHealth 
         node: broker.id(),
         cluster_id: cluster.metadata().image().cluster_id().map(str::to_owned),
         findings: cluster.health_findings(),
+        gauges: Some(cluster.health_gauges()),
     }
 }
