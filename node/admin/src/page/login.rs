@@ -2,6 +2,7 @@
 
 use super::account::Caller;
 use super::guard::{self, Denial, Guard};
+use super::identity::ClusterIdentity;
 use super::live;
 use super::sessions::{COOKIE_PREFIX, Session, Sessions};
 use super::visitor::{AdmittedUser, admit_by_guard, with_basic_challenge};
@@ -190,16 +191,29 @@ impl Logins {
         if let Some(session) = self.sessions.find(headers, caller.certificate_user()) {
             session.end();
         }
-        // Browsers share cookies among a host's ports, so the name includes the node and the port. Without `Path`, the
-        // cookie applies only to /api, even behind a proxy's prefix.
-        let node = self.admin.viewer().and_then(|viewer| viewer.node().ok()).map_or(0, |node| node.id().0);
         let value = next.map_or_else(|| "; Max-Age=0".to_owned(), |session| self.sessions.insert(session));
         let is_https =
             headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
         let secure = if is_https || self.admin.keys.admin.is_some() { "; Secure" } else { "" };
-        let cookie =
-            format!("{COOKIE_PREFIX}{node}-{}={value}; HttpOnly; SameSite=Strict{secure}", self.guard.port());
+        // Without `Path`, the cookie applies only to /api, even behind a proxy's prefix.
+        let cookie = format!("{}={value}; HttpOnly; SameSite=Strict{secure}", self.cookie_name(headers));
         ([(header::SET_COOKIE, cookie)], live::json(&json!({}))).into_response()
+    }
+
+    /// Browsers share cookies among the ports of a host (RFC 6265, 8.5), so each web UI needs its own name. The
+    /// address in the browser distinguishes even clusters that were formatted with the same id.
+    fn cookie_name(&self, headers: &HeaderMap) -> String {
+        let node = self.admin.viewer().and_then(|viewer| viewer.node().ok());
+        let node = node.map(|node| format!("{:?} {}", node.image().cluster_id(), node.id()));
+        let site = format!(
+            "{node:?} {} {:?}",
+            self.guard.port(),
+            [header::HOST, header::ORIGIN].map(|name| headers.get(name))
+        );
+        format!(
+            "{COOKIE_PREFIX}{:08x}",
+            crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, site.as_bytes())
+        )
     }
 }
 
@@ -213,6 +227,7 @@ async fn login_methods(State(logins): State<Arc<Logins>>) -> Response {
         "user": mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer),
         "token": mechanisms.contains(&Mechanism::OAuthBearer),
         "admin": logins.guard.has_password(),
+        "cluster": ClusterIdentity::of(&node).for_login_form(),
     });
     live::json(&login_methods).into_response()
 }

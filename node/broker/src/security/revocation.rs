@@ -23,6 +23,13 @@ pub(super) enum AuthenticatedAccount {
     Token {
         id: String,
     },
+    /// A login to the web UI, which is the exception: it ends when any password of the user changes. The login form
+    /// hides the mechanism, so an administrator cannot know which of the passwords a browser has used.
+    WebUi {
+        user: String,
+        listeners: Vec<Arc<str>>,
+        password_digest: Vec<u8>,
+    },
 }
 
 impl AuthenticatedAccount {

@@ -15,7 +15,11 @@ fn people_log_in_as_users_and_the_admin_password_keeps_its_meaning() {
     }
     has(&stranger.whole("GET /", &Value::Null), &["401", "www-authenticate: Basic"]);
     assert_eq!(stranger.with("User-Agent: Mozilla/5.0").send("GET /", &Value::Null).0, 200, "for the form");
-    assert_eq!(stranger.get("login").1, json!({ "user": true, "token": false, "admin": true }));
+    let unnamed = json!({ "name": null, "color": null, "id": null });
+    assert_eq!(
+        stranger.get("login").1,
+        json!({ "user": true, "token": false, "admin": true, "cluster": unnamed })
+    );
     for wrong in [json!({ "user": "root", "password": "ada-pw" }), json!({})] {
         assert_eq!(stranger.send("POST /api/login", &wrong).0, 401);
     }
@@ -70,6 +74,64 @@ async fn an_open_stream_follows_the_acls_and_ends_with_its_user() {
     assert!(!records.any(|line| line.contains("too late")));
     assert_eq!(tab.get("about").0, 401);
     broker.says(r#""name":"eve","mechanism":"SCRAM-SHA-256","iterations":4096,"salt":"[hidden]","salted_password":"[hidden]""#);
+}
+
+#[tokio::test]
+async fn a_new_password_of_any_mechanism_ends_only_that_users_sessions() {
+    let broker = serve().start();
+    let root = connect(&broker, "root").await;
+    let set_password = async |hash: Hash, password: &str| {
+        let eve = ScramCredentialUpsertion {
+            name: "eve".to_owned(),
+            mechanism: hash as i8,
+            iterations: 4096,
+            salt: "pepper".into(),
+            salted_password: hash.salted_password(password.as_bytes(), b"pepper", 4096).into(),
+        };
+        ask(&root, AlterUserScramCredentialsRequest { upsertions: vec![eve], deletions: Vec::new() }).await;
+    };
+    let ada = Tab::of(&broker, "ada");
+    let unaffected = Tab::of(&broker, "root");
+    set_password(Hash::Sha256, "eve-pw").await;
+    for hash in [Hash::Sha512, Hash::Sha256] {
+        let eve = Tab::of(&broker, "eve");
+        let mut stream = eve.follow("topics");
+        assert!(stream.any(|line| line.contains("total")));
+        set_password(hash, "replaced").await;
+        stream.for_each(drop);
+        assert_eq!(eve.get("about").0, 401);
+    }
+
+    assert_eq!(ada.get("about").0, 200);
+    let jaas = AlterableConfig {
+        name: "listener.name.sasl_plaintext.plain.sasl.jaas.config".to_owned(),
+        value: Some(
+            "M required username=root password=root-pw user_root=root-pw user_ada=replaced;".to_owned(),
+        ),
+    };
+    let resources =
+        vec![AlterConfigsResource { resource_type: 4, resource_name: "1".to_owned(), configs: vec![jaas] }];
+    ask(&root, AlterConfigsRequest { resources, validate_only: false }).await;
+    until("the PLAIN session ends", || ada.get("about").0 == 401);
+    assert_eq!(unaffected.get("about").0, 200);
+}
+
+#[test]
+fn each_forwarded_port_has_its_own_cookie() {
+    let broker = serve().start();
+    let cookie_name = |port: u16| {
+        let tab = Tab::of_stranger(&broker)
+            .with("Highwater-Page: 1")
+            .with(&format!("Origin: http://localhost:{port}"));
+        let response = tab.whole("POST /api/login", &json!({ "user": "ada", "password": "ada-pw" }));
+        response
+            .lines()
+            .find_map(|line| line.strip_prefix("set-cookie: ")?.split('=').next())
+            .unwrap()
+            .to_owned()
+    };
+    assert_ne!(cookie_name(8001), cookie_name(8002));
+    assert_eq!(cookie_name(8001), cookie_name(8001), "a new login replaces the cookie");
 }
 
 #[test]
