@@ -1,11 +1,10 @@
 //! Serves a view as one JSON document, or as a stream of server-sent events if the client accepts them.
 
 use super::assets::secured;
-use axum::body::to_bytes;
+use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use highwater_net_tcp::contain_task;
@@ -19,6 +18,8 @@ use tokio::sync::mpsc;
 
 /// The interval between keep-alive messages on an idle stream.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// An empty comment, which clients ignore.
+pub(super) const KEEP_ALIVE_EVENT: &str = ":\n\n";
 /// [`errors_as_json`] replaces a longer plain-text error with the route and the status.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
@@ -45,7 +46,7 @@ pub async fn show(headers: &HeaderMap, mut view: impl View) -> Response {
             Err(error) => failed(StatusCode::SERVICE_UNAVAILABLE, &error),
         };
     }
-    let (events, reader) = mpsc::channel::<Event>(2);
+    let (events, reader) = mpsc::channel::<String>(2);
     // Use a separate task, because the connection's task would not contain a panic.
     tokio::spawn(contain_task("a view of the web UI", async move {
         let mut last_sent = String::new();
@@ -55,25 +56,37 @@ pub async fn show(headers: &HeaderMap, mut view: impl View) -> Response {
                 () = events.closed() => return,
                 update = view.next() => update,
             };
-            let (name, data) = match update {
-                Ok(update) => ("look", text(&update)),
-                Err(error) => ("problem", text(&error.to_string())),
+            let is_problem = update.is_err();
+            let event = match update {
+                // Embedded raw JSON can contain line breaks as whitespace, which would end the field.
+                Ok(update) => format!("event: look\ndata: {}\n\n", text(&update).replace(['\r', '\n'], " ")),
+                Err(error) => {
+                    problem_event(status_of(&error, StatusCode::SERVICE_UNAVAILABLE), &error.to_string())
+                }
             };
-            let is_problem = name == "problem";
-            if data != last_sent && events.send(Event::default().event(name).data(&data)).await.is_err() {
+            if event != last_sent && events.send(event.clone()).await.is_err() {
                 return;
             }
-            last_sent = data;
+            last_sent = event;
             if is_problem {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }
     }));
     let events = stream::unfold(reader, |mut reader| async move {
-        reader.recv().await.map(|event| (Ok::<_, Infallible>(event), reader))
+        let event = match tokio::time::timeout(KEEP_ALIVE_INTERVAL, reader.recv()).await {
+            Ok(event) => event?,
+            Err(_) => KEEP_ALIVE_EVENT.to_owned(),
+        };
+        Some((Ok::<_, Infallible>(event), reader))
     });
-    let keep_alive = KeepAlive::new().interval(KEEP_ALIVE_INTERVAL);
-    unbuffered(Sse::new(events).keep_alive(keep_alive).into_response())
+    unbuffered(([(header::CONTENT_TYPE, "text/event-stream")], Body::from_stream(events)).into_response())
+}
+
+/// Formats an error as a server-sent event. The extra field `status`, which standard clients ignore, lets the web UI
+/// distinguish a missing permission from a failure.
+pub(super) fn problem_event(status: StatusCode, message: &str) -> String {
+    format!("event: problem\ndata: {}\nstatus: {}\n\n", text(&message), status.as_u16())
 }
 
 /// Disables buffering in proxies. Otherwise nginx would delay events until it has several kilobytes.
@@ -95,13 +108,16 @@ pub fn json(document: &impl Serialize) -> Response {
 /// The status reveals no more than the message does. Handlers check permissions before they look a resource up,
 /// so an unauthorized user gets 403 whether or not the resource exists.
 pub(super) fn failed(fallback: StatusCode, error: &CliError) -> Response {
-    let status = match error.kind() {
+    refused(status_of(error, fallback), &error.to_string())
+}
+
+fn status_of(error: &CliError, fallback: StatusCode) -> StatusCode {
+    match error.kind() {
         ErrorKind::NotFound => StatusCode::NOT_FOUND,
         ErrorKind::Denied => StatusCode::FORBIDDEN,
         ErrorKind::Usage => StatusCode::BAD_REQUEST,
         ErrorKind::Failure | ErrorKind::OutputClosed => fallback,
-    };
-    refused(status, &error.to_string())
+    }
 }
 
 /// Responds with `status` and a JSON error message.

@@ -1,163 +1,170 @@
 /**
- * What the tabs of a browser follow, over one connection to the node: browsers open no more than six to a host, and whatever else a
- * page wants waits for one of those. Runs in a worker that all tabs share, or in the tab itself where browsers have none.
+ * Multiplexes the subscriptions of all tabs over one connection to `api/live`, because a browser opens at most six
+ * connections to a host. Runs in a shared worker, or in the tab if the browser has no shared workers.
  *
- * A tab says which views it wants, all of them each time, and is told what becomes of each.
+ * A tab posts the complete list of its views whenever the list changes, and receives their events.
  * @module
  */
 
-/** How long to wait before a node that refused is asked again. */
-const AGAIN_MS = 2000;
-/** Views that come and go together cost one new connection. */
-const SETTLE_MS = 20;
-/** The node says at least every ten seconds that it is there. */
-const SILENCE_MAX_MS = 25_000;
-/** Tabs repeat what they want every so often; one that does not has died. */
+const RECONNECT_DELAY_MS = 2000;
+/** Changes of subscriptions within this time cause only one reconnection. */
+const DEBOUNCE_MS = 20;
+/** The node sends a keep-alive comment every ten seconds. */
+const IDLE_TIMEOUT_MS = 25_000;
+/** The interval at which a tab repeats its list. A worker gets no event when a tab closes. */
 export const REPEAT_MS = 10_000;
+const TAB_TIMEOUT_MS = 3 * REPEAT_MS;
+/** The statuses with which a proxy reports that it cannot reach the node. */
+const GATEWAY_ERRORS = [502, 503, 504];
 
 /**
- * @typedef {{ is: "live" | "waiting" } | { view: string, kind: string, data: string }} News
+ * @typedef {{ is: "live" | "waiting" }} ConnectionState
+ * @typedef {{ view: string, kind: string, data: string, status?: number }} ViewEvent `status` is an error's HTTP status.
+ * @typedef {ConnectionState | ViewEvent} StreamMessage
  */
 
 /**
- * By its address, what was last told of it, and where it goes on after that: records that come are told once.
- * @type {Map<string, { at: string, last?: News }>}
+ * The subscribed views by path and query. Only a stream of records has a `cursor`, at which it resumes.
+ * @type {Map<string, { cursor?: string, lastEvent?: ViewEvent }>}
  */
 const views = new Map();
-/** @type {Map<MessagePort, { wants: Set<string>, heard: number }>} */
+/** @type {Map<MessagePort, { subscriptions: Set<string>, lastSeenAt: number }>} */
 const tabs = new Map();
-/** Whether the node answers: it has just sent this script. */
-let state = /** @type {{ is: "live" | "waiting" }} */ ({ is: "live" });
+/**
+ * Starts as "live", because the node has just served this script.
+ * @type {ConnectionState}
+ */
+const state = { is: "live" };
 /** @type {AbortController | undefined} */
 let connection;
-let settling = 0;
-let silence = 0;
+let debounceTimer = 0;
+let reconnectTimer = 0;
 
 /**
- * Takes another tab in.
+ * Starts serving a tab.
  * @param {MessagePort} port
  */
 export function serve(port) {
   port.onmessage = ({ data }) => {
-    const before = tabs.get(port)?.wants;
-    const wants = new Set(/** @type {string[]} */ (data));
-    tabs.set(port, { wants, heard: Date.now() });
-    if (!before) port.postMessage(state);
-    for (const name of wants) {
-      const known = views.get(name);
-      if (before?.has(name) || !known?.last || known.at) continue;
-      port.postMessage(known.last);
+    const previous = tabs.get(port)?.subscriptions;
+    const subscriptions = new Set(/** @type {string[]} */ (data));
+    tabs.set(port, { subscriptions, lastSeenAt: Date.now() });
+    if (!previous) port.postMessage(state);
+    for (const name of subscriptions) {
+      const view = views.get(name);
+      if (!previous?.has(name) && view?.lastEvent && !view.cursor) port.postMessage(view.lastEvent);
     }
-    clearTimeout(settling);
-    settling = setTimeout(settle, SETTLE_MS);
+    clearTimeout(debounceTimer);
+    debounceTimer = setTimeout(updateSubscriptions, DEBOUNCE_MS);
   };
 }
 
-/** Connects anew if tabs want other views than before. */
-function settle() {
-  for (const [port, { heard }] of tabs) {
-    if (Date.now() - heard > 3 * REPEAT_MS) tabs.delete(port);
+/** Reconnects if the set of subscribed views has changed. */
+function updateSubscriptions() {
+  for (const [port, { lastSeenAt }] of tabs) {
+    if (Date.now() - lastSeenAt > TAB_TIMEOUT_MS) tabs.delete(port);
   }
-  const wanted = new Set([...tabs.values()].flatMap(({ wants }) => [...wants]));
-  const before = views.size;
-  for (const name of views.keys()) {
-    if (!wanted.has(name)) views.delete(name);
-  }
-  const isSame = views.size === before && wanted.size === before;
-  for (const name of wanted) {
-    if (!views.has(name)) views.set(name, { at: "" });
-  }
-  if (!isSame) connect();
+  const subscribed = new Set([...tabs.values()].flatMap(({ subscriptions }) => [...subscriptions]));
+  const removed = [...views.keys()].filter((name) => !subscribed.has(name));
+  const added = [...subscribed].filter((name) => !views.has(name));
+  removed.forEach((name) => views.delete(name));
+  added.forEach((name) => views.set(name, {}));
+  if (removed.length + added.length > 0) connect();
 }
 
-function connect() {
+async function connect() {
   connection?.abort();
-  clearTimeout(silence);
+  clearTimeout(reconnectTimer);
   if (views.size === 0) return;
   connection = new AbortController();
-  read([...views.keys()], connection.signal);
-}
-
-/**
- * @param {News} news
- */
-function tell(news) {
-  for (const [port, { wants }] of tabs) {
-    if (!("view" in news) || wants.has(news.view)) port.postMessage(news);
+  const { signal } = connection;
+  try {
+    await receive([...views.keys()], signal);
+  } catch {
+    // The node is unreachable, the session has ended, or a newer connection has replaced this one.
   }
+  if (signal.aborted) return;
+  setState("waiting");
+  reconnectAfter(RECONNECT_DELAY_MS);
+}
+
+/** @param {number} delayMs */
+function reconnectAfter(delayMs) {
+  clearTimeout(reconnectTimer);
+  reconnectTimer = setTimeout(() => {
+    if (state.is === "live") setState("waiting");
+    connect();
+  }, delayMs);
+}
+
+/** @param {ConnectionState["is"]} next */
+function setState(next) {
+  state.is = next;
+  for (const port of tabs.keys()) port.postMessage(state);
 }
 
 /**
- * Tells of these views until the connection ends, and then begins again.
+ * Publishes the events of the views until the connection ends.
  * @param {string[]} names
  * @param {AbortSignal} signal
  */
-async function read(names, signal) {
-  const query = names.map((name) => {
-    const at = views.get(name)?.at;
-    return ["follow", at ? `${name}&at=${at}` : name];
-  });
-  const listen = () => {
-    clearTimeout(silence);
-    silence = setTimeout(() => {
-      tell((state = { is: "waiting" }));
-      connect();
-    }, SILENCE_MAX_MS);
-  };
-  try {
-    listen();
-    const address = new URL(`../api/live?${new URLSearchParams(query)}`, import.meta.url);
-    const answer = await fetch(address, { signal, headers: { Accept: "text/event-stream", "Highwater-Page": "1" } });
-    if (!answer.ok || !answer.body) {
-      const why = JSON.stringify(errorMessage(await answer.text()));
-      names.forEach((view) => tell({ view, kind: "problem", data: why }));
-    } else {
-      const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
-      for (let rest = ""; ; ) {
-        const { done, value } = await reader.read();
-        if (done) break;
-        listen();
-        const events = (rest + value).split("\n\n");
-        rest = events.pop() ?? "";
-        events.forEach((event) => hear(event, names));
-      }
+async function receive(names, signal) {
+  const url = new URL("../api/live", import.meta.url);
+  for (const name of names) {
+    const cursor = views.get(name)?.cursor;
+    url.searchParams.append("follow", cursor ? `${name}&at=${cursor}` : name);
+  }
+  reconnectAfter(IDLE_TIMEOUT_MS);
+  const response = await fetch(url, { signal, headers: { Accept: "text/event-stream", "Highwater-Page": "1" } });
+  if (GATEWAY_ERRORS.includes(response.status)) return;
+  if (!response.ok || !response.body) {
+    const data = JSON.stringify(await errorMessage(response));
+    names.forEach((view) => publish({ view, kind: "problem", data, status: response.status }));
+    return;
+  }
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let incomplete = "";
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    reconnectAfter(IDLE_TIMEOUT_MS);
+    if (state.is !== "live") setState("live");
+    const events = (incomplete + chunk.value).split("\n\n");
+    incomplete = events.pop() ?? "";
+    for (const { id, event, data, status } of events.map(parseFields)) {
+      if (data !== undefined) publish({ view: names[Number(id)], kind: event, data, status: Number(status) || undefined });
     }
-  } catch {
-    // The node is away, or nobody wants this connection any more.
   }
-  if (signal.aborted) return;
-  tell((state = { is: "waiting" }));
-  clearTimeout(silence);
-  silence = setTimeout(connect, AGAIN_MS);
 }
 
 /**
- * @param {string} event as server-sent events are written; its id is the number of the view
- * @param {string[]} names
+ * @param {string} event one server-sent event
+ * @returns {Record<string, string>}
  */
-function hear(event, names) {
-  /** @type {Record<string, string>} */
-  const fields = Object.fromEntries(event.split("\n").map((line) => [line.slice(0, line.indexOf(":")), line.slice(line.indexOf(":") + 1).trim()]));
-  const name = names[Number(fields.id)];
-  const view = views.get(name);
-  if (!view || fields.data === undefined) return;
-  if (state.is !== "live") tell((state = { is: "live" }));
-  view.at = /^\{"at":"([^"]*)"/.exec(fields.data)?.[1] ?? view.at;
-  const news = { view: name, kind: fields.event, data: fields.data };
-  // After another tab's change the node tells everything once more.
-  if (view.last && "view" in view.last && view.last.data === news.data) return;
-  view.last = news;
-  tell(news);
+function parseFields(event) {
+  const fields = event.split("\n").map((line) => {
+    const colon = line.indexOf(":");
+    return [line.slice(0, colon), line.slice(colon + 1).trim()];
+  });
+  return Object.fromEntries(fields);
+}
+
+/** @param {ViewEvent} event */
+function publish(event) {
+  const view = views.get(event.view);
+  // After a reconnection, the node repeats the current update of each view.
+  if (!view || (event.kind !== "problem" && view.lastEvent?.data === event.data)) return;
+  view.lastEvent = event;
+  view.cursor = /^\{"at":"([^"]*)"/.exec(event.data)?.[1] ?? view.cursor;
+  for (const [port, { subscriptions }] of tabs) {
+    if (subscriptions.has(event.view)) port.postMessage(event);
+  }
 }
 
 /**
- * Extracts the message from the body of a failed response. The node sends JSON, but a proxy may send any text.
- * @param {string} body
+ * The node sends its errors as JSON, but a proxy may send a whole HTML page.
+ * @param {Response} response
+ * @returns {Promise<string>}
  */
-function errorMessage(body) {
-  try {
-    return JSON.parse(body).error ?? body.trim();
-  } catch {
-    return body.trim();
-  }
+async function errorMessage(response) {
+  const body = await response.json().catch(() => null);
+  return body?.error ?? `The server responded with ${response.status} ${response.statusText}`.trim();
 }

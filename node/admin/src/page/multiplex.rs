@@ -1,7 +1,6 @@
 //! Multiplexes a browser's views over one connection, because a browser opens at most six connections to a host across
 //! all tabs. Each event passes through unchanged, with an `id` that identifies its view.
 
-use super::assets::secured;
 use super::live;
 use super::visitor::AdmittedUser;
 use axum::body::{Body, Bytes, to_bytes};
@@ -25,7 +24,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
 /// Adds the route `/api/live?follow=topics%3Fcount%3D20&follow=…`, which merges the event streams of `views`.
-pub(super) fn together(views: Router) -> Router {
+pub(super) fn with_live_route(views: Router) -> Router {
     let all = views.clone();
     views.route(
         "/api/live",
@@ -55,7 +54,7 @@ fn merged(views: &Router, visitor: &AdmittedUser, parameters: Vec<(String, Strin
         reader.recv().await.map(|event: Bytes| (Ok::<_, Infallible>(event), reader))
     });
     let kind = [(header::CONTENT_TYPE, "text/event-stream")];
-    secured((kind, Body::from_stream(events)).into_response())
+    live::unbuffered((kind, Body::from_stream(events)).into_response())
 }
 
 /// Forwards the server-sent events of one API route until the client disconnects.
@@ -66,11 +65,11 @@ async fn follow(
     name: &str,
     events: &mpsc::Sender<Bytes>,
 ) {
-    let mut last_error = String::new();
+    let mut last_error = None;
     loop {
         match open(&mut views, visitor, name).await {
             Ok(body) => {
-                last_error.clear();
+                last_error = None;
                 let mut parts = body.into_data_stream();
                 while let Some(Ok(event)) = parts.next().await {
                     // A leading colon marks a keep-alive comment.
@@ -83,24 +82,34 @@ async fn follow(
                     }
                 }
             }
-            Err(reason) if reason != last_error => {
-                let event = format!("id: {id}\nevent: problem\ndata: {}\n\n", serde_json::json!(reason));
+            Err(error) if last_error.as_ref() != Some(&error) => {
+                let event = format!("id: {id}\n{}", live::problem_event(error.status, &error.message));
                 if events.send(event.into()).await.is_err() {
                     return;
                 }
-                last_error = reason;
+                last_error = Some(error);
             }
-            Err(_) => {}
+            // Without any traffic, a proxy or the browser would close the connection as idle.
+            Err(_) => drop(events.try_send(Bytes::from_static(live::KEEP_ALIVE_EVENT.as_bytes()))),
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
+/// The error response of a view.
+#[derive(PartialEq)]
+struct OpenError {
+    status: StatusCode,
+    message: String,
+}
+
 /// Opens one view's event stream.
-async fn open(views: &mut Router, visitor: &AdmittedUser, name: &str) -> Result<Body, String> {
+async fn open(views: &mut Router, visitor: &AdmittedUser, name: &str) -> Result<Body, OpenError> {
     let request = Request::get(format!("/api/{name}")).header(header::ACCEPT, "text/event-stream");
-    let request =
-        request.extension(visitor.clone()).body(Body::empty()).map_err(|error| format!("{name}: {error}"))?;
+    let request = request.extension(visitor.clone()).body(Body::empty()).map_err(|error| OpenError {
+        status: StatusCode::BAD_REQUEST,
+        message: format!("{name}: {error}"),
+    })?;
     let Ok(response) = views.call(request).await;
     if response.status().is_success() {
         return Ok(response.into_body());
@@ -109,5 +118,5 @@ async fn open(views: &mut Router, visitor: &AdmittedUser, name: &str) -> Result<
     let error_body = to_bytes(response.into_body(), ERROR_BYTES_MAX).await.unwrap_or_default();
     let document: Option<serde_json::Value> = serde_json::from_slice(&error_body).ok();
     let reason = document.as_ref().and_then(|document| document["error"].as_str());
-    Err(reason.map_or_else(|| format!("{name}: {status}"), str::to_owned))
+    Err(OpenError { status, message: reason.map_or_else(|| format!("{name}: {status}"), str::to_owned) })
 }
