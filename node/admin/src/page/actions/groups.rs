@@ -6,10 +6,11 @@ use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_input::{datetime, number};
 use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_operations::groups::delete::delete;
 use highwater_operations::groups::destination::Destination;
 use highwater_operations::groups::reset::{Kind, Move, ResetPartition, Standing, reset};
-use highwater_operations::offsets::Scope;
+use highwater_operations::offsets::{self, EARLIEST, LATEST, PartitionName, Scope};
 use highwater_operations::words::count;
 use serde::Deserialize;
 
@@ -62,7 +63,8 @@ impl Action for ResetOffsets {
             share: false,
             execute: options.execute,
         };
-        let reset = reset(&request, &client(viewer)?).await?;
+        let cluster = client(viewer)?;
+        let reset = reset(&request, &cluster).await?;
         // The brokers would still reset the other topics, so the preview must report an unreadable one.
         let unreadable =
             reset.partitions.iter().find(|it| !viewer.allows(Operation::Read, Resource::topic(&it.topic)));
@@ -73,13 +75,19 @@ impl Action for ResetOffsets {
                 "you lack the read permission on topic {topic}: name another topic"
             )));
         }
-        let steps = || reset.partitions.iter().filter_map(|it| Some(it.new_offset - it.committed_offset?));
-        let back = steps().filter(|step| *step < 0).map(i64::unsigned_abs).sum();
-        let skipped: u64 = steps().filter(|step| *step > 0).map(i64::unsigned_abs).sum();
-        let verb = if options.execute { "will" } else { "would" };
-        let again = count(back, "record", "records");
-        let text = format!("group {} {verb} read {again} again, and skip {skipped}", reset.group);
         let mut warnings = reset.notes;
+        let group = &reset.group;
+        let text = match ResetEffect::query(&cluster, &reset.partitions).await {
+            Ok(effect) => {
+                warnings.extend(effect.warnings());
+                let verb = if options.execute { "will" } else { "would" };
+                let repeated = count(effect.repeated, "record", "records");
+                format!("group {group} {verb} read {repeated} again, and skip {}", effect.skipped)
+            }
+            // The offsets are already committed, so the action has succeeded.
+            Err(_) if options.execute => format!("the offsets of group {group} were reset"),
+            Err(error) => return Err(error),
+        };
         if reset.partitions.iter().any(|it| it.committed_offset.is_none()) {
             warnings.push("partitions in which the group has no offset yet are not counted".to_owned());
         }
@@ -90,6 +98,55 @@ impl Action for ResetOffsets {
             );
         }
         Ok(Outcome { warnings, moves: reset.partitions, ..Outcome::of(text) })
+    }
+}
+
+/// The numbers of records that a reset affects. A committed offset can lie outside the log, so the distance to the new
+/// offset would also count records that nobody can read.
+#[derive(Default)]
+struct ResetEffect {
+    repeated: u64,
+    skipped: u64,
+    /// Offsets between the committed offset and the start of the log.
+    deleted: u64,
+    /// Offsets between the end of the log and the committed offset.
+    beyond_end: u64,
+}
+
+impl ResetEffect {
+    async fn query(cluster: &Client, partitions: &[ResetPartition]) -> Result<Self, CliError> {
+        let names =
+            Vec::from_iter(partitions.iter().map(|reset| PartitionName::new(&reset.topic, reset.partition)));
+        let starts = offsets::list(cluster, &names, EARLIEST).await?;
+        let ends = offsets::list(cluster, &names, LATEST).await?;
+        let distance = |from: i64, to: i64| u64::try_from(to - from).unwrap_or(0);
+        let mut effect = Self::default();
+        for (name, reset) in names.iter().zip(partitions) {
+            let Some(committed) = reset.committed_offset else { continue };
+            let start = starts.get(name).copied().unwrap_or(0);
+            let end = ends.get(name).copied().unwrap_or(i64::MAX);
+            effect.repeated += distance(reset.new_offset, committed.min(end));
+            effect.skipped += distance(committed.max(start), reset.new_offset);
+            effect.deleted += distance(committed, start);
+            effect.beyond_end += distance(end, committed);
+        }
+        Ok(effect)
+    }
+
+    fn warnings(&self) -> impl Iterator<Item = String> {
+        let deleted = (self.deleted > 0).then(|| {
+            format!(
+                "{} already deleted, whatever the new offsets",
+                count(self.deleted, "unread record is", "unread records are")
+            )
+        });
+        let beyond_end = (self.beyond_end > 0).then(|| {
+            format!(
+                "the group had committed {} beyond the end of the log",
+                count(self.beyond_end, "offset", "offsets")
+            )
+        });
+        deleted.into_iter().chain(beyond_end)
     }
 }
 
