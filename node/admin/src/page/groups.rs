@@ -1,11 +1,11 @@
 //! The group list with each group's lag history, and the details of one group. The data matches `highwater group list`
 //! and `highwater group describe`.
 
-use super::late::{Trends, has_members};
+use super::lag_trends::{Trends, has_members};
 use super::live::View;
 use super::may::{self, AllowedActions};
 use super::shared::{Subscription, next};
-use super::topics::Window;
+use super::topics::{Sort, Window};
 use super::viewer::Viewer;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::security::{Operation, Resource};
@@ -103,7 +103,7 @@ pub(super) async fn take_snapshot(viewer: Weak<Viewer>, last: Option<Arc<Groups>
     }
 }
 
-/// The group list. Sorts groups with members first, then by descending lag.
+/// The group list. By default, sorts groups with members first, then by descending lag.
 #[derive(Debug)]
 pub(super) struct GroupList {
     window: Window,
@@ -146,13 +146,17 @@ impl View for GroupList {
                 && self.window.members.is_none_or(|has| has == has_members(group))
         };
         let mut rows: Vec<_> = groups.groups.iter().filter(is_selected).collect();
-        let lag = |group: &ListedGroup| (group.lag_seconds.unwrap_or(-1.0), group.lag.unwrap_or(-1));
-        rows.sort_by(|a, b| {
-            // The lag of a group without members is less urgent.
-            let members = has_members(b).cmp(&has_members(a));
-            let (a, b) = (lag(a), lag(b));
-            members.then(b.0.total_cmp(&a.0)).then(b.1.cmp(&a.1))
-        });
+        let seconds = |group: &ListedGroup| group.lag_seconds.unwrap_or(-1.0);
+        let by_lag =
+            |a: &ListedGroup, b: &ListedGroup| seconds(b).total_cmp(&seconds(a)).then(b.lag.cmp(&a.lag));
+        match self.window.sort {
+            Some(Sort::Name) => {}
+            Some(Sort::State) => rows.sort_by_key(|group| &group.state),
+            Some(Sort::Lag) => rows.sort_by_key(|group| std::cmp::Reverse(group.lag)),
+            Some(Sort::LagSeconds) => rows.sort_by(|a, b| by_lag(a, b)),
+            // Abandoned groups have the highest lag, and would otherwise fill the first page.
+            _ => rows.sort_by(|a, b| has_members(b).cmp(&has_members(a)).then(by_lag(a, b))),
+        }
         let total = rows.len();
         let row = |group: &ListedGroup| {
             let points = groups.history.get(&group.group);

@@ -30,7 +30,9 @@ pub(super) struct Window {
     count: Option<usize>,
     /// A substring that the name must contain.
     find: SearchText,
-    sort: Sort,
+    pub(super) sort: Option<Sort>,
+    /// By default, text ascends and numbers descend.
+    order: Option<Order>,
     /// Whether to include internal topics.
     internal: bool,
     /// For the group list: selects only groups with members, or only those without.
@@ -38,19 +40,37 @@ pub(super) struct Window {
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Sort {
+#[serde(rename_all = "snake_case")]
+pub(super) enum Sort {
     #[default]
     Name,
     Rate,
     Size,
     Lag,
     Trouble,
+    Partitions,
+    Records,
+    State,
+    LagSeconds,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Order {
+    Asc,
+    Desc,
 }
 
 impl Window {
-    /// Returns the rows within this window.
-    pub(super) fn of<T>(&self, rows: Vec<T>) -> Vec<T> {
+    /// Returns the rows within this window. The caller has sorted `rows` in the default order of the sort key.
+    pub(super) fn of<T>(&self, mut rows: Vec<T>) -> Vec<T> {
+        let default_order = match self.sort.unwrap_or_default() {
+            Sort::Name | Sort::State => Order::Asc,
+            _ => Order::Desc,
+        };
+        if self.order.is_some_and(|order| order != default_order) {
+            rows.reverse();
+        }
         let count = self.count.unwrap_or(100).min(ROWS_MAX);
         rows.into_iter().skip(self.from).take(count).collect()
     }
@@ -138,8 +158,12 @@ impl View for Topics {
         };
         let mut topics: Vec<_> = cluster.image.topics().filter(is_selected).collect();
         let stats = |topic: &Topic| cluster.topic_stats.get(&topic.id).unwrap_or(&none);
-        match self.window.sort {
-            Sort::Name => {}
+        match self.window.sort.unwrap_or_default() {
+            Sort::Name | Sort::State | Sort::LagSeconds => {}
+            Sort::Partitions => topics.sort_by_key(|topic| Reverse(topic.partition_count())),
+            Sort::Records => {
+                topics.sort_by_cached_key(|topic| Reverse(starts.records(topic.id, stats(topic))))
+            }
             Sort::Rate => {
                 topics.sort_by(|a, b| stats(b).records_per_second.total_cmp(&stats(a).records_per_second));
             }
