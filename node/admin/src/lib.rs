@@ -163,6 +163,14 @@ impl Admin {
         }
     }
 
+    /// Starts recording the history for the web UI's charts, until the node stops. Call it once, after [`Self::ready`].
+    pub fn record_history(&self) {
+        if let Some(viewer) = self.viewer() {
+            let recording = page::record_history(Arc::downgrade(&viewer));
+            self.node_runtime().spawn(contain_task("the history of the web UI", recording));
+        }
+    }
+
     /// Marks the node as shutting down, which fails the readiness probe, and releases the handles to it.
     pub fn stopping(&self) {
         self.enter(Stage::Stopping);

@@ -3,7 +3,6 @@
 
 use super::sums::PartitionCounts;
 use super::viewer::{RESPONSE_TIMEOUT, Viewer};
-use highwater_broker::node::Node;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::ids::{BrokerId, TopicId};
 use highwater_core::metadata::{BrokerState, MetadataImage};
@@ -19,9 +18,6 @@ use tokio::time::{Instant, timeout};
 /// The number of snapshots over which rates are averaged.
 const RATE_WINDOW_SNAPSHOTS: usize = 5;
 
-/// Maximum number of points in a chart.
-pub(super) const HISTORY_MAX: usize = 300;
-
 /// The cluster at one moment.
 #[derive(Debug)]
 pub(super) struct Snapshot {
@@ -34,7 +30,8 @@ pub(super) struct Snapshot {
     /// The activity of each broker that responded.
     pub(super) brokers: SortedMap<BrokerId, Activity>,
     pub(super) topic_stats: SortedMap<TopicId, TopicStats>,
-    pub(super) history: VecDeque<Point>,
+    /// `None` in the first snapshot, because a rate needs two.
+    pub(super) throughput: Option<Point>,
     totals: VecDeque<Totals>,
 }
 
@@ -71,19 +68,6 @@ pub(super) struct Point {
     pub(super) fetched_bytes_per_second: f64,
 }
 
-/// Time in milliseconds, then records, produced bytes and fetched bytes per second. A value is `null` if the user may
-/// not see it.
-pub(super) type Row = [Option<f64>; 4];
-
-impl Point {
-    /// Converts the point to the form that the browser receives.
-    pub(super) fn row(&self) -> Row {
-        let Self { timestamp, records_per_second, produced_bytes_per_second, fetched_bytes_per_second } =
-            *self;
-        [timestamp as f64, records_per_second, produced_bytes_per_second, fetched_bytes_per_second].map(Some)
-    }
-}
-
 /// Running totals, from which rates follow.
 #[derive(Clone, Debug)]
 struct Totals {
@@ -98,7 +82,7 @@ struct Totals {
 pub(super) async fn take_snapshot(viewer: Weak<Viewer>, last: Option<Arc<Snapshot>>) -> Option<Snapshot> {
     let viewer = viewer.upgrade()?;
     let node = viewer.node().ok()?;
-    let responses = describe_log_dirs(&node, &viewer).await;
+    let responses = describe_log_dirs(&viewer, Detail::Partitions).await;
     let image = node.image();
     let counted = last.as_ref().filter(|last| Arc::ptr_eq(&last.image, &image));
     let mut snapshot = Snapshot {
@@ -110,27 +94,43 @@ pub(super) async fn take_snapshot(viewer: Weak<Viewer>, last: Option<Arc<Snapsho
         voters: node.controller().voters().iter().map(|(id, _)| id).collect(),
         brokers: SortedMap::new(),
         topic_stats: SortedMap::new(),
-        history: VecDeque::new(),
+        throughput: None,
         totals: VecDeque::new(),
     };
     snapshot.apply_responses(responses, last.as_deref());
     Some(snapshot)
 }
 
+/// How much [`describe_log_dirs`] requests.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Detail {
+    /// Only the brokers' counters and disks, at a cost that does not depend on the number of partitions.
+    Brokers,
+    Partitions,
+}
+
 /// Describes each broker's log directory: the local one directly, and the others with concurrent requests.
-async fn describe_log_dirs(node: &Arc<Node>, viewer: &Viewer) -> SortedMap<BrokerId, DescribeLogDirsResult> {
-    let image = node.image();
+pub(super) async fn describe_log_dirs(
+    viewer: &Viewer,
+    detail: Detail,
+) -> SortedMap<BrokerId, DescribeLogDirsResult> {
     let mut responses = SortedMap::new();
+    let Ok(node) = viewer.node() else { return responses };
+    let image = node.image();
+    let local_id = node.id();
+    let topics = move || matches!(detail, Detail::Brokers).then(Vec::new);
     if node.roles().broker {
-        responses.insert(node.id(), highwater_broker::api::log_dir(node, None, true));
+        responses.insert(local_id, highwater_broker::api::log_dir(&node, topics(), true));
     }
+    // A slow broker must not keep a stopping node alive.
+    drop(node);
     let others =
-        image.brokers().filter(|(id, broker)| *id != node.id() && broker.state != BrokerState::Fenced);
+        image.brokers().filter(|(id, broker)| *id != local_id && broker.state != BrokerState::Fenced);
     let mut requests = JoinSet::new();
     for (id, _) in others {
         let Ok(client) = viewer.client() else { break };
         requests.spawn(async move {
-            let request = DescribeLogDirsRequest { topics: None, include_activity: true };
+            let request = DescribeLogDirsRequest { topics: topics(), include_activity: true };
             let response = timeout(RESPONSE_TIMEOUT, client.send_to(id, &request)).await.ok()?.ok()?;
             Some((id, response.results.into_iter().next()?))
         });
@@ -198,7 +198,7 @@ impl Snapshot {
         self.update_rates(bytes, last);
     }
 
-    /// Computes the rates relative to the oldest retained totals, and appends a point to the history.
+    /// Computes the rates relative to the oldest retained totals.
     fn update_rates(&mut self, bytes: SortedMap<BrokerId, (i64, i64)>, last: Option<&Self>) {
         let now = Instant::now();
         let sum = |stats: &TopicStats| stats.partitions.iter().map(|(end, _)| end).sum();
@@ -241,12 +241,6 @@ impl Snapshot {
         if self.totals.len() > RATE_WINDOW_SNAPSHOTS {
             self.totals.pop_front();
         }
-        self.history = last.map(|last| last.history.clone()).unwrap_or_default();
-        if is_rated {
-            self.history.push_back(point);
-        }
-        if self.history.len() > HISTORY_MAX {
-            self.history.pop_front();
-        }
+        self.throughput = is_rated.then_some(point);
     }
 }

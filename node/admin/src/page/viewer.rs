@@ -7,6 +7,7 @@
 use super::cluster::{self, Snapshot};
 use super::decoding::Schemas;
 use super::groups::{self, Groups};
+use super::history::History;
 use super::shared::Shared;
 use super::starts::{self, LogStartOffsets};
 use super::{healing, mirrors, transactions};
@@ -61,6 +62,7 @@ pub(crate) struct Viewer {
     caches: Mutex<Caches>,
     /// An external schema registry to use instead of the cluster's own.
     pub(super) other_registry: Option<Remote>,
+    pub(super) history: Arc<Mutex<History>>,
     pub(super) starts: Arc<Shared<LogStartOffsets>>,
     pub(super) cluster: Arc<Shared<Snapshot>>,
     pub(super) groups: Arc<Shared<Groups>>,
@@ -99,6 +101,7 @@ impl Viewer {
                 user_viewers: Mutex::default(),
                 caches: Mutex::default(),
                 other_registry,
+                history: Arc::default(),
                 starts: Shared::new(
                     CLUSTER_INTERVAL,
                     Box::new(move |last| Box::pin(starts::take_snapshot(of_starts.clone(), last))),
@@ -142,6 +145,7 @@ impl Viewer {
                 endpoint: self.endpoint.clone(),
                 keys: self.keys.clone(),
                 other_registry: self.other_registry.clone(),
+                history: self.history.clone(),
                 starts: self.starts.clone(),
                 cluster: self.cluster.clone(),
                 groups: self.groups.clone(),

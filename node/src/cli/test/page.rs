@@ -57,6 +57,7 @@ async fn follow_nodes(world: World, admin: Admin) {
             Some((node, server)) => {
                 admin.running_in_test(&node, &server, world.direct_bootstrap());
                 admin.ready();
+                admin.record_history();
                 shown = Arc::downgrade(&node);
             }
             None => {

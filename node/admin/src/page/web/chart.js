@@ -1,99 +1,169 @@
 /**
- * Lines over time, drawn as SVG.
+ * Time series charts and sparklines, drawn as SVG.
  * @module
  */
 
-import { h, svg } from "./dom.js";
-import { bytes, duration, terse } from "./format.js";
+import { h, svg } from "./lib/dom.js";
+import { formatBytes, formatDuration, trimZeros } from "./lib/format.js";
 
-const [WIDTH, HEIGHT] = [600, 120];
+/** The drawing's coordinate system, which CSS stretches to the available space. */
+const WIDTH = 600;
+const HEIGHT = 120;
+const VIEW_BOX = { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" };
+
+const SECONDS_PER_DAY = 86400;
+/** Axis limits whose halves are round numbers too. */
+const NUMBER_LIMITS = [2, 4, 6, 10, 20, 40, 60, 100, 200, 400, 600];
+const DURATION_LIMITS = [2, 4, 10, 20, 40, 60, 120, 240, 600, 1200, 2400, 3600, 7200, 14400, 28800, 43200, SECONDS_PER_DAY];
 
 /**
- * @typedef {object} Line
- * @property {string} name
- * @property {number} at which column of the points it shows
+ * @typedef {(number | null)[]} Point The time in milliseconds, then the values. An unknown value is `null`.
+ * @typedef {{ name: string, column: number }} Series
+ * @typedef {(value: number) => string} Format
  */
 
 /**
- * @param {number[][]} points each with its time in milliseconds first
- * @param {number} column
- * @param {number} top
- */
-function path(points, column, top) {
-  const [begin, end] = [points[0][0], points[points.length - 1][0]];
-  const span = Math.max(end - begin, 1);
-  return points
-    .map((point, at) => {
-      const x = ((point[0] - begin) / span) * WIDTH;
-      const y = HEIGHT - (point[column] / top) * (HEIGHT - 4) - 2;
-      return `${at === 0 ? "M" : "L"}${x.toFixed(1)} ${y.toFixed(1)}`;
-    })
-    .join("");
-}
-
-/** Tops of an axis of time, in seconds, whose halves read well too. Above them it counts days. */
-const TIME_TOPS = [2, 4, 10, 20, 40, 60, 120, 240, 600, 1200, 2400, 3600, 7200, 14400, 28800, 43200, 86400];
-const DAY_SECONDS = 86400;
-
-/**
- * Rounds up to a figure that reads well, as does its half.
- * @param {number} value
- * @param {number} base 1024 for bytes
- */
-function roundUp(value, base) {
-  const unit = base ** Math.floor(Math.log(Math.max(value, 1)) / Math.log(base));
-  return [2, 4, 6, 10, 20, 40, 60, 100, 200, 400, 600, base].map((n) => n * unit).find((n) => n >= value) ?? value;
-}
-
-/**
- * Where the value axis of some columns ends.
- * @param {number[][]} points
- * @param {number[]} columns
- * @param {(value: number) => string} [format] tells the unit
- */
-function topOf(points, columns, format) {
-  const highest = Math.max(0, ...points.flatMap((point) => columns.map((column) => point[column])));
-  if (format === duration) return TIME_TOPS.find((top) => top >= highest) ?? roundUp(highest / DAY_SECONDS, 1000) * DAY_SECONDS;
-  return roundUp(highest, format === bytes ? 1024 : 1000);
-}
-
-/**
+ * A line chart whose legend shows the latest values. Unknown values leave a gap.
  * @param {string} title
- * @param {number[][]} points
- * @param {Line[]} lines
- * @param {(value: number) => string} format
+ * @param {Point[]} points oldest first
+ * @param {Series[]} series
+ * @param {Format} format
  */
-export function chart(title, points, lines, format) {
-  const legend = lines.map((line, at) => {
-    const latest = points.length > 0 ? format(points[points.length - 1][line.at]) : "–";
-    return h("span", { class: `legend line-${at}` }, line.name, " ", h("b", null, latest));
-  });
-  const heading = h("figcaption", null, h("span", { class: "chart-title" }, title), legend);
+export function chart(title, points, series, format) {
+  const legend = series.map(({ name, column }, index) =>
+    h("span", { class: `legend series-${index}` }, name, " ", h("b", null, formatValue(points.at(-1)?.[column], format))),
+  );
+  const caption = h("figcaption", null, h("span", { class: "chart-title" }, title), legend);
   if (points.length < 2) {
-    return h("figure", { class: "chart" }, heading, h("p", { class: "quiet" }, "The chart begins now."));
+    return h("figure", { class: "chart card" }, caption, h("p", { class: "chart-empty muted" }, "Collecting samples…"));
   }
-  const columns = lines.map((line) => line.at);
-  const top = topOf(points, columns, format);
-  const seconds = Math.round((points[points.length - 1][0] - points[0][0]) / 1000);
-  const since = seconds < 120 ? `${seconds} s ago` : `${Math.round(seconds / 60)} min ago`;
+  const peak = Math.max(...series.map(({ column }) => maximum(points, column)));
+  const limit = axisLimit(peak, format);
   const drawing = svg(
     "svg",
-    { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": title },
-    svg("path", { class: "rule", d: `M0 2H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT - 2}H${WIDTH}` }),
-    columns.map((column, at) => svg("path", { class: `line line-${at}`, d: path(points, column, top) })),
+    { ...VIEW_BOX, role: "img", "aria-label": `${title}, with a peak of ${format(peak)}` },
+    svg("path", { class: "gridline", d: [0, HEIGHT / 2, HEIGHT].map((y) => `M0 ${y}H${WIDTH}`).join("") }),
+    series.map(({ column }, index) => drawSeries(points, column, limit, index)),
   );
-  const axis = h("div", { class: "axis" }, h("span", null, since), h("span", null, "now"));
-  const values = h("div", { class: "values" }, [top, top / 2, 0].map((value) => h("span", null, terse(format(value)))));
-  return h("figure", { class: "chart" }, heading, h("div", { class: "plot" }, values, drawing, axis));
+  const onpointermove = (/** @type {PointerEvent} */ event) => showTooltip(event, points, series, format);
+  const seconds = timeSpan(points) / 1000;
+  const plot = h(
+    "div",
+    { class: "plot" },
+    axis("value-axis", [limit, limit / 2, 0].map((value) => trimZeros(format(value)))),
+    h("div", { class: "plot-area", onpointermove }, drawing),
+    axis("time-axis", [formatAge(seconds), formatAge(seconds / 2), "now"]),
+  );
+  return h("figure", { class: "chart card" }, caption, plot);
 }
 
 /**
- * A small line without words.
- * @param {number[][]} points
+ * A small line without axes, for a table cell that also states the value.
+ * @param {Point[]} points
  * @param {number} column
  */
-export function spark(points, column) {
-  const drawing = { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", class: "spark", "aria-hidden": "true" };
-  if (points.length < 2) return svg("svg", drawing);
-  return svg("svg", drawing, svg("path", { class: "line line-0", d: path(points, column, topOf(points, [column])) }));
+export function sparkline(points, column) {
+  const line = points.length > 1 && drawSeries(points, column, axisLimit(maximum(points, column)), 0);
+  return svg("svg", { ...VIEW_BOX, class: "sparkline", "aria-hidden": "true" }, line);
+}
+
+/**
+ * @param {string} className
+ * @param {string[]} labels
+ */
+function axis(className, labels) {
+  return h("div", { class: className }, labels.map((label) => h("span", null, label)));
+}
+
+/**
+ * @param {Point[]} points
+ * @param {number} column
+ * @param {number} limit the value at the top edge
+ * @param {number} index selects the colour
+ */
+function drawSeries(points, column, limit, index) {
+  /** @type {string[][][]} The coordinates of each run of known values. */
+  const runs = [[]];
+  for (const point of points) {
+    const value = point[column];
+    if (value === null) runs.push([]);
+    else runs.at(-1)?.push([position(point, points) * WIDTH, (1 - value / limit) * HEIGHT].map((n) => n.toFixed(1)));
+  }
+  const drawn = runs.filter((run) => run.length > 0);
+  return svg(
+    "g",
+    { class: `series-${index}` },
+    svg("path", { class: "area", d: drawn.map((run) => `M${run.join("L")}V${HEIGHT}H${run[0][0]}Z`).join("") }),
+    svg("path", { class: "line", d: drawn.map((run) => `M${run.join("L")}h0`).join("") }),
+  );
+}
+
+/**
+ * Describes the point nearest to the pointer. The style sheet draws the tooltip from properties of the root element,
+ * where they survive the next rendering of the chart.
+ * @param {PointerEvent} event
+ * @param {Point[]} points
+ * @param {Series[]} series
+ * @param {Format} format
+ */
+function showTooltip(event, points, series, format) {
+  const bounds = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
+  const fraction = (event.clientX - bounds.left) / bounds.width;
+  const distance = (/** @type {Point} */ point) => Math.abs(position(point, points) - fraction);
+  const nearest = points.reduce((best, point) => (distance(point) < distance(best) ? point : best));
+  const time = new Date(Number(nearest[0])).toLocaleTimeString(undefined, { hourCycle: "h23" });
+  const values = series.map(({ name, column }) => `${name} ${formatValue(nearest[column], format)}`);
+  const { style } = document.documentElement;
+  style.setProperty("--chart-cursor", `${position(nearest, points) * 100}%`);
+  style.setProperty("--chart-tooltip", `"${CSS.escape([time, ...values].join("\n"))}"`);
+}
+
+/** @param {Point[]} points */
+function timeSpan(points) {
+  return Math.max(Number(points[points.length - 1][0]) - Number(points[0][0]), 1);
+}
+
+/**
+ * Returns a point's position on the time axis, from 0 to 1.
+ * @param {Point} point
+ * @param {Point[]} points
+ */
+function position(point, points) {
+  return (Number(point[0]) - Number(points[0][0])) / timeSpan(points);
+}
+
+/**
+ * @param {Point[]} points
+ * @param {number} column
+ */
+function maximum(points, column) {
+  return Math.max(0, ...points.map((point) => point[column] ?? 0));
+}
+
+/**
+ * Rounds up to a number that is round in the unit of `format`.
+ * @param {number} peak
+ * @param {Format} [format]
+ * @returns {number}
+ */
+function axisLimit(peak, format) {
+  if (format === formatDuration) {
+    return DURATION_LIMITS.find((limit) => limit >= peak) ?? axisLimit(peak / SECONDS_PER_DAY) * SECONDS_PER_DAY;
+  }
+  const base = format === formatBytes ? 1024 : 1000;
+  const unit = base ** Math.floor(Math.log(Math.max(peak, 1)) / Math.log(base));
+  return unit * (NUMBER_LIMITS.find((limit) => limit * unit >= peak) ?? base);
+}
+
+/**
+ * @param {number | null | undefined} value
+ * @param {Format} format
+ */
+function formatValue(value, format) {
+  return value === null || value === undefined ? "unknown" : format(value);
+}
+
+/** @param {number} seconds */
+function formatAge(seconds) {
+  return seconds < 120 ? `${Math.round(seconds)} s ago` : `${Math.round(seconds / 60)} min ago`;
 }
