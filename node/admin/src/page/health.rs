@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long browsers share one health report.
-const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
+pub(super) const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Updates with each new snapshot of healing.
 #[derive(Debug)]

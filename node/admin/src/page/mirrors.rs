@@ -5,7 +5,7 @@ use super::shared::{Subscription, next};
 use super::viewer::Viewer;
 use highwater_core::security::{Operation, Resource};
 use highwater_operations::CliError;
-use highwater_operations::mirrors::{self, MirrorView};
+use highwater_operations::mirrors::{self, FindingVerdict, MirrorView, State};
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
@@ -19,6 +19,33 @@ const NAMED_MAX: usize = 20;
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct MirrorsSnapshot {
     mirrors: Vec<MirrorSummary>,
+    #[serde(skip)]
+    pub(super) health: Vec<MirrorHealth>,
+}
+
+/// The facts from which the Overview derives a mirror's problems. They name no topic.
+#[derive(Clone, Debug)]
+pub(super) struct MirrorHealth {
+    pub(super) name: String,
+    pub(super) state: State,
+    pub(super) lag_ms: Option<i64>,
+    pub(super) is_source_failing: bool,
+    /// Whether the source has records that the mirror will never copy.
+    pub(super) has_missed_records: bool,
+    pub(super) has_differences: bool,
+}
+
+impl MirrorHealth {
+    fn of(mirror: &MirrorView) -> Self {
+        Self {
+            name: mirror.name.clone(),
+            state: mirror.state,
+            lag_ms: mirror.lag.ms,
+            is_source_failing: mirror.trouble.is_some(),
+            has_missed_records: mirror.topics.iter().any(|topic| topic.missed > 0 || topic.source_grown > 0),
+            has_differences: mirror.findings.iter().any(|finding| finding.verdict == FindingVerdict::Differs),
+        }
+    }
 }
 
 /// A mirror whose lists are truncated for display, with their original lengths.
@@ -36,7 +63,7 @@ pub(super) async fn take_snapshot(viewer: Weak<Viewer>) -> Option<Result<Mirrors
     let viewer = viewer.upgrade()?;
     // Without mirrors, skip the request: the controller may be unavailable or run an older release.
     if viewer.node().ok()?.image().mirrors().is_empty() {
-        return Some(Ok(MirrorsSnapshot { mirrors: Vec::new() }));
+        return Some(Ok(MirrorsSnapshot { mirrors: Vec::new(), health: Vec::new() }));
     }
     let client = viewer.client();
     drop(viewer);
@@ -44,7 +71,8 @@ pub(super) async fn take_snapshot(viewer: Weak<Viewer>) -> Option<Result<Mirrors
         let all = mirrors::describe_mirrors(&client?)
             .await
             .map_err(|error| CliError::new(format!("no controller answers: {error}")))?;
-        Ok(MirrorsSnapshot { mirrors: all.into_iter().map(summarize).collect() })
+        let health = all.iter().map(MirrorHealth::of).collect();
+        Ok(MirrorsSnapshot { health, mirrors: all.into_iter().map(summarize).collect() })
     };
     Some(query.await)
 }

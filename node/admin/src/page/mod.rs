@@ -13,12 +13,15 @@ mod groups;
 mod guard;
 mod healing;
 mod health;
-mod late;
+mod history;
+mod identity;
+mod lag_trends;
 mod letters;
 mod live;
 mod login;
 mod may;
 mod mirrors;
+mod multiplex;
 mod overview;
 mod passed_on;
 mod records;
@@ -29,7 +32,6 @@ mod sessions;
 mod shared;
 mod starts;
 mod sums;
-mod together;
 mod topics;
 mod transactions;
 mod viewer;
@@ -37,6 +39,7 @@ mod visitor;
 
 pub use account::Caller;
 pub use assets::{asset, secured};
+pub(super) use history::record_history;
 pub(super) use live::errors_as_json;
 pub use live::{View, json, refused, show};
 pub(super) use viewer::{ClientEndpoint, Viewer};
@@ -64,13 +67,15 @@ pub struct PageSettings {
     pub password: Option<String>,
     /// `highwater.admin.write`
     pub may_write: bool,
+    /// A local port from which `highwater dev` forwards connections. Requests to it do not count as proxied.
+    pub forwarded_port: Option<u16>,
 }
 
 /// Returns the web UI's routes for the admin port at `listens_at`.
 pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAddr) -> Router {
     let routes = Router::new()
         .route("/", get(|| async { assets::asset("index.html") }))
-        .route("/page/{name}", get(|Path(name): Path<String>| async move { assets::asset(&name) }))
+        .route("/page/{*name}", get(|Path(name): Path<String>| async move { assets::asset(&name) }))
         .route("/api/overview", get(overview))
         .route("/api/health", get(cluster_health))
         .route("/api/topics", get(topics))
@@ -90,10 +95,11 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAdd
         .route("/api/may", get(may_on_subject))
         .route("/api/records", post(send))
         .route("/api/send-again", post(send_again))
+        .route("/api/send-edited", post(send_edited))
         .route("/api/redrive", post(redrive))
         .merge(actions::routes())
         .merge(search::routes());
-    let guard = Guard::new(settings.password, listens_at);
+    let guard = Guard::new(settings.password, listens_at).with_forwarded_port(settings.forwarded_port);
     let logins = Logins::of(&admin, &guard);
     let pages = routes.with_state(admin).merge(logins.clone().map(Logins::routes).unwrap_or_default());
     with_authentication(AuthState { guard, logins, may_write: settings.may_write }, pages)
@@ -108,7 +114,7 @@ pub fn guarded(pages: Router, password: Option<String>, listens_at: SocketAddr) 
 }
 
 fn with_authentication(auth: AuthState, pages: Router) -> Router {
-    together::together(pages).route_layer(middleware::from_fn_with_state(auth, visitor::authenticate))
+    multiplex::with_live_route(pages).route_layer(middleware::from_fn_with_state(auth, visitor::authenticate))
 }
 
 /// The name of a view's topic or group.
@@ -135,6 +141,7 @@ struct SubjectQuery {
 struct About {
     id: i32,
     version: &'static str,
+    cluster: identity::ClusterIdentity,
     /// `null` unless the client is authenticated as one of the cluster's users.
     user: Option<String>,
     may_log_in: bool,
@@ -158,6 +165,7 @@ async fn about(
         About {
             id: node.id().0,
             version: env!("CARGO_PKG_VERSION"),
+            cluster: identity::ClusterIdentity::of(&node),
             user: visitor.ui_user.user().map(str::to_owned),
             may_log_in: admin.listeners().ui_users.is_some(),
             may_log_out: visitor.may_log_out,
@@ -184,8 +192,12 @@ async fn listeners(State(admin): State<Admin>, ReadAccess(viewer): ReadAccess) -
     live::json(&serde_json::json!({ "doors": listeners.rows, "warnings": warnings }))
 }
 
-async fn overview(ReadAccess(viewer): ReadAccess, headers: HeaderMap) -> Response {
-    live::show(&headers, overview::Overview::new(viewer)).await
+async fn overview(
+    State(admin): State<Admin>,
+    ReadAccess(viewer): ReadAccess,
+    headers: HeaderMap,
+) -> Response {
+    live::show(&headers, overview::Overview::new(admin, viewer, &headers)).await
 }
 
 async fn cluster_health(
@@ -306,6 +318,14 @@ async fn send(
 
 async fn send_again(WriteAccess(viewer): WriteAccess, Query(at): Query<RecordPosition>) -> Response {
     respond(sending::again(&viewer, &at.topic, at.partition, at.offset).await)
+}
+
+async fn send_edited(
+    WriteAccess(viewer): WriteAccess,
+    Query(position): Query<RecordPosition>,
+    Json(request): Json<records::EditRequest>,
+) -> Response {
+    respond(records::send_edited(&viewer, &position, request).await)
 }
 
 fn respond(found: Result<impl Serialize, CliError>) -> Response {

@@ -1,188 +1,222 @@
 /**
- * The first view: is the cluster well, who does what, and who is late?
+ * The Overview: problems first, then throughput, nodes, consumer lag and healing.
  * @module
  */
 
 import { chart } from "./chart.js";
-import { about, command } from "./command.js";
-import { doors } from "./doors.js";
-import { h, show } from "./dom.js";
-import { bytes, counted, duration, known, number, short } from "./format.js";
-import { healingSection, healthSection } from "./health.js";
-import { ask, follow } from "./live.js";
-import { figure, staleness } from "./parts.js";
-
-/** @param {any} node */
-function disk(node) {
-  if (node.disk_total_bytes === null) return "–";
-  const [total, free] = [Number(node.disk_total_bytes), Number(node.disk_available_bytes)];
-  const levels = { low: total * 0.8, high: total * 0.9, optimum: 0 };
-  return h("span", { title: `${bytes(free)} of ${bytes(total)} are free` }, h("meter", { min: 0, max: total, value: total - free, ...levels }), ` ${bytes(free)} free`);
-}
+import { healingSection } from "./healing.js";
+import { subscribe } from "./lib/api.js";
+import { h, render } from "./lib/dom.js";
+import { formatBytes, formatCompact, formatCount, formatDuration, formatNumber, formatOrUnknown } from "./lib/format.js";
+import { groupLink } from "./lib/links.js";
+import { session } from "./lib/session.js";
+import { problemList } from "./problems.js";
+import { command } from "./ui/command.js";
+import { badge, pageHeader, section, stat, stats } from "./ui/components.js";
+import { renderLive } from "./ui/states.js";
+import { dataTable } from "./ui/table.js";
 
 /**
- * How a node is. Green is only who has just said so himself.
- * @param {any} node
+ * @typedef {object} ClusterNode
+ * @property {number} id
+ * @property {string | null} address
+ * @property {string | null} rack
+ * @property {string[]} roles
+ * @property {"active" | "fenced" | "stopping" | "controller" | "unknown"} state
+ * @property {boolean} answers whether the broker responded to the last query
+ * @property {boolean} drained
+ * @property {number | null} disk_total_bytes
+ * @property {number | null} disk_available_bytes
+ * @property {number | null} connections
+ * @property {number | null} leads the number of partitions that it leads
+ * @property {number | null} behind the number of its out-of-sync replicas
+ * @property {number | null} produced_bytes_per_second
+ * @property {number | null} fetched_bytes_per_second
+ *
+ * @typedef {object} LaggingGroup
+ * @property {string} group
+ * @property {boolean} has_members
+ * @property {boolean} has_offsets
+ * @property {boolean} is_growing
+ * @property {number | null} lag
+ * @property {number | null} lag_seconds
+ * @property {number | null} more_seconds the change of `lag_seconds` within the last minute
+ *
+ * @typedef {object} Overview The response of `api/overview`.
+ * @property {number | null} controller
+ * @property {number | null} stale_seconds
+ * @property {import("./problems.js").Problem[]} problems
+ * @property {ClusterNode[]} nodes
+ * @property {number} topics
+ * @property {number} partitions
+ * @property {number} internal_partitions
+ * @property {number | null} under_replicated
+ * @property {number | null} offline
+ * @property {import("./chart.js").Point[]} history
+ * @property {LaggingGroup[]} late_groups
+ * @property {number} more_late_groups
+ * @property {number} left_groups the number of lagging groups without members whose lag does not grow
+ * @property {boolean} has_groups_look whether the groups could be listed
  */
-function nodeState({ state, answers, roles, drained }) {
-  if (!answers && roles.includes("broker") && (state === "active" || state === "unknown")) return h("span", { class: "tag bad", title: "The controller has not noticed yet, or this node cannot reach its address" }, "no answer");
-  if (state === "fenced" && !answers) return h("span", { class: "tag bad", title: "The controller has fenced it, so it leads no partition" }, "down");
-  if (state === "active" && drained) return h("span", { class: "tag", title: "It is in maintenance, and leads only where no other replica can" }, "drained");
-  // Nobody asks a controller that is no broker.
-  const isUnknown = state === "unknown" || !roles.includes("broker");
-  return h("span", { class: isUnknown ? "tag" : state === "active" ? "tag good" : "tag bad" }, state);
-}
+
+/** A smaller change of a group's lag is the normal fluctuation between two commits. */
+const TREND_SECONDS_MIN = 5;
+
+const canDescribeCluster = () => !session.user || session.may.see_cluster;
 
 /**
- * @param {any} node
- * @param {any} look
+ * @param {HTMLElement} main
+ * @returns {() => void} closes the view
  */
-function nodeRow(node, look) {
-  const rate = (/** @type {number | null} */ n) => (node.answers && n !== null ? `${bytes(n)}/s` : "–");
-  const isActive = look.controller === node.id && !isStale(look);
-  const role = isActive ? [...node.roles.filter((/** @type {string} */ role) => role !== "controller"), "active controller"] : node.roles;
-  return h(
-    "tr",
-    { "data-key": node.id },
-    h("th", { scope: "row" }, node.id, node.id === look.node && h("span", { class: "quiet" }, " (this node)")),
-    h("td", null, nodeState(node)),
-    h("td", null, role.join(", ")),
-    h("td", null, node.address ?? "–", node.rack && h("span", { class: "quiet" }, ` rack ${node.rack}`)),
-    h("td", null, disk(node)),
-    h("td", { class: "number" }, number(node.connections)),
-    h("td", { class: "number" }, known(node.leads)),
-    h("td", { class: node.behind > 0 ? "number bad" : "number" }, known(node.behind)),
-    h("td", { class: "number" }, rate(node.produced_bytes_per_second)),
-    h("td", { class: "number" }, rate(node.fetched_bytes_per_second)),
+export function openOverview(main) {
+  const content = h("div", { class: "stack" });
+  const healing = h("div", null);
+  main.replaceChildren(pageHeader({ title: "Overview" }), content, healing);
+  const subscriptions = [renderLive(content, "overview", {}, overviewContent)];
+  if (canDescribeCluster()) {
+    /** @param {import("./healing.js").HealingResponse} response */
+    const update = (response) => render(healing, healingSection(response));
+    subscriptions.push(subscribe("health", {}, update, (error) => update({ healing: null, healing_error: error.message })));
+  }
+  return () => subscriptions.forEach((unsubscribe) => unsubscribe());
+}
+
+/** @param {Overview} overview */
+function overviewContent(overview) {
+  const byteSeries = [{ name: "Produced", column: 2 }, { name: "Fetched", column: 3 }];
+  return [
+    problemList(overview.problems),
+    summary(overview),
+    h(
+      "div",
+      { class: "charts" },
+      chart("Records/s", overview.history, [{ name: "Produced", column: 1 }], formatCompact),
+      canDescribeCluster() && chart("Bytes/s", overview.history, byteSeries, formatBytes),
+    ),
+    section({ id: "nodes", title: "Nodes" }, nodeTable(overview), command("cluster", "nodes")),
+    section({ id: "consumer-lag", title: "Consumer lag" }, lagTable(overview), command("group", "list")),
+  ];
+}
+
+/** @param {Overview} overview */
+function summary(overview) {
+  const { controller, offline, under_replicated: underReplicated, internal_partitions: internal } = overview;
+  const brokers = overview.nodes.filter((node) => node.roles.includes("broker"));
+  const online = brokers.filter((node) => node.state === "active" && node.answers).length;
+  const ifCurrent = (/** @type {string} */ text) => (overview.stale_seconds === null ? text : "unknown");
+  const internalNote = internal > 0 ? `+ ${formatNumber(internal)} internal` : undefined;
+  const controllerName = controller === null ? "None" : `Node ${controller}`;
+  return stats(
+    stat("Brokers online", ifCurrent(`${online} of ${brokers.length}`), online < brokers.length ? "warning" : "neutral"),
+    stat("Controller", ifCurrent(controllerName), controller === null ? "danger" : "neutral"),
+    stat("Topics", formatNumber(overview.topics)),
+    stat("Partitions", formatNumber(overview.partitions - internal), "neutral", internalNote),
+    stat("Under-replicated", formatOrUnknown(underReplicated), underReplicated ? "warning" : "neutral"),
+    stat("Offline partitions", formatOrUnknown(offline), offline ? "danger" : "neutral"),
   );
 }
 
-/**
- * Why nodes cannot use the object store.
- * @param {any[]} nodes
- */
-function storeTroubles(nodes) {
-  return nodes.filter((node) => node.store_trouble).map((node) => h("p", { class: "problem" }, `Node ${node.id}: ${node.store_trouble}`));
-}
-
-/**
- * A group, how far it is behind, and where that leads.
- * @param {any} group
- */
-function late({ group, lag, lag_seconds: seconds, more_seconds: more }) {
-  const link = h("a", { href: `#/group/${encodeURIComponent(group)}` }, group);
-  if (lag === null) return h("li", null, link, h("span", { class: "quiet" }, " unknown: it has committed nothing yet, or its broker does not answer"));
-  const trend = more >= 1 ? h("span", { class: "late" }, `, ${duration(more)} more within a minute`) : more <= -1 && h("span", { class: "quiet" }, ", catching up");
-  return h("li", null, link, ` ${seconds === null ? "for an unknown time" : duration(seconds)}, ${counted(lag, "record")}`, trend);
-}
-
-/**
- * Which groups are not in the list, and the way to them.
- * @param {any} look
- */
-function otherGroups({ more_late_groups: more, left_groups: left }) {
-  return [
-    more > 0 && h("p", null, h("a", { href: "#/groups?members=true" }, `${counted(more, "group")} more`)),
-    left > 0 && h("p", { class: "quiet" }, "Not shown: ", h("a", { href: "#/groups?members=false" }, `${counted(left, "group")} without members`)),
-  ];
-}
-
-/**
- * Whether the node knows no more than how things were.
- * @param {any} look
- */
-const isStale = ({ stale_seconds: seconds }) => seconds !== null && seconds !== undefined;
-
-/** @param {any} look */
-function controller(look) {
-  if (isStale(look)) return figure("Controller", "unknown", "warn");
-  return look.controller === null ? figure("Controller", "none", "bad") : figure("Controller", `node ${look.controller}`, "good");
-}
-
-/**
- * The partitions of the topics that stand beside this figure. Those of internal topics count in the table of nodes, too.
- * @param {any} look
- */
-function partitions({ partitions: all, internal_partitions: internal }) {
-  const more = internal > 0 && h("span", { title: "The cluster keeps the state of groups and transactions in topics of its own" }, ` + ${number(internal)} internal`);
-  return figure("Partitions", [number(all - internal), more]);
-}
-
-/**
- * @param {any} look
- * @param {any} doorTable `null` until the node has answered
- * @param {any} health `null` until the node has responded, or if the user may not describe the cluster
- */
-function render(look, doorTable, health) {
-  const perSecond = (/** @type {number} */ n) => `${short(n)}/s`;
-  const trouble = (/** @type {number | null} */ n) => (n === null ? "warn" : n > 0 ? "bad" : "good");
-  const headings = ["Node", "State", "Role", "Address", "Disk", "Connections", "Leads", "Behind", "Produced", "Fetched"];
-  const isNumber = (/** @type {number} */ at) => at >= 5;
-  return [
-    staleness(look),
-    h(
-      "section",
-      { class: "figures" },
-      figure("Records", perSecond(look.records_per_second)),
-      figure("Topics", number(look.topics)),
-      partitions(look),
-      figure("Under-replicated", known(look.under_replicated), trouble(look.under_replicated)),
-      figure("Offline", known(look.offline), trouble(look.offline)),
-      controller(look),
-    ),
-    h(
-      "section",
-      { class: "charts" },
-      chart("Records written", look.history, [{ name: "a second", at: 1 }], short),
-      (!about.user || about.may.see_cluster) && chart("Bytes a second", look.history, [{ name: "produced", at: 2 }, { name: "fetched", at: 3 }], bytes),
-    ),
-    h(
-      "section",
-      null,
-      h("h2", null, "Nodes"),
-      h(
-        "div",
-        { class: "wide" },
-        h(
-          "table",
-          { id: "nodes" },
-          h("thead", null, h("tr", null, headings.map((text, at) => h("th", { scope: "col", class: isNumber(at) ? "number" : null }, text)))),
-          h("tbody", null, look.nodes.map((/** @type {any} */ node) => nodeRow(node, look))),
-        ),
-      ),
-      storeTroubles(look.nodes),
-      command("cluster", "nodes"),
-    ),
-    health !== null && healthSection(health),
-    health !== null && healingSection(health),
-    h(
-      "section",
-      { id: "late" },
-      h("h2", null, "Consumer lag"),
-      isStale(look) && h("p", { class: "quiet" }, "As the node last heard of them; it may not know how they are now."),
-      look.late_groups.length === 0 ? h("p", { class: "quiet" }, look.has_groups_look ? "No group with members has lag." : "The brokers have not listed their groups yet.") : h("ul", { class: "plain" }, look.late_groups.map(late)),
-      otherGroups(look),
-      command("group", "list"),
-    ),
-    doorTable !== null && doorTable.doors.length > 0 && doors(doorTable),
-    h("p", { class: "quiet" }, `Cluster ${look.cluster_id}, Highwater ${look.version}`),
-  ];
-}
-
-/** @type {import("./main.js").Open} */
-export function openOverview(main) {
-  const onProblem = (/** @type {string} */ why) => show(main, h("p", { class: "problem" }, why));
-  /** @type {any} */
-  let doorTable = null;
-  /** @type {any} */
-  let health = null;
-  const onLook = (/** @type {any} */ look) => {
-    // The table is fixed while the node runs. The next look shows it, and asks again if there was no answer.
-    if (doorTable === null) ask("doors").then((table) => (doorTable = table), () => {});
-    show(main, render(look, doorTable, health));
+/** @param {Overview} overview */
+function nodeTable({ nodes, controller, stale_seconds: staleSeconds }) {
+  const roles = (/** @type {ClusterNode} */ node) => {
+    const isActive = node.id === controller && staleSeconds === null;
+    return node.roles.map((role) => (role === "controller" && isActive ? "active controller" : role)).join(", ");
   };
-  const stops = [follow("overview", {}, onLook, onProblem)];
-  // The overview's next update displays a new health report.
-  if (!about.user || about.may.see_cluster) stops.push(follow("health", {}, (report) => (health = report), () => (health = null)));
-  return () => stops.forEach((stop) => stop());
+  const address = (/** @type {ClusterNode} */ node) => `${node.address ?? "–"}${node.rack ? ` (rack ${node.rack})` : ""}`;
+  /** @type {import("./ui/table.js").Column<ClusterNode>[]} */
+  const resourceColumns = [
+    { title: "Disk", value: (node) => node.disk_available_bytes, cell: diskUsage },
+    numberColumn("Connections", (node) => node.connections, formatNumber),
+    numberColumn("Produced", (node) => (node.answers ? node.produced_bytes_per_second : null), formatByteRate),
+    numberColumn("Fetched", (node) => (node.answers ? node.fetched_bytes_per_second : null), formatByteRate),
+  ];
+  return dataTable({
+    label: "Nodes",
+    rows: nodes,
+    rowKey: (node) => String(node.id),
+    rowProps: () => ({ tabindex: -1 }),
+    pageSize: Infinity,
+    columns: [
+      { title: "Node", value: (node) => node.id },
+      { title: "State", value: (node) => node.state, cell: stateBadge },
+      { title: "Roles", optional: true, class: "node-roles", value: roles },
+      { title: "Address", optional: true, value: address },
+      ...(canDescribeCluster() ? resourceColumns : []),
+      numberColumn("Leaders", (node) => node.leads, formatOrUnknown),
+      numberColumn("Out of sync", (node) => node.behind, formatOrUnknown),
+    ],
+  });
+}
+
+/**
+ * @param {string} title
+ * @param {(node: ClusterNode) => number | null} value
+ * @param {(value: number | null) => string} format
+ * @returns {import("./ui/table.js").Column<ClusterNode>}
+ */
+function numberColumn(title, value, format) {
+  return { title, kind: "number", optional: true, cell: (node) => format(value(node)) };
+}
+
+/** @param {number | null} rate */
+function formatByteRate(rate) {
+  return rate === null ? "–" : `${formatBytes(rate)}/s`;
+}
+
+/**
+ * A node is green only if it has just responded.
+ * @param {ClusterNode} node
+ */
+function stateBadge({ state, answers, roles, drained }) {
+  if (!roles.includes("broker")) return badge("Controller", "neutral", "The web UI does not query dedicated controllers");
+  if (state === "fenced") return badge(answers ? "Fenced" : "Down", "danger", "It is fenced, and leads no partition");
+  if (state === "stopping") return badge("Stopping", "warning");
+  if (!answers) return badge("Not responding", "danger", "It has just failed, or this node cannot reach it");
+  if (state === "unknown") return badge("Unknown");
+  return drained ? badge("Drained", "info", "It leads only where no other replica can") : badge("Online", "success");
+}
+
+/** @param {ClusterNode} node */
+function diskUsage({ disk_total_bytes: total, disk_available_bytes: free }) {
+  if (total === null || free === null) return "–";
+  const percent = Math.floor(100 * (1 - Number(free) / Number(total)));
+  return h(
+    "span",
+    { class: "disk", title: `${percent}% of ${formatBytes(total)} used` },
+    h("span", { class: percent >= 90 ? "disk-bar almost-full" : "disk-bar", style: { "--used": `${percent}%` } }),
+    `${formatBytes(free)} free`,
+  );
+}
+
+/** @param {Overview} overview */
+function lagTable({ late_groups: groups, more_late_groups: more, left_groups: idle, has_groups_look: isCurrent }) {
+  const notes = [
+    !isCurrent && h("span", null, "The current lag is unknown, because the brokers have not listed their groups."),
+    isCurrent && groups.length === 0 && h("span", null, "No active group has lag."),
+    more > 0 && h("a", { href: "#/groups?sort=lag" }, `${formatCount(more, "more group")} with lag`),
+    idle > 0 && h("a", { href: "#/groups?members=false" }, `${formatCount(idle, "idle group")} with lag`),
+  ].filter(Boolean);
+  if (groups.length === 0) return h("div", { class: "card lag-notes muted" }, notes);
+  return dataTable({
+    label: "Lagging groups",
+    rows: groups,
+    rowKey: (group) => group.group,
+    pageSize: Infinity,
+    footer: notes.length > 0 && h("div", { class: "lag-notes" }, notes),
+    columns: [
+      { title: "Group", kind: "name", cell: (group) => groupLink(group.group) },
+      { title: "Status", cell: trendBadge },
+      { title: "Lag", kind: "number", cell: (group) => formatOrUnknown(group.lag) },
+      { title: "Time lag", kind: "number", optional: true, cell: (group) => formatDuration(group.lag_seconds) },
+    ],
+  });
+}
+
+/** @param {LaggingGroup} group */
+function trendBadge(group) {
+  if (!group.has_members) return badge("No members", "warning");
+  if (group.lag === null) return badge(group.has_offsets ? "Unknown" : "No commits");
+  const change = group.more_seconds ?? 0;
+  if (change > TREND_SECONDS_MIN) return badge(group.is_growing ? "Falling behind" : "Delayed", "warning");
+  return change < -TREND_SECONDS_MIN ? badge("Catching up", "success") : badge("Active");
 }

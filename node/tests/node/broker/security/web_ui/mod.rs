@@ -2,6 +2,7 @@
 
 mod acls;
 mod audit;
+mod overview;
 mod sessions;
 
 use super::super::client::{Client, accept, patiently};

@@ -3,7 +3,7 @@
 
 use super::groups::Groups;
 use highwater_core::sorted::SortedMap;
-use highwater_operations::groups::list::ListedGroup;
+use highwater_operations::groups::list::{ListedGroup, TopicLag};
 use serde::Serialize;
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ const STEP_MS: i64 = 5_000;
 /// Growth below this threshold counts as normal fluctuation.
 const NOISE_SECONDS: f64 = 1.0;
 /// Maximum number of groups to display.
-const SHOWN_MAX: usize = 5;
+const DISPLAYED_MAX: usize = 5;
 
 /// A group's lag at one point in time.
 #[derive(Clone, Copy, Debug)]
@@ -24,31 +24,39 @@ struct Sample {
     seconds: Option<f64>,
 }
 
-/// The last minute's lag samples of each group with members.
+/// The last minute's lag samples of each group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trends(SortedMap<String, VecDeque<Sample>>);
 
-/// The groups that are behind.
+/// The groups that are behind, most urgent first. Omits those that have no members and whose lag does not grow.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct LaggingGroups {
-    late_groups: Vec<LaggingGroup>,
-    /// The number of additional lagging groups with members.
-    more_late_groups: usize,
-    /// The number of lagging groups without members.
-    left_groups: usize,
+    #[serde(rename = "late_groups")]
+    pub(super) groups: Vec<LaggingGroup>,
+    /// The number of groups that [`Self::truncate`] has removed.
+    #[serde(rename = "more_late_groups")]
+    truncated_count: usize,
+    /// The number of lagging groups that have no members and whose lag does not grow.
+    #[serde(rename = "left_groups")]
+    idle_count: usize,
     /// False while the groups cannot be listed. An empty list means nothing then.
-    has_groups_look: bool,
+    #[serde(rename = "has_groups_look")]
+    pub(super) is_current: bool,
 }
 
-#[derive(Debug, PartialEq, Serialize)]
-struct LaggingGroup {
-    group: String,
+#[derive(Debug, Default, PartialEq, Serialize)]
+pub(super) struct LaggingGroup {
+    pub(super) group: String,
+    pub(super) has_members: bool,
+    /// Whether the group has committed offsets. If so, an unknown lag means that a leader did not respond.
+    pub(super) has_offsets: bool,
     /// `null` if the lag is currently unknown.
-    lag: Option<i64>,
-    lag_seconds: Option<f64>,
+    pub(super) lag: Option<i64>,
+    pub(super) lag_seconds: Option<f64>,
+    pub(super) is_growing: bool,
     /// The growth of the lag in the last minute, or since sampling started.
-    more_records: Option<i64>,
-    more_seconds: Option<f64>,
+    pub(super) more_records: Option<i64>,
+    pub(super) more_seconds: Option<f64>,
 }
 
 pub(super) fn has_members(group: &ListedGroup) -> bool {
@@ -56,12 +64,14 @@ pub(super) fn has_members(group: &ListedGroup) -> bool {
 }
 
 impl Trends {
-    /// Samples the current lag of each group with members.
+    /// Samples the current lag of each group.
     pub(super) fn record(&mut self, now: i64, groups: &[ListedGroup]) {
         let mut before = std::mem::take(&mut self.0);
-        for group in groups.iter().filter(|group| has_members(group)) {
+        for group in groups {
             let Some(records) = group.lag else { continue };
             let mut samples = before.remove(&group.group).unwrap_or_default();
+            // Samples from an earlier visit of the web UI do not describe the last minute.
+            samples.retain(|sample| now - sample.timestamp < 2 * SPAN_MS);
             if samples.back().is_none_or(|last| now - last.timestamp >= STEP_MS) {
                 samples.push_back(Sample { timestamp: now, records, seconds: group.lag_seconds });
             }
@@ -78,13 +88,24 @@ impl Trends {
         self.0.extend(from.0.get(group).map(|samples| (group.to_owned(), samples.clone())));
     }
 
-    fn late(&self, group: &ListedGroup) -> LaggingGroup {
+    fn describe(&self, group: &ListedGroup, has_recent_records: impl Fn(&str) -> bool) -> LaggingGroup {
         let before = self.0.get(&group.group).and_then(VecDeque::front);
+        let more_records = before.zip(group.lag).map(|(before, records)| records - before.records);
+        // Sampling starts only when a view opens. Until it shows a change, new records that no member reads are
+        // the evidence of growth.
+        let is_unread = |topic: &TopicLag| topic.lag.records > Some(0) && has_recent_records(&topic.topic);
+        let is_growing = match more_records {
+            None | Some(0) => !has_members(group) && group.topics.iter().any(is_unread),
+            Some(records) => records > 0,
+        };
         LaggingGroup {
             group: group.group.clone(),
+            has_members: has_members(group),
+            has_offsets: !group.topics.is_empty(),
             lag: group.lag,
             lag_seconds: group.lag.and(group.lag_seconds),
-            more_records: before.zip(group.lag).map(|(before, records)| records - before.records),
+            is_growing,
+            more_records,
             more_seconds: before
                 .and_then(|before| before.seconds)
                 .zip(group.lag_seconds)
@@ -107,21 +128,26 @@ impl LaggingGroup {
 }
 
 impl LaggingGroups {
-    pub(super) fn of(groups: &Groups) -> Self {
+    /// `has_recent_records` tests whether a topic has received records within the last minute.
+    pub(super) fn of(groups: &Groups, has_recent_records: impl Fn(&str) -> bool) -> Self {
         // The lag is unknown for a group that has not committed yet.
-        let is_late = |group: &&ListedGroup| group.lag.is_none_or(|lag| lag > 0);
-        let (active, abandoned): (Vec<_>, Vec<_>) =
-            groups.groups.iter().filter(is_late).partition(|group| has_members(group));
-        let mut late: Vec<_> = active.into_iter().map(|group| groups.trends.late(group)).collect();
-        late.sort_by(|a, b| {
+        let behind = groups.groups.iter().filter(|group| group.lag.is_none_or(|lag| lag > 0));
+        let (mut lagging, idle): (Vec<_>, Vec<_>) = behind
+            .map(|group| groups.trends.describe(group, &has_recent_records))
+            .partition(|group| group.has_members || group.is_growing);
+        lagging.sort_by(|a, b| {
             let seconds = |group: &LaggingGroup| group.lag_seconds.unwrap_or(0.0);
             let urgency = b.urgency().total_cmp(&a.urgency());
             urgency.then(seconds(b).total_cmp(&seconds(a))).then(b.lag.cmp(&a.lag))
         });
-        let more_late_groups = late.len().saturating_sub(SHOWN_MAX);
-        late.truncate(SHOWN_MAX);
-        let left_groups = abandoned.into_iter().filter(|group| group.lag.is_some()).count();
-        Self { late_groups: late, more_late_groups, left_groups, has_groups_look: groups.trouble.is_none() }
+        let idle_count = idle.iter().filter(|group| group.lag.is_some()).count();
+        Self { groups: lagging, truncated_count: 0, idle_count, is_current: groups.trouble.is_none() }
+    }
+
+    /// Keeps only as many groups as the Overview displays.
+    pub(super) fn truncate(&mut self) {
+        self.truncated_count = self.groups.len().saturating_sub(DISPLAYED_MAX);
+        self.groups.truncate(DISPLAYED_MAX);
     }
 }
 
@@ -143,7 +169,21 @@ mod tests {
     }
 
     fn names(late: &LaggingGroups) -> Vec<&str> {
-        late.late_groups.iter().map(|group| group.group.as_str()).collect()
+        late.groups.iter().map(|group| group.group.as_str()).collect()
+    }
+
+    #[test]
+    fn a_group_without_members_is_listed_while_its_lag_grows() {
+        let mut crashed = group("crashed", "Empty", Some(10), Some(20.0));
+        let lag = highwater_operations::groups::lag::Lag::new(10, Some(20_000));
+        crashed.topics.push(TopicLag { topic: "orders".to_owned(), lag });
+        let mut groups = Groups::default();
+        groups.groups.push(crashed);
+        groups.trends.record(0, &groups.groups);
+        assert!(LaggingGroups::of(&groups, |_| false).groups.is_empty());
+        assert_eq!(names(&LaggingGroups::of(&groups, |topic| topic == "orders")), ["crashed"]);
+        groups.groups[0].lag = Some(11);
+        assert_eq!(names(&LaggingGroups::of(&groups, |_| false)), ["crashed"]);
     }
 
     #[test]
@@ -167,11 +207,11 @@ mod tests {
             groups.trends.record(i64::from(second) * 1000, &each);
             groups.groups = each.into();
         }
-        let late = LaggingGroups::of(&groups);
+        let late = LaggingGroups::of(&groups, |_| false);
         assert_eq!(names(&late), ["new", "slow", "stuck-for-weeks", "well", "unknown"]);
-        assert_eq!((late.more_late_groups, late.left_groups), (0, 1));
-        let more = |at: usize| late.late_groups[at].more_seconds.map(f64::round);
+        assert_eq!((late.truncated_count, late.idle_count), (0, 1));
+        let more = |at: usize| late.groups[at].more_seconds.map(f64::round);
         assert_eq!((more(0), more(1), more(4)), (Some(30.0), Some(15.0), None));
-        assert_eq!(late.late_groups[4].lag, None, "what is not known is not 0");
+        assert_eq!(late.groups[4].lag, None, "what is not known is not 0");
     }
 }
