@@ -21,7 +21,8 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn new(from: SocketAddr, certificate_user: Option<String>) -> Self {
+    /// Describes the peer at the address `from`.
+    pub fn new(from: SocketAddr, certificate_user: Option<String>) -> Self {
         Self { from, certificate_user, service: Arc::default() }
     }
 
@@ -36,7 +37,7 @@ impl Caller {
     /// Returns the peer's user id if it is a service account. Returns `None` for interactive users, for this process's
     /// own account, and if the system does not expose the account.
     #[expect(clippy::disallowed_methods, reason = "the simulator has no page")]
-    pub(super) async fn service(&self, local_port: u16) -> Option<u32> {
+    pub async fn service(&self, local_port: u16) -> Option<u32> {
         let peer_port = self.from.port();
         let lookup = move || {
             let account = account_by_tables(Path::new(SOCKET_TABLES), peer_port, local_port)?;

@@ -34,6 +34,7 @@ pub(super) struct Guard {
     /// `highwater.admin.password`
     password: Option<String>,
     listens_at: SocketAddr,
+    forwarded_port: Option<u16>,
     failures: Arc<Mutex<PasswordFailures>>,
     started: std::time::Instant,
 }
@@ -91,7 +92,17 @@ impl Denial {
 
 impl Guard {
     pub(super) fn new(password: Option<String>, listens_at: SocketAddr) -> Self {
-        Self { password, listens_at, failures: Arc::default(), started: std::time::Instant::now() }
+        Self {
+            password,
+            listens_at,
+            forwarded_port: None,
+            failures: Arc::default(),
+            started: std::time::Instant::now(),
+        }
+    }
+
+    pub(super) fn with_forwarded_port(self, forwarded_port: Option<u16>) -> Self {
+        Self { forwarded_port, ..self }
     }
 
     pub(super) const fn has_password(&self) -> bool {
@@ -168,7 +179,9 @@ impl Guard {
         if !self.listens_at.ip().is_loopback() {
             return Err(Denial::Unprotected);
         }
-        if let Some(trace) = passed_on::trace(request, self.listens_at.port()) {
+        if let Some(trace) = passed_on::trace(request, self.listens_at.port())
+            && self.forwarded_port.is_none_or(|port| passed_on::trace(request, port).is_some())
+        {
             return Err(Denial::Proxied(trace));
         }
         let host = text(headers, header::HOST).unwrap_or_default();

@@ -120,6 +120,19 @@ impl Layout {
         addresses.join(",")
     }
 
+    /// The port of the web UI that outlives any single node. It precedes the ports of the nodes' own web UIs.
+    pub(super) const fn shared_web_ui_port(&self) -> Option<u16> {
+        self.port.checked_add(WEB_UI_PORT_OFFSET - 1)
+    }
+
+    /// Whether the settings choose the admin port's address or give it a password, as a reverse proxy needs.
+    pub(super) fn has_custom_admin_port(&self) -> Result<bool, CliError> {
+        let configured = self.configured()?;
+        Ok(["highwater.admin.listener", "highwater.admin.password"]
+            .iter()
+            .any(|name| is_set(&configured, name)))
+    }
+
     fn peer_address(&self, node: u16) -> String {
         format!("{HOST}:{}", self.port + PEER_PORT_OFFSET + node - 1)
     }
@@ -148,6 +161,9 @@ impl Layout {
         if let Some(page) = port.checked_add(WEB_UI_PORT_OFFSET) {
             // A restarted node keeps the port of its web UI, so that browsers can reconnect.
             args.extend(["--page-port".into(), page.to_string().into()]);
+        }
+        if let Some(shared) = self.shared_web_ui_port() {
+            args.extend(["--page-forwarded-port".into(), shared.to_string().into()]);
         }
         for (flag, usual, offset) in [
             ("--schemas-port", SCHEMAS_PORT, SCHEMAS_PORT_OFFSET),
@@ -214,10 +230,10 @@ impl Layout {
                 settings.push(format!("{listener}={HOST}:0"));
             }
         }
-        if !configured.contains_key("highwater.admin.write")
-            && std::env::var_os("HIGHWATER_ADMIN_WRITE").is_none()
-        {
-            settings.push("highwater.admin.write=true".to_owned());
+        for (name, value) in [("highwater.admin.write", "true"), ("highwater.cluster.name", "dev")] {
+            if !is_set(configured, name) {
+                settings.push(format!("{name}={value}"));
+            }
         }
         settings
     }
@@ -258,6 +274,11 @@ impl Layout {
         }
         Ok(own)
     }
+}
+
+/// Whether the user has given one of Highwater's own settings, in `configured` or in the environment.
+fn is_set(configured: &ConfigMap, name: &str) -> bool {
+    configured.contains_key(name) || std::env::var_os(name.replace('.', "_").to_uppercase()).is_some()
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, CliError> {

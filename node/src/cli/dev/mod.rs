@@ -6,6 +6,7 @@ mod layout;
 mod process;
 mod verbs;
 mod view;
+mod web_ui;
 
 pub(super) use layout::Layout;
 pub(super) use process::NodeProcess;
@@ -74,7 +75,7 @@ struct Ready {
     bootstrap: String,
     nodes: u16,
     data_dir: PathBuf,
-    /// The URL of the first node's web UI, if it has one.
+    /// The URL of the web UI, if the nodes have one.
     page: Option<String>,
     /// The URL of the first node's schema registry.
     schemas: Option<String>,
@@ -179,7 +180,7 @@ impl Dev {
             sleep(POLL_INTERVAL).await;
         }
         let Layout { nodes, dir, .. } = &self.layout;
-        let page = self.nodes.iter().find_map(NodeProcess::page);
+        let page = web_ui::start(&self.layout).await?;
         let schemas = self.nodes.iter().find_map(NodeProcess::schemas);
         let http = self.nodes.iter().find_map(NodeProcess::http);
         let ready = Ready {

@@ -120,8 +120,8 @@ pub(in crate::cli) fn run(args: &NodeArgs, output: Output) -> Result<(), CliErro
         })
     };
     match &args.verb {
-        Verb::Kill(id) => kill(&node(id)?),
-        Verb::Stop(id) => stop(&node(id)?),
+        Verb::Kill(id) => kill(&node(id)?).map(|()| note_remaining_web_ui(&layout)),
+        Verb::Stop(id) => stop(&node(id)?).map(|()| note_remaining_web_ui(&layout)),
         Verb::Start(id) => block_on(start(&layout, &node(id)?)),
         Verb::Pause(id) => signal_running(&node(id)?, ProcessSignal::Stop),
         Verb::Resume(id) => signal_running(&node(id)?, ProcessSignal::Continue),
@@ -132,6 +132,16 @@ pub(in crate::cli) fn run(args: &NodeArgs, output: Output) -> Result<(), CliErro
         Verb::Roll => block_on(roll(&layout)),
         Verb::Status => output.print(&status(&layout), human),
         Verb::Wait => block_on(wait(&layout)),
+    }
+}
+
+/// Names a web UI that still works, for a user who had opened that of the stopped node.
+fn note_remaining_web_ui(layout: &Layout) {
+    let mut nodes = layout.ids().map(|id| NodeProcess::of(layout, id));
+    if let Some(node) = nodes.find(|node| node.running().is_some())
+        && let Some(url) = node.page()
+    {
+        note(format!("node {} still serves the web UI at {url}", node.id));
     }
 }
 

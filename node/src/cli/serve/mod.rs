@@ -98,6 +98,9 @@ pub struct ServeArgs {
     /// Where `highwater dev` wants the page, if nobody says where and the port is free
     #[arg(long, hide = true)]
     page_port: Option<u16>,
+    /// The port from which `highwater dev` forwards connections to the web UI
+    #[arg(long, hide = true)]
+    page_forwarded_port: Option<u16>,
     /// Where `highwater dev` wants the schema registry, if its port is 0 and this one is free
     #[arg(long, hide = true)]
     schemas_port: Option<u16>,
@@ -236,7 +239,7 @@ async fn serve(
         .map_err(CliError::new)?
         .with_credentials(keys.clone());
     let listens_at = clients.bound.first().map(|(_, address)| *address);
-    let admin = AdminPort::open(config, listens_at, args.page_port, log, &keys, open_files.admin).await?;
+    let admin = AdminPort::open(config, listens_at, args, log, &keys, open_files.admin).await?;
     let schemas = HttpListener::of_schemas(config, args.schemas_port).await?;
     let records = RecordsPort::bind(config, args.http_port).await?;
     let optional_ports = [
@@ -315,6 +318,9 @@ async fn serve(
             return refusal;
         }
         admin.pages.ready();
+        if admin.page.is_some() {
+            admin.pages.record_history();
+        }
         systemd.ready();
         ready::announce(broker.node(), &addresses);
         std::future::pending().await

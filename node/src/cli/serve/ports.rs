@@ -111,11 +111,11 @@ pub(in crate::cli) const WEB_UI_PORT_OFFSET: u16 = 605;
 const WEB_UI_PORTS_MAX: u16 = 100;
 
 impl AdminPort {
-    /// `clients` is the address of the client listener. The default listener uses `preferred_port` if it is free.
+    /// `clients` is the address of the client listener. The default listener uses `--page-port` if it is free.
     pub(super) async fn open(
         config: &NodeConfig,
         clients: Option<SocketAddr>,
-        preferred_port: Option<u16>,
+        args: &super::ServeArgs,
         log: &LogOutput,
         keys: &Arc<NodeCredentials>,
         connections_max: usize,
@@ -127,12 +127,15 @@ impl AdminPort {
         let runtime = admin_runtime()
             .map_err(|error| CliError::new(format!("no thread for the admin port: {error}")))?;
         // A socket belongs to the runtime on which it was made.
-        let binding = runtime.spawn(bind_admin(config.admin.clone(), clients, preferred_port));
+        let binding = runtime.spawn(bind_admin(config.admin.clone(), clients, args.page_port));
         let listener = binding.await.map_err(CliError::new)??;
         let Some(listener) = listener else { return Ok(Self { pages, address: None, page: None }) };
         let page = Some(listener.local_addr().map_err(CliError::new)?);
-        let settings =
-            PageSettings { password: config.admin_password.clone(), may_write: config.admin_may_write };
+        let settings = PageSettings {
+            password: config.admin_password.clone(),
+            may_write: config.admin_may_write,
+            forwarded_port: args.page_forwarded_port,
+        };
         runtime.spawn(pages.clone().serve(listener, settings, connections_max));
         let address = if config.admin == AdminListener::Default { None } else { page };
         Ok(Self { pages, address, page })
