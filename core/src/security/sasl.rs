@@ -63,36 +63,98 @@ pub struct OAuthClaims {
     /// The only record key that the token's holder may write and subscribe to, or `None` if the token is not
     /// bound to a key.
     pub key: Option<String>,
+    /// The provider's key that signed the token.
+    pub signing_key: SigningKeyId,
+}
+
+/// Identifies a public key of an OAuth provider by its content, because providers may omit or reuse a `kid`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SigningKeyId(pub u64);
+
+/// The reason why a [`BearerValidator`] does not accept a token. The texts are safe to disclose to the client.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TokenRejection {
+    /// The token is invalid, whatever keys the provider has.
+    #[error("{0}")]
+    Invalid(String),
+    /// None of the loaded keys signed the token. The provider may have a new key, so the validator has scheduled
+    /// a reload.
+    #[error("{reason}")]
+    UnknownKey {
+        /// The reason for refusing the token if the reload does not supply its key.
+        reason: String,
+        /// The first [`BearerValidator::key_set_version`] that includes all keys published up to now.
+        awaited_version: u64,
+    },
+}
+
+impl From<&str> for TokenRejection {
+    fn from(reason: &str) -> Self {
+        Self::Invalid(reason.to_owned())
+    }
+}
+
+/// The users whose OAuth tokens must be bound to a record key. Providers omit a claim that has no value, and a
+/// token without [`KEY_CLAIM`] would cover every key.
+#[derive(Clone, Debug)]
+pub struct BoundUsers(Vec<String>);
+
+impl BoundUsers {
+    /// The setting that lists the users.
+    pub const SETTING: &str = "highwater.oauth.bound.users";
+
+    /// Reads [`Self::SETTING`]. The prefix `User:` is optional. A comma may be part of a name or a mistaken
+    /// separator, so both readings apply.
+    pub fn from_settings(settings: ListenerSettings<'_>) -> Self {
+        let text = settings.text(Self::SETTING).unwrap_or_default();
+        let entries = text.split(';').chain(text.split([';', ','])).map(str::trim);
+        Self(entries.map(|entry| entry.strip_prefix("User:").unwrap_or(entry).to_owned()).collect())
+    }
+
+    /// Rejects a listed user's token that is not bound to a key.
+    pub fn check(&self, claims: &OAuthClaims) -> Result<(), TokenRejection> {
+        if claims.key.is_some() || !self.0.iter().any(|user| user == "*" || *user == claims.user) {
+            return Ok(());
+        }
+        let setting = Self::SETTING;
+        Err(TokenRejection::Invalid(format!(
+            "the token lacks the claim {KEY_CLAIM}, which {setting} requires for its user"
+        )))
+    }
 }
 
 impl OAuthClaims {
     /// Returns the OAuth claims, or an error if they restrict the token to one record key. Listeners that do
     /// not check record keys must call this, because such a token would have all of its user's permissions
     /// there.
-    pub fn require_unbound(self) -> Result<Self, String> {
+    pub fn require_unbound(self) -> Result<Self, TokenRejection> {
         match self.key {
             None => Ok(self),
-            Some(_) => Err(format!(
-                "the token has the claim {KEY_CLAIM}, so it works only at the HTTP port for records; use one without that claim here"
-            )),
+            Some(_) => Err(TokenRejection::Invalid(format!(
+                "the token has the claim {KEY_CLAIM}, so it works only at the HTTP port for records; use one without \
+                 that claim here"
+            ))),
         }
     }
 }
 
 /// Validates the bearer tokens of the OAUTHBEARER mechanism.
 pub trait BearerValidator: std::fmt::Debug + Send + Sync {
-    /// Whether the validator has loaded the identity provider's signing keys. It cannot validate any token
-    /// before that.
+    /// Whether the validator has loaded the identity provider's key set, which may be empty. It cannot validate
+    /// any token before that.
     fn has_keys(&self) -> bool;
 
     /// Verifies a token and returns its claims, or the reason for rejecting it. Does not block.
-    fn verify(&self, token: &str, now: Timestamp) -> Result<OAuthClaims, String>;
+    fn verify(&self, token: &str, now: Timestamp) -> Result<OAuthClaims, TokenRejection>;
 
-    /// Verifies an OAuth token and returns its user and expiry time. Rejects a token whose `highwater_key`
-    /// claim restricts its holder to records with one key.
-    fn validate(&self, token: &str, now: Timestamp) -> Result<(String, Timestamp), String> {
-        let claims = self.verify(token, now)?.require_unbound()?;
-        Ok((claims.user, claims.expires))
+    /// Returns a number that increases with each successful reload of the provider's keys.
+    fn key_set_version(&self) -> u64 {
+        0
+    }
+
+    /// Whether the provider has removed `key` from its key set.
+    fn is_withdrawn(&self, _key: SigningKeyId) -> bool {
+        false
     }
 }
 
@@ -120,13 +182,21 @@ pub struct AuthenticatedPrincipal {
     pub is_token: bool,
     /// The expiry time of the client's delegation token or OAuth token, or `None` for a password.
     pub expires: Option<Timestamp>,
+    /// The key that signed the client's OAuth token, or `None` for other mechanisms.
+    pub signing_key: Option<SigningKeyId>,
     /// The broker's final SASL message to the client. It is empty except in SCRAM.
     pub message: String,
 }
 
 impl AuthenticatedPrincipal {
     fn user(name: &str) -> Self {
-        Self { principal: format!("User:{name}"), is_token: false, expires: None, message: String::new() }
+        Self {
+            principal: format!("User:{name}"),
+            is_token: false,
+            expires: None,
+            signing_key: None,
+            message: String::new(),
+        }
     }
 }
 
@@ -249,6 +319,7 @@ impl SaslExchange {
                 is_token: true,
                 expires: Some(token.expires),
                 message: String::new(),
+                signing_key: None,
             });
             (settings.credential(hash, &first.user), authenticated)
         } else {
@@ -282,11 +353,17 @@ impl SaslExchange {
         let validator = context.bearer_validator.ok_or_else(|| {
             SaslFailure::disclosed("the broker was started without OAUTHBEARER on this listener")
         })?;
-        let (user, expires) =
-            validator.validate(token.trim(), context.now).map_err(SaslFailure::disclosed)?;
+        let OAuthClaims { user, expires, signing_key, .. } = validator
+            .verify(token.trim(), context.now)
+            .and_then(OAuthClaims::require_unbound)
+            .map_err(|rejection| SaslFailure::disclosed(rejection.to_string()))?;
         self.user = user;
         check_authorization_id(authorization_id.as_deref(), &self.user)?;
-        Ok(AuthenticatedPrincipal { expires: Some(expires), ..AuthenticatedPrincipal::user(&self.user) })
+        Ok(AuthenticatedPrincipal {
+            expires: Some(expires),
+            signing_key: Some(signing_key),
+            ..AuthenticatedPrincipal::user(&self.user)
+        })
     }
 }
 

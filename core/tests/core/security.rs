@@ -290,8 +290,13 @@ impl sasl::BearerValidator for AcceptAllValidator {
         true
     }
 
-    fn verify(&self, token: &str, _: Timestamp) -> Result<sasl::OAuthClaims, String> {
-        Ok(sasl::OAuthClaims { user: token.to_owned(), expires: Timestamp(9), key: None })
+    fn verify(&self, token: &str, _: Timestamp) -> Result<sasl::OAuthClaims, sasl::TokenRejection> {
+        Ok(sasl::OAuthClaims {
+            user: token.to_owned(),
+            expires: Timestamp(9),
+            key: None,
+            signing_key: sasl::SigningKeyId(0),
+        })
     }
 }
 

@@ -3,10 +3,12 @@
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use highwater_core::security::quoted;
+use highwater_core::security::sasl::SigningKeyId;
 use jsonwebtoken::{Algorithm, DecodingKey};
 use p521::ecdsa::signature::Verifier;
 use serde_json::Value;
 use std::fmt;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of keys to try for one token. A token without a `kid` header can match many keys.
@@ -25,6 +27,20 @@ pub(crate) enum TokenError {
         algorithm: String,
     },
     WrongSignature,
+}
+
+impl TokenError {
+    /// Whether a key that the provider has published since the last download could verify the token. If the
+    /// provider omits or reuses key ids, a wrong signature is the only sign of a new key.
+    pub(crate) fn may_need_new_key(&self) -> bool {
+        match self {
+            Self::Malformed | Self::Critical => false,
+            Self::NoKey { algorithm, .. } => {
+                ["RS", "PS", "ES", "EdDSA"].iter().any(|family| algorithm.starts_with(family))
+            }
+            Self::WrongSignature => true,
+        }
+    }
 }
 
 impl fmt::Display for TokenError {
@@ -56,6 +72,7 @@ pub(crate) struct JsonWebKey {
     /// key's bytes interpreted under another algorithm.
     algorithms: &'static [&'static str],
     material: KeyMaterial,
+    pub(crate) fingerprint: SigningKeyId,
 }
 
 impl fmt::Debug for JsonWebKey {
@@ -90,7 +107,10 @@ impl JsonWebKey {
             }
             _ => return None,
         };
-        Some(Self { id: jwk["kid"].as_str().map(str::to_owned), algorithms, material })
+        let fingerprint = SigningKeyId(
+            BuildHasherDefault::<DefaultHasher>::new().hash_one(["n", "e", "x", "y"].map(number)),
+        );
+        Some(Self { id: jwk["kid"].as_str().map(str::to_owned), algorithms, material, fingerprint })
     }
 
     fn has_signed(&self, algorithm: &str, message: &str, signature: &str) -> bool {
@@ -105,8 +125,14 @@ impl JsonWebKey {
     }
 }
 
+/// A token whose signature is correct.
+pub(crate) struct SignedToken {
+    pub(crate) claims: Value,
+    pub(crate) signing_key: SigningKeyId,
+}
+
 /// Verifies that one of `keys` signed the token, and returns the token's claims without validating them.
-pub(crate) fn verified_claims(token: &str, keys: &[JsonWebKey]) -> Result<Value, TokenError> {
+pub(crate) fn verify_signature(token: &str, keys: &[JsonWebKey]) -> Result<SignedToken, TokenError> {
     if token.len() > TOKEN_BYTES_MAX {
         return Err(TokenError::Malformed);
     }
@@ -124,10 +150,9 @@ pub(crate) fn verified_claims(token: &str, keys: &[JsonWebKey]) -> Result<Value,
     if candidates.is_empty() {
         return Err(TokenError::NoKey { id: id.map(str::to_owned), algorithm: algorithm.to_owned() });
     }
-    if !candidates.iter().any(|key| key.has_signed(algorithm, message, signature)) {
-        return Err(TokenError::WrongSignature);
-    }
-    decode_object(claims)
+    let key = candidates.iter().find(|key| key.has_signed(algorithm, message, signature));
+    let signing_key = key.ok_or(TokenError::WrongSignature)?.fingerprint;
+    Ok(SignedToken { claims: decode_object(claims)?, signing_key })
 }
 
 fn decode_object(part: &str) -> Result<Value, TokenError> {

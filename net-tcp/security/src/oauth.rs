@@ -1,26 +1,27 @@
 //! SASL OAUTHBEARER with an identity provider (KIP-768). Brokers validate tokens with the provider's keys, and
 //! clients request tokens from the provider.
 
-use crate::jwt::{self, JsonWebKey, TokenError};
+use crate::jwt::{self, JsonWebKey, SignedToken};
 use crate::{ascii_text, read_file};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::TokenSource;
 use highwater_core::config::{ConfigMap, split_list};
-use highwater_core::security::sasl::{BearerValidator, KEY_CLAIM, OAuthClaims};
+use highwater_core::security::sasl::{
+    BearerValidator, BoundUsers, KEY_CLAIM, OAuthClaims, SigningKeyId, TokenRejection,
+};
 use highwater_core::security::{ListenerSettings, Secret, jaas};
 use highwater_core::sync::{Mutex, RwLock};
 use highwater_core::time::Timestamp;
 use serde_json::Value;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// The minimum time between two downloads of the identity provider's keys when the broker refreshes them ahead
 /// of schedule. It does so after a download has failed, or after no key has verified a token's signature. A
-/// shorter configured refresh interval takes precedence.
-const DOWNLOAD_INTERVAL_MIN: Duration = Duration::from_secs(10);
+/// shorter configured refresh interval takes precedence. HTTP requests with an unknown key wait for this download.
+const DOWNLOAD_INTERVAL_MIN: Duration = Duration::from_secs(3);
 /// The interval between attempts to download the identity provider's keys while none are loaded. It is short
 /// because no OAUTHBEARER client can authenticate until then.
 const INITIAL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,19 +68,37 @@ fn parse_json_response(
     )
 }
 
+/// The result of the last successful load of the identity provider's keys.
+#[derive(Debug, Default)]
+struct KeySet {
+    keys: Vec<JsonWebKey>,
+    /// The value of [`ReloadState::attempts`] for that load, or 0 if no load has succeeded.
+    version: u64,
+}
+
+/// Schedules the loads of the identity provider's keys. Its lock is never held during a load.
+#[derive(Debug)]
+struct ReloadState {
+    /// The number of loads that have started.
+    attempts: u64,
+    last_started_at: Instant,
+    /// Whether a token with an unknown key has arrived since the last load started.
+    is_requested: bool,
+    last_error: Option<String>,
+}
+
 /// Validates OAuth bearer tokens for a listener. Holds the identity provider's JSON Web Key Set and the
 /// expected issuer and audiences.
 #[derive(Debug)]
 pub struct JwksValidator {
     origin: String,
     source: ProviderEndpoint,
-    keys: RwLock<Vec<JsonWebKey>>,
+    key_set: RwLock<KeySet>,
     interval: Duration,
-    last_load_at: Mutex<Instant>,
-    /// Whether the identity provider's keys should be downloaded before the refresh interval ends, because no
-    /// key verified a token's signature or the last download failed.
-    is_outdated: AtomicBool,
+    reload: Mutex<ReloadState>,
     audiences: Vec<String>,
+    allows_unverified_audience: bool,
+    bound_users: BoundUsers,
     issuer: Option<String>,
     user_claim: String,
     skew_ms: i64,
@@ -97,12 +116,19 @@ impl JwksValidator {
                 url,
                 &jaas::options(settings.text("sasl.jaas.config").unwrap_or_default())?,
             )?,
-            keys: RwLock::default(),
+            key_set: RwLock::default(),
             interval: Duration::from_millis(
                 settings.number("sasl.oauthbearer.jwks.endpoint.refresh.ms").unsigned_abs(),
             ),
-            last_load_at: Mutex::new(Instant::now()),
-            is_outdated: AtomicBool::new(false),
+            reload: Mutex::new(ReloadState {
+                attempts: 0,
+                last_started_at: Instant::now(),
+                is_requested: false,
+                last_error: None,
+            }),
+            allows_unverified_audience: settings.text("sasl.oauthbearer.allow.unverified.audience")
+                == Some("true"),
+            bound_users: BoundUsers::from_settings(settings),
             audiences: audiences.map(str::to_owned).collect(),
             issuer: settings.text("sasl.oauthbearer.expected.issuer").map(str::to_owned),
             user_claim: settings.text("sasl.oauthbearer.sub.claim.name").unwrap_or("sub").to_owned(),
@@ -121,91 +147,119 @@ impl JwksValidator {
         Ok(jwks)
     }
 
-    /// Reloads the provider's keys: from a file on every call, from a URL only when a download is due. On
-    /// error, the previous keys remain in use. Blocks.
+    /// Reloads the provider's keys: from a file on every call, from a URL only when a download is due. Returns
+    /// the outcome of the latest reload. If the key set cannot be read, the previous keys remain in use. Blocks.
     pub fn refresh(&self) -> Result<(), String> {
-        let mut last_load_at = self.last_load_at.lock();
-        let wait = if !self.has_keys() {
+        if self.is_reload_due() {
+            let error = self.load_keys().err();
+            self.reload.lock().last_error = error;
+        }
+        self.reload.lock().last_error.clone().map_or(Ok(()), Err)
+    }
+
+    fn is_reload_due(&self) -> bool {
+        let has_keys = self.has_keys();
+        let is_empty = self.key_set.read().keys.is_empty();
+        let reload = self.reload.lock();
+        let interval = if !has_keys {
             INITIAL_RETRY_INTERVAL
-        } else if self.is_outdated.load(Relaxed) {
+        } else if is_empty || reload.is_requested || reload.last_error.is_some() {
             DOWNLOAD_INTERVAL_MIN.min(self.interval)
         } else {
             self.interval
         };
-        if matches!(self.source, ProviderEndpoint::Http(..)) && last_load_at.elapsed() < wait {
-            return Ok(());
-        }
-        *last_load_at = Instant::now();
-        let result = self.load_keys();
-        self.is_outdated.store(result.is_err(), Relaxed);
-        result
+        matches!(self.source, ProviderEndpoint::File(_)) || reload.last_started_at.elapsed() >= interval
     }
 
     fn load_keys(&self) -> Result<(), String> {
+        let version = {
+            let mut reload = self.reload.lock();
+            reload.attempts += 1;
+            reload.last_started_at = Instant::now();
+            reload.is_requested = false;
+            reload.attempts
+        };
         let set = match &self.source {
             ProviderEndpoint::File(path) => read_file(path).and_then(|bytes| parse_json(&bytes)),
             ProviderEndpoint::Http(agent, url) => parse_json_response(agent.get(url).call()),
         };
         let set = set.map_err(|reason| format!("{}: {reason}", self.origin))?;
-        let keys =
-            Vec::from_iter(set["keys"].as_array().into_iter().flatten().filter_map(JsonWebKey::from_json));
-        if keys.is_empty() {
-            return Err(format!("{}: it has no public key for signatures under \"keys\"", self.origin));
-        }
-        *self.keys.write() = keys;
-        Ok(())
+        let no_keys = || format!("{}: it has no public key for signatures under \"keys\"", self.origin);
+        let entries = set["keys"].as_array().ok_or_else(no_keys)?;
+        // An empty list is a valid key set (RFC 7517, section 5), with which a provider withdraws its last key.
+        let keys = Vec::from_iter(entries.iter().filter_map(JsonWebKey::from_json));
+        let is_empty = keys.is_empty();
+        *self.key_set.write() = KeySet { keys, version };
+        if is_empty { Err(format!("{}, so all tokens are refused", no_keys())) } else { Ok(()) }
     }
 
-    /// Verifies a token's signature and audience, and its issuer if an expected issuer is configured. Returns
-    /// the token's claims. Does not check the expiry.
-    fn validated_claims(&self, token: &str) -> Result<Value, String> {
-        let claims = jwt::verified_claims(token, &self.keys.read()).map_err(|error| {
-            // The provider may have rotated its keys. For a token without a key id, a wrong signature is the
-            // only sign of that.
-            if matches!(error, TokenError::NoKey { .. } | TokenError::WrongSignature) {
-                self.is_outdated.store(true, Relaxed);
+    /// Verifies a token's signature. Requests a reload if the provider may have rotated its keys.
+    fn verify_signature(&self, token: &str) -> Result<SignedToken, TokenRejection> {
+        let result = jwt::verify_signature(token, &self.key_set.read().keys);
+        result.map_err(|error| {
+            if !error.may_need_new_key() {
+                return TokenRejection::Invalid(error.to_string());
             }
-            error.to_string()
-        })?;
+            let mut reload = self.reload.lock();
+            reload.is_requested = true;
+            // A load that is already in flight may predate the key.
+            TokenRejection::UnknownKey { reason: error.to_string(), awaited_version: reload.attempts + 1 }
+        })
+    }
+
+    fn check_issuer_and_audience(&self, claims: &Value) -> Result<(), TokenRejection> {
         if self.issuer.as_ref().is_some_and(|issuer| claims["iss"] != **issuer) {
-            return Err("the token's issuer is not sasl.oauthbearer.expected.issuer".to_owned());
+            return Err("the token's issuer is not sasl.oauthbearer.expected.issuer".into());
         }
         let is_expected = |audience: &Value| self.audiences.iter().any(|expected| *audience == **expected);
         let has_expected_audience = match &claims["aud"] {
-            Value::Null => self.audiences.is_empty(),
+            audience if self.audiences.is_empty() => audience.is_null() || self.allows_unverified_audience,
             Value::Array(audiences) => audiences.iter().any(is_expected),
             audience => is_expected(audience),
         };
         if !has_expected_audience {
-            return Err("the token's audience is not in sasl.oauthbearer.expected.audience".to_owned());
+            return Err("the token's audience is not in sasl.oauthbearer.expected.audience".into());
         }
-        Ok(claims)
+        Ok(())
     }
 }
 
 impl BearerValidator for JwksValidator {
     fn has_keys(&self) -> bool {
-        !self.keys.read().is_empty()
+        self.key_set_version() > 0
     }
 
-    fn verify(&self, token: &str, now: Timestamp) -> Result<OAuthClaims, String> {
-        let claims = self.validated_claims(token)?;
+    fn key_set_version(&self) -> u64 {
+        self.key_set.read().version
+    }
+
+    fn is_withdrawn(&self, key: SigningKeyId) -> bool {
+        self.key_set.read().keys.iter().all(|published| published.fingerprint != key)
+    }
+
+    fn verify(&self, token: &str, now: Timestamp) -> Result<OAuthClaims, TokenRejection> {
+        let SignedToken { claims, signing_key } = self.verify_signature(token)?;
+        self.check_issuer_and_audience(&claims)?;
         let ms = |claim: &str| {
             claims[claim]
                 .as_f64()
                 .map(|seconds| (seconds * 1000.0) as i64)
-                .ok_or_else(|| format!("the token has no time in the claim {claim}"))
+                .ok_or_else(|| TokenRejection::Invalid(format!("the token has no time in the claim {claim}")))
         };
         let expires = Timestamp(ms("exp")?.saturating_add(self.skew_ms));
         if expires <= now {
-            return Err("the token has expired".to_owned());
+            return Err("the token has expired".into());
         }
         if claims.get("nbf").is_some() && ms("nbf")? > now.0 + self.skew_ms {
-            return Err("the token is not valid yet".to_owned());
+            return Err("the token is not valid yet".into());
         }
         let user = claims[&self.user_claim].as_str().filter(|user| !user.trim().is_empty());
-        let user = user.ok_or_else(|| format!("the token lacks the claim {}", self.user_claim))?;
-        Ok(OAuthClaims { user: user.to_owned(), expires, key: bound_key(&claims)? })
+        let user = user.ok_or_else(|| {
+            TokenRejection::Invalid(format!("the token lacks the claim {}", self.user_claim))
+        })?;
+        let claims = OAuthClaims { user: user.to_owned(), expires, key: bound_key(&claims)?, signing_key };
+        self.bound_users.check(&claims)?;
+        Ok(claims)
     }
 }
 
@@ -214,14 +268,14 @@ impl BearerValidator for JwksValidator {
 ///
 /// Fails unless the claim is a non-empty string or an integer. Providers emit `null` or an empty string for
 /// accounts that lack the attribute, and such a token must not be treated as unrestricted.
-fn bound_key(claims: &Value) -> Result<Option<String>, String> {
+fn bound_key(claims: &Value) -> Result<Option<String>, TokenRejection> {
     match claims.get(KEY_CLAIM) {
         None => Ok(None),
         Some(Value::String(key)) if !key.is_empty() => Ok(Some(key.clone())),
         Some(Value::Number(key)) if key.is_i64() || key.is_u64() => Ok(Some(key.to_string())),
-        Some(_) => {
-            Err(format!("the token's claim {KEY_CLAIM} must be one key: a non-empty string, or an integer"))
-        }
+        Some(_) => Err(TokenRejection::Invalid(format!(
+            "the token's claim {KEY_CLAIM} must be one key: a non-empty string, or an integer"
+        ))),
     }
 }
 

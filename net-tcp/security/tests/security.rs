@@ -340,7 +340,9 @@ fn token_needs_valid_signature_issuer_audience_and_lifetime() {
         ]);
         JwksValidator::load(ListenerSettings::from_static_config(&all, ""))
             .unwrap()
-            .validate(token, Timestamp(seconds * 1000))
+            .verify(token, Timestamp(seconds * 1000))
+            .map(|claims| (claims.user, claims.expires))
+            .map_err(|rejection| rejection.to_string())
     };
     let token = include_str!("files/token.jwt").trim();
     assert_eq!(

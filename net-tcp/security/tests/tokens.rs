@@ -26,8 +26,8 @@ fn validate_user(keys: &Value, token: &str) -> Result<String, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, keys.to_string()).unwrap();
     let checked =
-        provider(&format!("file:{}", file.path().display())).validate(token.trim(), Timestamp(2_000_000));
-    checked.map(|(user, _)| user)
+        provider(&format!("file:{}", file.path().display())).verify(token.trim(), Timestamp(2_000_000));
+    checked.map(|claims| claims.user).map_err(|rejection| rejection.to_string())
 }
 
 #[test]
@@ -88,6 +88,6 @@ fn key_download_is_retried_if_the_provider_is_down_at_startup() {
     assert!(!jwks.has_keys());
     std::thread::sleep(std::time::Duration::from_secs(1));
     jwks.refresh().unwrap();
-    jwks.validate(TOKEN.trim(), Timestamp(2_000_000)).unwrap();
+    jwks.verify(TOKEN.trim(), Timestamp(2_000_000)).unwrap();
     server.join().unwrap();
 }

@@ -37,6 +37,9 @@ definitions! {
     "highwater.http.tls", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether the HTTP port for records is served by HTTPS. It uses the ssl settings of a listener named \
          http.";
+    "highwater.oauth.bound.users", String, Some(""), ValidValues::Any, Medium, ReadOnly, Implemented,
+        "Users whose OAuth tokens must have the claim highwater_key, separated by semicolons, or * for all \
+         users. Every port of the node refuses their other tokens. Set it on all brokers.";
     "highwater.peer.login", String, None, ValidValues::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
         "Authentication between nodes, with username and password of sasl.jaas.config. A running cluster goes \
          from 'none' over 'accepted' and 'preferred' to 'required'. If it is not set, Kafka's settings \
@@ -101,11 +104,11 @@ definitions! {
          controllers has SASL.";
     "sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), ValidValues::Any, Medium, PerBroker, Implemented,
         "The same for the listener between brokers. Nodes read it when they start.";
-    "sasl.oauthbearer.allow.unverified.audience", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Whether Kafka accepts OAuth tokens for any audience. This broker always checks the audience.";
-    "sasl.oauthbearer.allow.unverified.issuer", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Whether Kafka starts without sasl.oauthbearer.expected.issuer. This broker always starts, and \
-         then accepts any issuer.";
+    "sasl.oauthbearer.allow.unverified.audience", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
+        "Whether OAuth tokens for any audience are accepted if sasl.oauthbearer.expected.audience is not set.";
+    "sasl.oauthbearer.allow.unverified.issuer", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
+        "Confirms that OAuth tokens of any issuer may pass if sasl.oauthbearer.expected.issuer is not set. \
+         Without this confirmation, the node warns and reports a health finding.";
     "sasl.oauthbearer.assertion.algorithm", String, Some("RS256"),
         ValidValues::OneOfIgnoringCase(&["ES256", "RS256"]), Medium, ReadOnly, Accepted,
         "Algorithm that signs the assertion that Kafka shows to the OAuth provider.";
@@ -146,7 +149,7 @@ definitions! {
     "sasl.oauthbearer.expected.audience", List, Some(""), ValidValues::Any, High, ReadOnly, Implemented,
         "Audiences of which a client's OAuth token must name one. Without any, a token must name none.";
     "sasl.oauthbearer.expected.issuer", String, None, ValidValues::Any, High, ReadOnly, Implemented,
-        "Issuer that a client's OAuth token must name.";
+        "Issuer that a client's OAuth token must name. If it is not set, any issuer passes.";
     "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Some("3600000"), ValidValues::Any, Low, ReadOnly, Implemented,
         "Milliseconds between two downloads of the keys that check OAuth tokens.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Long, Some("10000"),

@@ -6,7 +6,8 @@
 
 use super::NodeSecurity;
 use super::revocation::{AccountStatus, AuthenticatedAccount};
-use crate::config::{HTTP_LISTENER, HttpAccess};
+use super::tokens::{SigningKey, TokenOutcome};
+use crate::config::{ADMIN_LISTENER, HTTP_LISTENER, HttpAccess};
 use crate::runtime::time_slicing::{TaskAborted, TimeSlicedPool, TimeSlicedTask};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::security::sasl::{AuthenticationContext, Mechanism, OAuthClaims, SaslExchange, SaslStep};
@@ -60,6 +61,8 @@ pub struct HttpLogin {
     account_status: Option<Arc<AccountStatus>>,
     /// After token authentication, the token's expiry time.
     expires: Option<Timestamp>,
+    /// After token authentication, the key that signed the token.
+    signing_key: Option<SigningKey>,
 }
 
 impl HttpLogin {
@@ -67,13 +70,13 @@ impl HttpLogin {
         Self::permanent(format!("User:{user}").into())
     }
 
-    fn from_claims(OAuthClaims { user, expires, key }: OAuthClaims) -> Self {
-        Self { key, expires: Some(expires), ..Self::for_user(&user) }
+    fn from_claims(OAuthClaims { user, expires, key, .. }: OAuthClaims, signing_key: SigningKey) -> Self {
+        Self { key, expires: Some(expires), signing_key: Some(signing_key), ..Self::for_user(&user) }
     }
 
     /// Creates a login that depends on no password or token checked by this node, and therefore never expires.
     pub const fn permanent(principal: Arc<str>) -> Self {
-        Self { principal, key: None, account_status: None, expires: None }
+        Self { principal, key: None, account_status: None, expires: None, signing_key: None }
     }
 
     /// Whether the client authenticated with a token, so that the login expires.
@@ -86,11 +89,17 @@ impl HttpLogin {
         self.account_status.is_some() || self.expires.is_some()
     }
 
-    /// Whether the login is still valid: its account has not been removed and its token has not expired.
+    /// Whether the OAuth provider has withdrawn the key that signed the client's token.
+    pub fn is_signing_key_withdrawn(&self) -> bool {
+        self.signing_key.as_ref().is_some_and(SigningKey::is_withdrawn)
+    }
+
+    /// Whether the login is still valid: its account exists, its token has not expired, and the token's signing
+    /// key is still published.
     pub fn is_valid(&self, now: Timestamp) -> bool {
         let is_revoked =
             self.account_status.as_ref().is_some_and(|account_status| account_status.is_revoked());
-        !is_revoked && self.expires.is_none_or(|end| now < end)
+        !is_revoked && !self.is_signing_key_withdrawn() && self.expires.is_none_or(|end| now < end)
     }
 }
 
@@ -154,6 +163,13 @@ impl NodeSecurity {
             (Some(credentials), _) if !listeners.is_empty() => {
                 self.verify_http_credentials(pool, access, &listeners, client.host, credentials).await
             }
+            // A token may restrict its holder, so neither a certificate nor anonymous access replaces it. In the
+            // web UI, the Bearer scheme also carries the admin password.
+            (Some(token @ HttpCredentials::Bearer(_)), user)
+                if access.port != ADMIN_LISTENER && (user.is_some() || !access.needs_login) =>
+            {
+                self.verify_http_credentials(pool, access, &[], client.host, token).await
+            }
             (_, Some(user)) if auth_methods.accepts_certificate => Ok(HttpLogin::for_user(user)),
             _ if !access.needs_login => Ok(HttpLogin::permanent(ANONYMOUS.into())),
             _ if auth_methods.is_empty() => {
@@ -203,13 +219,17 @@ impl NodeSecurity {
         let (claimed_user, result) = match &credentials {
             HttpCredentials::Basic(user, password) => {
                 let account = self.check_password(pool, &image, &offered, user, password).await;
+                let account = account.map(|account| match access.port {
+                    ADMIN_LISTENER => self.web_ui_account(&image, listeners, user),
+                    _ => account,
+                });
                 let login = |account| HttpLogin {
                     account_status: Some(self.register_account(account)),
                     ..HttpLogin::for_user(user)
                 };
                 (user.as_str(), account.map(login))
             }
-            HttpCredentials::Bearer(token) => match self.check_token(access, &offered, token)? {
+            HttpCredentials::Bearer(token) => match self.check_token(access, &offered, token).await? {
                 // A signature cannot be guessed, so a valid token is never delayed, even if other clients of
                 // the same proxy sent expired ones.
                 Ok(login) => return Ok(login),
@@ -315,29 +335,40 @@ impl NodeSecurity {
 
     /// Verifies a bearer token. The inner error means that authentication failed, after which clients give up.
     /// The outer error means that the token cannot be checked yet, and clients retry.
-    fn check_token(
+    async fn check_token(
         &self,
         access: &HttpAccess,
         offered: &[(&str, Mechanism)],
         token: &str,
     ) -> Result<Result<HttpLogin, String>, RegistryApiError> {
-        let mut result = Err("no listener of this broker has OAUTHBEARER".to_owned());
-        for (listener, _) in offered.iter().filter(|(_, mechanism)| *mechanism == Mechanism::OAuthBearer) {
-            let Some(validator) = self.bearer_validators.lock().get(*listener).cloned() else { continue };
-            if !validator.has_keys() {
-                return Err(RegistryApiError::new(
-                    RegistryErrorCode::Internal,
-                    "The OAuth provider has not given its keys yet.",
-                ));
-            }
-            result = validator.verify(token, self.view.clock().timestamp());
-            if result.is_ok() {
-                break;
-            }
+        let listeners = offered.iter().filter(|(_, mechanism)| *mechanism == Mechanism::OAuthBearer);
+        let validators = Vec::from_iter(
+            listeners.filter_map(|(listener, _)| self.bearer_validators.lock().get(*listener).cloned()),
+        );
+        if validators.is_empty() {
+            let prefix = match access.port {
+                ADMIN_LISTENER => String::new(),
+                port => format!("listener.name.{}.", port.to_ascii_lowercase()),
+            };
+            return Ok(Err(format!(
+                "this port cannot verify tokens; send none, or start the node with OAUTHBEARER in \
+                 {prefix}sasl.enabled.mechanisms"
+            )));
         }
-        if access.port != HTTP_LISTENER {
-            result = result.and_then(OAuthClaims::require_unbound);
-        }
-        Ok(result.map(HttpLogin::from_claims))
+        let login = match self.verify_token(&validators, token).await {
+            TokenOutcome::Accepted(claims, key) if access.port == HTTP_LISTENER => {
+                Ok(HttpLogin::from_claims(claims, key))
+            }
+            TokenOutcome::Accepted(claims, key) => {
+                claims.require_unbound().map(|claims| HttpLogin::from_claims(claims, key))
+            }
+            TokenOutcome::Rejected(rejection) => Err(rejection),
+            TokenOutcome::KeysUnavailable => {
+                let message =
+                    "This node cannot load the OAuth provider's current keys to verify the token. Try again.";
+                return Err(RegistryApiError::new(RegistryErrorCode::Internal, message));
+            }
+        };
+        Ok(login.map_err(|rejection| rejection.to_string()))
     }
 }

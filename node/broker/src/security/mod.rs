@@ -1,10 +1,12 @@
 //! A node's authentication and ACL enforcement. The decision logic is in [`highwater_core::security`].
 
 mod attempts;
+mod diagnostics;
 mod http;
 mod permissions;
 mod revocation;
 mod sasl_session;
+mod tokens;
 mod ui_user;
 
 pub use attempts::FailedAuthAttempts;
@@ -21,8 +23,10 @@ use highwater_core::log_limiter::LogRateLimiter;
 use highwater_core::metadata::CHECKS_ACLS;
 use highwater_core::metadata::{BrokerState, MetadataChanges, MetadataImage, Record};
 use highwater_core::planted;
+use highwater_core::security::anonymous::{self, BypassedRestriction, HttpApi};
 use highwater_core::security::sasl::BearerValidator;
 use highwater_core::security::sasl::Mechanism;
+use highwater_core::security::scram::Hash;
 use highwater_core::security::{Authorizer, ListenerSettings, jaas};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
@@ -44,11 +48,13 @@ pub struct NodeSecurity {
     authorizer: Option<Arc<Authorizer>>,
     has_current_metadata: AtomicBool,
     bearer_validators: Mutex<SortedMap<String, Arc<dyn BearerValidator>>>,
+    certificate_expiry: Mutex<Option<i64>>,
     failed_attempts: Mutex<FailedAuthAttempts>,
     denial_log_limiter: Mutex<LogRateLimiter<String>>,
     active_accounts: Mutex<ActiveAccounts>,
     verified_passwords: Mutex<http::VerifiedPasswords>,
     has_warned_of_acls: AtomicBool,
+    diagnostics: Mutex<Option<diagnostics::Diagnostics>>,
 }
 
 impl NodeSecurity {
@@ -59,11 +65,13 @@ impl NodeSecurity {
             counters,
             has_current_metadata: AtomicBool::new(false),
             bearer_validators: Mutex::default(),
+            certificate_expiry: Mutex::default(),
             failed_attempts: Mutex::default(),
             denial_log_limiter: Mutex::default(),
             active_accounts: Mutex::default(),
             verified_passwords: Mutex::default(),
             has_warned_of_acls: AtomicBool::new(false),
+            diagnostics: Mutex::default(),
         });
         security.warn_of_ignored_acls();
         security
@@ -79,6 +87,9 @@ impl NodeSecurity {
         }
         if has_security_record || changes.has_availability_change || changes.has_registration_change {
             self.warn_of_ignored_acls();
+        }
+        if changes.has_settings_change || changes.has_availability_change || changes.has_registration_change {
+            self.log_new_warnings();
         }
     }
 
@@ -112,16 +123,40 @@ impl NodeSecurity {
                 .get(id)
                 .is_some_and(|token| self.view.clock().now().wall < token.expires),
             AuthenticatedAccount::Plain { listener, user } => {
-                let options = jaas_options.entry(listener.clone()).or_insert_with(|| {
-                    let entry = self
-                        .settings(image, listener)
-                        .with_mechanism(Mechanism::Plain)
-                        .text("sasl.jaas.config");
-                    jaas::options(entry.unwrap_or_default()).unwrap_or_default()
-                });
+                let options = jaas_options
+                    .entry(listener.clone())
+                    .or_insert_with(|| self.plain_jaas_options(image, listener));
                 options.contains_key(&format!("user_{user}"))
             }
+            AuthenticatedAccount::WebUi { user, listeners, password_digest } => {
+                self.password_digest(image, listeners, user) == *password_digest
+            }
         }
+    }
+
+    fn plain_jaas_options(&self, image: &MetadataImage, listener: &str) -> ConfigMap {
+        let entry = self.settings(image, listener).with_mechanism(Mechanism::Plain).text("sasl.jaas.config");
+        jaas::options(entry.unwrap_or_default()).unwrap_or_default()
+    }
+
+    /// Returns the account of a login to the web UI. `image` must be the one against which the password was checked,
+    /// so that a concurrent change of the password revokes the login.
+    fn web_ui_account(&self, image: &MetadataImage, listeners: &[&str], user: &str) -> AuthenticatedAccount {
+        let listeners = Vec::from_iter(listeners.iter().copied().map(Arc::from));
+        let password_digest = self.password_digest(image, &listeners, user);
+        AuthenticatedAccount::WebUi { user: user.to_owned(), listeners, password_digest }
+    }
+
+    /// Hashes all SCRAM credentials of `user`, and its PLAIN passwords at `listeners`.
+    fn password_digest(&self, image: &MetadataImage, listeners: &[Arc<str>], user: &str) -> Vec<u8> {
+        let scram = Hash::ALL.map(|hash| image.security().credentials.get(&(hash, user.to_owned())));
+        let option = format!("user_{user}");
+        let plain = Vec::from_iter(
+            listeners.iter().map(|listener| self.plain_jaas_options(image, listener).remove(&option)),
+        );
+        let passwords =
+            serde_json::to_vec(&(scram, plain)).expect("credentials consist of strings and numbers");
+        Hash::Sha256.salted_password(&passwords, user.as_bytes(), 1)
     }
 
     /// Returns a warning if this node has no authorizer although its cluster uses ACLs, so that clients can
@@ -157,6 +192,11 @@ impl NodeSecurity {
             .map(|(id, _)| id)
     }
 
+    /// Returns a broker's restriction that this node would bypass if it served anonymous callers of `api`.
+    pub fn bypassed_restriction(&self, api: HttpApi) -> Option<BypassedRestriction> {
+        anonymous::bypassed_restriction(&self.view.image(), self.view.id(), api)
+    }
+
     fn warn_of_ignored_acls(&self) {
         if !self.has_warned_of_acls.load(Relaxed)
             && let Some(warning) = self.ignored_acls_warning()
@@ -169,6 +209,15 @@ impl NodeSecurity {
     /// Sets the token validator with which clients of `listener` authenticate through OAUTHBEARER.
     pub fn set_bearer_validator(&self, listener: &str, validator: Arc<dyn BearerValidator>) {
         self.bearer_validators.lock().insert(listener.to_owned(), validator);
+    }
+
+    /// Records when the first of the node's TLS certificates expires, in seconds since the Unix epoch.
+    pub fn set_certificate_expiry(&self, expiry: Option<i64>) {
+        *self.certificate_expiry.lock() = expiry;
+    }
+
+    pub(crate) fn certificate_expiry(&self) -> Option<i64> {
+        *self.certificate_expiry.lock()
     }
 
     pub(crate) const fn has_authorizer(&self) -> bool {

@@ -2,6 +2,7 @@
 //! may pass (KIP-43, KIP-152, KIP-368).
 
 use super::revocation::{AccountStatus, AuthenticatedAccount};
+use super::tokens::SigningKey;
 use super::{NodeSecurity, STALE_METADATA_REASON};
 use bytes::Bytes;
 use highwater_client::random_text;
@@ -50,6 +51,8 @@ pub(crate) struct SaslSession {
     /// The shared flag that shows whether the most recently authenticated account has been removed. `None`
     /// before authentication and with OAUTHBEARER.
     account_status: Option<Arc<AccountStatus>>,
+    /// With OAUTHBEARER, the key that signed the most recent token.
+    signing_key: Option<SigningKey>,
 }
 
 impl SaslSession {
@@ -68,6 +71,7 @@ impl SaslSession {
                 state: SaslState::AwaitingHandshake,
                 authenticated: None,
                 account_status: None,
+                signing_key: None,
             })
         })
     }
@@ -128,6 +132,11 @@ impl SaslSession {
                 if self.account_status.as_ref().is_some_and(|account_status| account_status.is_revoked()) =>
             {
                 format!("the account with which {} has authenticated was removed", principal())
+            }
+            SaslState::Authenticated(_)
+                if self.signing_key.as_ref().is_some_and(SigningKey::is_withdrawn) =>
+            {
+                format!("the OAuth provider has withdrawn the key that signed the token of {}", principal())
             }
             SaslState::Authenticated(Some(end)) if end <= received_at => {
                 format!(
@@ -265,6 +274,9 @@ impl SaslSession {
         let account =
             AuthenticatedAccount::for_mechanism(mechanism, &listener, &exchange.user, authenticated.is_token);
         self.account_status = account.map(|account| security.register_account(account));
+        self.signing_key = bearer_validator
+            .zip(authenticated.signing_key)
+            .map(|(validator, id)| SigningKey { validator, id });
         self.authenticated = Some((mechanism, authenticated));
         (reply, delay)
     }

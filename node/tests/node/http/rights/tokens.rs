@@ -154,7 +154,9 @@ fn a_bound_token_opens_no_other_port_and_only_it_may_stand_in_a_url() {
     for key in [json!("r7"), Value::Null, json!(""), json!(["r7"])] {
         assert_eq!(opened_by(&bound(key.clone())), [false; 5], "{key}");
     }
-    assert_eq!(web_ui.get("/api/login").ok(), json!({ "user": true, "token": true, "admin": false }));
+    let unnamed = json!({ "name": null, "color": null, "id": null });
+    let login_form = json!({ "user": true, "token": true, "admin": false, "cluster": unnamed });
+    assert_eq!(web_ui.get("/api/login").ok(), login_form);
     let cookie = log_in(&unbound).header("set-cookie").unwrap().split(';').next().unwrap().to_owned();
     assert_eq!(web_ui.with_header("Cookie", &cookie).get("/api/about").ok()["user"], "User:root");
 
@@ -256,4 +258,40 @@ fn the_schema_decides_whose_key_some_bytes_are() {
     assert_eq!(next_value(&mut live), Ok("own".into()));
     let mut undecoded = rider.events("/topics/t/events?from=earliest&format=binary");
     assert_eq!(next_value(&mut undecoded), Ok(BASE64_STANDARD.encode("own").into()));
+}
+
+#[test]
+fn the_operator_can_demand_the_claim_for_a_user() {
+    let (broker, _keys) = start(serve().set("highwater.oauth.bound.users=riders; User:root"));
+    post(&stranger(&broker).bearer(&bound("r7")), "t", &json!([{ "key": "r7", "value": 1 }])).ok();
+    for (port, path) in [("http", "/topics"), ("schemas", "/subjects")] {
+        let reply = Http::at(broker.told(port).unwrap()).bearer(&token(json!({}))).get(path);
+        assert_eq!(reply.status, 401);
+        assert!(reply.message().contains("lacks the claim highwater_key"));
+    }
+}
+
+#[test]
+fn a_withdrawn_key_ends_streams_and_a_new_key_works_at_once() {
+    let (broker, keys) = start(serve());
+    let published = std::fs::read(&keys).unwrap();
+    let client = stranger(&broker).bearer(&token(json!({})));
+    let mut events = client.events("/topics/t/events");
+
+    std::fs::write(&keys, r#"{"keys": []}"#).unwrap();
+    assert_eq!(next_value(&mut events), Err(401));
+    assert_eq!(client.get("/topics").status, 401);
+
+    std::fs::write(&keys, "unreadable").unwrap();
+    assert_eq!(client.get("/topics").status, 503, "the provider may have published the key");
+
+    std::fs::write(&keys, published).unwrap();
+    assert_eq!(client.get("/topics").status, 200);
+}
+
+#[test]
+fn a_missing_issuer_is_a_health_finding() {
+    let (broker, _keys) = start(serve());
+    broker.says("accepts OAuth tokens of any issuer");
+    assert!(as_root(&broker, "cluster nodes --json").contains("unverified_issuer"));
 }

@@ -1,40 +1,22 @@
-//! Authenticates with the tokens of a simulated OAuth provider (O63). The provider replaces only the verification
-//! of signatures, which is in a crate that the simulator does not include.
+//! Authenticates with the tokens of a simulated OAuth provider (O63).
 
 use super::{AdminTool, OK, tokens};
 use crate::whole::client::node_host;
+use crate::whole::oauth_provider::SimProvider;
 use crate::whole::workload::acl_clients::LISTENER;
 use highwater_client::Connection;
-use highwater_core::security::sasl::{BearerValidator, OAuthClaims};
-use highwater_core::time::Timestamp;
+use highwater_core::security::sasl::BearerValidator;
 use highwater_protocol::messages as wire;
 use std::sync::Arc;
 
 /// The lifetime of a token from its verification on, which is shorter than `connections.max.reauth.ms`.
 const LIFETIME_MS: i64 = 700;
 
-/// Accepts the tokens `signed.USER`, and `signed.USER.KEY` for a token that is bound to a record key.
-#[derive(Debug)]
-struct SimProvider;
-
-impl BearerValidator for SimProvider {
-    fn has_keys(&self) -> bool {
-        true
-    }
-
-    fn verify(&self, token: &str, now: Timestamp) -> Result<OAuthClaims, String> {
-        let mut claims =
-            token.strip_prefix("signed.").ok_or("the signature is wrong")?.split('.').map(str::to_owned);
-        let user = claims.next().unwrap_or_default();
-        Ok(OAuthClaims { user, expires: Timestamp(now.0 + LIFETIME_MS), key: claims.next() })
-    }
-}
-
 /// Gives `tool.broker` the provider's keys. Then checks that only a signed, unbound token authenticates, as its own
 /// user and until it expires.
 pub(super) async fn check_bearer_tokens(tool: &mut AdminTool) -> Option<()> {
     let node = tool.client.world.history().nodes.get(&tool.broker)?.clone();
-    let validator: Arc<dyn BearerValidator> = Arc::new(SimProvider);
+    let validator: Arc<dyn BearerValidator> = Arc::new(SimProvider { lifetime_ms: LIFETIME_MS });
     node.upgrade()?.security().set_bearer_validator(LISTENER.0, validator);
     let authorization_id = *tool.client.rng.pick(&["", "a=otto"]);
     let (connection, response) = authenticate(tool, authorization_id, "signed.otto").await?;
