@@ -18,19 +18,22 @@ pub enum FindingKind {
     HistoryRefused,
     /// The node cannot read some records, and no in-sync replica has a copy.
     LostRecords,
+    /// The node accepts OAuth tokens of any issuer, and the operator has not confirmed that.
+    UnverifiedIssuer,
     /// A command cannot reach the node at its advertised client address.
     ClientAddressUnreachable,
 }
 
 impl FindingKind {
     /// The kinds that nodes detect. They cannot test a client address, which may belong to another network.
-    pub const DETECTED_BY_NODES: [Self; 6] = [
+    pub const DETECTED_BY_NODES: [Self; 7] = [
         Self::ClockSkew,
         Self::PeerAddressUnreachable,
         Self::DuplicateNode,
         Self::SetAsideLogs,
         Self::HistoryRefused,
         Self::LostRecords,
+        Self::UnverifiedIssuer,
     ];
 
     /// Returns the stable name that JSON and metric labels use.
@@ -42,6 +45,7 @@ impl FindingKind {
             Self::SetAsideLogs => "set_aside_logs",
             Self::HistoryRefused => "history_refused",
             Self::LostRecords => "lost_records",
+            Self::UnverifiedIssuer => "unverified_issuer",
             Self::ClientAddressUnreachable => "client_address_unreachable",
         }
     }

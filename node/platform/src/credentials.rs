@@ -4,7 +4,7 @@
 use crate::handshakes::HandshakeThreads;
 use crate::peer_auth::PeerAuthenticator;
 use highwater_broker::config::{
-    ADMIN_LISTENER, EnforcementLevel, HostPort, HttpAccess, NodeConfig, PortKind,
+    ADMIN_LISTENER, EnforcementLevel, HostPort, HttpAccess, NodeConfig, PortKind, SettingUsage,
 };
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::Node;
@@ -80,6 +80,7 @@ pub struct NodeCredentials {
     /// The TLS configuration of the port that produces and consumes records over HTTP, if it uses TLS.
     pub http: Option<Arc<ListenerTls>>,
     oauth_validators: Vec<(String, Arc<JwksValidator>)>,
+    setting_usage: SettingUsage,
 }
 
 impl NodeCredentials {
@@ -91,23 +92,19 @@ impl NodeCredentials {
     /// Loads all certificates, accounts and OAuth keys that `config` refers to. `controllers` are the initial
     /// controllers from the command line.
     pub fn load(config: &NodeConfig, controllers: &[InitialController]) -> Result<Self, String> {
-        let mut credentials = Self::default();
+        let mut credentials = Self { setting_usage: SettingUsage::from_config(config), ..Self::default() };
         for name in config.listeners.iter().map(|listener| &listener.name) {
-            let settings = ListenerSettings::from_static_config(&config.fixed, name);
             if config.access.row(&PortKind::Clients(name.clone())).is_some_and(|row| row.has_tls) {
                 credentials.listeners.insert(
                     name.clone(),
                     ListenerTls::load(config, &format!("listener {name}"), name, TlsRole::Listener)?,
                 );
             }
-            if settings.protocol().has_sasl
-                && settings.mechanisms().any(|mechanism| mechanism == Mechanism::OAuthBearer)
-            {
-                credentials.oauth_validators.push((
-                    name.clone(),
-                    Arc::new(JwksValidator::load(settings.with_mechanism(Mechanism::OAuthBearer))?),
-                ));
-            }
+        }
+        for name in credentials.setting_usage.oauth_listeners(&config.fixed) {
+            let settings = ListenerSettings::from_static_config(&config.fixed, name);
+            let validator = JwksValidator::load(settings.with_mechanism(Mechanism::OAuthBearer))?;
+            credentials.oauth_validators.push((name.to_owned(), Arc::new(validator)));
         }
         let row = &config.access.nodes;
         let voters = config.voters.iter().chain(controllers);
@@ -179,6 +176,7 @@ impl NodeCredentials {
     /// are any certificates or OAuth keys, also starts a thread that reloads them when they change, for as long
     /// as the node runs.
     pub fn attach_to(self: Arc<Self>, node: &Node) -> io::Result<()> {
+        node.security().enable_diagnostics(self.setting_usage.clone());
         if let Some(authenticator) = &self.authenticator {
             *authenticator.view.lock() = Arc::downgrade(node.view());
         }
@@ -195,10 +193,14 @@ impl NodeCredentials {
             tls.check_host(&address.host);
         }
         let (view, mut errors) = (Arc::downgrade(node.view()), self.reload(node.view(), &[]));
+        node.security().set_certificate_expiry(self.expiry());
+        let security = Arc::downgrade(node.security());
         let reload_loop = move || loop {
             std::thread::sleep(RELOAD_INTERVAL);
             let Some(view) = view.upgrade() else { return };
             errors = self.reload(&view, &errors);
+            let Some(security) = security.upgrade() else { return };
+            security.set_certificate_expiry(self.expiry());
         };
         std::thread::Builder::new().name("hw-keys".to_owned()).spawn(reload_loop).map(drop)
     }

@@ -55,7 +55,7 @@ fn entry(port: &'static str, access: &Access) -> Entry {
         port,
         needs_login: access.login.is_some(),
         listeners: vec![LISTENER.to_owned()],
-        trust_store_listener: None,
+        ..HttpAccess::default()
     };
     Entry { access, is_local: true }
 }

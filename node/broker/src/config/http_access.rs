@@ -1,19 +1,61 @@
-//! Decides how clients authenticate at an HTTP port: a client is accepted if it presents all the credentials
-//! that at least one client listener requires.
+//! Decides how clients authenticate at an HTTP port. By default, a client is accepted if it presents all the
+//! credentials that at least one client listener requires. [`SaslSource`] describes how a port's own settings
+//! change that.
 
+use super::setting_usage::OAUTH_SETTINGS;
 use super::{ADMIN_LISTENER, HTTP_LISTENER};
 use highwater_core::config::ConfigMap;
+use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::{ClientAuth, ListenerSettings};
 
 const TRUST_STORE: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
 const MAPPING_RULES: [&str; 1] = ["ssl.principal.mapping.rules"];
 
-/// The authentication rules of one HTTP port (web UI, schema registry or records), derived from those of the
-/// client listeners.
+/// The settings against which an HTTP port verifies passwords and tokens.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum SaslSource {
+    /// The settings of the client listeners.
+    #[default]
+    ClientListeners,
+    /// The port's own settings, with the common `sasl.enabled.mechanisms`. The client listeners still decide about
+    /// certificates.
+    OwnSettings,
+    /// The port has its own `sasl.enabled.mechanisms`, and inherits nothing from the client listeners.
+    OwnMechanisms,
+    /// The port's own settings are unusable for this reason, so it admits nobody. The node still starts, because
+    /// earlier releases ignored those settings.
+    Invalid(String),
+}
+
+impl SaslSource {
+    /// Selects the source for the port whose listener name is `port`. `listeners` are the client listeners.
+    pub(super) fn from_config(fixed: &ConfigMap, port: &str, listeners: &[String]) -> Self {
+        let own = ListenerSettings::from_static_config(fixed, port);
+        let is_overridden = |name: &&str| {
+            Mechanism::ALL.into_iter().any(|mechanism| own.with_mechanism(mechanism).has_override(name))
+        };
+        let source = if listeners.iter().any(|listener| listener == port) {
+            // The overrides are meant for the client listener of the same name.
+            return Self::ClientListeners;
+        } else if own.has_override("sasl.enabled.mechanisms") {
+            Self::OwnMechanisms
+        } else if OAUTH_SETTINGS.iter().chain(&["sasl.jaas.config"]).any(is_overridden) {
+            Self::OwnSettings
+        } else {
+            return Self::ClientListeners;
+        };
+        own.check_sasl().map_or_else(Self::Invalid, |()| source)
+    }
+
+    pub(super) const fn is_own(&self) -> bool {
+        matches!(self, Self::OwnSettings | Self::OwnMechanisms)
+    }
+}
+
+/// The authentication rules of one HTTP port (web UI, schema registry or records).
 #[derive(Clone, Debug, Default)]
 pub struct HttpAccess {
-    /// The listener name (`ADMIN`, `SCHEMAS` or `HTTP`) under which the HTTP port can have its own `ssl`
-    /// settings.
+    /// The listener name (`ADMIN`, `SCHEMAS` or `HTTP`) under which the HTTP port can have its own settings.
     pub port: &'static str,
     /// Whether a client without a password, token or certificate is rejected. If not, the client acts as
     /// `User:ANONYMOUS`.
@@ -28,6 +70,8 @@ pub struct HttpAccess {
     /// `None` if the HTTP port has its own `ssl.client.auth`, or if no client listener requests certificates.
     /// Always `None` for the web UI.
     pub trust_store_listener: Option<String>,
+    /// The settings against which the port verifies passwords and tokens.
+    pub sasl: SaslSource,
 }
 
 /// The authentication methods that an HTTP port currently accepts. They are recomputed because `ssl` settings
@@ -45,13 +89,16 @@ pub(crate) struct AuthMethods<'a> {
 }
 
 impl HttpAccess {
-    pub(super) fn from_config(
-        fixed: &ConfigMap,
-        port: &'static str,
-        listeners: Vec<String>,
-        needs_login: bool,
-    ) -> Self {
+    /// Derives the rules of the port whose listener name is `port`. `listeners` are the client listeners.
+    pub(crate) fn from_config(fixed: &ConfigMap, port: &'static str, listeners: Vec<String>) -> Self {
         let own = ListenerSettings::from_static_config(fixed, port);
+        let sasl = SaslSource::from_config(fixed, port, &listeners);
+        // A listener without authentication may be bound to loopback, so it does not justify unauthenticated
+        // access to this port.
+        let needs_login = sasl != SaslSource::ClientListeners
+            || listeners.iter().map(|name| own.for_listener(name)).any(|listener| {
+                listener.protocol().has_sasl || client_auth(listener) == ClientAuth::Required
+            });
         // A port has only one trust store, so prefer that of a listener for applications to that of the
         // inter-broker listener.
         let is_for_brokers = |name: &str| {
@@ -61,11 +108,18 @@ impl HttpAccess {
         let requesting =
             listeners.iter().filter(|name| client_auth(own.for_listener(name)) != ClientAuth::None);
         let trust_store_listener = match requesting.min_by_key(|name| is_for_brokers(name)) {
-            _ if own.has_override("ssl.client.auth") => None,
+            _ if own.has_override("ssl.client.auth") || sasl == SaslSource::OwnMechanisms => None,
             Some(_) if TRUST_STORE.iter().any(|name| own.has_override(name)) => Some(port.to_owned()),
             first => first.cloned(),
         };
-        Self { port, needs_login, listeners, trust_store_listener }
+        Self { port, needs_login, listeners, trust_store_listener, sasl }
+    }
+
+    /// Whether the port refuses anonymous clients, either in each request or in the TLS handshake.
+    pub(crate) fn requires_authentication(&self, fixed: &ConfigMap) -> bool {
+        let own = ListenerSettings::from_static_config(fixed, self.port);
+        let has_tls = own.text(&format!("highwater.{}.tls", self.port.to_ascii_lowercase())) == Some("true");
+        self.needs_login || (has_tls && own.client_auth() == ClientAuth::Required)
     }
 
     /// Returns the port's name for use in messages.
@@ -80,6 +134,10 @@ impl HttpAccess {
     /// Returns the operator-facing description of who may connect to an HTTP port that accepts no
     /// authentication method at all, with advice on fixing its settings.
     pub(crate) fn locked_out_description(&self) -> String {
+        if let SaslSource::Invalid(_) = self.sasl {
+            let port = self.port.to_ascii_lowercase();
+            return format!("nobody, until its SASL settings (listener.name.{port}.*) are corrected");
+        }
         format!(
             "nobody, until it requests the certificates that the listeners require: remove its own listener.name.{}.ssl.client.auth \
              and trust store",
@@ -90,6 +148,19 @@ impl HttpAccess {
     /// Computes the authentication methods that the port currently accepts. `own` must be the listener settings
     /// of [`Self::port`].
     pub(crate) fn auth_methods(&self, own: ListenerSettings<'_>) -> AuthMethods<'_> {
+        match self.sasl {
+            SaslSource::ClientListeners | SaslSource::OwnSettings => self.inherited_auth_methods(own),
+            SaslSource::OwnMechanisms if own.client_auth() == ClientAuth::Required => {
+                AuthMethods { certified_credentials: vec![self.port], ..AuthMethods::default() }
+            }
+            SaslSource::OwnMechanisms => {
+                AuthMethods { credentials: vec![self.port], ..AuthMethods::default() }
+            }
+            SaslSource::Invalid(_) => AuthMethods::default(),
+        }
+    }
+
+    fn inherited_auth_methods(&self, own: ListenerSettings<'_>) -> AuthMethods<'_> {
         let trust_settings = own.for_listener(self.trust_store_listener.as_deref().unwrap_or(self.port));
         // The admin port's own certificate authorities are for metrics scrapers, whose certificates do not
         // identify a user.
@@ -125,6 +196,14 @@ impl HttpAccess {
         }
         methods.accepts_certificate |=
             names_own_users && own.client_auth() != ClientAuth::None && !one_requires_both;
+        if self.sasl == SaslSource::OwnSettings {
+            if !methods.credentials.is_empty() || !one_requires_both {
+                methods.credentials = vec![self.port];
+            }
+            if !methods.certified_credentials.is_empty() {
+                methods.certified_credentials = vec![self.port];
+            }
+        }
         methods
     }
 }
@@ -170,7 +249,7 @@ mod tests {
             fixed.insert(name.replace('@', "listener.name."), value.to_owned());
         }
         let listeners = protocols.split(',').map(|pair| pair[..1].to_owned()).collect();
-        let access = HttpAccess::from_config(&fixed, "SCHEMAS", listeners, true);
+        let access = HttpAccess::from_config(&fixed, "SCHEMAS", listeners);
         let methods = access.auth_methods(ListenerSettings::from_static_config(&fixed, "SCHEMAS"));
         (methods.credentials.concat(), methods.certified_credentials.concat(), methods.accepts_certificate)
     }

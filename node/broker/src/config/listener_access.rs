@@ -103,16 +103,16 @@ pub struct ListenerAccessTable {
     pub schemas: HttpAccess,
     /// The authentication rules of the HTTP port for records.
     pub http: HttpAccess,
-    /// Whether at least one client listener requires authentication, or ACLs are enabled. If so, ports that
+    /// Whether a client listener or HTTP port requires authentication, or ACLs are enabled. If so, ports that
     /// allow anonymous access cause a warning.
     has_client_restrictions: bool,
 }
 
-/// The listener name under which the schema registry's port looks up its `ssl` settings.
+/// The listener name under which the schema registry's port looks up its `ssl` and `sasl` settings.
 pub const SCHEMAS_LISTENER: &str = "SCHEMAS";
 /// The listener name under which the admin port looks up its `ssl` settings.
 pub const ADMIN_LISTENER: &str = "ADMIN";
-/// The listener name under which the HTTP port for records looks up its `ssl` settings.
+/// The listener name under which the HTTP port for records looks up its `ssl` and `sasl` settings.
 pub const HTTP_LISTENER: &str = "HTTP";
 
 const EVERYTHING: &str = "everything";
@@ -143,17 +143,16 @@ impl ListenerAccessTable {
         let names = Vec::from_iter(config.listeners.iter().map(|listener| listener.name.clone()));
         let ui_users = if authenticating_listeners > 0 { ui_users(fixed, names.clone()) } else { None };
         rows.extend(admin_rows(config, ui_needs_password, ui_users.as_ref()));
-        // A listener without authentication may be bound to loopback, so it does not justify unauthenticated
-        // access to this port.
-        let schemas =
-            HttpAccess::from_config(fixed, SCHEMAS_LISTENER, names.clone(), authenticating_listeners > 0);
+        let schemas = HttpAccess::from_config(fixed, SCHEMAS_LISTENER, names.clone());
         if let Some(address) = &config.schemas {
             rows.push(http_row(fixed, PortKind::Schemas, address, &schemas, "highwater.schemas.tls"));
         }
-        let http = HttpAccess::from_config(fixed, HTTP_LISTENER, names, authenticating_listeners > 0);
+        let http = HttpAccess::from_config(fixed, HTTP_LISTENER, names);
         if let Some(address) = &config.http {
             rows.push(http_row(fixed, PortKind::Http, address, &http, "highwater.http.tls"));
         }
+        let has_http_login =
+            (config.schemas.is_some() && schemas.needs_login) || (config.http.is_some() && http.needs_login);
         Self {
             rows,
             nodes,
@@ -161,7 +160,7 @@ impl ListenerAccessTable {
             ui_users,
             schemas,
             http,
-            has_client_restrictions: has_acls || authenticating_listeners > 0,
+            has_client_restrictions: has_acls || authenticating_listeners > 0 || has_http_login,
         }
     }
 
@@ -345,8 +344,7 @@ fn admin_has_tls(fixed: &ConfigMap) -> bool {
 fn ui_users(fixed: &ConfigMap, listeners: Vec<String>) -> Option<HttpAccess> {
     // Health probes share this port, and a certificate request could fail their handshakes. So the port
     // requests client certificates only if its own `ssl.client.auth` enables that.
-    let access =
-        HttpAccess { port: ADMIN_LISTENER, needs_login: true, listeners, trust_store_listener: None };
+    let access = HttpAccess { port: ADMIN_LISTENER, needs_login: true, listeners, ..HttpAccess::default() };
     let methods = access.auth_methods(ListenerSettings::from_static_config(fixed, ADMIN_LISTENER));
     let has_login_method =
         !methods.credentials.is_empty() || (admin_has_tls(fixed) && methods.uses_certificates());

@@ -20,6 +20,7 @@ mod peer_access;
 mod quorum;
 mod roles;
 mod security;
+mod setting_usage;
 mod shadowed;
 mod toml_file;
 mod warnings;
@@ -27,7 +28,7 @@ mod warnings;
 pub use explain::{SettingExplanation, TopicSetting, explain, group_settings, topic_settings};
 pub use highwater_input::{CLIENT_PORT, HostPort, text};
 pub use http::HttpSettings;
-pub use http_access::HttpAccess;
+pub use http_access::{HttpAccess, SaslSource};
 pub use listener_access::{
     ADMIN_LISTENER, HTTP_LISTENER, ListenerAccessTable, PortAccess, PortKind, SCHEMAS_LISTENER,
 };
@@ -36,6 +37,8 @@ pub use loader::ConfigLoader;
 use loader::is_known;
 pub use peer_access::{EnforcementLevel, NodeAccount, PeerAccess};
 pub use roles::Roles;
+pub(crate) use setting_usage::ISSUER_REMEDY;
+pub use setting_usage::SettingUsage;
 
 use crate::controller::InitialController;
 use highwater_core::config::{

@@ -2,7 +2,10 @@
 
 use super::peer_access::{self, EnforcementLevel, LOGIN};
 use super::text::{self, EncodingFallback};
-use super::{HttpSettings, Listener, NodeConfig, PortKind};
+use super::{
+    HTTP_LISTENER, HttpSettings, ISSUER_REMEDY, Listener, NodeConfig, PortKind, SCHEMAS_LISTENER, SaslSource,
+    SettingUsage,
+};
 use highwater_core::config::{BROKER, ConfigMap};
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::{Authorizer, ListenerSettings, first_users, is_placeholder, jaas};
@@ -29,7 +32,10 @@ pub(super) fn prepare_sasl(
             peer_listeners.push(listener.name.to_owned());
         }
     }
-    for name in client_listeners.iter().copied().chain(&peer_listeners) {
+    let names = Vec::from_iter(listeners.iter().map(|listener| listener.name.clone()));
+    let mut http_ports = vec![SCHEMAS_LISTENER.to_owned(), HTTP_LISTENER.to_owned()];
+    http_ports.retain(|port| SaslSource::from_config(fixed, port, &names) != SaslSource::ClientListeners);
+    for name in client_listeners.iter().copied().chain(&peer_listeners).chain(&http_ports) {
         let plain = ListenerSettings::from_static_config(fixed, name).with_mechanism(Mechanism::Plain);
         let (None, Some(path)) = (plain.find("sasl.jaas.config"), plain.text(JAAS_FILE)) else { continue };
         let in_file = |reason: String| format!("the JAAS file {path}: {reason}");
@@ -73,18 +79,22 @@ pub(super) fn check_secrets(fixed: &ConfigMap) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns a warning for the schema registry's port and for the HTTP port for records if that port lacks TLS,
-/// although a client listener protects SASL credentials with TLS.
-fn cleartext_credential_warnings(config: &NodeConfig) -> Vec<String> {
+/// Returns a warning for the schema registry's port and for the HTTP port for records if that port's own SASL
+/// settings are invalid, or if it lacks TLS although it has such settings or a client listener uses `SASL_SSL`.
+fn http_port_warnings(config: &NodeConfig) -> Vec<String> {
     let encrypts_credentials = config.listeners.iter().any(|listener| {
         let protocol = ListenerSettings::from_static_config(&config.fixed, &listener.name).protocol();
         protocol.has_sasl && protocol.has_tls
     });
     let mut warnings = Vec::new();
-    for (port, setting) in
-        [(PortKind::Schemas, "highwater.schemas.tls"), (PortKind::Http, "highwater.http.tls")]
-    {
-        if encrypts_credentials && config.access.row(&port).is_some_and(|row| !row.has_tls) {
+    for (port, access, setting) in [
+        (PortKind::Schemas, &config.access.schemas, "highwater.schemas.tls"),
+        (PortKind::Http, &config.access.http, "highwater.http.tls"),
+    ] {
+        let Some(row) = config.access.row(&port) else { continue };
+        if let SaslSource::Invalid(reason) = &access.sasl {
+            warnings.push(format!("{port} admits {}: {reason}", access.locked_out_description()));
+        } else if !row.has_tls && (encrypts_credentials || access.sasl.is_own()) {
             warnings.push(format!(
                 "{port} takes passwords and tokens without TLS: set {setting}=true, unless a proxy in front of it has TLS"
             ));
@@ -115,7 +125,11 @@ pub(super) fn warnings(config: &NodeConfig) -> Vec<String> {
                 .to_owned(),
         );
     }
-    warnings.extend(cleartext_credential_warnings(config));
+    warnings.extend(http_port_warnings(config));
+    let usage = SettingUsage::from_config(config);
+    warnings
+        .extend(usage.unverified_issuers(&config.fixed).map(|problem| format!("{problem}. {ISSUER_REMEDY}")));
+    warnings.extend(usage.static_warnings(config));
     for user in Authorizer::super_users(&config.fixed) {
         if !user.starts_with("User:") || user.matches("User:").count() > 1 {
             warnings.push(format!(

@@ -1,7 +1,7 @@
 //! Collects what the node's components know about the health of the cluster.
 
 use super::Node;
-use highwater_core::health::{Assessment, FindingKind, NodeFinding, QuorumHealth, assess};
+use highwater_core::health::{Assessment, FindingKind, NodeFinding, NodeGauges, QuorumHealth, assess};
 use highwater_core::quorum::HistoryConflict;
 
 impl Node {
@@ -22,7 +22,21 @@ impl Node {
         findings.extend(self.missing_history_finding());
         findings.extend(self.stray_logs_finding());
         findings.extend(self.lost_records_finding());
+        findings.extend(self.security().findings());
         findings
+    }
+
+    /// Returns the remaining lifetime of this node's certificates, and the lag of its metadata backups.
+    pub fn health_gauges(&self) -> NodeGauges {
+        let now = self.clock().now();
+        let backup_stale_since = self.shell().bucket.backup_status().stale_since;
+        NodeGauges {
+            certificate_seconds_left: self
+                .security()
+                .certificate_expiry()
+                .map(|expiry| expiry - now.wall.0 / 1000),
+            backup_lag_seconds: backup_stale_since.map(|since| self.clock().mono().since(since).as_secs()),
+        }
     }
 
     fn lost_records_finding(&self) -> Option<NodeFinding> {

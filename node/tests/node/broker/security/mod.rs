@@ -4,6 +4,7 @@ mod commands;
 mod logins;
 mod nodes;
 pub(crate) mod random_acls;
+mod setting_effects;
 mod web_ui;
 
 #[track_caller]

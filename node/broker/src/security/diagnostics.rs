@@ -1,0 +1,49 @@
+//! Reports security settings that protect less than they appear to, while the node runs.
+
+use super::NodeSecurity;
+use crate::config::{ISSUER_REMEDY, SettingUsage};
+use highwater_core::health::{FindingKind, NodeFinding};
+use highwater_core::security::anonymous::HttpApi;
+
+/// The node's ports, and the warnings about them that currently apply and have been logged.
+#[derive(Debug)]
+pub(super) struct Diagnostics {
+    usage: SettingUsage,
+    logged_warnings: Vec<String>,
+}
+
+impl NodeSecurity {
+    /// Starts to report problems with the settings of the ports in `usage`. Test clusters and simulated nodes do
+    /// not call this, because their settings do not describe their ports.
+    pub fn enable_diagnostics(&self, usage: SettingUsage) {
+        *self.diagnostics.lock() = Some(Diagnostics { usage, logged_warnings: Vec::new() });
+        self.log_new_warnings();
+    }
+
+    /// Returns a health finding for each port that accepts OAuth tokens of any issuer.
+    pub(crate) fn findings(&self) -> Vec<NodeFinding> {
+        let diagnostics = self.diagnostics.lock();
+        let Some(Diagnostics { usage, .. }) = &*diagnostics else { return Vec::new() };
+        let finding =
+            |problem| NodeFinding::new(self.view.id(), FindingKind::UnverifiedIssuer, problem, ISSUER_REMEDY);
+        usage.unverified_issuers(self.view.static_config()).map(finding).collect()
+    }
+
+    /// Logs ineffective dynamic settings, and the reason why the HTTP port refuses anonymous callers.
+    pub(super) fn log_new_warnings(&self) {
+        let mut diagnostics = self.diagnostics.lock();
+        let Some(Diagnostics { usage, logged_warnings }) = &mut *diagnostics else { return };
+        let mut warnings =
+            usage.dynamic_warnings(self.view.image().layers(self.view.id(), self.view.static_config()));
+        if usage.has_http_port()
+            && self.has_current_metadata()
+            && let Some(restriction) = self.bypassed_restriction(HttpApi::Records)
+        {
+            warnings.push(format!("the HTTP port refuses anonymous callers, because {restriction}"));
+        }
+        for warning in warnings.iter().filter(|warning| !logged_warnings.contains(warning)) {
+            tracing::warn!("{warning}");
+        }
+        *logged_warnings = warnings;
+    }
+}
