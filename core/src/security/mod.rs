@@ -2,6 +2,7 @@
 //! supplies nonces and salts.
 
 mod acl;
+pub mod anonymous;
 mod authorizer;
 pub mod first_users;
 pub mod jaas;

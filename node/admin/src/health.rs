@@ -6,6 +6,7 @@ use highwater_broker::node::Node;
 use highwater_broker::storage::disk::{Space, SpareBytes};
 use highwater_core::metadata::BrokerState;
 use highwater_core::registration::RegistrationState;
+use highwater_core::security::anonymous::HttpApi;
 use highwater_protocol::messages::DescribeLogDirsRequest;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -57,8 +58,10 @@ pub(crate) fn http_obstacle(stage: &Stage) -> Option<String> {
     if node.counters().http().is_none() {
         return Some("this node has no HTTP port: start it with --http".to_owned());
     }
-    let broker = node.security().acl_enforcing_broker()?;
-    Some(format!("broker {broker} checks ACLs: set authorizer.class.name here, too"))
+    match node.security().acl_enforcing_broker() {
+        Some(broker) => Some(format!("broker {broker} checks ACLs: set authorizer.class.name here, too")),
+        None => Some(node.security().bypassed_restriction(HttpApi::Records)?.to_string()),
+    }
 }
 
 async fn has_free_space_elsewhere(node: &Node, viewer: &Viewer) -> bool {

@@ -29,7 +29,8 @@ use highwater_core::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_
 use highwater_core::coordinator::schemas::{CatalogCounts, SchemaCoordinator};
 use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_SCHEMAS};
-use highwater_core::security::{NODE, Operation, Resource};
+use highwater_core::security::anonymous::HttpApi;
+use highwater_core::security::{ANONYMOUS, NODE, Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
@@ -289,6 +290,12 @@ impl SchemaRegistryService {
         let cached = if request.is_lookup_by_id() { self.cached_response(call) } else { None };
         let deadline = self.clock.mono() + if cached.is_some() { CACHED_CALL_TIMEOUT } else { CALL_TIMEOUT };
         self.wait_for_current_metadata(deadline).await?;
+        if *call.principal == *ANONYMOUS
+            && let Some(restriction) = self.security.bypassed_restriction(HttpApi::Schemas)
+        {
+            let message = format!("This node refuses anonymous callers, because {restriction}.");
+            return Err(RegistryApiError::new(RegistryErrorCode::Internal, message));
+        }
         if request.is_cluster_id_query() {
             return Ok(RegistryRequest::cluster_id_response(self.view.image().cluster_id()));
         }

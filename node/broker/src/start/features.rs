@@ -6,14 +6,16 @@
 
 pub use crate::controller::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION};
 
-use crate::config::Roles;
+use crate::config::{HTTP_LISTENER, HttpAccess, Roles, SCHEMAS_LISTENER};
 use crate::controller::features::METADATA_VERSION;
+use highwater_core::config::ConfigMap;
 use highwater_core::metadata::voting::OBSERVER_ONLY_FEATURE;
 use highwater_core::metadata::{
-    CHECKS_ACLS, DENIES_WITHOUT_ACL, FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FeatureRange,
-    MetadataImage,
+    CHECKS_ACLS, DENIES_WITHOUT_ACL, Endpoint, FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH,
+    FeatureRange, MetadataImage,
 };
-use highwater_core::security::Authorizer;
+use highwater_core::security::anonymous::{CHECKS_ANONYMOUS, HttpApi};
+use highwater_core::security::{ANONYMOUS, Authorizer};
 use highwater_protocol::BrokerFeatures;
 use highwater_protocol::messages::{FinalizedFeatureKey, SupportedFeatureKey};
 
@@ -39,6 +41,22 @@ pub fn supported(roles: Roles, authorizer: Option<&Authorizer>) -> Vec<FeatureRa
         .chain(authorizer.map(|_| (CHECKS_ACLS, 0, 0)))
         .chain(is_closed.then_some((DENIES_WITHOUT_ACL, 0, 0)));
     all.map(|(name, min, max)| FeatureRange { name: name.to_owned(), min, max }).collect()
+}
+
+/// Returns the flags with which a broker announces how it restricts anonymous clients. `endpoints` are those of its
+/// client listeners.
+pub(super) fn anonymous_restrictions(fixed: &ConfigMap, endpoints: &[Endpoint]) -> Vec<FeatureRange> {
+    let listeners = Vec::from_iter(endpoints.iter().map(|endpoint| endpoint.listener.clone()));
+    let mut flags = Vec::new();
+    for (api, port) in [(HttpApi::Records, HTTP_LISTENER), (HttpApi::Schemas, SCHEMAS_LISTENER)] {
+        if HttpAccess::from_config(fixed, port, listeners.clone()).requires_authentication(fixed) {
+            flags.push(api.authentication_flag());
+        }
+    }
+    if Authorizer::from_config(fixed).is_some_and(|authorizer| !authorizer.is_super_user(ANONYMOUS)) {
+        flags.push(CHECKS_ANONYMOUS);
+    }
+    flags.into_iter().map(|name| FeatureRange { name: name.to_owned(), min: 0, max: 0 }).collect()
 }
 
 /// Returns the supported and the finalized features for an ApiVersions response.

@@ -1,6 +1,7 @@
 //! What the headers of a request say about who asks.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use highwater_broker::config::HttpAccess;
 use highwater_broker::security::HttpCredentials;
 use highwater_registry::{RegistryApiError, RegistryErrorCode};
 use hyper::header::HeaderMap;
@@ -36,7 +37,18 @@ fn names_this_machine(host: &str) -> bool {
     name == "localhost" || name.ends_with(".localhost") || name.parse::<IpAddr>().is_ok()
 }
 
-pub(crate) fn credentials(headers: &HeaderMap) -> Result<Option<HttpCredentials>, RegistryApiError> {
+/// Returns the credentials that the port must verify. A port without authentication ignores a password, which may
+/// be meant for a proxy. It does not ignore a token, which may restrict its holder to one key.
+pub(crate) fn accepted_credentials(
+    access: &HttpAccess,
+    headers: &HeaderMap,
+) -> Result<Option<HttpCredentials>, RegistryApiError> {
+    let scheme = headers.get("authorization").and_then(|header| header.as_bytes().get(.."bearer".len()));
+    let is_token = scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer"));
+    if access.needs_login || is_token { credentials(headers) } else { Ok(None) }
+}
+
+fn credentials(headers: &HeaderMap) -> Result<Option<HttpCredentials>, RegistryApiError> {
     let Some(header) = headers.get("authorization") else { return Ok(None) };
     let read = || {
         let (scheme, value) = header.to_str().ok()?.split_once(' ')?;

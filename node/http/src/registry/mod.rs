@@ -3,7 +3,7 @@
 mod headers;
 
 use crate::port::body::{self, BodyError, Content};
-use crate::port::headers::{BASIC_CHALLENGE, credentials};
+use crate::port::headers::{BASIC_CHALLENGE, accepted_credentials};
 use crate::port::{self, Boxed, Entry, Port, Service, Visit};
 use bytes::Bytes;
 use highwater_broker::schemas::{SchemaCall, SchemaRegistryService};
@@ -140,11 +140,11 @@ impl RegistryPort {
         headers: &HeaderMap,
     ) -> Result<Arc<str>, RegistryApiError> {
         let access = &self.entry.access;
+        // No token grants a part of the registry, so ignoring one exposes nothing that the operator has restricted.
         if !access.needs_login && client.certificate_user.is_none() {
             return Ok(ANONYMOUS.into());
         }
-        // Where nobody logs in, a password that a client was given for another registry does no harm.
-        let credentials = if access.needs_login { credentials(headers)? } else { None };
+        let credentials = accepted_credentials(access, headers)?;
         let (schemas, access, client) = (schemas.clone(), access.clone(), client.clone());
         let login = runtime.spawn(async move { schemas.authenticate(&access, &client, credentials).await });
         Ok(login.await.map_err(|_| node_is_gone())??.principal)

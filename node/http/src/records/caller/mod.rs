@@ -16,6 +16,7 @@ use highwater_broker::node::Node;
 use highwater_broker::requests::pauses::QuotaPayer;
 use highwater_broker::security::{HttpClient, HttpCredentials, HttpLogin, UserPermissions};
 use highwater_core::metadata::{is_internal, is_read_only};
+use highwater_core::security::anonymous::HttpApi;
 use highwater_core::security::sasl::KEY_CLAIM;
 use highwater_core::security::{ANONYMOUS, Operation, Resource, quoted};
 use highwater_rest::write::RecordDraft;
@@ -49,22 +50,19 @@ pub(crate) async fn identify(
     query: &QueryParameters,
 ) -> Result<Caller, RestApiError> {
     require_cluster_rules(gateway)?;
-    let login = if gateway.access.needs_login {
-        match query.bytes(URL_TOKEN) {
-            Some(_) if credentials.is_some() => {
-                let message = format!("Send either the header Authorization or {URL_TOKEN}, not both.");
-                return Err(RestApiError::new(RestErrorCode::BadRequest, message));
-            }
-            Some(token) => log_in_by_url(gateway, client, token).await?,
-            None => log_in(gateway, client, credentials).await?,
+    let is_anonymous =
+        !gateway.access.needs_login && credentials.is_none() && client.certificate_user.is_none();
+    let login = match query.bytes(URL_TOKEN) {
+        Some(_) if credentials.is_some() => {
+            let message = format!("Send either the header Authorization or {URL_TOKEN}, not both.");
+            return Err(RestApiError::new(RestErrorCode::BadRequest, message));
         }
-    } else if client.certificate_user.is_some() {
-        log_in(gateway, client, None).await?
-    } else {
-        // Credentials that a program has for production do no harm where nobody logs in.
-        HttpLogin::permanent(ANONYMOUS.into())
+        Some(token) => log_in_by_url(gateway, client, token).await?,
+        None if is_anonymous => HttpLogin::permanent(ANONYMOUS.into()),
+        None => log_in(gateway, client, credentials).await?,
     };
     let caller = Caller::new(gateway, login, client.host);
+    caller.check_anonymous_access()?;
     let checks_keys = matches!(route, Route::Produce { .. } | Route::ProduceV3 { .. } | Route::Events { .. });
     if !checks_keys {
         caller.require_unbound("use this route")?;
@@ -184,13 +182,27 @@ impl Caller {
         Err(RestApiError::new(RestErrorCode::Forbidden, message))
     }
 
-    /// A request that lasts asks this again and again.
+    /// Refuses an anonymous caller if another broker would.
+    fn check_anonymous_access(&self) -> Result<(), RestApiError> {
+        if **self.principal() == *ANONYMOUS
+            && let Some(restriction) = self.0.node.security().bypassed_restriction(HttpApi::Records)
+        {
+            let message = format!("This node refuses anonymous callers, because {restriction}.");
+            return Err(RestApiError::new(RestErrorCode::Unavailable, message));
+        }
+        Ok(())
+    }
+
+    /// Checks that the caller's authentication is still valid. Streams and polls repeat this check.
     pub(crate) fn check_login(&self) -> Result<(), RestApiError> {
+        self.check_anonymous_access()?;
         let Identified { login, node, .. } = &*self.0;
         if !login.has_credentials() || login.is_valid(node.clock().timestamp()) {
             return Ok(());
         }
-        let message = if login.is_token_based() {
+        let message = if login.is_signing_key_withdrawn() {
+            "The OAuth provider has withdrawn the key that signed the token. Connect again with a new token."
+        } else if login.is_token_based() {
             "The token has expired. Connect again with a new one."
         } else {
             "The user was removed. Connect again as another one."

@@ -1,6 +1,7 @@
 //! Users, ACLs, bound tokens and quotas at the HTTP port.
 
 mod acls;
+mod listeners;
 mod quotas;
 mod tokens;
 

@@ -1,0 +1,65 @@
+//! The HTTP port fails closed, whatever the other listeners and brokers are.
+
+use super::*;
+use crate::ports::lasting_addresses;
+
+const OWN_USERS: &str = "listener.name.http.plain.sasl.jaas.config=M required user_app=app-pw;";
+
+fn plaintext_node() -> Serve {
+    Serve::ephemeral().args(["--http", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--schemas", "127.0.0.1:0"])
+}
+
+#[test]
+fn own_sasl_settings_replace_those_of_the_client_listeners() {
+    for node in [plaintext_node().set("listener.name.http.sasl.enabled.mechanisms=PLAIN"), serve()] {
+        let broker = node.set(OWN_USERS).start();
+        let callers = [http(&broker, "app"), http(&broker, "root"), stranger(&broker)];
+        assert_eq!(callers.map(|caller| caller.get("/topics").status), [200, 401, 401]);
+    }
+}
+
+#[test]
+fn incomplete_sasl_settings_close_the_port() {
+    let broker = plaintext_node().set(OWN_USERS).start();
+    broker.says("the HTTP port admits nobody");
+    assert_eq!(
+        [http(&broker, "app"), stranger(&broker)].map(|caller| caller.get("/topics").status),
+        [401, 401]
+    );
+}
+
+#[test]
+fn an_open_port_refuses_tokens_and_ignores_passwords() {
+    let broker = plaintext_node().start();
+    assert_eq!(stranger(&broker).bearer("a.b.c").get("/topics").status, 401);
+    assert_eq!(stranger(&broker).get("/topics/t/events?access_token=a.b.c").status, 401);
+    assert_eq!(http(&broker, "proxy").get("/topics").status, 200);
+}
+
+#[test]
+fn an_ineffective_dynamic_setting_is_logged() {
+    let broker = plaintext_node().start();
+    broker.command("config set --broker 1 listener.name.http.sasl.enabled.mechanisms=SCRAM-SHA-512");
+    broker.says("listener.name.http.sasl.enabled.mechanisms has no effect");
+}
+
+#[test]
+fn open_ports_close_when_a_secured_broker_joins() {
+    let [voter] = lasting_addresses();
+    let node = || plaintext_node().set(&format!("controller.quorum.voters=1@{voter}"));
+    let open = node().args(["--peer-listen", &voter]).set("highwater.http.stream.heartbeat.ms=200").start();
+    open.command("topic create t --partitions 1");
+    let mut events = stranger(&open).events("/topics/t/events");
+    let _secured = node()
+        .args(["--node-id", "2", "--peer-listen", "127.0.0.1:0"])
+        .set("process.roles=broker")
+        .set("listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT")
+        .set("sasl.enabled.mechanisms=SCRAM-SHA-512")
+        .start();
+    open.says("the HTTP port refuses anonymous callers, because broker 2 requires authentication");
+    assert_eq!(next_value(&mut events), Err(500), "the error code of status 503 is 500xx");
+    assert_eq!(post(&stranger(&open), "t", &json!([{ "value": 1 }])).status, 503);
+    assert_eq!(instance(&stranger(&open), "g").unwrap_err().status, 503);
+    assert!(Http::at(open.told("schemas").unwrap()).get("/subjects").message().contains("broker 2 requires"));
+    assert_eq!(open.page("/readyz/http").0, 503);
+}
