@@ -53,12 +53,21 @@ definitions! {
         "Microseconds for which a processor core stays awake for a client that sends one small request \
          after another. It makes such clients faster and uses at most half of the cores; 0 turns it \
          off.";
+    "highwater.cluster.color", String, None,
+        ValidValues::OneOf(&["red", "orange", "yellow", "green", "blue", "purple", "gray"]), Low, ClusterWide, Implemented,
+        "Colour of the cluster's name in the web UI, so that production looks different from staging.";
+    "highwater.cluster.name", String, None, ValidValues::Any, Low, ClusterWide, Implemented,
+        "Name that the web UI shows in its header, in confirmations and on the login form, where anybody can \
+         read it. If it is not set, the web UI shows the cluster's id.";
     "highwater.delete.internal.topic.enable", Boolean, Some("false"), ValidValues::Any, Low, ClusterWide, Implemented,
         "Whether clients can delete internal topics such as __consumer_offsets, and so all state that \
          these topics store. It does not apply to __schemas.";
     "highwater.fetch.pacing", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Whether earlier releases hold back consumers of librdkafka that pause. Set fetch.queue.backoff.ms=10 in \
          such a consumer instead.";
+    "highwater.http.connections.max.idle.ms", Int, Some("75000"), ValidValues::AtLeast(100), Low, ReadOnly, Implemented,
+        "Milliseconds after which the HTTP port closes an idle connection. Keep it above the keep-alive timeout \
+         of a load balancer, which is 600 seconds at Google Cloud.";
     "highwater.http.consumer.idle.ms", Int, Some("300000"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Milliseconds without a request after which a consumer instance of the HTTP port is deleted.";
     "highwater.http.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,

@@ -18,6 +18,8 @@ pub struct HttpSettings {
     /// How long an HTTP request waits for the cluster before it fails with status 503, from
     /// `highwater.http.request.timeout.ms`.
     pub request_timeout: Duration,
+    /// The idle time after which the port closes a connection, from `highwater.http.connections.max.idle.ms`.
+    pub connection_idle_max: Duration,
     /// The maximum number of open event streams, from `highwater.http.max.streams`.
     pub streams_max: usize,
     /// The maximum number of open event streams per user, from `highwater.http.max.streams.per.user`.
@@ -42,6 +44,7 @@ impl HttpSettings {
             origins: origins(fixed).filter_map(canonical_origin).collect(),
             request_bytes_max: count("highwater.http.max.request.bytes"),
             request_timeout: time("highwater.http.request.timeout.ms"),
+            connection_idle_max: time("highwater.http.connections.max.idle.ms"),
             streams_max: count("highwater.http.max.streams"),
             streams_per_user_max: count("highwater.http.max.streams.per.user"),
             stream_heartbeat: time("highwater.http.stream.heartbeat.ms"),

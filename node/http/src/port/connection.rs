@@ -5,12 +5,13 @@ use super::relay::relay;
 use super::visit::Endless;
 use super::wire::Wire;
 use super::{Profile, Socket, Visit};
+use crate::timer::RuntimeTimer;
 use bytes::Bytes;
 use hyper::Version;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -20,9 +21,6 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
-/// How long a connection may be idle, and then take for the head of its next request. Load balancers keep theirs for
-/// 60 seconds, and a request fails if the server closes first.
-const IDLE_MAX: Duration = Duration::from_secs(75);
 /// The longest head of a request.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// How long a client may go on sending after its last response.
@@ -72,8 +70,8 @@ async fn answer_requests(visit: &Arc<Visit>, wire: Wire) -> (Wire, Option<Endles
     });
     let is_api = visit.port().profile != Profile::Web;
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(IDLE_MAX)
+    http.timer(RuntimeTimer)
+        .header_read_timeout(visit.port().idle_timeout)
         .max_buf_size(HEAD_BYTES_MAX)
         .half_close(is_api)
         .title_case_headers(is_api);

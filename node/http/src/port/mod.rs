@@ -35,6 +35,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How long a TLS handshake may take. With [`Profile::Web`], this includes the head of the first request.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// Most load balancers keep idle connections for 60 seconds, and a request fails if the server closes first.
+const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -94,6 +96,8 @@ pub(crate) struct Port {
     /// What the log calls it.
     title: &'static str,
     profile: Profile,
+    /// How long a connection may take until the head of its next request is complete.
+    idle_timeout: Duration,
     /// The connections that cannot be evicted.
     settled: AtomicUsize,
     /// Each connection holds a receiver.
@@ -106,10 +110,15 @@ impl Port {
         Self {
             title,
             profile,
+            idle_timeout: DEFAULT_IDLE_TIMEOUT,
             settled: AtomicUsize::new(0),
             is_stopping: watch::Sender::new(false),
             handshakes: Mutex::default(),
         }
+    }
+
+    pub(crate) fn with_idle_timeout(self, idle_timeout: Duration) -> Self {
+        Self { idle_timeout, ..self }
     }
 
     /// How many authenticated requests are under way, including streams.

@@ -1,6 +1,6 @@
 //! A full port, a node that stops, TLS, and a node without the port.
 
-use super::{JSON, RECORD, Raw, Reply, Serve, post_head, serve, start};
+use super::{Http, JSON, RECORD, Raw, Reply, Serve, post_head, serve, start};
 use crate::launcher::program;
 use highwater_client::Dial;
 use highwater_security::SecureDial;
@@ -141,4 +141,11 @@ async fn a_certificate_writes_and_streams_over_tls() {
     expect("client-billing", &(post_head(RECORD.len(), "") + RECORD), "\"offset\":0").await;
     expect("client-billing", "GET /topics/t/events?from=earliest HTTP/1.1\r\nHost: h\r\n\r\n", "\"value\":1")
         .await;
+}
+
+#[test]
+fn the_idle_timeout_is_a_setting() {
+    let broker = serve().set("highwater.http.connections.max.idle.ms=200").start();
+    // The client's read timeout is shorter than the default of the setting.
+    assert_eq!(Raw::open(&Http::at(broker.told("http").unwrap()), "").rest(), "");
 }
