@@ -38,6 +38,9 @@ pub fn assignment_json(partitions: &[NamedPartition]) -> String {
 
 /// Builds the response that lists a group's committed offsets.
 pub fn offsets_json(offsets: &[NamedOffset]) -> String {
-    let item = |NamedOffset { partition, offset, metadata }: &NamedOffset| json!({"topic": partition.topic, "partition": partition.index.0, "offset": offset.0, "metadata": metadata});
+    let item = |NamedOffset { partition, offset, metadata }: &NamedOffset| {
+        let NamedPartition { topic, index } = partition;
+        json!({"topic": topic, "partition": index.0, "offset": offset.0, "metadata": metadata})
+    };
     json!({"offsets": offsets.iter().map(item).collect::<Value>()}).to_string()
 }

@@ -137,7 +137,8 @@ pub fn check_name(owner: &str, name: &str) -> Result<(), RestApiError> {
         || name.contains(char::is_control)
     {
         let message = format!(
-            "The name of {owner} has up to {NAME_BYTES_MAX} bytes and no control characters, and is not blank, \".\" or \"..\"."
+            "The name of {owner} has up to {NAME_BYTES_MAX} bytes and no control characters, and is \
+             not blank, \".\" or \"..\"."
         );
         return Err(RestApiError::new(RestErrorCode::InvalidConsumerConfig, message));
     }

@@ -1,11 +1,11 @@
-//! One request: the checks that all routes share, its handler, and the headers of its response.
+//! Processes one request: runs the checks that all routes share, calls the handler, and adds the response headers.
 
-use super::request_body::{Sender, Unread};
+use super::request_body::{BodyOwner, UnreadBody};
 use super::{
     Call, Gateway, RequestBody, Response, caller, events, instances, node_stops, origins, topics, write,
 };
 use crate::port::body::{self, Content};
-use crate::port::headers::{BASIC_CHALLENGE, credentials, is_browser, text};
+use crate::port::headers::{BASIC_CHALLENGE, accepted_credentials, is_browser, text};
 use crate::port::{Boxed, Port, Service, Visit};
 use highwater_rest::{
     ConsumerRoute, InstanceAction, QueryParameters, RestApiError, RestErrorCode, Route, media,
@@ -54,19 +54,19 @@ async fn exchange(
     if is_stream || route.as_ref().is_ok_and(is_poll) {
         visit.end_at_hang_up();
     }
-    let (unread, mut rest) = Unread::new(body);
-    let outcome = answer(&gateway, visit, &head, route, unread).await;
+    let (unread, mut rest) = UnreadBody::new(body);
+    let outcome = handle_request(&gateway, visit, &head, route, unread).await;
     gateway.counters.count_response(
         label,
-        outcome.as_ref().map_or_else(|problem| problem.status, |response| response.status),
+        outcome.as_ref().map_or_else(|error| error.status, |response| response.status),
     );
     let response = match outcome {
         Ok(response) => response,
-        // EventSource gives up for good after any status but 200, and reconnects after a stream that ends.
-        Err(problem) if is_stream && problem.is_retriable() && is_event_source(&head) => {
-            Response::json(media::EVENTS, highwater_rest::events::retry_later(&problem))
+        // EventSource stops permanently after any status but 200, and reconnects after a stream that ends.
+        Err(error) if is_stream && error.is_retriable() && is_event_source(&head) => {
+            Response::json(media::EVENTS, highwater_rest::events::retry_later(&error))
         }
-        Err(problem) => problem.into(),
+        Err(error) => error.into(),
     };
     let mut http = with_headers(response, &head);
     origins::grant(&gateway.settings, &head, http.headers_mut());
@@ -78,28 +78,27 @@ async fn exchange(
     http
 }
 
-/// The login comes before the body, so that a stranger holds no memory.
-async fn answer(
+/// Authenticates before it reads the body, so that an unauthenticated client cannot occupy memory.
+async fn handle_request(
     gateway: &Arc<Gateway>,
     visit: Arc<Visit>,
     head: &Arc<Parts>,
     route: Result<Route, RestApiError>,
-    body: Unread,
+    body: UnreadBody,
 ) -> Result<Response, RestApiError> {
     origins::check(gateway, head)?;
-    // A preflight has no credentials. It passes for any path, so that the page can read the refusal of a wrong one.
+    // A preflight has no credentials. It succeeds for any path, so that a script can read the error for a wrong path.
     if head.method == Method::OPTIONS {
         return Ok(Response::no_content());
     }
     let route = route?;
     let query = QueryParameters::parse(head.uri.query().unwrap_or_default());
-    // Where nobody logs in, credentials that are meant for a proxy on the way do no harm.
-    let credentials = if gateway.access.needs_login { credentials(&head.headers)? } else { None };
+    let credentials = accepted_credentials(&gateway.access, &head.headers)?;
     let caller = caller::identify(gateway, &visit.client, credentials, &route, &query).await?;
-    check_room(gateway)?;
+    check_capacity(gateway)?;
     visit.settle();
     let body = RequestBody::new(
-        Sender { gateway: gateway.clone(), visit, caller: caller.clone() },
+        BodyOwner { gateway: gateway.clone(), visit, caller: caller.clone() },
         &head.headers,
         body,
     )?;
@@ -107,8 +106,8 @@ async fn answer(
     caller.metered(dispatch(gateway, call, route).as_mut()).await
 }
 
-/// Keeps a few connections free, on which newcomers hear a refusal. Otherwise they would wait in the listener's backlog.
-fn check_room(gateway: &Gateway) -> Result<(), RestApiError> {
+/// Reserves a few connections for rejecting new clients, which would otherwise wait in the listener's backlog.
+fn check_capacity(gateway: &Gateway) -> Result<(), RestApiError> {
     if gateway.is_stopping() {
         return Err(node_stops());
     }
@@ -130,11 +129,11 @@ fn dispatch(gateway: &Arc<Gateway>, call: Call, route: Route) -> Boxed<'_, Resul
         Route::Produce { topic, partition } => Box::pin(write::v2(gateway, call, topic, partition)),
         Route::ProduceV3 { cluster, topic } => Box::pin(write::v3(gateway, call, cluster, topic)),
         Route::Events { topic } => Box::pin(events::open(gateway, call, topic)),
-        Route::Consumers { group, call: route } => Box::pin(instances::answer(gateway, call, group, route)),
+        Route::Consumers { group, call: route } => Box::pin(instances::handle(gateway, call, group, route)),
     }
 }
 
-/// Records that are sent to a client that has given up would count as returned.
+/// A poll must end when its client disconnects, or its records would count as delivered.
 const fn is_poll(route: &Route) -> bool {
     matches!(
         route,
@@ -142,17 +141,17 @@ const fn is_poll(route: &Route) -> bool {
     )
 }
 
-/// Whether a browser's `EventSource` asks, or another client that resumes as it does.
+/// Whether the request comes from a browser's `EventSource`, or from another client that resumes in the same way.
 fn is_event_source(request: &Parts) -> bool {
-    let takes_events =
+    let accepts_events =
         text(&request.headers, "accept").is_some_and(|accept| media::is_listed(accept, media::EVENTS));
-    takes_events && (is_browser(&request.headers) || request.headers.contains_key("last-event-id"))
+    accepts_events && (is_browser(&request.headers) || request.headers.contains_key("last-event-id"))
 }
 
 fn with_headers(response: Response, request: &Parts) -> hyper::Response<Content> {
     let value = HeaderValue::from_static;
     let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let is_whole = matches!(response.content, Content::Whole(_));
+    let is_buffered = matches!(response.content, Content::Whole(_));
     let mut http = hyper::Response::new(response.content);
     *http.status_mut() = status;
     let headers = http.headers_mut();
@@ -167,7 +166,7 @@ fn with_headers(response: Response, request: &Parts) -> hyper::Response<Content>
         );
     }
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, value("nosniff"));
-    if !is_whole {
+    if !is_buffered {
         // Proxies must neither buffer nor compress a stream.
         headers.insert(header::CACHE_CONTROL, value("no-store, no-transform"));
         headers.insert("x-accel-buffering", value("no"));
@@ -182,16 +181,16 @@ fn with_headers(response: Response, request: &Parts) -> hyper::Response<Content>
     }
     if status == StatusCode::UNAUTHORIZED {
         // For Basic a browser would open its dialog, and send that password with later requests by itself.
-        let is_page =
+        let is_from_web_page =
             ["origin", "referer", "sec-fetch-site"].iter().any(|name| request.headers.contains_key(*name));
         headers.insert(
             header::WWW_AUTHENTICATE,
-            value(if is_page { "Bearer realm=\"Highwater\"" } else { BASIC_CHALLENGE }),
+            value(if is_from_web_page { "Bearer realm=\"Highwater\"" } else { BASIC_CHALLENGE }),
         );
     }
     if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
-        let pause = response.retry_after.unwrap_or_default();
-        let seconds = pause.as_secs().saturating_add((pause.subsec_nanos() > 0).into());
+        let delay = response.retry_after.unwrap_or_default();
+        let seconds = delay.as_secs().saturating_add((delay.subsec_nanos() > 0).into());
         headers.insert(header::RETRY_AFTER, seconds.max(1).into());
     }
     http

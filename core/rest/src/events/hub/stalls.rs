@@ -48,7 +48,7 @@ impl fmt::Display for StreamStall {
             }
             StallCause::Ahead(offset) => write!(f, "has not reached offset {offset} yet"),
             StallCause::NewerEpoch => {
-                f.write_str("was last read from a leader that this node has not heard of")
+                f.write_str("was last read from a leader that is not in this node's metadata")
             }
             StallCause::Backlog => f.write_str("has older records that are still being fetched"),
             StallCause::Unreadable(code) => write!(f, "has older records that cannot be read now: {code}"),

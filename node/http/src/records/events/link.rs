@@ -1,4 +1,5 @@
-//! The requests that streams make of a leader. Each names the leader's epoch, so no answer comes from another log than the hub expects.
+//! The requests that event streams send to a leader. Each request carries the leader epoch, so that every response
+//! comes from the log that the hub expects.
 
 use crate::records::Gateway;
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use highwater_rest::events::{PartitionSource, RecordPage};
 use std::sync::atomic::Ordering;
 use tokio::sync::Mutex;
 
-/// A partition that is new to a reader waits at most this long for the fetch that is under way.
+/// The maximum wait of a fetch, and thus the delay before a reader includes a newly assigned partition.
 const FETCH_WAIT_MS: i32 = 250;
 
 const FETCH_BYTES_MAX: i32 = 4 << 20;
@@ -30,32 +31,32 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 /// Compressed data can grow many thousandfold.
 const INLINE_COMPRESSED_BYTES_MAX: usize = 1 << 10;
 
-/// A connection to a leader that is made when it is needed, and again after it broke.
+/// A connection to a leader, which is opened on first use and reopened after a failure.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct LeaderLink {
     pub(super) leader: BrokerId,
-    /// Locked while it connects, so that a crowd of streams makes only one.
+    /// Locked while connecting, so that concurrent streams open only one connection.
     connection: Mutex<Option<Connection>>,
 }
 
-impl Link {
+impl LeaderLink {
     pub(super) fn to(leader: BrokerId) -> Self {
         Self { leader, connection: Mutex::new(None) }
     }
 
     async fn connection(&self, gateway: &Gateway) -> Result<Connection, ClientError> {
-        let mut kept = self.connection.lock().await;
-        if let Some(connection) = kept.as_ref().filter(|connection| !connection.is_closed()) {
+        let mut cached = self.connection.lock().await;
+        if let Some(connection) = cached.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok(connection.clone());
         }
         let client = &gateway.streams.client;
         // The broker may have come back at another address.
         client.refresh(Some(&[])).await?;
         let connection = client.dedicated(self.leader, client.options().client.clone()).await?;
-        Ok(kept.insert(connection).clone())
+        Ok(cached.insert(connection).clone())
     }
 
-    /// The offset of `time` in each partition, in their order.
+    /// Returns the offset of `time` in each partition, in the order of `sources`.
     pub(super) async fn offsets(
         &self,
         gateway: &Gateway,
@@ -80,9 +81,9 @@ impl Link {
             topics: topics.collect(),
             ..Default::default()
         };
-        let answer = self.connection(gateway).await?.send(&request).await?;
+        let response = self.connection(gateway).await?.send(&request).await?;
         let found = |source: &PartitionSource| {
-            let topics = answer.topics.iter().filter(|topic| *topic.name == *source.topic);
+            let topics = response.topics.iter().filter(|topic| *topic.name == *source.topic);
             let mut partitions = topics.flat_map(|topic| &topic.partitions);
             let found = partitions.find(|it| it.partition_index == source.partition.partition.0);
             found.map_or(Err(ErrorCode::UnknownTopicOrPartition), |it| offset_or(it.error_code, it.offset))
@@ -103,8 +104,8 @@ impl Link {
         }];
         let topics = vec![OffsetForLeaderTopic { topic: source.topic.to_string(), partitions }];
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-        let answer = self.connection(gateway).await?.send(&request).await?;
-        let found = answer
+        let response = self.connection(gateway).await?.send(&request).await?;
+        let found = response
             .topics
             .first()
             .and_then(|topic| topic.partitions.first())
@@ -112,11 +113,11 @@ impl Link {
         offset_or(found.error_code, found.end_offset).map_err(ClientError::kafka)
     }
 
-    /// Committed records from each offset on. Topics go by their ids, so one that was created again is not mistaken.
+    /// Fetches committed records from each offset. The request uses topic ids, so it cannot read a recreated topic.
     pub(super) async fn fetch(
         &self,
         gateway: &Gateway,
-        wanted: &[(PartitionSource, Offset)],
+        positions: &[(PartitionSource, Offset)],
     ) -> Result<Vec<(TopicPartition, PartitionData)>, ClientError> {
         let partition = |(source, offset): &(PartitionSource, Offset)| FetchPartition {
             partition: source.partition.partition.0,
@@ -125,12 +126,13 @@ impl Link {
             partition_max_bytes: PARTITION_BYTES_MAX,
             ..Default::default()
         };
-        let topics =
-            wanted.chunk_by(|a, b| a.0.partition.topic_id == b.0.partition.topic_id).map(|run| FetchTopic {
+        let topics = positions.chunk_by(|a, b| a.0.partition.topic_id == b.0.partition.topic_id).map(|run| {
+            FetchTopic {
                 topic: String::new(),
                 topic_id: Uuid(run[0].0.partition.topic_id.0),
                 partitions: run.iter().map(partition).collect(),
-            });
+            }
+        });
         let request = FetchRequest {
             isolation_level: Isolation::ReadCommitted.level(),
             max_wait_ms: FETCH_WAIT_MS,
@@ -141,12 +143,12 @@ impl Link {
         };
         let connection = self.connection(gateway).await?;
         gateway.counters.stream_fetches.fetch_add(1, Ordering::Relaxed);
-        let answer = connection.send(&request).await?;
-        if answer.error_code.is_error() {
-            return Err(ClientError::kafka(answer.error_code));
+        let response = connection.send(&request).await?;
+        if response.error_code.is_error() {
+            return Err(ClientError::kafka(response.error_code));
         }
-        let mut fetched = Vec::with_capacity(wanted.len());
-        for topic in answer.responses {
+        let mut fetched = Vec::with_capacity(positions.len());
+        for topic in response.responses {
             let topic_id = TopicId(topic.topic_id.0);
             for data in topic.partitions {
                 fetched.push((
@@ -163,7 +165,7 @@ fn offset_or(code: ErrorCode, offset: i64) -> Result<Offset, ErrorCode> {
     if code.is_error() { Err(code) } else { Ok(Offset(offset)) }
 }
 
-/// The page that a fetch from `offset` has brought.
+/// Decodes the response to a fetch from `offset`, on a worker if the response is large.
 pub(super) async fn decode(
     gateway: &Gateway,
     topic: TopicId,
@@ -173,7 +175,7 @@ pub(super) async fn decode(
     if data.error_code.is_error() {
         return Err(data.error_code);
     }
-    // As a slice, a small page could keep the answer for all partitions in memory.
+    // Copy the bytes, because a slice would keep the response for all partitions in memory.
     let batches = Bytes::copy_from_slice(data.records.as_deref().unwrap_or_default());
     let is_plain = batch::complete_batches(batches.clone())
         .all(|(header, _)| header.attributes.codec() == Ok(Codec::None));

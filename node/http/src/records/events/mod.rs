@@ -1,4 +1,4 @@
-//! `GET /topics/T/events`: the tasks and connections around the [`StreamHub`], which decides.
+//! `GET /topics/T/events`: the tasks and connections that perform the IO of the [`StreamHub`].
 
 mod link;
 mod opening;
@@ -17,7 +17,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_rest::events::{HubEffect, LeaderAndEpoch, OutgoingEvents, PageCacheLimits, StreamHub};
-use link::Link;
+use link::LeaderLink;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
@@ -25,33 +25,33 @@ use tokio::sync::{Notify, Semaphore};
 const PAGES: PageCacheLimits = PageCacheLimits { live_bytes: 32 << 20, backlog_bytes: 64 << 20 };
 const OUTGOING_BYTES_MAX: usize = 64 << 20;
 
-/// How often the metadata are looked at while there are streams.
+/// The interval at which the hub receives metadata updates while streams are open.
 const TICK: Duration = Duration::from_millis(100);
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
-/// The streams of a node.
+/// The state that all event streams of a node share.
 #[derive(Debug)]
 pub(crate) struct Streams {
-    state: Mutex<State>,
+    state: Mutex<StreamsState>,
     outgoing: Mutex<OutgoingEvents>,
     /// One permit, so that large records leave the port's other workers free.
-    large_record_turn: Semaphore,
+    large_record_permit: Semaphore,
     allowance: Arc<Allowance>,
     client: Client,
     started: tokio::time::Instant,
 }
 
 #[derive(Debug)]
-struct State {
+struct StreamsState {
     hub: StreamHub,
-    /// By the streams' serial numbers.
+    /// The notifier of each stream, keyed by its serial number.
     wakers: SortedMap<u64, Arc<Notify>>,
     is_ticking: bool,
-    /// For the short requests of streams that open.
-    shared_links: SortedMap<BrokerId, Arc<Link>>,
-    /// What workers have left to the next ones.
-    spare_links: Vec<Link>,
+    /// The connections that new streams share for their offset lookups.
+    shared_links: SortedMap<BrokerId, Arc<LeaderLink>>,
+    /// The idle connections of workers that have exited, for reuse by later workers.
+    spare_links: Vec<LeaderLink>,
 }
 
 impl Streams {
@@ -62,7 +62,7 @@ impl Streams {
             setting: "highwater.http.max.streams.per.user",
         };
         let client = ClientOptions { connect_max: CONNECT_MAX, ..ClientOptions::default() };
-        let state = State {
+        let state = StreamsState {
             hub: StreamHub::new(PAGES),
             wakers: SortedMap::new(),
             is_ticking: false,
@@ -72,26 +72,26 @@ impl Streams {
         Self {
             state: Mutex::new(state),
             outgoing: Mutex::new(OutgoingEvents::new(OUTGOING_BYTES_MAX)),
-            large_record_turn: Semaphore::new(1),
+            large_record_permit: Semaphore::new(1),
             allowance: Allowance::new("open streams", node, user),
             client: setup.new_client(ClusterOptions { client, ..ClusterOptions::default() }),
             started: tokio::time::Instant::now(),
         }
     }
 
-    /// The machine's time: a test that advances the node's clock does not make leaders slow.
+    /// Returns the runtime's time. The node's clock would make leaders appear stalled when a test advances it.
     fn now(&self) -> Instant {
         Instant::ZERO + self.started.elapsed()
     }
 }
 
-/// Calls the hub, and carries out what follows.
-fn with_state<T>(gateway: &Arc<Gateway>, call: impl FnOnce(&mut State) -> T) -> T {
+/// Runs `call` under the hub's lock, and executes the resulting effects.
+fn with_state<T>(gateway: &Arc<Gateway>, call: impl FnOnce(&mut StreamsState) -> T) -> T {
     let mut state = gateway.streams.state.lock();
     state.hub.set_time(gateway.streams.now());
     let result = call(&mut state);
     let woken = state.start_effects(gateway);
-    // The first thing that a woken stream does is to take this lock.
+    // Unlock first, because a woken stream immediately takes this lock.
     drop(state);
     for waker in woken {
         waker.notify_one();
@@ -99,8 +99,8 @@ fn with_state<T>(gateway: &Arc<Gateway>, call: impl FnOnce(&mut State) -> T) -> 
     result
 }
 
-impl State {
-    /// Starts tasks, and returns whom to wake.
+impl StreamsState {
+    /// Starts the tasks that the hub has requested, and returns the notifiers of the streams to wake.
     fn start_effects(&mut self, gateway: &Arc<Gateway>) -> Vec<Arc<Notify>> {
         let mut woken = Vec::new();
         for effect in self.hub.take_effects() {
@@ -113,7 +113,7 @@ impl State {
         woken
     }
 
-    /// Has the hub read a topic from now on.
+    /// Adds a topic to the hub, and starts the periodic task if it is not running.
     fn follow(&mut self, gateway: &Arc<Gateway>, topic: TopicId) {
         self.update(&gateway.node.image(), topic);
         if !std::mem::replace(&mut self.is_ticking, true) {

@@ -1,7 +1,7 @@
-//! From a request to the place where its stream begins. All that can be refused is refused here, with a status.
+//! Validates a stream request and finds its start positions. Errors at this stage still get an HTTP status.
 
-use super::link::Link;
-use super::session::{Body, Opened, cut_off};
+use super::link::LeaderLink;
+use super::session::{OpenedStream, StreamBody, disconnected_error};
 use super::{TICK, with_state};
 use crate::records::caller::Caller;
 use crate::records::{Call, Gateway, Response};
@@ -21,16 +21,16 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a topic that was just created through another node may take to be known here.
+/// How long a request waits for the metadata of a topic that was just created through another node.
 const TOPIC_WAIT: Duration = Duration::from_millis(300);
 
-/// How long the answer waits for leaders to tell where their logs end.
+/// How long a new stream waits for leaders to return their offsets.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 
-/// A stream that is behind has memory for each partition, so a wider one counts as several.
+/// A lagging stream uses memory for each partition, so every this many partitions count as one stream.
 const PARTITIONS_PER_SHARE: usize = 250;
 
-/// Answers `GET /topics/T/events`.
+/// Handles `GET /topics/T/events`.
 pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Result<Response, RestApiError> {
     call.caller.check_read(&name)?;
     let request =
@@ -55,8 +55,8 @@ pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Re
     };
     let is_reset = cursor.is_none();
     if is_reset && !gateway.node.membership().has_lease() {
-        // Its own topic may be the deleted one.
-        return Err(cut_off());
+        // The local metadata may be stale, and the id may belong to a newer topic.
+        return Err(disconnected_error());
     }
     let client = format!("{} {} {:?}", caller.principal(), caller.host(), caller.bound_key()).into();
     let is_replay = request.last_event_id.is_none() && request.start != StreamStart::Latest;
@@ -70,21 +70,21 @@ pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Re
         let opened = state.hub.open(topic.id, subscription, &cursor.unwrap_or_default());
         opened.inspect(|id| drop(state.wakers.insert(id.serial, waker.clone())))
     })?;
-    let opened = Opened {
+    let opened = OpenedStream {
         id,
         waker,
         scope,
         caller,
         topic: topic.name.clone(),
-        showing: request.render_mode,
+        render_mode: request.render_mode,
         is_reset,
     };
-    Ok(Response::stream(media::EVENTS, Box::new(Body::open(gateway.clone(), opened, share).await)))
+    Ok(Response::stream(media::EVENTS, Box::new(StreamBody::open(gateway.clone(), opened, share).await)))
 }
 
-fn keys_to_follow(caller: &Caller, asked: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, RestApiError> {
+fn keys_to_follow(caller: &Caller, requested: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, RestApiError> {
     let mut keys = Vec::from_iter(caller.key_to_follow(None)?);
-    for key in asked {
+    for key in requested {
         let name = caller.key_to_follow(Some(key))?.filter(|name| !keys.contains(name));
         keys.extend(name);
     }
@@ -131,14 +131,16 @@ async fn resume_cursor(
     Ok(None)
 }
 
-/// The end is fixed before the answer goes out, so a stream shows every record that is written after it has opened.
+/// Returns the start positions of a new stream. The log end is resolved before the response is sent, so the stream
+/// delivers every record that is written after it has opened.
 async fn first_cursor(
     gateway: &Arc<Gateway>,
     topic: &Topic,
     partitions: &[PartitionIndex],
     start: StreamStart,
 ) -> Result<StreamCursor, RestApiError> {
-    let everywhere = |place| StreamCursor(partitions.iter().map(|partition| (*partition, place)).collect());
+    let everywhere =
+        |position| StreamCursor(partitions.iter().map(|partition| (*partition, position)).collect());
     let count = match start {
         StreamStart::Earliest => return Ok(everywhere(StreamPosition::EARLIEST)),
         StreamStart::Time(time) => return Ok(everywhere(StreamPosition::Lookup(time))),
@@ -150,43 +152,48 @@ async fn first_cursor(
         StreamStart::BeforeEnd(count) => count,
     };
     let now = gateway.node.clock().timestamp();
-    let ends = list(gateway, topic, partitions, offsets::LATEST).await;
+    let ends = list_offsets(gateway, topic, partitions, offsets::LATEST).await;
     let led = Vec::from_iter(ends.keys().copied());
-    let starts = if count > 0 { list(gateway, topic, &led, offsets::EARLIEST).await } else { ends.clone() };
-    let place = |partition: PartitionIndex| {
+    let starts =
+        if count > 0 { list_offsets(gateway, topic, &led, offsets::EARLIEST).await } else { ends.clone() };
+    let position = |partition: PartitionIndex| {
         let start = starts.get(&partition).map_or(Offset::ZERO, |(start, _)| *start);
         let end = ends.get(&partition).map(|(end, epoch)| StreamPosition::at(*end, *epoch));
-        // A partition without a leader must not keep new streams away. It ends where other streams stand, or else at this time.
+        // A leaderless partition must not block new streams. Fall back to the hub's head, or else to the current
+        // time.
         match end.or_else(|| gateway.streams.state.lock().hub.head(topic.id, partition)) {
             Some(StreamPosition::At(end, epoch, _)) => StreamPosition::at(end.plus(-count).max(start), epoch),
             _ => i32::try_from(count)
                 .map_or(StreamPosition::EARLIEST, |count| StreamPosition::Before(now, count)),
         }
     };
-    Ok(StreamCursor(partitions.iter().map(|partition| (*partition, place(*partition))).collect()))
+    Ok(StreamCursor(partitions.iter().map(|partition| (*partition, position(*partition))).collect()))
 }
 
-/// An offset that no partition has reached is a mistake, often a time in seconds. The stream would skip all new records.
+/// Rejects an offset that no partition has reached, because the stream would skip all new records. Such an offset
+/// is often a time in seconds.
 async fn check_offset(
     gateway: &Arc<Gateway>,
     topic: &Topic,
     partitions: &[PartitionIndex],
     offset: Offset,
 ) -> Result<(), RestApiError> {
-    let ends = list(gateway, topic, partitions, offsets::LATEST).await;
+    let ends = list_offsets(gateway, topic, partitions, offsets::LATEST).await;
     let highest = ends.values().map(|(end, _)| *end).max().unwrap_or_default();
     if offset <= highest || ends.len() < partitions.len() {
         return Ok(());
     }
     let message = format!(
-        "No partition has reached offset {offset}: committed records end at {highest}. For new records write from=latest, and \
+        "No partition has reached offset {offset}: committed records end at {highest}. \
+         For new records write from=latest, and \
          for seconds since 1970 from=@{offset}."
     );
     Err(RestApiError::new(RestErrorCode::BadRequest, message))
 }
 
-/// The offsets of `time` that the leaders tell within [`LEADER_WAIT`], each with its leader's epoch.
-async fn list(
+/// Returns the offset of `time` and the leader epoch for each partition whose leader responds within
+/// [`LEADER_WAIT`].
+async fn list_offsets(
     gateway: &Arc<Gateway>,
     topic: &Topic,
     partitions: &[PartitionIndex],
@@ -199,7 +206,7 @@ async fn list(
         let left = deadline.saturating_duration_since(Instant::now());
         let mut calls = Vec::new();
         for (leader, sources) in by_leader(gateway, topic, &missing) {
-            calls.push(tokio::spawn(timeout(left, ask(gateway.clone(), leader, sources, time))));
+            calls.push(tokio::spawn(timeout(left, query_leader(gateway.clone(), leader, sources, time))));
         }
         for call in calls {
             if let Ok(Ok(offsets)) = call.await {
@@ -232,7 +239,7 @@ fn by_leader(
     sources
 }
 
-async fn ask(
+async fn query_leader(
     gateway: Arc<Gateway>,
     leader: BrokerId,
     sources: Vec<PartitionSource>,
@@ -244,7 +251,7 @@ async fn ask(
         .lock()
         .shared_links
         .entry(leader)
-        .or_insert_with(|| Link::to(leader).into())
+        .or_insert_with(|| LeaderLink::to(leader).into())
         .clone();
     let offsets = link.offsets(&gateway, &sources, time).await.unwrap_or_default();
     let found = sources.iter().zip(offsets);

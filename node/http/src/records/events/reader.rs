@@ -1,6 +1,6 @@
-//! Waits at one leader for the new records of some topics, on behalf of all their streams.
+//! The reader task, which fetches new records from one leader for all streams of its topics.
 
-use super::link::{Link, decode};
+use super::link::{LeaderLink, decode};
 use super::{TICK, with_state};
 use crate::records::Gateway;
 use highwater_client::{ClientError, offsets};
@@ -10,7 +10,7 @@ use highwater_rest::events::{PartitionSource, ReaderId};
 use std::sync::Arc;
 
 pub(super) async fn run(gateway: Arc<Gateway>, id: ReaderId) {
-    let link = Link::to(id.leader);
+    let link = LeaderLink::to(id.leader);
     let mut round = 0_usize;
     while let Some(assignment) = with_state(&gateway, |state| state.hub.assignment(id)) {
         round = round.wrapping_add(1);
@@ -25,10 +25,10 @@ pub(super) async fn run(gateway: Arc<Gateway>, id: ReaderId) {
     }
 }
 
-/// The partitions that have a head, after asking for those that had none.
+/// Looks up the unknown heads, and returns the partitions whose head is now known.
 async fn find_heads(
     gateway: &Arc<Gateway>,
-    link: &Link,
+    link: &LeaderLink,
     assignment: Vec<(PartitionSource, Option<Offset>)>,
 ) -> Result<Vec<(PartitionSource, Offset)>, ClientError> {
     let mut heads = Vec::with_capacity(assignment.len());
@@ -61,14 +61,15 @@ async fn find_heads(
 /// `heads` is sorted by partition.
 async fn fetch(
     gateway: &Arc<Gateway>,
-    link: &Link,
+    link: &LeaderLink,
     mut heads: Vec<(PartitionSource, Offset)>,
     round: usize,
 ) -> Result<(), ClientError> {
     let Some(first) = round.checked_rem(heads.len()) else {
         return Err(ClientError::kafka(ErrorCode::LeaderNotAvailable));
     };
-    // A leader fills its answer in the order of the request, and only the first batch may exceed the limits.
+    // Rotate for fairness: a leader fills its response in request order, and only the first batch may exceed the
+    // limits.
     heads.rotate_left(first);
     let fetched = link.fetch(gateway, &heads).await?;
     heads.rotate_right(first);
@@ -76,10 +77,10 @@ async fn fetch(
         let Ok(at) = heads.binary_search_by_key(&partition, |(source, _)| source.partition) else { continue };
         let (source, head) = &heads[at];
         let log_start = Offset(data.log_start_offset);
-        let is_held = data.last_stable_offset < data.high_watermark;
+        let is_blocked_by_transaction = data.last_stable_offset < data.high_watermark;
         let page = decode(gateway, partition.topic_id, data, *head).await;
         with_state(gateway, |state| match page {
-            Ok(page) => state.hub.on_fetched(source, page, log_start, is_held),
+            Ok(page) => state.hub.on_fetched(source, page, log_start, is_blocked_by_transaction),
             Err(ErrorCode::OffsetOutOfRange | ErrorCode::CorruptMessage) => state.hub.on_head_lost(source),
             Err(_) => state.hub.on_fetch_failed(source),
         });

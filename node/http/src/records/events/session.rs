@@ -22,14 +22,14 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-/// Records of about this size go out together.
+/// The approximate size of the records that one chunk contains.
 const STEP_BYTES: usize = FRAGMENT_BYTES / 2;
 
-/// How often a stream looks again while something is in its way.
+/// The interval at which a blocked stream retries.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(400);
 
 /// After waiting this long on a node without a controller, a stream ends, so that its client can try another node.
-const CUT_OFF_MAX: Duration = Duration::from_secs(15);
+const DISCONNECTED_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Browsers reconnect after one to two times this, so that they do not all come at once.
 const RECONNECT_MS: u64 = 750;
@@ -37,34 +37,34 @@ const RECONNECT_MS: u64 = 750;
 /// How long a new stream waits for the fingerprints of its first event id. Later ids get the missing ones.
 const FINGERPRINT_WAIT_MAX: Duration = Duration::from_millis(500);
 
-const MEMORY: &str = "Other streams are using this node's memory for large events.";
+const NO_MEMORY_MESSAGE: &str = "Other streams are using this node's memory for large events.";
 
-/// What the request has settled.
-pub(super) struct Opened {
+/// The parameters of a stream that the hub has opened.
+pub(super) struct OpenedStream {
     pub(super) id: StreamId,
     pub(super) waker: Arc<Notify>,
     pub(super) scope: IdScope,
     pub(super) caller: Caller,
     pub(super) topic: Arc<str>,
-    pub(super) showing: RenderMode,
+    pub(super) render_mode: RenderMode,
     pub(super) is_reset: bool,
 }
 
-/// The body of the response. The session lives inside of the future for its next chunk.
-pub(super) struct Body(Option<NextChunk>);
+/// The response body of a stream. The future for the next chunk owns the session.
+pub(super) struct StreamBody(Option<NextChunk>);
 
 type NextChunk = Pin<Box<dyn Future<Output = Option<(Bytes, Box<Session>)>> + Send>>;
 
 struct Session {
     gateway: Arc<Gateway>,
-    stream: Opened,
+    stream: OpenedStream,
     _share: Share,
     phase: Phase,
     sent_at: Instant,
-    /// What keeps it from sending records that are there, and since when.
+    /// The reason why available records cannot be sent, and the start of that delay.
     delay: Option<(String, Instant)>,
-    /// The wait that the client was last told of, and since when it waits.
-    told: Option<(String, Instant)>,
+    /// The message and time of the last `waiting` event, until the stream resumes.
+    reported_stall: Option<(String, Instant)>,
     is_behind: bool,
 }
 
@@ -72,20 +72,20 @@ struct Session {
 enum Phase {
     New,
     Running,
-    /// This many bytes of a large event are still to go.
+    /// A large event is being sent in fragments, and this many bytes remain.
     Large(usize),
     Ended,
 }
 
-/// What one look at the hub comes to.
-enum Turn {
+/// The result of polling the hub once.
+enum SessionAction {
     Send(Bytes),
-    /// Look again after this time, or when woken.
+    /// Poll the hub again after this time, or when woken.
     Pause(Duration),
 }
 
-impl Body {
-    pub(super) async fn open(gateway: Arc<Gateway>, stream: Opened, share: Share) -> Self {
+impl StreamBody {
+    pub(super) async fn open(gateway: Arc<Gateway>, stream: OpenedStream, share: Share) -> Self {
         gateway.counters.streams.fetch_add(1, Ordering::Relaxed);
         let session = Box::new(Session {
             gateway,
@@ -94,7 +94,7 @@ impl Body {
             phase: Phase::New,
             sent_at: Instant::now(),
             delay: None,
-            told: None,
+            reported_stall: None,
             is_behind: false,
         });
         let _ = timeout(FINGERPRINT_WAIT_MAX, session.load_fingerprints()).await;
@@ -110,7 +110,7 @@ impl Body {
     }
 }
 
-impl Chunks for Body {
+impl Chunks for StreamBody {
     fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let Some(next) = &mut self.0 else { return Poll::Ready(None) };
         let (chunk, session) = ready!(next.as_mut().poll(cx)).unzip();
@@ -128,30 +128,30 @@ impl Session {
 
     async fn next_chunk(&mut self) -> Option<Bytes> {
         if self.is_behind {
-            // A stream with a backlog and a fast client never has to wait, and would keep the thread from the others.
+            // A stream with a backlog and a fast client never waits, and would starve other tasks.
             tokio::task::yield_now().await;
         }
         loop {
-            let turn = match self.phase {
-                Phase::New => return Some(self.greeting()),
-                Phase::Large(left) => return self.next_piece(left),
+            let action = match self.phase {
+                Phase::New => return Some(self.first_event()),
+                Phase::Large(left) => return self.next_fragment(left),
                 Phase::Ended => return None,
-                Phase::Running => self.turn().await,
+                Phase::Running => self.next_action().await,
             };
-            match turn {
-                Ok(Turn::Send(chunk)) => return Some(chunk),
-                Ok(Turn::Pause(Duration::ZERO)) => tokio::task::yield_now().await,
-                Ok(Turn::Pause(pause)) => drop(timeout(pause, self.stream.waker.notified()).await),
-                Err(problem) => {
+            match action {
+                Ok(SessionAction::Send(chunk)) => return Some(chunk),
+                Ok(SessionAction::Pause(Duration::ZERO)) => tokio::task::yield_now().await,
+                Ok(SessionAction::Pause(pause)) => drop(timeout(pause, self.stream.waker.notified()).await),
+                Err(error) => {
                     self.phase = Phase::Ended;
-                    return Some(ControlEvent::Rejected(&problem).encode(None).into());
+                    return Some(ControlEvent::Rejected(&error).encode(None).into());
                 }
             }
         }
     }
 
-    /// The client gets an id at once, so that it misses nothing if the node dies before the first record.
-    fn greeting(&mut self) -> Bytes {
+    /// Returns the first event. Its id lets the client resume if the node dies before the first record.
+    fn first_event(&mut self) -> Bytes {
         self.phase = Phase::Running;
         let pause = Duration::from_millis(RECONNECT_MS + self.stream.id.serial % RECONNECT_MS);
         let first = if self.stream.is_reset { ControlEvent::Reset } else { ControlEvent::Position };
@@ -163,54 +163,59 @@ impl Session {
         notice.encode(cursor.map(|cursor| self.stream.scope.encode_id(&cursor)).as_deref()).into()
     }
 
-    fn next_piece(&mut self, left: usize) -> Option<Bytes> {
+    fn next_fragment(&mut self, left: usize) -> Option<Bytes> {
         let streams = &self.gateway.streams;
-        let piece = streams.outgoing.lock().next_fragment(self.stream.id, streams.now())?;
-        self.phase = if piece.len() < left { Phase::Large(left - piece.len()) } else { Phase::Running };
-        Some(piece)
+        let fragment = streams.outgoing.lock().next_fragment(self.stream.id, streams.now())?;
+        self.phase = if fragment.len() < left { Phase::Large(left - fragment.len()) } else { Phase::Running };
+        Some(fragment)
     }
 
-    async fn turn(&mut self) -> Result<Turn, RestApiError> {
+    async fn next_action(&mut self) -> Result<SessionAction, RestApiError> {
         self.stream.caller.check_read(&self.stream.topic)?;
-        if let Some(event) = self.news_of_waits()? {
-            return Ok(Turn::Send(event));
+        if let Some(event) = self.stall_event()? {
+            return Ok(SessionAction::Send(event));
         }
         let until_heartbeat = self.gateway.settings.stream_heartbeat.saturating_sub(self.sent_at.elapsed());
         let pause = match self.step().await? {
             // An id must not overtake a large event that it counts as sent.
-            Turn::Pause(pause) if matches!(self.phase, Phase::Running) => pause.min(until_heartbeat),
+            SessionAction::Pause(pause) if matches!(self.phase, Phase::Running) => pause.min(until_heartbeat),
             other => return Ok(other),
         };
-        // The step may have ended a wait, and nobody wakes the stream for that.
-        if let Some(event) = self.news_of_waits()? {
-            return Ok(Turn::Send(event));
+        // The step may have ended a stall, which causes no wake-up.
+        if let Some(event) = self.stall_event()? {
+            return Ok(SessionAction::Send(event));
         }
         if until_heartbeat.is_zero() {
-            return Ok(Turn::Send(self.event(&ControlEvent::Position)));
+            return Ok(SessionAction::Send(self.event(&ControlEvent::Position)));
         }
-        Ok(Turn::Pause(if self.told.is_some() { pause.min(CUT_OFF_MAX) } else { pause }))
+        Ok(SessionAction::Pause(if self.reported_stall.is_some() {
+            pause.min(DISCONNECTED_WAIT_MAX)
+        } else {
+            pause
+        }))
     }
 
-    /// An event, if the stream has begun or ceased to wait.
-    fn news_of_waits(&mut self) -> Result<Option<Bytes>, RestApiError> {
+    /// Returns a `waiting` or `resumed` event if the stream's stall has changed.
+    fn stall_event(&mut self) -> Result<Option<Bytes>, RestApiError> {
         let wait = with_state(&self.gateway, |state| state.hub.stall(self.stream.id));
-        let lacks_leader = wait
+        let is_leader_missing = wait
             .is_some_and(|it| matches!(it.cause, StallCause::LeaderUnavailable(_) | StallCause::NoLeader));
-        let has_waited_long = self.told.as_ref().is_some_and(|(_, since)| since.elapsed() >= CUT_OFF_MAX);
-        if lacks_leader && has_waited_long && !self.gateway.node.membership().has_lease() {
-            return Err(cut_off());
+        let has_waited_long =
+            self.reported_stall.as_ref().is_some_and(|(_, since)| since.elapsed() >= DISCONNECTED_WAIT_MAX);
+        if is_leader_missing && has_waited_long && !self.gateway.node.membership().has_lease() {
+            return Err(disconnected_error());
         }
         let delay = self.delay.as_ref().filter(|(_, since)| since.elapsed() >= STALL_REPORT_DELAY);
         let reason = delay.map(|(reason, _)| reason.clone()).or_else(|| wait.map(|wait| wait.to_string()));
-        if reason.as_ref() == self.told.as_ref().map(|(told, _)| told) {
+        if reason.as_ref() == self.reported_stall.as_ref().map(|(reported_stall, _)| reported_stall) {
             return Ok(None);
         }
         let event = self.event(&reason.as_deref().map_or(ControlEvent::Resumed, ControlEvent::Waiting));
-        self.told = reason.map(|reason| (reason, Instant::now()));
+        self.reported_stall = reason.map(|reason| (reason, Instant::now()));
         Ok(Some(event))
     }
 
-    async fn step(&mut self) -> Result<Turn, RestApiError> {
+    async fn step(&mut self) -> Result<SessionAction, RestApiError> {
         let quota_pause = self.stream.caller.read_pause();
         if !quota_pause.is_zero() {
             let reason = format!("{}.", self.stream.caller.excess(QuotaKind::Fetch));
@@ -223,38 +228,38 @@ impl Session {
         if searched_bytes > 0 {
             self.stream.caller.charge_read(searched_bytes);
         }
-        let turn = match step? {
-            // Boxed, so that an idle stream does not have the memory for it.
+        let action = match step? {
+            // Boxed, to keep the future of an idle stream small.
             StreamStep::Records { partition, records, cursor } => {
                 return Ok(Box::pin(self.send(partition, records, cursor)).await);
             }
-            StreamStep::Gap(gap) => Turn::Send(self.event(&ControlEvent::Gap(gap))),
-            StreamStep::Scanned => Turn::Pause(Duration::ZERO),
+            StreamStep::Gap(gap) => SessionAction::Send(self.event(&ControlEvent::Gap(gap))),
+            StreamStep::Scanned => SessionAction::Pause(Duration::ZERO),
             StreamStep::Blocked => {
                 self.set_behind(true);
-                Turn::Pause(BLOCKED_PAUSE)
+                SessionAction::Pause(BLOCKED_PAUSE)
             }
             StreamStep::Waiting => {
                 self.set_behind(true);
-                Turn::Pause(Duration::MAX)
+                SessionAction::Pause(Duration::MAX)
             }
             StreamStep::CaughtUp => {
                 self.set_behind(false);
-                Turn::Pause(Duration::MAX)
+                SessionAction::Pause(Duration::MAX)
             }
         };
         self.delay = None;
-        Ok(turn)
+        Ok(action)
     }
 
-    /// Makes events of records. The stream goes back to the first one that cannot be sent now.
+    /// Encodes records as events, and rewinds the stream to before the first record that cannot be sent now.
     async fn send(
         &mut self,
         partition: PartitionIndex,
         records: Vec<(Record, RecordFingerprint)>,
         mut cursor: StreamCursor,
-    ) -> Turn {
-        let began = Instant::now();
+    ) -> SessionAction {
+        let started_at = Instant::now();
         let start = cursor.position(partition);
         let prepared = self.prepare(partition, &records, &mut cursor).await;
         if !matches!(self.phase, Phase::Large(_)) {
@@ -263,26 +268,26 @@ impl Session {
         let count = prepared.as_ref().map_or(0, |(count, _)| *count);
         let reached = if count == 0 { start } else { cursor.position(partition) };
         if count < records.len()
-            && let Some(place) = reached
+            && let Some(position) = reached
         {
-            self.gateway.streams.state.lock().hub.rewind(self.stream.id, partition, place);
+            self.gateway.streams.state.lock().hub.rewind(self.stream.id, partition, position);
         }
         match prepared {
-            Ok((_, turn)) => {
+            Ok((_, action)) => {
                 self.delay = None;
-                turn
+                action
             }
-            Err(problem) => self.delayed(&problem.message, TICK, began),
+            Err(error) => self.delayed(&error.message, TICK, started_at),
         }
     }
 
-    /// Returns how many of the records are done, which is at least one.
+    /// Encodes a prefix of `records`, advances `cursor` past it, and returns its length, which is at least one.
     async fn prepare(
         &mut self,
         partition: PartitionIndex,
         records: &[(Record, RecordFingerprint)],
         cursor: &mut StreamCursor,
-    ) -> Result<(usize, Turn), RestApiError> {
+    ) -> Result<(usize, SessionAction), RestApiError> {
         let size = records.iter().map(|(record, _)| memory_size(record)).sum::<usize>();
         if size > STEP_BYTES / 2 {
             self.set_behind(true);
@@ -291,16 +296,16 @@ impl Session {
         // Base64 and escapes make an event larger than its record.
         if size > FRAGMENT_BYTES && !streams.outgoing.lock().reserve(self.stream.id, 2 * size, streams.now())
         {
-            return Err(RestApiError::new(RestErrorCode::Unavailable, MEMORY));
+            return Err(RestApiError::new(RestErrorCode::Unavailable, NO_MEMORY_MESSAGE));
         }
         let mut text = Vec::with_capacity(FRAGMENT_BYTES.min(size + size / 2));
         let mut count = 0;
         let mut events = 0;
         for (record, fingerprint) in records {
             let length = text.len();
-            match self.show(partition, record, &mut text).await {
+            match self.render(partition, record, &mut text).await {
                 Ok(()) => count += 1,
-                Err(problem) if count == 0 => return Err(problem),
+                Err(error) if count == 0 => return Err(error),
                 Err(_) => {
                     text.truncate(length);
                     break;
@@ -316,45 +321,46 @@ impl Session {
             }
         }
         let length = text.len();
-        let turn = if events == 0 {
-            Turn::Pause(Duration::ZERO)
+        let action = if events == 0 {
+            SessionAction::Pause(Duration::ZERO)
         } else if length <= FRAGMENT_BYTES {
-            Turn::Send(text.into())
+            SessionAction::Send(text.into())
         } else if streams.outgoing.lock().store(self.stream.id, text, streams.now()) {
             self.phase = Phase::Large(length);
-            Turn::Pause(Duration::ZERO)
+            SessionAction::Pause(Duration::ZERO)
         } else {
-            return Err(RestApiError::new(RestErrorCode::Unavailable, MEMORY));
+            return Err(RestApiError::new(RestErrorCode::Unavailable, NO_MEMORY_MESSAGE));
         };
         self.stream.caller.charge_read(length);
         self.gateway.counters.events_sent.fetch_add(events, Ordering::Relaxed);
-        Ok((count, turn))
+        Ok((count, action))
     }
 
-    /// Begins a record's event, unless its key only looks like that of the caller's token.
-    async fn show(
+    /// Starts a record's event, unless the record's decoded key differs from the key of the caller's token.
+    async fn render(
         &self,
         partition: PartitionIndex,
         record: &Record,
         out: &mut Vec<u8>,
     ) -> Result<(), RestApiError> {
-        let showing = self.stream.showing;
+        let render_mode = self.stream.render_mode;
         let borrowed = StoredRecord::new(&self.stream.topic, partition, record);
         if !formats::is_visible(&self.gateway, &self.stream.caller, borrowed).await? {
             return Ok(());
         }
         start_record(out);
-        if memory_size(record) <= FRAGMENT_BYTES || borrowed.needs_schemas(showing) {
-            return formats::render_record(&self.gateway, &self.stream.caller, showing, borrowed, out).await;
+        if memory_size(record) <= FRAGMENT_BYTES || borrowed.needs_schemas(render_mode) {
+            return formats::render_record(&self.gateway, &self.stream.caller, render_mode, borrowed, out)
+                .await;
         }
         // All streams of a topic get a large record at the same moment, and would hold up every other event.
-        let _turn = self.gateway.streams.large_record_turn.acquire().await;
+        let _permit = self.gateway.streams.large_record_permit.acquire().await;
         let topic = self.stream.topic.clone();
         let record = record.clone();
         let mut text = out.clone();
         let write = move || {
             StoredRecord::new(&topic, partition, &record).write(
-                showing,
+                render_mode,
                 &DecodedRecord::default(),
                 &mut text,
             );
@@ -364,10 +370,10 @@ impl Session {
         Ok(())
     }
 
-    fn delayed(&mut self, reason: &str, pause: Duration, since: Instant) -> Turn {
+    fn delayed(&mut self, reason: &str, pause: Duration, since: Instant) -> SessionAction {
         let since = self.delay.take().map_or(since, |(_, earlier)| earlier);
         self.delay = Some((reason.to_owned(), since));
-        Turn::Pause(pause)
+        SessionAction::Pause(pause)
     }
 
     fn set_behind(&mut self, is_behind: bool) {
@@ -393,7 +399,7 @@ impl Drop for Session {
     }
 }
 
-pub(super) fn cut_off() -> RestApiError {
+pub(super) fn disconnected_error() -> RestApiError {
     RestApiError::new(
         RestErrorCode::Unavailable,
         "This node has lost contact with its cluster. Reconnect, to another node if you can.",

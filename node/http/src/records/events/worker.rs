@@ -1,6 +1,6 @@
-//! Does the jobs of streams that are behind, one at a time, at one leader.
+//! The worker task, which sends the requests of lagging streams to one leader, one at a time.
 
-use super::link::{Link, decode};
+use super::link::{LeaderLink, decode};
 use super::{TICK, with_state};
 use crate::records::Gateway;
 use highwater_client::{ClientError, offsets};
@@ -14,11 +14,11 @@ pub(super) async fn run(gateway: Arc<Gateway>, queue: QueueId) {
     let leader = queue.leader;
     let link = with_state(&gateway, |state| {
         let spare = state.spare_links.iter().position(|link| link.leader == leader);
-        spare.map_or_else(|| Link::to(leader), |at| state.spare_links.swap_remove(at))
+        spare.map_or_else(|| LeaderLink::to(leader), |at| state.spare_links.swap_remove(at))
     });
     while let Some(job) = with_state(&gateway, |state| state.hub.next_job(queue)) {
-        let answer = match ask(&gateway, &link, &job).await {
-            Ok(answer) => answer,
+        let response = match query_leader(&gateway, &link, &job).await {
+            Ok(response) => response,
             Err(ClientError::Kafka(code, _)) if code != ErrorCode::BrokerNotAvailable => {
                 LeaderReply::Failed(code)
             }
@@ -29,12 +29,16 @@ pub(super) async fn run(gateway: Arc<Gateway>, queue: QueueId) {
                 LeaderReply::Failed(ErrorCode::BrokerNotAvailable)
             }
         };
-        with_state(&gateway, |state| state.hub.finish_job(&job, answer));
+        with_state(&gateway, |state| state.hub.finish_job(&job, response));
     }
     gateway.streams.state.lock().spare_links.push(link);
 }
 
-async fn ask(gateway: &Gateway, link: &Link, job: &LeaderJob) -> Result<LeaderReply, ClientError> {
+async fn query_leader(
+    gateway: &Gateway,
+    link: &LeaderLink,
+    job: &LeaderJob,
+) -> Result<LeaderReply, ClientError> {
     let source = &job.source;
     let found = match job.query {
         LeaderQuery::EpochEnd(epoch) => link.epoch_end(gateway, source, epoch).await?,
@@ -61,7 +65,7 @@ async fn ask(gateway: &Gateway, link: &Link, job: &LeaderJob) -> Result<LeaderRe
 
 async fn verify(
     gateway: &Gateway,
-    link: &Link,
+    link: &LeaderLink,
     job: &LeaderJob,
     offset: Offset,
     epoch: LeaderEpoch,
@@ -77,7 +81,7 @@ async fn verify(
 
 async fn page(
     gateway: &Gateway,
-    link: &Link,
+    link: &LeaderLink,
     source: &PartitionSource,
     offset: Offset,
 ) -> Result<RecordPage, ClientError> {
@@ -92,7 +96,7 @@ async fn page(
 
 async fn offset(
     gateway: &Gateway,
-    link: &Link,
+    link: &LeaderLink,
     source: &PartitionSource,
     time: Timestamp,
 ) -> Result<Offset, ClientError> {

@@ -1,7 +1,7 @@
-//! An instance's requests to the coordinator of its group. Each is one attempt, and may be dropped halfway.
+//! An instance's requests to its group coordinator. Each method makes one attempt, and is safe to cancel.
 
 use super::messages::InstanceId;
-use super::{ANSWER_MAX, unavailable};
+use super::{REQUEST_TIMEOUT, unavailable};
 use crate::records::Gateway;
 use highwater_broker::security::{UiIdentity, UiUser};
 use highwater_client::messages::{
@@ -21,8 +21,8 @@ use tokio::time::{Instant, timeout};
 
 /// The epoch with which a member joins (KIP-848).
 const JOINING: i32 = 0;
-/// The epoch with which it leaves, and that of a consumer that is no member.
-const OUTSIDE: i32 = -1;
+/// The epoch with which a member leaves, and with which a consumer commits without being a member.
+const NON_MEMBER: i32 = -1;
 
 /// Offsets of a group, each with the client's metadata.
 pub(super) type Offsets = SortedMap<TopicPartition, (Position, String)>;
@@ -30,13 +30,14 @@ pub(super) type Offsets = SortedMap<TopicPartition, (Position, String)>;
 pub(super) struct Coordinator {
     gateway: Arc<Gateway>,
     group: String,
-    /// Who has created the instance, and from where.
+    /// The principal and host that created the instance, for the coordinator's audit log.
     owner: UiUser,
     connection: Option<Connection>,
-    /// Requests fail at once for a while after a slow failure, so that polls go on without the coordinator.
-    avoided_until: Instant,
+    /// After a slow failure, requests fail immediately until this time, so that polls continue without the
+    /// coordinator.
+    backoff_until: Instant,
     member_id: String,
-    /// How the member ids of earlier instances of this name begin, until they are removed.
+    /// The prefix of the member ids of earlier instances of this name. `None` once those members are removed.
     predecessors: Option<String>,
     epoch: i32,
 }
@@ -54,11 +55,11 @@ impl Coordinator {
             group: group.clone(),
             owner: UiUser { identity: UiIdentity::OverHttp(principal.clone()), host },
             connection: None,
-            avoided_until: Instant::now(),
+            backoff_until: Instant::now(),
             member_id: format!("{prefix}{}", Uuid(gateway.node.uuid())),
             predecessors: Some(prefix),
             gateway,
-            epoch: OUTSIDE,
+            epoch: NON_MEMBER,
         }
     }
 
@@ -66,9 +67,9 @@ impl Coordinator {
         self.epoch > JOINING
     }
 
-    /// Joins if need be, and returns the member's assignment; `None` if the group has removed it.
+    /// Joins the group if necessary, and returns the assignment, or `None` if the group has removed the member.
     ///
-    /// Each heartbeat says everything, so that a lost answer needs no other handling.
+    /// Each heartbeat carries the full state, so a lost response needs no special handling.
     pub(super) async fn heartbeat(
         &mut self,
         topics: Vec<String>,
@@ -83,16 +84,16 @@ impl Coordinator {
             topic_partitions: Some(by_topic(owned).into_iter().map(of_topic).collect()),
             ..self.heartbeat_of(self.epoch)
         };
-        let answer = self.send(&request).await?;
-        if matches!(answer.error_code, ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch)
-            || (answer.error_code == ErrorCode::GroupIdNotFound && self.has_joined())
+        let response = self.send(&request).await?;
+        if matches!(response.error_code, ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch)
+            || (response.error_code == ErrorCode::GroupIdNotFound && self.has_joined())
         {
             self.epoch = JOINING;
             return Ok(None);
         }
-        self.heed(answer.error_code, answer.error_message)?;
-        self.epoch = answer.member_epoch;
-        let Some(assignment) = answer.assignment else { return Ok(Some(owned.iter().copied().collect())) };
+        self.check_error(response.error_code, response.error_message)?;
+        self.epoch = response.member_epoch;
+        let Some(assignment) = response.assignment else { return Ok(Some(owned.iter().copied().collect())) };
         let mut assigned = SortedSet::new();
         for topic in assignment.topic_partitions {
             assigned.extend(topic.partitions.iter().map(|index| partition_of(topic.topic_id, *index)));
@@ -100,7 +101,8 @@ impl Coordinator {
         Ok(Some(assigned))
     }
 
-    /// Afterwards the group refuses their commits, and does not keep their partitions until a session times out.
+    /// Removes the members of earlier instances of this name. The group then rejects their commits, and reassigns
+    /// their partitions without waiting for a session timeout.
     async fn remove_predecessors(&mut self) -> Result<(), RestApiError> {
         let Some(prefix) = self.predecessors.clone() else { return Ok(()) };
         let request = ConsumerGroupDescribeRequest {
@@ -109,7 +111,7 @@ impl Coordinator {
         };
         for group in self.send(&request).await?.groups {
             if group.error_code != ErrorCode::GroupIdNotFound {
-                self.heed(group.error_code, group.error_message)?;
+                self.check_error(group.error_code, group.error_message)?;
             }
             for member in group.members {
                 if member.member_id.starts_with(&prefix) {
@@ -122,20 +124,20 @@ impl Coordinator {
     }
 
     pub(super) async fn leave(&mut self) -> Result<(), RestApiError> {
-        if self.epoch == OUTSIDE {
+        if self.epoch == NON_MEMBER {
             return Ok(());
         }
         self.remove(self.member_id.clone()).await?;
-        self.epoch = OUTSIDE;
+        self.epoch = NON_MEMBER;
         Ok(())
     }
 
     async fn remove(&mut self, member_id: String) -> Result<(), RestApiError> {
-        let answer =
-            self.send(&ConsumerGroupHeartbeatRequest { member_id, ..self.heartbeat_of(OUTSIDE) }).await?;
+        let response =
+            self.send(&ConsumerGroupHeartbeatRequest { member_id, ..self.heartbeat_of(NON_MEMBER) }).await?;
         // Any other refusal shows that the group does not have this member.
-        if answer.error_code.is_retriable() {
-            self.heed(answer.error_code, answer.error_message)?;
+        if response.error_code.is_retriable() {
+            self.check_error(response.error_code, response.error_message)?;
         }
         Ok(())
     }
@@ -171,19 +173,19 @@ impl Coordinator {
         let request = OffsetCommitRequest {
             group_id: self.group.clone(),
             generation_id_or_member_epoch: self.epoch,
-            member_id: if self.epoch == OUTSIDE { String::new() } else { self.member_id.clone() },
+            member_id: if self.epoch == NON_MEMBER { String::new() } else { self.member_id.clone() },
             topics,
             ..Default::default()
         };
-        let answer = self.send(&request).await?;
-        answer
+        let response = self.send(&request).await?;
+        response
             .topics
             .iter()
             .flat_map(|topic| &topic.partitions)
-            .try_for_each(|it| self.heed(it.error_code, None))
+            .try_for_each(|it| self.check_error(it.error_code, None))
     }
 
-    /// Leaves out the partitions that have no committed offset.
+    /// Fetches the committed offsets, and omits the partitions that have none.
     pub(super) async fn committed(&mut self, partitions: &[TopicPartition]) -> Result<Offsets, RestApiError> {
         let mut offsets = Offsets::new();
         if partitions.is_empty() {
@@ -197,15 +199,15 @@ impl Coordinator {
         let group = OffsetFetchRequestGroup {
             group_id: self.group.clone(),
             member_id: None,
-            member_epoch: OUTSIDE,
+            member_epoch: NON_MEMBER,
             topics: Some(by_topic(partitions).into_iter().map(of_topic).collect()),
         };
         let request = OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() };
         for group in self.send(&request).await?.groups {
-            self.heed(group.error_code, None)?;
+            self.check_error(group.error_code, None)?;
             for topic in group.topics {
                 for found in topic.partitions {
-                    self.heed(found.error_code, None)?;
+                    self.check_error(found.error_code, None)?;
                     if found.committed_offset >= 0 {
                         let position = Position {
                             offset: Offset(found.committed_offset),
@@ -220,21 +222,21 @@ impl Coordinator {
         Ok(offsets)
     }
 
-    /// Keeps the connection only if it has answered.
+    /// Sends a request, and retains the connection only if a response arrives.
     async fn send<R: Request + Sync>(&mut self, request: &R) -> Result<R::Response, RestApiError> {
-        let began = Instant::now();
-        if began < self.avoided_until {
-            return Err(unavailable("The group's coordinator does not answer"));
+        let started_at = Instant::now();
+        if started_at < self.backoff_until {
+            return Err(unavailable("The group's coordinator does not respond"));
         }
         let exchange = async {
             let connection = self.take_connection().await?;
-            let answer = connection.send(request).await?;
+            let response = connection.send(request).await?;
             self.connection = Some(connection);
-            Ok(answer)
+            Ok(response)
         };
-        let outcome = timeout(ANSWER_MAX, exchange).await.unwrap_or(Err(ClientError::TimedOut));
+        let outcome = timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or(Err(ClientError::TimedOut));
         if outcome.is_err() {
-            self.avoided_until = Instant::now() + began.elapsed() / 2;
+            self.backoff_until = Instant::now() + started_at.elapsed() / 2;
         }
         outcome.map_err(|error| unavailable(format!("The group's coordinator cannot be reached: {error}")))
     }
@@ -246,23 +248,24 @@ impl Coordinator {
             _ => {
                 let connection =
                     Box::pin(instances.connect(instances.client.coordinator(&self.group).await?)).await?;
-                // An earlier release answers with an error code, and names the node in its audit log.
+                // An earlier release responds with an error code, and names the node in its audit log.
                 connection.send(&self.owner.request()).await?;
                 Ok(connection)
             }
         }
     }
 
-    fn heed(&mut self, code: ErrorCode, message: Option<String>) -> Result<(), RestApiError> {
+    fn check_error(&mut self, code: ErrorCode, message: Option<String>) -> Result<(), RestApiError> {
         if matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) {
             self.connection = None;
         }
         let error = ClientError::Kafka(code, message.map(|text| text.trim_end_matches('.').to_owned()));
         Err(match code {
             ErrorCode::None => return Ok(()),
-            ErrorCode::UnknownMemberId if self.epoch == OUTSIDE => RestApiError::new(
+            ErrorCode::UnknownMemberId if self.epoch == NON_MEMBER => RestApiError::new(
                 RestErrorCode::IllegalState,
-                "Nothing was committed, since the group has members and this instance is none. Subscribe, or use another group.",
+                "Nothing was committed, since the group has members and this instance is none. \
+                 Subscribe, or use another group.",
             ),
             ErrorCode::UnknownMemberId | ErrorCode::StaleMemberEpoch => partitions_lost(),
             ErrorCode::OffsetMetadataTooLarge => RestApiError::new(
@@ -279,7 +282,8 @@ impl Coordinator {
 }
 
 pub(super) fn partitions_lost() -> RestApiError {
-    let message = "Nothing was committed, since the group has taken this instance's partitions away. Poll again: the records since \
+    let message = "Nothing was committed, since the group has taken this instance's partitions away. \
+                   Poll again: the records since \
                    the last commit are delivered again.";
     RestApiError::new(RestErrorCode::IllegalState, message)
 }

@@ -1,4 +1,5 @@
-//! From fetched batches to JSON. A few kilobytes can hold a record of 100 MB, so such records go one at a time.
+//! Converts fetched batches to JSON. A few compressed kilobytes can hold a record of 100 MB, so a node processes
+//! only one huge record at a time.
 
 use super::unavailable;
 use crate::records::caller::Caller;
@@ -14,42 +15,41 @@ use highwater_rest::{RestApiError, RestErrorCode};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A larger record is huge.
+/// A record above this size counts as huge, and needs the node's permit.
 const USUAL_BYTES_MAX: usize = 8 << 20;
-/// A larger record is written on a worker.
+/// A record above this size is rendered on a worker.
 const INLINE_BYTES_MAX: usize = 256 << 10;
-/// With the rest of its answer, a record's JSON must fit into a frame between nodes.
+/// A record's JSON and the rest of its response must fit into one frame between nodes.
 const JSON_BYTES_MAX: usize = 123 << 20;
 
 /// The records of one partition.
-pub(super) struct Decoded {
-    /// Each with the position that follows it.
+pub(super) struct DecodedRecords {
+    /// Each record with the position that follows it.
     pub(super) records: Vec<(Record, Position)>,
-    /// Past all of them, and past the markers and aborted records behind them.
+    /// The position after the records, and after any markers and aborted records that follow them.
     pub(super) end: Position,
-    /// The node's turn for a huge record, if there is one.
-    pub(super) turn: Option<OwnedSemaphorePermit>,
+    /// The node's permit for a huge record, if `records` contains one.
+    pub(super) permit: Option<OwnedSemaphorePermit>,
 }
 
-pub(super) enum Undecoded {
-    /// There is a huge record, and another poll has the turn.
-    NoTurn,
+pub(super) enum DecodeError {
+    /// The batches contain a huge record, and another poll holds the permit.
+    NoPermit,
     Malformed(BatchError),
     Failed(RestApiError),
 }
 
-/// `is_huge` if an earlier attempt from this position got no turn. Then nothing is decompressed in vain again.
+/// Decodes the committed records from `from`. If the caller expects a huge record, it passes the permit, so that
+/// the batches are not decompressed in vain.
 pub(super) async fn decode(
     gateway: &Gateway,
     caller: &Caller,
     data: PartitionData,
     from: Position,
     bytes_max: usize,
-    is_huge: bool,
-) -> Result<Decoded, Undecoded> {
+    mut permit: Option<OwnedSemaphorePermit>,
+) -> Result<DecodedRecords, DecodeError> {
     let instances = &gateway.instances;
-    let take_turn = || try_turn(&instances.huge_reading).ok_or(Undecoded::NoTurn);
-    let mut turn = is_huge.then(take_turn).transpose()?;
     let batches = data.records.unwrap_or_default();
     let headers = Vec::from_iter(complete_batches(batches.clone()).map(|(header, _)| header));
     let aborted = data.aborted_transactions.unwrap_or_default();
@@ -60,9 +60,9 @@ pub(super) async fn decode(
     let fetched =
         gateway.apart_for(caller, move || read_committed_within(batches, from, aborted, bytes_max)).await;
     let FetchedRecords { records, position: end } =
-        fetched.map_err(Undecoded::Failed)?.map_err(Undecoded::Malformed)?;
-    if turn.is_none() && records.iter().any(|record| memory_size(record) > USUAL_BYTES_MAX) {
-        turn = Some(take_turn()?);
+        fetched.map_err(DecodeError::Failed)?.map_err(DecodeError::Malformed)?;
+    if permit.is_none() && records.iter().any(|record| memory_size(record) > USUAL_BYTES_MAX) {
+        permit = Some(try_permit(&instances.huge_reading).ok_or(DecodeError::NoPermit)?);
     }
     let with_position = |record: Record| {
         let batch = headers.get(headers.partition_point(|header| header.last_offset() < record.offset));
@@ -70,14 +70,14 @@ pub(super) async fn decode(
         let next = Position { offset: record.offset.plus(1), leader_epoch };
         (record, next)
     };
-    Ok(Decoded { records: records.into_iter().map(with_position).collect(), end, turn })
+    Ok(DecodedRecords { records: records.into_iter().map(with_position).collect(), end, permit })
 }
 
 /// Appends a record as JSON.
-pub(super) async fn show(
+pub(super) async fn append_json(
     gateway: &Gateway,
     caller: &Caller,
-    showing: RenderMode,
+    render_mode: RenderMode,
     named: &NamedPartition,
     record: &Record,
     out: &mut Vec<u8>,
@@ -98,15 +98,15 @@ pub(super) async fn show(
         return Err(too_large());
     }
     let borrowed = StoredRecord::new(&named.topic, named.index, record);
-    if size <= INLINE_BYTES_MAX || borrowed.needs_schemas(showing) {
-        formats::render_record(gateway, caller, showing, borrowed, out).await?;
+    if size <= INLINE_BYTES_MAX || borrowed.needs_schemas(render_mode) {
+        formats::render_record(gateway, caller, render_mode, borrowed, out).await?;
     } else {
         let named = named.clone();
         let record = record.clone();
         let mut json = out.clone();
         let write = move || {
             StoredRecord::new(&named.topic, named.index, &record).write(
-                showing,
+                render_mode,
                 &DecodedRecord::default(),
                 &mut json,
             );
@@ -117,18 +117,19 @@ pub(super) async fn show(
     if out.len() - before > JSON_BYTES_MAX { Err(too_large()) } else { Ok(()) }
 }
 
-pub(super) fn unreadable(named: &NamedPartition, offset: Offset, why: &str) -> RestApiError {
+pub(super) fn unreadable(named: &NamedPartition, offset: Offset, reason: &str) -> RestApiError {
     let message = format!(
-        "The records of {named} from offset {offset} on cannot be read: {why}. To skip them, POST to the instance's /positions."
+        "The records of {named} from offset {offset} on cannot be read: {reason}. \
+         To skip them, POST to the instance's /positions."
     );
     RestApiError::new(RestErrorCode::Kafka, message)
 }
 
-pub(super) fn try_turn(turns: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
-    turns.clone().try_acquire_owned().ok()
+pub(super) fn try_permit(permits: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+    permits.clone().try_acquire_owned().ok()
 }
 
-pub(super) fn no_turn() -> RestApiError {
+pub(super) fn no_permit_error() -> RestApiError {
     unavailable(format!(
         "A record has more than {} MiB, and the node is busy with another such record",
         USUAL_BYTES_MAX >> 20

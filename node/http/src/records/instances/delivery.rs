@@ -1,7 +1,7 @@
-//! The answer of a poll on its way to the client. Its records count as returned only when the connection has taken it.
+//! Sends a poll's response. Its records count as delivered only once the connection has accepted the response.
 
 use super::CHARGE_BYTES_MAX;
-use super::decoding::{no_turn, try_turn};
+use super::decoding::{no_permit_error, try_permit};
 use crate::records::caller::{Caller, counted};
 use crate::records::{Chunks, Gateway, Response};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use highwater_broker::peers::calls::CallReceipt;
 use highwater_rest::RestApiError;
 use std::task::{Context, Poll};
 
-/// A connection takes an answer of this size at once.
+/// A connection accepts a response of up to this size without blocking.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
 pub(super) fn deliver(
@@ -22,25 +22,28 @@ pub(super) fn deliver(
     caller.check_login()?;
     let share = gateway.instances.sending.take(caller, body.len().min(CHARGE_BYTES_MAX))?;
     let is_huge = body.len() > CHARGE_BYTES_MAX;
-    let turn = is_huge.then(|| try_turn(&gateway.instances.huge_sending).ok_or_else(no_turn)).transpose()?;
-    let body = counted(body, (share, turn));
+    let permit = is_huge
+        .then(|| try_permit(&gateway.instances.huge_sending).ok_or_else(no_permit_error))
+        .transpose()?;
+    let body = counted(body, (share, permit));
     if body.len() > SMALL_BYTES_MAX {
         return Ok(Response::stream(
             media,
-            Box::new(LargeAnswer { body: Some(body), receipt: Some(receipt) }),
+            Box::new(LargeResponse { body: Some(body), receipt: Some(receipt) }),
         ));
     }
     receipt.confirm();
     Ok(Response::json(media, body))
 }
 
-/// One chunk. The connection asks for another only when it has room again, and drops this if the client leaves first.
-struct LargeAnswer {
+/// A body of one chunk. The connection polls for a second chunk only after it has drained its buffer, which
+/// confirms the delivery. If the client disconnects first, the receipt is dropped unconfirmed.
+struct LargeResponse {
     body: Option<Bytes>,
     receipt: Option<CallReceipt>,
 }
 
-impl Chunks for LargeAnswer {
+impl Chunks for LargeResponse {
     fn poll_chunk(&mut self, _: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if self.body.is_none()
             && let Some(receipt) = self.receipt.take()

@@ -1,6 +1,8 @@
-//! An instance's fetches: at most one to each leader, each in a task, so that a silent leader delays no other.
+//! An instance's fetches. Each leader has at most one, in its own task, so that an unresponsive leader delays no
+//! other.
 //!
-//! Nothing is read ahead. What a poll does not take is dropped, so an idle instance holds no records.
+//! An instance does not prefetch, and drops the records that a poll does not use. An idle instance therefore holds
+//! none.
 
 use super::coordinator::partition_of;
 use super::{CHARGE_BYTES_MAX, unavailable};
@@ -20,108 +22,108 @@ const LARGE_BYTES: usize = 1 << 20;
 /// A leader sends its first batch whatever the limit is.
 const SMALL_BYTES: usize = 32 << 10;
 const WAIT_MS: i32 = 500;
-/// Once one leader has answered, the others get this long to join the same answer.
+/// After the first leader has responded, a poll waits this long for the others.
 const STRAGGLERS_MAX: Duration = Duration::from_millis(100);
 
-/// What to fetch from one leader.
-pub(super) struct Order {
+/// The parameters of a fetch from one leader.
+pub(super) struct FetchPlan {
     pub(super) leader: BrokerId,
     pub(super) partitions: Vec<(TopicPartition, LeaderEpoch, Position)>,
     pub(super) isolation: Isolation,
     pub(super) bytes_max: usize,
     /// Whether the leader waits for records.
-    pub(super) waits: bool,
+    pub(super) is_long_poll: bool,
 }
 
-/// What has arrived for each partition, with the position that was asked for.
+/// The fetch result of each partition, with the position that was requested.
 #[derive(Default)]
-pub(super) struct Arrived {
+pub(super) struct FetchResults {
     pub(super) partitions: SortedMap<TopicPartition, (Position, Result<PartitionData, RestApiError>)>,
     memory: Vec<Share>,
 }
 
-struct Outcome {
+struct FetchOutcome {
     leader: BrokerId,
     connection: Option<Connection>,
-    arrived: Arrived,
+    results: FetchResults,
 }
 
-/// Dropping it ends the fetches, and closes their connections.
+/// An instance's connections to leaders. Dropping this value cancels the fetches and closes the connections.
 pub(super) struct Fetches {
     idle: SortedMap<BrokerId, Connection>,
-    /// The leaders that owe an answer, each with [`Order::waits`].
-    running: SortedMap<BrokerId, bool>,
-    tell: mpsc::UnboundedSender<Outcome>,
-    outcomes: mpsc::UnboundedReceiver<Outcome>,
+    /// The leaders with a fetch in flight, each with [`FetchPlan::is_long_poll`].
+    in_flight: SortedMap<BrokerId, bool>,
+    sender: mpsc::UnboundedSender<FetchOutcome>,
+    outcomes: mpsc::UnboundedReceiver<FetchOutcome>,
 }
 
 impl Default for Fetches {
     fn default() -> Self {
-        let (tell, outcomes) = mpsc::unbounded_channel();
-        Self { idle: SortedMap::new(), running: SortedMap::new(), tell, outcomes }
+        let (sender, outcomes) = mpsc::unbounded_channel();
+        Self { idle: SortedMap::new(), in_flight: SortedMap::new(), sender, outcomes }
     }
 }
 
 impl Fetches {
-    /// Does nothing while that leader owes an answer.
-    pub(super) fn begin(&mut self, gateway: Arc<Gateway>, caller: Caller, order: Order) {
-        if self.running.contains_key(&order.leader) {
+    /// Starts a fetch, unless one to the same leader is in flight.
+    pub(super) fn begin(&mut self, gateway: Arc<Gateway>, caller: Caller, plan: FetchPlan) {
+        if self.in_flight.contains_key(&plan.leader) {
             return;
         }
-        self.running.insert(order.leader, order.waits);
-        let connection = self.idle.remove(&order.leader).filter(|connection| !connection.is_closed());
-        let tell = self.tell.clone();
+        self.in_flight.insert(plan.leader, plan.is_long_poll);
+        let connection = self.idle.remove(&plan.leader).filter(|connection| !connection.is_closed());
+        let sender = self.sender.clone();
         tokio::spawn(async move {
             tokio::select! {
                 biased;
-                () = tell.closed() => {}
-                answered = order.send(&gateway, connection) => drop(tell.send(order.outcome(&gateway, &caller, answered))),
+                () = sender.closed() => {}
+                result = plan.send(&gateway, connection) => drop(sender.send(plan.outcome(&gateway, &caller, result))),
             }
         });
     }
 
-    /// Whether a fetch runs that does not wait for records.
-    pub(super) fn is_answer_near(&self) -> bool {
-        self.running.values().any(|waits| !waits)
+    /// Returns whether a fetch is in flight that does not wait for new records.
+    pub(super) fn is_response_imminent(&self) -> bool {
+        self.in_flight.values().any(|is_long_poll| !is_long_poll)
     }
 
-    /// Waits up to `patience` for the first answer.
-    pub(super) async fn next(&mut self, patience: Duration) -> Arrived {
-        let mut arrived = Arrived::default();
-        let mut deadline = Instant::now() + patience;
+    /// Waits up to `wait_max` for the first response, and then briefly for the others.
+    pub(super) async fn next(&mut self, wait_max: Duration) -> FetchResults {
+        let mut results = FetchResults::default();
+        let mut deadline = Instant::now() + wait_max;
         while let Ok(Some(outcome)) =
             timeout(deadline.saturating_duration_since(Instant::now()), self.outcomes.recv()).await
         {
-            if arrived.partitions.is_empty() {
+            if results.partitions.is_empty() {
                 deadline = Instant::now() + STRAGGLERS_MAX;
             }
             let mut more = self.finish(outcome);
-            arrived.partitions.append(&mut more.partitions);
-            arrived.memory.append(&mut more.memory);
-            if !self.is_answer_near() && self.outcomes.is_empty() {
+            results.partitions.append(&mut more.partitions);
+            results.memory.append(&mut more.memory);
+            if !self.is_response_imminent() && self.outcomes.is_empty() {
                 break;
             }
         }
-        arrived
+        results
     }
 
-    /// Drops what has arrived after its poll.
-    pub(super) fn discard_arrived(&mut self) {
+    /// Drops the responses that arrived after their poll had ended.
+    pub(super) fn discard_results(&mut self) {
         while let Ok(outcome) = self.outcomes.try_recv() {
             self.finish(outcome);
         }
     }
 
-    fn finish(&mut self, Outcome { leader, connection, arrived }: Outcome) -> Arrived {
-        self.running.remove(&leader);
+    fn finish(&mut self, FetchOutcome { leader, connection, results }: FetchOutcome) -> FetchResults {
+        self.in_flight.remove(&leader);
         if let Some(connection) = connection {
             self.idle.insert(leader, connection);
         }
-        arrived
+        results
     }
 }
 
-impl Order {
+impl FetchPlan {
     async fn send(
         &self,
         gateway: &Gateway,
@@ -131,7 +133,7 @@ impl Order {
             Some(connection) => connection,
             None => Box::pin(gateway.instances.connect(self.leader)).await?,
         };
-        let large = if self.waits { None } else { gateway.instances.large_fetches.try_acquire().ok() };
+        let large = if self.is_long_poll { None } else { gateway.instances.large_fetches.try_acquire().ok() };
         let bytes_max =
             self.bytes_max.clamp(SMALL_BYTES, if large.is_some() { LARGE_BYTES } else { SMALL_BYTES });
         let response = connection.send(&self.request(bytes_max as i32)).await?;
@@ -141,7 +143,7 @@ impl Order {
         Ok((connection, response))
     }
 
-    /// Keeps the order of the partitions, in which the leader spends `max_bytes`.
+    /// Builds the request. It preserves the order of the partitions, in which the leader spends `max_bytes`.
     fn request(&self, max_bytes: i32) -> FetchRequest {
         let partition = |(at, epoch, position): &(TopicPartition, LeaderEpoch, Position)| FetchPartition {
             partition: at.partition.0,
@@ -161,7 +163,7 @@ impl Order {
             });
         FetchRequest {
             isolation_level: self.isolation.level(),
-            max_wait_ms: if self.waits { WAIT_MS } else { 0 },
+            max_wait_ms: if self.is_long_poll { WAIT_MS } else { 0 },
             min_bytes: 1,
             max_bytes,
             topics: topics.collect(),
@@ -173,29 +175,29 @@ impl Order {
         &self,
         gateway: &Gateway,
         caller: &Caller,
-        answered: Result<(Connection, FetchResponse), ClientError>,
-    ) -> Outcome {
+        result: Result<(Connection, FetchResponse), ClientError>,
+    ) -> FetchOutcome {
         let leader = self.leader;
-        let mut outcome = Outcome { leader, connection: None, arrived: Arrived::default() };
-        let answered = answered.map_err(|error| {
-            unavailable(format!("Broker {leader} leads a partition, and does not answer: {error}"))
+        let mut outcome = FetchOutcome { leader, connection: None, results: FetchResults::default() };
+        let result = result.map_err(|error| {
+            unavailable(format!("Broker {leader} leads a partition, and does not respond: {error}"))
         });
-        let mut all = answered.and_then(|(connection, response)| {
+        let mut all = result.and_then(|(connection, response)| {
             outcome.connection = Some(connection);
             let all = by_partition(response);
             let bytes: usize =
                 all.values().filter_map(|data| data.records.as_ref()).map(bytes::Bytes::len).sum();
             outcome
-                .arrived
+                .results
                 .memory
                 .push(gateway.instances.reading.take(caller, bytes.min(CHARGE_BYTES_MAX / 2))?);
             Ok(all)
         });
         for (at, _, position) in &self.partitions {
             if let Some(data) =
-                all.as_mut().map(|all| all.remove(at)).map_err(|problem| problem.clone()).transpose()
+                all.as_mut().map(|all| all.remove(at)).map_err(|error| error.clone()).transpose()
             {
-                outcome.arrived.partitions.insert(*at, (*position, data));
+                outcome.results.partitions.insert(*at, (*position, data));
             }
         }
         outcome

@@ -1,10 +1,10 @@
-//! The node that has an instance: it keeps the name unique in the cluster, and queues requests for the instance's task.
+//! The home node of an instance keeps its name unique in the cluster, and queues requests for its task.
 //!
-//! A node reserves a name before it claims it from the others, so of two nodes that create it at once, at least one sees the
-//! other. Then the lower node id wins. [`tenure`] deals with nodes that could not be asked.
+//! A node reserves a name locally before it claims the name from the other nodes. If two nodes create the same name
+//! concurrently, at least one sees the other, and the lower node id wins. [`ownership`] handles unreachable nodes.
 
-use super::messages::{Answer, InstanceId, Question};
-use super::{tenure, unavailable};
+use super::messages::{InstanceId, PeerReply, PeerRequest};
+use super::{ownership, unavailable};
 use crate::records::Gateway;
 use crate::records::caller::Share;
 use bytes::Bytes;
@@ -17,17 +17,17 @@ use std::sync::{Arc, Weak};
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::time::Instant;
 
-/// The most requests that wait for one instance.
+/// The maximum number of queued requests of one instance.
 const QUEUE_MAX: usize = 64;
 
 /// An entry in the node's table. Removing it closes the queue, which ends the instance.
 #[derive(Debug)]
-pub(super) struct Resident {
+pub(super) struct InstanceEntry {
     queue: mpsc::Sender<(Request, CallResponder)>,
     incarnation: InstanceIncarnation,
     pub(super) reserved_at: Instant,
     /// False while the name is only reserved.
-    is_occupied: bool,
+    is_active: bool,
 }
 
 /// A request of an instance's owner.
@@ -40,8 +40,8 @@ pub(super) struct Request {
     pub(super) body: Bytes,
 }
 
-/// The instance's hold on its [`Resident`]. Dropping it frees the name.
-pub(super) struct Seat {
+/// An instance task's handle to its [`InstanceEntry`]. Dropping the handle frees the name.
+pub(super) struct Registration {
     gateway: Arc<Gateway>,
     pub(super) id: InstanceId,
     pub(super) incarnation: InstanceIncarnation,
@@ -49,31 +49,31 @@ pub(super) struct Seat {
     share: Option<Share>,
 }
 
-impl Seat {
-    /// `None` if the name is in use on this node.
+impl Registration {
+    /// Reserves a name. Returns `None` if the name is in use on this node.
     pub(super) fn reserve(gateway: &Arc<Gateway>, id: InstanceId) -> Option<Self> {
-        let mut residents = gateway.instances.residents.lock();
-        if residents.contains_key(&id) {
+        let mut entries = gateway.instances.entries.lock();
+        if entries.contains_key(&id) {
             return None;
         }
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
         let incarnation = InstanceIncarnation::from_uuid(gateway.node.uuid());
-        residents.insert(
+        entries.insert(
             id.clone(),
-            Resident { queue, incarnation, reserved_at: Instant::now(), is_occupied: false },
+            InstanceEntry { queue, incarnation, reserved_at: Instant::now(), is_active: false },
         );
         Some(Self { gateway: gateway.clone(), id, incarnation, requests, share: None })
     }
 
-    /// Whether its entry was removed. The table may then have another one of this name.
+    /// Returns whether the entry was removed. The table may then have a successor of the same name.
     pub(super) fn is_lost(&self) -> bool {
         self.requests.is_closed()
     }
 
-    /// Turns the reservation into an instance. Returns false if another node has won the name meanwhile.
-    pub(super) fn occupy(&mut self, share: Share) -> bool {
-        match self.gateway.instances.residents.lock().get_mut(&self.id) {
-            Some(resident) if !self.is_lost() => resident.is_occupied = true,
+    /// Turns the reservation into an instance. Returns `false` if another node has won the name.
+    pub(super) fn activate(&mut self, share: Share) -> bool {
+        match self.gateway.instances.entries.lock().get_mut(&self.id) {
+            Some(entry) if !self.is_lost() => entry.is_active = true,
             _ => return false,
         }
         self.share = Some(share);
@@ -81,18 +81,18 @@ impl Seat {
         true
     }
 
-    /// Fails unless the instance may still act. It is asked before each request, commit and answer with records.
-    pub(super) async fn require_tenure(&self) -> Result<(), RestApiError> {
-        tenure::require(&self.gateway).await?;
+    /// Fails unless the instance may still act. Called before each request, commit and response with records.
+    pub(super) async fn require_ownership(&self) -> Result<(), RestApiError> {
+        ownership::require(&self.gateway).await?;
         if self.is_lost() { Err(unavailable("The consumer instance has just ended")) } else { Ok(()) }
     }
 }
 
-impl Drop for Seat {
+impl Drop for Registration {
     fn drop(&mut self) {
-        let mut residents = self.gateway.instances.residents.lock();
+        let mut entries = self.gateway.instances.entries.lock();
         if !self.is_lost() {
-            residents.remove(&self.id);
+            entries.remove(&self.id);
         }
         if self.share.is_some() {
             self.gateway.counters.instances.fetch_sub(1, Relaxed);
@@ -100,54 +100,55 @@ impl Drop for Seat {
     }
 }
 
-/// Answers the questions of all entrances, this node's included.
+/// Serves the requests that nodes forward to this node, including its own.
 pub(super) async fn serve(
     gateway: Weak<Gateway>,
-    mut questions: mpsc::UnboundedReceiver<(Bytes, CallResponder)>,
+    mut peer_requests: mpsc::UnboundedReceiver<(Bytes, CallResponder)>,
 ) {
-    while let Some((question, reply)) = questions.recv().await {
+    while let Some((peer_request, reply)) = peer_requests.recv().await {
         if let Some(gateway) = gateway.upgrade() {
-            handle(&gateway, &question, reply);
+            handle(&gateway, &peer_request, reply);
         }
     }
 }
 
-fn handle(gateway: &Gateway, question: &Bytes, reply: CallResponder) {
-    let Some((id, question, body)) = Question::decode(question) else {
-        let why = format!("Node {} must be upgraded before it understands this request", gateway.node.id());
-        return Answer::from(unavailable(why)).post(reply, Bytes::new());
+fn handle(gateway: &Gateway, peer_request: &Bytes, reply: CallResponder) {
+    let Some((id, peer_request, body)) = PeerRequest::decode(peer_request) else {
+        let reason =
+            format!("Node {} must be upgraded before it understands this request", gateway.node.id());
+        return PeerReply::from(unavailable(reason)).send_detached(reply, Bytes::new());
     };
-    if matches!(question, Question::WrittenOff) {
-        return tenure::answer(gateway, reply.caller()).post(reply, Bytes::new());
+    if matches!(peer_request, PeerRequest::DeclaredLost) {
+        return ownership::last_loss(gateway, reply.caller()).send_detached(reply, Bytes::new());
     }
-    let is_owner = tenure::holds(gateway);
-    let mut residents = gateway.instances.residents.lock();
-    let Some(resident) = residents.get(&id) else { return Answer::Absent.post(reply, Bytes::new()) };
-    let gives_way =
-        matches!(question, Question::Claim) && !resident.is_occupied && reply.caller() < gateway.node.id();
-    let answer = match (question, resident.is_occupied) {
-        _ if gives_way => {
-            residents.remove(&id);
-            Answer::Absent
+    let is_owner = ownership::is_confirmed(gateway);
+    let mut entries = gateway.instances.entries.lock();
+    let Some(entry) = entries.get(&id) else { return PeerReply::Absent.send_detached(reply, Bytes::new()) };
+    let should_yield =
+        matches!(peer_request, PeerRequest::Claim) && !entry.is_active && reply.caller() < gateway.node.id();
+    let peer_reply = match (peer_request, entry.is_active) {
+        _ if should_yield => {
+            entries.remove(&id);
+            PeerReply::Absent
         }
-        (Question::Claim, _) | (Question::Find, true) => Answer::Present,
-        (Question::Request { host, method, target, accept }, true) => {
+        (PeerRequest::Claim, _) | (PeerRequest::Find, true) => PeerReply::Present,
+        (PeerRequest::Request { host, method, target, accept }, true) => {
             let (path, query) = target.split_once('?').unwrap_or((&target, ""));
             match parse_route(&method, path) {
-                Ok((incarnation, action)) if resident.incarnation.accepts(incarnation) => {
+                Ok((incarnation, action)) if entry.incarnation.accepts(incarnation) => {
                     let query = QueryParameters::parse(query);
                     let request = Request { host, received_at: Instant::now(), action, query, accept, body };
-                    return resident.enqueue(request, reply);
+                    return entry.enqueue(request, reply);
                 }
-                Ok(_) if is_owner => Answer::Absent,
+                Ok(_) if is_owner => PeerReply::Absent,
                 // The local instance may be the stale one, and the request may be for its successor on another node.
-                Ok(_) => tenure::no_lease_error(gateway).into(),
+                Ok(_) => ownership::no_lease_error(gateway).into(),
                 Err(error) => error.into(),
             }
         }
-        _ => Answer::Absent,
+        _ => PeerReply::Absent,
     };
-    answer.post(reply, Bytes::new());
+    peer_reply.send_detached(reply, Bytes::new());
 }
 
 fn parse_route(
@@ -162,13 +163,13 @@ fn parse_route(
     }
 }
 
-impl Resident {
+impl InstanceEntry {
     fn enqueue(&self, request: Request, reply: CallResponder) {
         if let Err(TrySendError::Full((_, reply))) = self.queue.try_send((request, reply)) {
             let message =
                 format!("{QUEUE_MAX} requests already wait for this consumer instance. Send one at a time.");
-            Answer::from(RestApiError::new(RestErrorCode::TooManyRequests, message))
-                .post(reply, Bytes::new());
+            PeerReply::from(RestApiError::new(RestErrorCode::TooManyRequests, message))
+                .send_detached(reply, Bytes::new());
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Keeps an instance's partitions in step with its group, or with the metadata, and commits.
 //!
-//! A subscriber is a member of the protocol of KIP-848. Its joins never block, and the coordinator notices new topics and partitions.
+//! A subscriber is a member of the protocol of KIP-848. Its joins never block, and the coordinator
+//! notices new topics and partitions.
 
 use super::coordinator::Offsets;
 use super::fetches::Fetches;
-use super::instance::{Instance, Step};
-use super::source::{READING, Source, may_read, resolve};
-use super::{BACKOFF, LEAVE_MAX, unavailable};
+use super::instance::{BoxedResult, Instance};
+use super::source::{READ_OPERATIONS, Source, may_read, resolve};
+use super::{BACKOFF, LEAVE_TIMEOUT, unavailable};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::security::Resource;
 use highwater_core::sorted::SortedSet;
@@ -14,23 +15,24 @@ use highwater_rest::RestApiError;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Shorter than a coordinator asks for: moving a partition takes a heartbeat of each of two members.
+/// Shorter than the coordinator's interval, because moving a partition takes a heartbeat from each of two members.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(900);
-/// A coordinator assigns at most once a second by default, and a member may get nothing.
+/// How long a subscription waits for partitions. By default a coordinator assigns at most once a second, and a
+/// member may get no partition.
 const ASSIGNMENT_WAIT_MAX: Duration = Duration::from_millis(1500);
 
 impl Instance {
-    /// Takes up a new source, and waits a while for a partition of each of `topics` that exists.
+    /// Applies a new source, and waits briefly for a partition of each existing topic in `topics`.
     pub(super) async fn join(&mut self, topics: &[String]) -> Result<(), RestApiError> {
         let deadline = Instant::now() + ASSIGNMENT_WAIT_MAX.min(self.gateway.settings.request_timeout / 2);
-        let wanted: SortedSet<_> =
+        let subscribed: SortedSet<_> =
             topics.iter().filter_map(|name| Some(self.image_at_start.topic(name)?.id)).collect();
         loop {
             self.heartbeat_due = Instant::now();
-            self.keep_up().await?;
-            let held = self.progress.partitions().keys().map(|at| at.topic_id).collect();
-            let is_ready =
-                wanted.is_subset(&held) && !self.progress.error().is_some_and(RestApiError::is_retriable);
+            self.maintain_membership().await?;
+            let assigned_topics = self.progress.partitions().keys().map(|at| at.topic_id).collect();
+            let is_ready = subscribed.is_subset(&assigned_topics)
+                && !self.progress.error().is_some_and(RestApiError::is_retriable);
             if is_ready || Instant::now() >= deadline {
                 return Ok(());
             }
@@ -38,8 +40,8 @@ impl Instance {
         }
     }
 
-    /// Does what is due, so that afterwards the instance has its partitions and their positions.
-    pub(super) fn keep_up(&mut self) -> Step<'_> {
+    /// Sends a heartbeat if one is due, releases revoked partitions, and resolves missing positions.
+    pub(super) fn maintain_membership(&mut self) -> BoxedResult<'_> {
         Box::pin(async move {
             let is_due = Instant::now() >= self.heartbeat_due;
             if !is_due && !self.progress.can_release() {
@@ -48,7 +50,7 @@ impl Instance {
             if matches!(self.source, Source::Nothing) || !self.may_use_group() {
                 return self.leave().await;
             }
-            self.seat.require_tenure().await?;
+            self.registration.require_ownership().await?;
             let updated = self.update_partitions().await;
             self.heartbeat_due = Instant::now() + HEARTBEAT_INTERVAL;
             updated?;
@@ -57,7 +59,7 @@ impl Instance {
     }
 
     async fn update_partitions(&mut self) -> Result<(), RestApiError> {
-        // The second round tells the group what the first has released.
+        // The second iteration reports the partitions that the first has released.
         loop {
             if let Source::Partitions(named) = &self.source {
                 let image = self.gateway.node.image();
@@ -84,7 +86,7 @@ impl Instance {
         Ok(())
     }
 
-    pub(super) fn leave(&mut self) -> Step<'_> {
+    pub(super) fn leave(&mut self) -> BoxedResult<'_> {
         Box::pin(async move {
             self.commit_automatically().await?;
             self.coordinator.leave().await?;
@@ -100,29 +102,30 @@ impl Instance {
                 sleep(BACKOFF).await;
             }
         };
-        // If the coordinator stays away, the member's session times out.
-        let _ = timeout(LEAVE_MAX, attempts).await;
+        // If the coordinator remains unreachable, the member's session times out.
+        let _ = timeout(LEAVE_TIMEOUT, attempts).await;
     }
 
     fn may_use_group(&self) -> bool {
-        READING
+        READ_OPERATIONS
             .into_iter()
-            .all(|operation| self.caller.allows(operation, Resource::group(&self.seat.id.group)))
+            .all(|operation| self.caller.allows(operation, Resource::group(&self.registration.id.group)))
     }
 
-    /// Fails only if another attempt can succeed. As with Kafka's consumers, a refusal stops no reading.
+    /// Commits the finished records if automatic commits are enabled. Returns only retriable errors: as in Kafka's
+    /// consumer, a rejected commit does not stop consumption.
     pub(super) async fn commit_automatically(&mut self) -> Result<(), RestApiError> {
-        if !self.settings.auto_commit || !self.may_use_group() || self.seat.is_lost() {
+        if !self.settings.auto_commit || !self.may_use_group() || self.registration.is_lost() {
             return Ok(());
         }
         match self.commit(self.readable(self.progress.done_and_uncommitted())).await {
-            Err(problem) if !problem.is_retriable() => {
+            Err(error) if !error.is_retriable() => {
                 if !std::mem::replace(&mut self.has_warned, true) {
-                    let id = &self.seat.id;
+                    let id = &self.registration.id;
                     tracing::warn!(
                         group = id.group,
                         instance = id.name,
-                        "a consumer instance's automatic commit has failed: {problem}"
+                        "a consumer instance's automatic commit has failed: {error}"
                     );
                 }
                 Ok(())
@@ -131,7 +134,7 @@ impl Instance {
         }
     }
 
-    /// Leaves out the topics that are gone, or that the owner may no longer read.
+    /// Prepares offsets for a commit. Omits topics that were deleted or that the owner may no longer read.
     pub(super) fn readable(&self, mut offsets: Vec<(TopicPartition, Offset)>) -> Offsets {
         let image = self.gateway.node.image();
         offsets.retain(|(at, _)| {
@@ -143,12 +146,12 @@ impl Instance {
             .collect()
     }
 
-    pub(super) fn commit(&mut self, offsets: Offsets) -> Step<'_> {
+    pub(super) fn commit(&mut self, offsets: Offsets) -> BoxedResult<'_> {
         Box::pin(async move {
             if offsets.is_empty() {
                 return Ok(());
             }
-            self.seat.require_tenure().await?;
+            self.registration.require_ownership().await?;
             self.coordinator.commit(&offsets).await?;
             for (at, (position, _)) in offsets {
                 if let Some(cursor) = self.progress.partition_mut(at) {

@@ -1,4 +1,4 @@
-//! What nodes say to each other about instances, as postcard. Variants are only added at the end.
+//! The messages about instances that nodes exchange, encoded with postcard. Add variants only at the end.
 
 use bytes::Bytes;
 use highwater_broker::peers::calls::CallResponder;
@@ -6,37 +6,37 @@ use highwater_rest::{EmbeddedFormat, RestApiError};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-/// Each user has its own names, so nobody can see, use or block the instance of another.
+/// Identifies an instance. Names are scoped by principal, so no user can see, use or block another's instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct InstanceId {
-    /// The sending node vouches for it.
+    /// The owner, whom the sending node has authenticated.
     pub(super) principal: String,
     pub(super) group: String,
     pub(super) name: String,
 }
 
-/// It follows the [`InstanceId`] that it is about, and the body of a request follows it.
+/// A request between nodes. On the wire it follows an [`InstanceId`], and precedes the HTTP body.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Question {
-    /// Do you have it?
+pub(super) enum PeerRequest {
+    /// Queries whether the receiver has the instance.
     Find,
-    /// The sender is about to create it, unless you have it.
+    /// Announces that the sender will create the instance, unless the receiver has it.
     Claim,
-    /// When did you last give up the sender's instances? This is about all of them.
-    WrittenOff,
-    /// Carry out this request of its owner.
+    /// Queries when the receiver last declared the sender's instances lost. The instance id is ignored.
+    DeclaredLost,
+    /// Forwards an HTTP request of the instance's owner.
     Request { host: IpAddr, method: String, target: String, accept: Option<String> },
 }
 
-/// The first part of an answer. The second is the body for the client.
+/// The first part of a reply between nodes. The second part is the body for the client.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum PeerReply {
     Absent,
     Present,
-    WrittenOff {
+    DeclaredLost {
         ago_ms: u64,
     },
-    /// The request was carried out. The name of a format says that the body has records.
+    /// The request has succeeded. `format` is set if the body contains records.
     Done {
         format: Option<String>,
     },
@@ -47,7 +47,7 @@ pub(super) enum Answer {
     },
 }
 
-impl Question {
+impl PeerRequest {
     pub(super) fn encode(&self, id: &InstanceId, body: &[u8]) -> Bytes {
         let mut bytes = postcard::to_allocvec(&(id, self)).expect("nothing that postcard cannot write");
         bytes.extend_from_slice(body);
@@ -55,24 +55,24 @@ impl Question {
     }
 
     pub(super) fn decode(bytes: &Bytes) -> Option<(InstanceId, Self, Bytes)> {
-        let ((id, question), body) = postcard::take_from_bytes(bytes).ok()?;
-        Some((id, question, bytes.slice_ref(body)))
+        let ((id, peer_request), body) = postcard::take_from_bytes(bytes).ok()?;
+        Some((id, peer_request, bytes.slice_ref(body)))
     }
 }
 
-impl Answer {
+impl PeerReply {
     pub(super) fn records(format: EmbeddedFormat) -> Self {
         Self::Done { format: Some(format.name().to_owned()) }
     }
 
-    /// Returns whether the entrance has taken the answer for its client.
+    /// Sends the reply, and returns whether the forwarding node has confirmed its delivery to the client.
     pub(super) async fn send(self, reply: CallResponder, body: Bytes) -> bool {
         let head = postcard::to_allocvec(&self).expect("nothing that postcard cannot write");
         reply.send(vec![head.into(), body]).await
     }
 
-    /// Sends an answer whose loss changes nothing.
-    pub(super) fn post(self, reply: CallResponder, body: Bytes) {
+    /// Sends the reply in the background, without waiting for a confirmation.
+    pub(super) fn send_detached(self, reply: CallResponder, body: Bytes) {
         tokio::spawn(self.send(reply, body));
     }
 
@@ -82,7 +82,7 @@ impl Answer {
     }
 }
 
-impl From<RestApiError> for Answer {
+impl From<RestApiError> for PeerReply {
     fn from(RestApiError { status, error_code, message, .. }: RestApiError) -> Self {
         Self::Refused { status, error_code, message }
     }

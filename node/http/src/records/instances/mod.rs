@@ -1,27 +1,27 @@
-//! Consumer instances of version 2.
+//! Consumer instances of version 2 of the REST API.
 //!
 //! ```text
-//!  any node: entrance ── Question ──▶ the node that created it: home ──▶ the instance's task ──▶ coordinator, leaders
+//! any node: routing ── PeerRequest ──▶ home node ──▶ the instance's task ──▶ coordinator, leaders
 //! ```
 //!
-//! An instance stays on the node that created it, and the others find it by asking. So it outlives each move of its group's
-//! coordinator, which need not have an HTTP port. Requests take the same way if entrance and home are one node.
+//! An instance stays on its home node, the node that created it, and other nodes locate it by a query. It therefore
+//! survives moves of its group's coordinator, which need not have an HTTP port. Local requests take the same path.
 
 mod coordinator;
 mod decoding;
 mod delivery;
-mod entrance;
 mod fetches;
 mod home;
 mod instance;
 mod membership;
 mod messages;
+mod ownership;
 mod poll;
 mod positions;
+mod routing;
 mod source;
-mod tenure;
 
-pub(crate) use entrance::answer;
+pub(crate) use routing::handle;
 
 use super::caller::{Allowance, Limit};
 use super::{Client, Setup};
@@ -35,36 +35,36 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-/// The pause before something is tried again.
+/// The delay before a retry.
 const BACKOFF: Duration = Duration::from_millis(50);
-/// How long a broker may take for one answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// The timeout of one request to a broker.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long instances may take to leave their groups.
-const LEAVE_MAX: Duration = Duration::from_secs(2);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum time for which a poll waits for records, including its time in the instance's queue.
 const POLL_WAIT_MAX: Duration = Duration::from_secs(25);
-/// The memory for records that are being read, and as much again for answers that clients have yet to take. A user gets half.
+/// The memory limit for running polls, and separately for responses that clients have not read. A user gets half.
 const MEMORY_BYTES_MAX: usize = 128 << 20;
-/// One fetch or answer counts for at most this, so that a huge record cannot block its partition.
+/// The maximum memory charge of one fetch or response, so that a huge record cannot block its partition.
 const CHARGE_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
-/// The most large fetches under way. Further ones are small.
+/// The maximum number of large fetches in flight. Further fetches use a small size limit.
 const LARGE_FETCHES_MAX: usize = 32;
-/// Each may meet a huge record before its size is known.
+/// The maximum number of concurrent decompressions. Each may yield a huge record before its size is known.
 const DECOMPRESSIONS_MAX: usize = 2;
 
-/// The instances of one node, and where it has found others.
+/// The instances of one node, their shared limits, and the cached home nodes of remote instances.
 #[derive(Debug)]
 pub(crate) struct Instances {
-    residents: Mutex<SortedMap<InstanceId, home::Resident>>,
-    elsewhere: Mutex<SortedMap<InstanceId, BrokerId>>,
-    tenure: tenure::Tenure,
+    entries: Mutex<SortedMap<InstanceId, home::InstanceEntry>>,
+    remote_homes: Mutex<SortedMap<InstanceId, BrokerId>>,
+    ownership: ownership::Ownership,
     client: Client,
     count: Arc<Allowance>,
     reading: Arc<Allowance>,
     sending: Arc<Allowance>,
     large_fetches: Semaphore,
     decompressions: Semaphore,
-    /// One permit each: for a huge record of an instance here, and for a huge answer to a client here.
+    /// One permit each: for decoding a huge record, and for sending a huge response to a client.
     huge_reading: Arc<Semaphore>,
     huge_sending: Arc<Semaphore>,
 }
@@ -72,12 +72,12 @@ pub(crate) struct Instances {
 impl Instances {
     pub(crate) fn new(setup: &Setup) -> Self {
         tokio::spawn(home::serve(setup.gateway.clone(), setup.node.peer_calls().serve()));
-        tokio::spawn(tenure::watch(setup.gateway.clone()));
+        tokio::spawn(ownership::watch(setup.gateway.clone()));
         let memory = |what| Allowance::half_per_user(what, MEMORY_BYTES_MAX);
         Self {
-            residents: Mutex::default(),
-            elsewhere: Mutex::default(),
-            tenure: tenure::Tenure::default(),
+            entries: Mutex::default(),
+            remote_homes: Mutex::default(),
+            ownership: ownership::Ownership::default(),
             client: setup.new_client(client_options()),
             count: Allowance::new(
                 "consumer instances",
@@ -88,7 +88,7 @@ impl Instances {
                 },
             ),
             reading: memory("bytes in running polls"),
-            sending: memory("bytes in unread answers of polls"),
+            sending: memory("bytes in unread responses of polls"),
             large_fetches: Semaphore::new(LARGE_FETCHES_MAX),
             decompressions: Semaphore::new(DECOMPRESSIONS_MAX),
             huge_reading: Arc::new(Semaphore::new(1)),
@@ -98,14 +98,15 @@ impl Instances {
 
     /// Ends all instances, so that their groups need not wait for a session timeout.
     pub(crate) async fn close(&self) {
-        self.residents.lock().clear();
-        let deadline = Instant::now() + LEAVE_MAX;
+        self.entries.lock().clear();
+        let deadline = Instant::now() + LEAVE_TIMEOUT;
         while self.count.used() > 0 && Instant::now() < deadline {
             sleep(BACKOFF).await;
         }
     }
 
-    /// A connection for one instance. Answers come in order, so on a shared one a waiting request would delay others.
+    /// Opens a connection for one instance. Responses arrive in order, so a long poll would block a shared
+    /// connection.
     async fn connect(&self, broker: BrokerId) -> Result<Connection, ClientError> {
         let options = &self.client.options().client;
         if let Ok(connection) = self.client.dedicated(broker, options.clone()).await {
@@ -118,10 +119,14 @@ impl Instances {
 }
 
 fn client_options() -> ClusterOptions {
-    let client = ClientOptions { connect_max: ANSWER_MAX / 2, request_max: ANSWER_MAX, ..Default::default() };
-    ClusterOptions { client, call_max: ANSWER_MAX, retry_backoff: BACKOFF, ..Default::default() }
+    let client = ClientOptions {
+        connect_max: REQUEST_TIMEOUT / 2,
+        request_max: REQUEST_TIMEOUT,
+        ..Default::default()
+    };
+    ClusterOptions { client, call_max: REQUEST_TIMEOUT, retry_backoff: BACKOFF, ..Default::default() }
 }
 
-fn unavailable(why: impl std::fmt::Display) -> RestApiError {
-    RestApiError::new(RestErrorCode::Unavailable, format!("{why}. Try again."))
+fn unavailable(reason: impl std::fmt::Display) -> RestApiError {
+    RestApiError::new(RestErrorCode::Unavailable, format!("{reason}. Try again."))
 }

@@ -1,9 +1,11 @@
-//! `GET records`: fetches until there is something to hand out, or the time is over.
+//! `GET records`: fetches until the response has enough records or the timeout expires.
 
-use super::decoding::{Decoded, Undecoded, decode, no_turn, show, unreadable};
-use super::fetches::{Arrived, Order};
+use super::decoding::{
+    DecodeError, DecodedRecords, append_json, decode, no_permit_error, try_permit, unreadable,
+};
+use super::fetches::{FetchPlan, FetchResults};
 use super::instance::Instance;
-use super::messages::Answer;
+use super::messages::PeerReply;
 use super::source::{Source, check_group, may_read, name_of, resolve};
 use super::{BACKOFF, CHARGE_BYTES_MAX, POLL_WAIT_MAX, unavailable};
 use crate::records::caller::Share;
@@ -20,33 +22,33 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 
-/// An answer ends with the record that reaches this size.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// The most of one partition that is decompressed at a time.
+/// A response ends with the record that reaches this size.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of bytes of one partition that a poll decompresses at a time.
 const DECODED_BYTES_MAX: usize = 2 << 20;
-/// A poll lets other tasks run after writing this much of its answer.
-const TURN_BYTES: usize = 64 << 10;
-/// How often a poll that waits looks for other requests, and for its client.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// A poll yields to other tasks each time it has rendered this many bytes.
+const YIELD_BYTES: usize = 64 << 10;
+/// The interval at which a waiting poll checks for queued requests and for a disconnected client.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// However short its timeout, a poll waits this long for records that are already there.
 const FIRST_FETCH_MAX: Duration = Duration::from_secs(1);
-/// How far the receipt for an answer may lag behind the client's next request.
+/// How long the next request waits for the receipt of the previous poll's response.
 const RECEIPT_LAG_MAX: Duration = Duration::from_secs(2);
-/// What is read for each record of `max.poll.records`, and the least that is read.
+/// The fetch size for each record of `max.poll.records`, and the minimum fetch size.
 const RECORD_BYTES_USUAL: usize = 16 << 10;
 
-/// The answer of a poll, as it grows.
-struct Draft {
-    /// A list without its closing bracket.
+/// The response that a poll is building.
+struct PollResponse {
+    /// A JSON array without its closing bracket.
     json: Vec<u8>,
     records: usize,
-    /// Of stored keys and values.
+    /// The total size of the keys and values, as stored.
     bytes: usize,
     bytes_max: usize,
     is_full: bool,
     memory: Share,
-    /// Held while it has a huge record.
-    turn: Option<OwnedSemaphorePermit>,
+    /// The node's permit for a huge record, if the response contains one.
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Instance {
@@ -56,34 +58,35 @@ impl Instance {
         }
         let wait_max = POLL_WAIT_MAX.saturating_sub(received_at.elapsed());
         let wait = limits.wait.unwrap_or(self.settings.poll_wait).min(wait_max);
-        match self.gather(wait, limits.bytes_max, &reply).await {
-            Ok(mut draft) => {
-                if draft.records > 0
-                    && self.progress.decide_poll(self.seat.requests.len()) == PollDecision::Withhold
+        match self.collect_records(wait, limits.bytes_max, &reply).await {
+            Ok(mut response) => {
+                if response.records > 0
+                    && self.progress.decide_poll(self.registration.requests.len()) == PollDecision::Withhold
                 {
-                    return Answer::records(self.settings.format).post(reply, Bytes::from_static(b"[]"));
+                    return PeerReply::records(self.settings.format)
+                        .send_detached(reply, Bytes::from_static(b"[]"));
                 }
-                draft.json.push(b']');
-                draft.json.shrink_to_fit();
-                if draft.records > 0 {
-                    self.caller.charge_read(draft.json.len());
+                response.json.push(b']');
+                response.json.shrink_to_fit();
+                if response.records > 0 {
+                    self.caller.charge_read(response.json.len());
                 }
-                let sent = Answer::records(self.settings.format).send(reply, draft.json.into());
-                let turn = draft.turn;
+                let sent = PeerReply::records(self.settings.format).send(reply, response.json.into());
+                let permit = response.permit;
                 self.delivery = Some(tokio::spawn(async move {
-                    let _turn = turn;
+                    let _permit = permit;
                     sent.await
                 }));
             }
-            Err(problem) => {
+            Err(error) => {
                 self.progress.discard_staged();
-                Answer::from(problem).post(reply, Bytes::new());
+                PeerReply::from(error).send_detached(reply, Bytes::new());
             }
         }
     }
 
-    /// Decides whether the last poll's records were returned. In doubt they were not.
-    pub(super) async fn settle_delivery(&mut self) {
+    /// Waits briefly for the receipt of the last poll's response. Without a receipt, the records are read again.
+    pub(super) async fn await_delivery(&mut self) {
         let Some(mut delivery) = self.delivery.take() else { return };
         let outcome = match timeout(RECEIPT_LAG_MAX, &mut delivery).await {
             Ok(Ok(true)) => DeliveryOutcome::Confirmed,
@@ -93,72 +96,82 @@ impl Instance {
         self.progress.complete_delivery(outcome);
     }
 
-    async fn gather(
+    async fn collect_records(
         &mut self,
         wait: Duration,
         bytes_max: usize,
         reply: &CallResponder,
-    ) -> Result<Draft, RestApiError> {
-        let began = Instant::now();
+    ) -> Result<PollResponse, RestApiError> {
+        let started_at = Instant::now();
         let bytes_min = if self.progress.has_withheld_records() { 0 } else { self.settings.poll_bytes_min };
-        self.begin_poll().await?;
+        self.start_poll().await?;
         let memory = self.gateway.instances.reading.take(&self.caller, 0)?;
-        let mut draft =
-            Draft { json: vec![b'['], records: 0, bytes: 0, bytes_max, is_full: false, memory, turn: None };
-        let mut group_problem = None;
-        let mut waits = false;
+        let mut response = PollResponse {
+            json: vec![b'['],
+            records: 0,
+            bytes: 0,
+            bytes_max,
+            is_full: false,
+            memory,
+            permit: None,
+        };
+        let mut group_error = None;
+        let mut is_long_poll = false;
         loop {
-            group_problem = self.keep_up().await.err().or(group_problem);
+            group_error = self.maintain_membership().await.err().or(group_error);
             if self.progress.has_lost_unfinished_records() {
                 return Err(unavailable(
                     "The group has taken this instance's partitions away during the poll",
                 ));
             }
             if self.caller.read_pause().is_zero() {
-                self.begin_fetches(self.bytes_to_read(&draft), waits);
+                self.start_fetches(self.bytes_to_read(&response), is_long_poll);
             }
-            let arrived =
-                self.fetches.next(wait.saturating_sub(began.elapsed()).clamp(BACKOFF, LOOK_INTERVAL)).await;
+            let results = self
+                .fetches
+                .next(wait.saturating_sub(started_at.elapsed()).clamp(BACKOFF, CHECK_INTERVAL))
+                .await;
             self.check_permissions()?;
             let is_throttled = !self.caller.read_pause().is_zero();
-            let has_advanced = !is_throttled && self.take_arrived(arrived, &mut draft).await;
-            waits = !is_throttled && !has_advanced;
+            let has_advanced = !is_throttled && self.add_results(results, &mut response).await;
+            is_long_poll = !is_throttled && !has_advanced;
 
-            let has_enough = draft.is_full || (draft.records > 0 && draft.bytes >= bytes_min);
-            let is_busy =
-                (has_advanced || self.fetches.is_answer_near()) && began.elapsed() < FIRST_FETCH_MAX;
-            let is_in_the_way = !self.seat.requests.is_empty() && began.elapsed() >= LOOK_INTERVAL;
-            let is_over = (began.elapsed() >= wait || is_in_the_way) && !is_busy;
+            let has_enough = response.is_full || (response.records > 0 && response.bytes >= bytes_min);
+            let is_busy = (has_advanced || self.fetches.is_response_imminent())
+                && started_at.elapsed() < FIRST_FETCH_MAX;
+            let is_interrupted =
+                !self.registration.requests.is_empty() && started_at.elapsed() >= CHECK_INTERVAL;
+            let is_over = (started_at.elapsed() >= wait || is_interrupted) && !is_busy;
             if has_enough
                 || is_over
                 || !reply.is_awaited()
-                || self.seat.is_lost()
+                || self.registration.is_lost()
                 || self.gateway.is_stopping()
             {
                 break;
             }
             match self.progress.error() {
-                Some(problem) if !problem.is_retriable() && !is_busy => break,
+                Some(error) if !error.is_retriable() && !is_busy => break,
                 Some(_) => sleep(BACKOFF).await,
                 None => {}
             }
         }
-        self.seat.require_tenure().await?;
-        // An empty list would say that there is nothing to read.
+        self.registration.require_ownership().await?;
+        // Report the error, because an empty list would imply that no records exist.
         let is_outside = self.source.is_subscription() && !self.coordinator.has_joined();
-        let problem = if is_outside { group_problem } else { self.progress.error().cloned() };
-        match problem {
-            Some(problem) if draft.records == 0 => {
+        let error = if is_outside { group_error } else { self.progress.error().cloned() };
+        match error {
+            Some(error) if response.records == 0 => {
                 // No record is staged, and aborted ones need not be read again.
                 self.progress.mark_delivered();
                 self.progress.take_non_retriable_error();
-                Err(problem)
+                Err(error)
             }
-            _ => Ok(draft),
+            _ => Ok(response),
         }
     }
 
-    async fn begin_poll(&mut self) -> Result<(), RestApiError> {
+    async fn start_poll(&mut self) -> Result<(), RestApiError> {
         self.check_permissions()?;
         if matches!(self.source, Source::Nothing) {
             let message =
@@ -170,33 +183,33 @@ impl Instance {
             named.iter().try_for_each(|named| resolve(&image, named).map(drop))?;
         }
         self.progress.finish_records();
-        if let Err(problem) = self.commit_automatically().await {
-            tracing::debug!(%problem, "the next poll repeats an automatic commit");
+        if let Err(error) = self.commit_automatically().await {
+            tracing::debug!(%error, "the next poll repeats an automatic commit");
         }
-        // The records of other partitions must not hide it for ever.
-        if let Some(problem) = self.progress.take_non_retriable_error() {
-            return Err(problem);
+        // Report the error now, or the records of other partitions could hide it indefinitely.
+        if let Some(error) = self.progress.take_non_retriable_error() {
+            return Err(error);
         }
         if !self.progress.is_ready() {
             self.heartbeat_due = Instant::now();
         }
-        self.fetches.discard_arrived();
+        self.fetches.discard_results();
         Ok(())
     }
 
-    /// What a small poll does not take would be read in vain.
-    fn bytes_to_read(&self, draft: &Draft) -> usize {
+    /// Returns the fetch size. It follows the poll's limits, because surplus records are discarded.
+    fn bytes_to_read(&self, response: &PollResponse) -> usize {
         let for_records = self.settings.poll_records_max.saturating_mul(RECORD_BYTES_USUAL);
         // A decoded record takes more than its key and its value.
-        for_records.min(draft.bytes_max.saturating_mul(2)).clamp(RECORD_BYTES_USUAL, DECODED_BYTES_MAX)
+        for_records.min(response.bytes_max.saturating_mul(2)).clamp(RECORD_BYTES_USUAL, DECODED_BYTES_MAX)
     }
 
     fn check_permissions(&self) -> Result<(), RestApiError> {
-        check_group(&self.caller, &self.seat.id.group)?;
+        check_group(&self.caller, &self.registration.id.group)?;
         self.source.check(&self.caller)
     }
 
-    fn begin_fetches(&mut self, bytes_max: usize, waits: bool) {
+    fn start_fetches(&mut self, bytes_max: usize, is_long_poll: bool) {
         let image = self.gateway.node.image();
         let mut by_leader = SortedMap::<_, Vec<_>>::new();
         for (at, position) in self.progress.fetch_order() {
@@ -208,50 +221,52 @@ impl Instance {
             }
         }
         for (leader, partitions) in by_leader {
-            let order = Order { leader, partitions, isolation: self.settings.isolation, bytes_max, waits };
-            self.fetches.begin(self.gateway.clone(), self.caller.clone(), order);
+            let plan =
+                FetchPlan { leader, partitions, isolation: self.settings.isolation, bytes_max, is_long_poll };
+            self.fetches.begin(self.gateway.clone(), self.caller.clone(), plan);
         }
     }
 
-    /// Returns whether a position has changed, so that another fetch may bring more at once.
-    async fn take_arrived(&mut self, mut arrived: Arrived, draft: &mut Draft) -> bool {
+    /// Adds fetched records to the response. Returns whether a position has changed, in which case another fetch
+    /// may return more immediately.
+    async fn add_results(&mut self, mut results: FetchResults, response: &mut PollResponse) -> bool {
         let image = self.gateway.node.image();
         let mut has_advanced = false;
         for (at, position) in self.progress.fetch_order() {
-            let Some((asked, data)) = arrived.partitions.remove(&at) else { continue };
+            let Some((requested, data)) = results.partitions.remove(&at) else { continue };
             let Some(named) = name_of(&image, at).filter(|named| may_read(&self.caller, &named.topic)) else {
                 continue;
             };
-            if !fencing::is_fetch_current(asked, position) || draft.is_full {
+            if !fencing::is_fetch_current(requested, position) || response.is_full {
                 continue;
             }
-            let records_before = draft.records;
+            let records_before = response.records;
             let taken = match data {
-                Ok(data) => self.take_partition(at, &named, position, data, draft).await,
-                Err(problem) => Err(problem),
+                Ok(data) => self.add_partition(at, &named, position, data, response).await,
+                Err(error) => Err(error),
             };
-            if draft.records > records_before {
-                self.origins.note(&image, &named, at.topic_id);
+            if response.records > records_before {
+                self.consumed_topic_ids.record(&image, &named, at.topic_id);
             }
             self.progress.set_error(at, taken.err());
             has_advanced |= self.progress.partitions()[&at].fetch_position() != Some(position);
         }
-        // The decoded records are gone, so this gives memory back as a rule.
-        draft.is_full |= draft.count_memory(0).is_err() && draft.records > 0;
+        // The decoded records have been dropped, so this call usually releases memory.
+        response.is_full |= response.count_memory(0).is_err() && response.records > 0;
         has_advanced
     }
 
-    async fn take_partition(
+    async fn add_partition(
         &mut self,
         at: TopicPartition,
         named: &NamedPartition,
         position: Position,
         data: PartitionData,
-        draft: &mut Draft,
+        response: &mut PollResponse,
     ) -> Result<(), RestApiError> {
         match data.error_code {
             ErrorCode::None => {}
-            // This is also the answer to an epoch that the leader does not know, such as one of another cluster.
+            // The leader also returns this error for an unknown epoch, such as one of another cluster.
             ErrorCode::OffsetOutOfRange if position.leader_epoch != LeaderEpoch::NONE => {
                 self.progress.stage(at, None, without_epoch(position.offset));
                 return Ok(());
@@ -262,14 +277,15 @@ impl Instance {
                 return Ok(());
             }
             ErrorCode::CorruptMessage if data.readable_from > position.offset.0 => {
-                let why = format!(
-                    "they are damaged, or missing from the object store. If an operator puts them back, polls go on without a loss. \
+                let reason = format!(
+                    "they are damaged, or missing from the object store. \
+                     If an operator restores them, polls continue without a loss. \
                      The next readable offset is {}",
                     data.readable_from
                 );
-                return Err(unreadable(named, position.offset, &why));
+                return Err(unreadable(named, position.offset, &reason));
             }
-            code => return Err(unavailable(format!("The leader of {named} answers {code}"))),
+            code => return Err(unavailable(format!("The leader of {named} has returned {code}"))),
         }
         let diverging_end = Offset(data.diverging_epoch.end_offset);
         if let Some(earlier) = fencing::position_after_divergence(position, diverging_end) {
@@ -279,54 +295,62 @@ impl Instance {
         if data.records.as_ref().is_none_or(Bytes::is_empty) {
             return Ok(());
         }
-        let bytes_max = self.bytes_to_read(draft);
-        draft.count_memory(bytes_max)?;
+        let bytes_max = self.bytes_to_read(response);
+        response.count_memory(bytes_max)?;
         let Some(cursor) = self.progress.partition_mut(at) else { return Ok(()) };
         let is_huge = cursor.huge_fetch_offset == Some(position.offset);
-        match decode(&self.gateway, &self.caller, data, position, bytes_max, is_huge).await {
-            Ok(decoded) => self.take_records(at, named, decoded, draft).await,
-            Err(Undecoded::NoTurn) => {
+        let acquire = || try_permit(&self.gateway.instances.huge_reading).ok_or_else(no_permit_error);
+        let permit = is_huge.then(acquire).transpose()?;
+        match decode(&self.gateway, &self.caller, data, position, bytes_max, permit).await {
+            Ok(decoded) => self.add_records(at, named, decoded, response).await,
+            Err(DecodeError::NoPermit) => {
                 cursor.huge_fetch_offset = Some(position.offset);
-                Err(no_turn())
+                Err(no_permit_error())
             }
-            Err(Undecoded::Malformed(error)) => Err(unreadable(named, position.offset, &error.to_string())),
-            Err(Undecoded::Failed(problem)) => Err(problem),
+            Err(DecodeError::Malformed(error)) => Err(unreadable(named, position.offset, &error.to_string())),
+            Err(DecodeError::Failed(error)) => Err(error),
         }
     }
 
-    async fn take_records(
+    async fn add_records(
         &mut self,
         at: TopicPartition,
         named: &NamedPartition,
-        decoded: Decoded,
-        draft: &mut Draft,
+        decoded: DecodedRecords,
+        response: &mut PollResponse,
     ) -> Result<(), RestApiError> {
-        draft.turn = draft.turn.take().or(decoded.turn);
-        // The records, and their JSON.
+        response.permit = response.permit.take().or(decoded.permit);
+        // Reserve memory for the records and for their JSON.
         let needed = 3 * decoded.records.iter().map(|(record, _)| memory_size(record)).sum::<usize>();
-        draft.count_memory(needed)?;
+        response.count_memory(needed)?;
         for (record, next) in &decoded.records {
             let bytes =
                 record.key.as_ref().map_or(0, Bytes::len) + record.value.as_ref().map_or(0, Bytes::len);
             // The first record goes out whatever its size, or it would block its partition.
-            draft.is_full |= draft.records > 0 && draft.bytes + bytes > draft.bytes_max;
-            if draft.is_full {
+            response.is_full |= response.records > 0 && response.bytes + bytes > response.bytes_max;
+            if response.is_full {
                 return Ok(());
             }
-            let before = draft.json.len();
-            if draft.records > 0 {
-                draft.json.push(b',');
+            let before = response.json.len();
+            if response.records > 0 {
+                response.json.push(b',');
             }
-            let shown =
-                show(&self.gateway, &self.caller, self.settings.render_mode, named, record, &mut draft.json)
-                    .await;
-            shown.inspect_err(|_| draft.json.truncate(before))?;
-            draft.records += 1;
-            draft.bytes += bytes;
-            draft.is_full =
-                draft.records >= self.settings.poll_records_max || draft.json.len() >= ANSWER_BYTES_MAX;
+            let rendered = append_json(
+                &self.gateway,
+                &self.caller,
+                self.settings.render_mode,
+                named,
+                record,
+                &mut response.json,
+            )
+            .await;
+            rendered.inspect_err(|_| response.json.truncate(before))?;
+            response.records += 1;
+            response.bytes += bytes;
+            response.is_full = response.records >= self.settings.poll_records_max
+                || response.json.len() >= RESPONSE_BYTES_MAX;
             self.progress.stage(at, Some(record.offset), *next);
-            if before / TURN_BYTES != draft.json.len() / TURN_BYTES {
+            if before / YIELD_BYTES != response.json.len() / YIELD_BYTES {
                 tokio::task::yield_now().await;
             }
         }
@@ -335,7 +359,7 @@ impl Instance {
     }
 }
 
-impl Draft {
+impl PollResponse {
     fn count_memory(&mut self, decoded_bytes: usize) -> Result<(), RestApiError> {
         self.memory.resize((self.json.len() + decoded_bytes).min(CHARGE_BYTES_MAX))
     }

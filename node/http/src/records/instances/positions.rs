@@ -1,7 +1,7 @@
-//! Where an instance goes on: at the committed offset, by `auto.offset.reset`, or where the client says.
+//! Resolves an instance's positions from committed offsets, `auto.offset.reset` and seek requests.
 
 use super::fetches::Fetches;
-use super::instance::{Instance, Step};
+use super::instance::{BoxedResult, Instance};
 use super::poll::without_epoch;
 use super::source::{name_of, resolve};
 use super::{client_options, unavailable};
@@ -14,23 +14,24 @@ use highwater_rest::instances::{NamedPartition, OffsetReset, SeekTarget};
 use highwater_rest::{RestApiError, RestErrorCode};
 use tokio::time::Instant;
 
-/// Partitions, by the time that ListOffsets is asked for.
+/// Partitions, grouped by the timestamp for their ListOffsets request.
 type Lookups = SortedMap<Timestamp, Vec<TopicPartition>>;
-/// What it has answered for each.
+/// The ListOffsets result of each partition.
 type Listed = SortedMap<TopicPartition, Result<Position, RestApiError>>;
 
 impl Instance {
-    /// A partition whose position cannot be found keeps the reason, and the others are read meanwhile.
+    /// Resolves the missing positions. A partition whose lookup fails stores the error, and does not block the
+    /// others.
     pub(super) async fn find_positions(&mut self) -> Result<(), RestApiError> {
         let image = self.gateway.node.image();
-        let mut lacking = Vec::from_iter(self.progress.partitions().keys().copied());
-        lacking
+        let mut unresolved = Vec::from_iter(self.progress.partitions().keys().copied());
+        unresolved
             .retain(|at| self.progress.partitions()[at].needs_position() && image.partition(*at).is_some());
         let now = self.gateway.node.clock().timestamp();
         let mut overdue = SortedMap::new();
-        let committed = self.coordinator.committed(&lacking).await;
+        let committed = self.coordinator.committed(&unresolved).await;
         let mut lookups = Lookups::new();
-        for at in lacking {
+        for at in unresolved {
             let Some((cursor, named)) = self.progress.partition_mut(at).zip(name_of(&image, at)) else {
                 continue;
             };
@@ -42,7 +43,7 @@ impl Instance {
             // All records of a partition that was created later are newer than the subscription.
             let is_new = !cursor.is_out_of_range && self.image_at_start.partition(at).is_none();
             match (committed.as_ref().map(|offsets| offsets.get(&at)), self.settings.reset) {
-                (Err(problem), _) => cursor.error = Some(problem.clone()),
+                (Err(error), _) => cursor.error = Some(error.clone()),
                 (Ok(Some((position, _))), _) if !cursor.is_out_of_range => {
                     cursor.seek(*position);
                     cursor.record_commit(position.offset);
@@ -64,14 +65,14 @@ impl Instance {
                     (cursor.is_out_of_range, &found, name_of(&image, at))
                 {
                     tracing::info!(
-                        group = self.seat.id.group,
-                        instance = self.seat.id.name,
+                        group = self.registration.id.group,
+                        instance = self.registration.id.name,
                         "a consumer instance was outside of {named}, and auto.offset.reset moves it to offset {offset}"
                     );
                 }
                 match found {
                     Ok(position) => cursor.seek(position),
-                    Err(problem) => cursor.error = Some(problem),
+                    Err(error) => cursor.error = Some(error),
                 }
             }
         }
@@ -82,8 +83,8 @@ impl Instance {
         committed.map(drop)
     }
 
-    /// An end that is found late lies past what waiting producers have written meanwhile. Such a partition begins at the time
-    /// of the first attempt instead, if it has a record that young.
+    /// Moves each delayed lookup of the log end back to the time of its first attempt, if the partition has a
+    /// record that recent. The instance would otherwise skip the records that were produced during the delay.
     async fn backdate(
         &self,
         ends: &mut Listed,
@@ -102,7 +103,7 @@ impl Instance {
         Ok(())
     }
 
-    /// Moves in all of these partitions, or in none.
+    /// Seeks in all listed partitions, or in none if any lookup fails.
     pub(super) async fn seek(
         &mut self,
         targets: &[(NamedPartition, SeekTarget)],
@@ -145,7 +146,7 @@ impl Instance {
         let at = resolve(&self.gateway.node.image(), named)?;
         if self.progress.partition_mut(at).is_none() {
             self.heartbeat_due = Instant::now();
-            self.keep_up().await?;
+            self.maintain_membership().await?;
         }
         if self.progress.partition_mut(at).is_some() {
             return Ok(at);
@@ -160,27 +161,31 @@ impl Instance {
         client: &'a Client,
         partitions: &[TopicPartition],
         time: Timestamp,
-    ) -> Step<'a, Listed> {
+    ) -> BoxedResult<'a, Listed> {
         let image = self.gateway.node.image();
         let named = Vec::from_iter(partitions.iter().filter_map(|at| Some((*at, name_of(&image, *at)?))));
-        let lanes = Vec::from_iter(
+        let names = Vec::from_iter(
             named.iter().map(|(_, it)| Lane { topic: it.topic.as_str().into(), partition: it.index }),
         );
         let isolation = self.settings.isolation;
         Box::pin(async move {
-            let mut listed = offsets::list_readable(client, &lanes, time, isolation).await;
+            let mut listed = offsets::list_readable(client, &names, time, isolation).await;
             if !listed.as_ref().is_ok_and(|listed| listed.failed.is_none()) {
                 // The client has forgotten the stale leaders by now.
-                listed = offsets::list_readable(client, &lanes, time, isolation).await;
+                listed = offsets::list_readable(client, &names, time, isolation).await;
             }
             let listed =
                 listed.map_err(|error| unavailable(format!("The leaders cannot be found: {error}")))?;
-            let outcomes = named.into_iter().zip(&lanes).map(|((at, named), lane)| {
+            let outcomes = named.into_iter().zip(&names).map(|((at, named), name)| {
                 let position = listed
                     .offsets
-                    .get(lane)
+                    .get(name)
                     .map(|found| Position { offset: found.offset, leader_epoch: found.leader_epoch });
-                (at, position.ok_or_else(|| unavailable(format!("No leader tells the offsets of {named}"))))
+                (
+                    at,
+                    position
+                        .ok_or_else(|| unavailable(format!("No leader has returned the offsets of {named}"))),
+                )
             });
             Ok(outcomes.collect())
         })
@@ -188,9 +193,9 @@ impl Instance {
 }
 
 fn no_position(named: &NamedPartition, is_out_of_range: bool) -> RestApiError {
-    let why = if is_out_of_range { "The position is outside of" } else { "The group has no offset for" };
+    let reason = if is_out_of_range { "The position is outside of" } else { "The group has no offset for" };
     let message = format!(
-        "{why} {named}, and auto.offset.reset is none. POST to the instance's /positions to set one."
+        "{reason} {named}, and auto.offset.reset is none. POST to the instance's /positions to set one."
     );
     RestApiError::new(RestErrorCode::IllegalState, message)
 }

@@ -1,4 +1,4 @@
-//! What an instance was told to read, and which topics and partitions that means now.
+//! An instance's subscription or manual assignment, and its resolution against the current metadata.
 
 use crate::records::Gateway;
 use crate::records::caller::Caller;
@@ -13,24 +13,25 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After this time the matching of a pattern lets other work pass.
-const TURN_MAX: Duration = Duration::from_millis(5);
+/// The time after which pattern matching yields its worker.
+const TIME_SLICE: Duration = Duration::from_millis(5);
 
-/// What a Kafka consumer needs on its group and its topics. The first implies the second, unless an ACL denies that.
-pub(super) const READING: [Operation; 2] = [Operation::Read, Operation::Describe];
+/// The permissions that a consumer needs on its group and topics. The first implies the second, unless an ACL
+/// denies it.
+pub(super) const READ_OPERATIONS: [Operation; 2] = [Operation::Read, Operation::Describe];
 
 pub(super) enum Source {
     Nothing,
     Partitions(Vec<NamedPartition>),
     Topics(SortedSet<String>),
-    Pattern(Matches),
+    Pattern(PatternMatches),
 }
 
 /// The topics that a pattern matches. The coordinator cannot find them, because it does not know the user.
-pub(super) struct Matches {
+pub(super) struct PatternMatches {
     pattern: String,
     topics: SortedSet<String>,
-    /// The metadata whose topics were all looked at.
+    /// The last metadata image whose topics were all matched against the pattern.
     seen: Option<Arc<MetadataImage>>,
 }
 
@@ -38,9 +39,11 @@ impl Source {
     pub(super) fn of(topics: &TopicSubscription) -> Self {
         match topics {
             TopicSubscription::Named(names) => Self::Topics(names.iter().cloned().collect()),
-            TopicSubscription::Matching(pattern) => {
-                Self::Pattern(Matches { pattern: pattern.clone(), topics: SortedSet::new(), seen: None })
-            }
+            TopicSubscription::Matching(pattern) => Self::Pattern(PatternMatches {
+                pattern: pattern.clone(),
+                topics: SortedSet::new(),
+                seen: None,
+            }),
         }
     }
 
@@ -75,8 +78,8 @@ impl Source {
     }
 }
 
-impl Matches {
-    /// Looks at the topics that are new. A compiled pattern may take a megabyte, so it is not kept.
+impl PatternMatches {
+    /// Matches the new topics. A compiled pattern may take a megabyte, so the instance does not retain it.
     async fn update(&mut self, gateway: &Gateway, caller: &Caller) -> Result<(), RestApiError> {
         let image = gateway.node.image();
         if self.seen.as_ref().is_some_and(|seen| seen.offset() == image.offset()) {
@@ -115,10 +118,10 @@ impl Matches {
 
 /// The id that each topic had when records of a partition were last returned. Clients know topics only by name.
 #[derive(Default)]
-pub(super) struct Origins(SortedMap<NamedPartition, TopicId>);
+pub(super) struct ConsumedTopicIds(SortedMap<NamedPartition, TopicId>);
 
-impl Origins {
-    pub(super) fn note(&mut self, image: &MetadataImage, named: &NamedPartition, topic: TopicId) {
+impl ConsumedTopicIds {
+    pub(super) fn record(&mut self, image: &MetadataImage, named: &NamedPartition, topic: TopicId) {
         /// Deleted topics are forgotten whenever the map has grown to a multiple of this.
         const PRUNING_STEP: usize = 4096;
         let is_new = self.0.insert(named.clone(), topic).is_none();
@@ -133,11 +136,11 @@ impl Origins {
     }
 }
 
-/// Takes names for one turn, and returns those that match.
+/// Removes names for one time slice, and returns those that match.
 fn match_some(pattern: &Pattern, names: &mut Vec<Arc<str>>) -> Vec<String> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut found = Vec::new();
-    while began.elapsed() < TURN_MAX
+    while started_at.elapsed() < TIME_SLICE
         && let Some(name) = names.pop()
     {
         if pattern.matches(&name) {
@@ -148,12 +151,12 @@ fn match_some(pattern: &Pattern, names: &mut Vec<Arc<str>>) -> Vec<String> {
 }
 
 pub(super) fn check_group(caller: &Caller, group: &str) -> Result<(), RestApiError> {
-    READING.into_iter().try_for_each(|operation| caller.check(operation, Resource::group(group)))
+    READ_OPERATIONS.into_iter().try_for_each(|operation| caller.check(operation, Resource::group(group)))
 }
 
 /// As [`Caller::check_read`], without logging a denial.
 pub(super) fn may_read(caller: &Caller, topic: &str) -> bool {
-    READING.into_iter().all(|operation| caller.allows(operation, Resource::topic(topic)))
+    READ_OPERATIONS.into_iter().all(|operation| caller.allows(operation, Resource::topic(topic)))
 }
 
 pub(super) fn resolve(image: &MetadataImage, named: &NamedPartition) -> Result<TopicPartition, RestApiError> {
@@ -174,7 +177,7 @@ pub(super) fn resolve(image: &MetadataImage, named: &NamedPartition) -> Result<T
     Ok(TopicPartition { topic_id: topic.id, partition: *index })
 }
 
-/// `None` if the topic was deleted, or if this node has not heard of it yet.
+/// Returns `None` if the topic was deleted, or is not in the local metadata yet.
 pub(super) fn name_of(image: &MetadataImage, at: TopicPartition) -> Option<NamedPartition> {
     image
         .topic_by_id(at.topic_id)

@@ -1,11 +1,12 @@
-//! The node that a request reaches: it creates the instance, or finds its home and passes the request on.
+//! Handles a request on the node that received it: creates the instance, or forwards the request to the instance's
+//! home node.
 
 use super::delivery::deliver;
-use super::home::Seat;
+use super::home::Registration;
 use super::instance::Instance;
-use super::messages::{Answer, InstanceId, Question};
+use super::messages::{InstanceId, PeerReply, PeerRequest};
 use super::source::check_group;
-use super::{tenure, unavailable};
+use super::{ownership, unavailable};
 use crate::records::caller::Caller;
 use crate::records::{Call, Gateway, Response};
 use bytes::Bytes;
@@ -21,19 +22,19 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-/// How long a node may take to say whether it has an instance.
-pub(super) const SURVEY_MAX: Duration = Duration::from_millis(1800);
-/// How often a question that waits looks whether the other node is still in the cluster.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// The most homes that are remembered. Forgetting one costs a survey.
+/// How long another node may take to report whether it has an instance.
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_millis(1800);
+/// The interval at which a pending call checks whether the called node has been fenced.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The maximum number of cached home nodes. A cache miss costs a query to all brokers.
 const HOMES_MAX: usize = 8192;
 /// The time after which a poll fails, whatever delays it. Some load balancers time out after 30 seconds.
 const POLL_TIMEOUT: Duration = Duration::from_secs(28);
 /// The maximum time for which a poll waits for records on a node of an earlier release.
 const LEGACY_POLL_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Answers a request below `/consumers`.
-pub(crate) async fn answer(
+/// Handles a request below `/consumers`.
+pub(crate) async fn handle(
     gateway: &Arc<Gateway>,
     mut call: Call,
     group: String,
@@ -50,13 +51,13 @@ pub(crate) async fn answer(
         return create(gateway, call, &group, InstanceSettings::parse(&body)?).await;
     };
     let id = InstanceId { principal: call.caller.principal().to_string(), group, name };
-    let question = Question::Request {
+    let peer_request = PeerRequest::Request {
         host: call.caller.host(),
         method: call.method().to_owned(),
         target: call.target().to_owned(),
         accept: call.header("accept").map(str::to_owned),
     };
-    let response = locate_and_forward(gateway, &call.caller, &id, question.encode(&id, &body));
+    let response = locate_and_forward(gateway, &call.caller, &id, peer_request.encode(&id, &body));
     if action != InstanceAction::Records || !is_cluster_upgraded(gateway) {
         return response.await;
     }
@@ -69,15 +70,15 @@ async fn locate_and_forward(
     gateway: &Arc<Gateway>,
     caller: &Caller,
     id: &InstanceId,
-    question: Bytes,
+    peer_request: Bytes,
 ) -> Result<Response, RestApiError> {
     if let Some(home) = known_home(gateway, id)
-        && let Some(response) = pass_on(gateway, caller, home, question.clone()).await?
+        && let Some(response) = forward(gateway, caller, home, peer_request.clone()).await?
     {
         return Ok(response);
     }
     let home = find_home(gateway, id).await?;
-    pass_on(gateway, caller, home, question).await?.ok_or_else(|| not_found(gateway))
+    forward(gateway, caller, home, peer_request).await?.ok_or_else(|| not_found(gateway))
 }
 
 /// Returns whether every broker accepts URLs with an incarnation, and ends its polls before [`POLL_TIMEOUT`]. A load
@@ -98,42 +99,45 @@ async fn create(
     let id =
         InstanceId { principal: caller.principal().to_string(), group: group.to_owned(), name: name.clone() };
     let exists = || {
-        let message = "A consumer instance of this name already exists in the group. Use it, delete it, or choose another name.";
+        let message = "A consumer instance of this name already exists in the group. \
+                       Use it, delete it, or choose another name.";
         RestApiError::new(RestErrorCode::InstanceExists, message)
     };
     // The instance outlives the token of this request. Each later request brings its own.
     let owner = Caller::passed_on(gateway, caller.principal().clone(), caller.host())?;
-    tenure::require(gateway).await?;
-    let mut seat = Seat::reserve(gateway, id).ok_or_else(exists)?;
+    ownership::require(gateway).await?;
+    let mut registration = Registration::reserve(gateway, id).ok_or_else(exists)?;
     if settings.name.is_some() {
-        let question = Question::Claim.encode(&seat.id, &[]);
-        let silent = survey(gateway, other_brokers(gateway), question).await.err().ok_or_else(exists)?;
-        tenure::write_off(gateway, &silent)?;
+        let peer_request = PeerRequest::Claim.encode(&registration.id, &[]);
+        let unresponsive =
+            query_nodes(gateway, other_brokers(gateway), peer_request).await.err().ok_or_else(exists)?;
+        ownership::declare_lost(gateway, &unresponsive)?;
     }
-    if !seat.occupy(gateway.instances.count.take(caller, 1)?) {
+    if !registration.activate(gateway.instances.count.take(caller, 1)?) {
         return Err(exists());
     }
-    let incarnation = is_cluster_upgraded(gateway).then_some(seat.incarnation);
+    let incarnation = is_cluster_upgraded(gateway).then_some(registration.incarnation);
     tokio::spawn(contain_task(
         "a consumer instance",
-        Instance::new(gateway.clone(), owner, settings, seat).run(),
+        Instance::new(gateway.clone(), owner, settings, registration).run(),
     ));
     Ok(Response::json(media::V2, created_json(&call.base_url(), group, &name, incarnation)))
 }
 
 fn known_home(gateway: &Gateway, id: &InstanceId) -> Option<BrokerId> {
-    if gateway.instances.residents.lock().contains_key(id) {
+    if gateway.instances.entries.lock().contains_key(id) {
         return Some(gateway.node.id());
     }
-    gateway.instances.elsewhere.lock().get(id).copied().filter(|home| is_present(gateway, *home))
+    gateway.instances.remote_homes.lock().get(id).copied().filter(|home| is_serving(gateway, *home))
 }
 
 async fn find_home(gateway: &Arc<Gateway>, id: &InstanceId) -> Result<BrokerId, RestApiError> {
-    let found = survey(gateway, other_brokers(gateway), Question::Find.encode(id, &[])).await;
-    let mut homes = gateway.instances.elsewhere.lock();
+    let found = query_nodes(gateway, other_brokers(gateway), PeerRequest::Find.encode(id, &[])).await;
+    let mut homes = gateway.instances.remote_homes.lock();
     homes.remove(id);
-    let home = found
-        .map_err(|silent| tenure::write_off(gateway, &silent).err().unwrap_or_else(|| not_found(gateway)))?;
+    let home = found.map_err(|unresponsive| {
+        ownership::declare_lost(gateway, &unresponsive).err().unwrap_or_else(|| not_found(gateway))
+    })?;
     if homes.len() >= HOMES_MAX {
         homes.clear();
     }
@@ -150,29 +154,29 @@ fn not_found(gateway: &Gateway) -> RestApiError {
     RestApiError::new(RestErrorCode::InstanceNotFound, message)
 }
 
-/// `None` if that node does not have the instance.
-async fn pass_on(
+/// Forwards a request to `home`. Returns `None` if that node does not have the instance.
+async fn forward(
     gateway: &Gateway,
     caller: &Caller,
     home: BrokerId,
-    question: Bytes,
+    peer_request: Bytes,
 ) -> Result<Option<Response>, RestApiError> {
-    let patience = LEGACY_POLL_WAIT_MAX + 2 * gateway.settings.request_timeout;
-    let (answer, body, receipt) = match ask(gateway, home, question, patience).await {
-        Ok(answered) => answered,
+    let wait_max = LEGACY_POLL_WAIT_MAX + 2 * gateway.settings.request_timeout;
+    let (peer_reply, body, receipt) = match call_node(gateway, home, peer_request, wait_max).await {
+        Ok(result) => result,
         Err(PeerCallError::NotServed) => return Ok(None),
         Err(PeerCallError::Unreachable) => {
-            return Err(unavailable(format!("Node {home} has this consumer instance, and does not answer")));
+            return Err(unavailable(format!("Node {home} has this consumer instance, and does not respond")));
         }
     };
-    let response = match answer {
-        Answer::Absent | Answer::Present | Answer::WrittenOff { .. } => return Ok(None),
-        Answer::Refused { status, error_code, message } => {
+    let response = match peer_reply {
+        PeerReply::Absent | PeerReply::Present | PeerReply::DeclaredLost { .. } => return Ok(None),
+        PeerReply::Refused { status, error_code, message } => {
             return Err(RestApiError::with_code(status, error_code, message));
         }
-        Answer::Done { .. } if body.is_empty() => Response::no_content(),
-        Answer::Done { format: None } => Response::json(media::V2, body),
-        Answer::Done { format: Some(format) } => {
+        PeerReply::Done { .. } if body.is_empty() => Response::no_content(),
+        PeerReply::Done { format: None } => Response::json(media::V2, body),
+        PeerReply::Done { format: Some(format) } => {
             let media = EmbeddedFormat::from_name(&format).map_or(media::V2, EmbeddedFormat::media_type);
             deliver(gateway, caller, media, body, receipt)?
         }
@@ -189,8 +193,8 @@ pub(super) fn other_brokers(gateway: &Gateway) -> Vec<BrokerId> {
         .collect()
 }
 
-/// The instances of a fenced broker count as gone.
-pub(super) fn is_present(gateway: &Gateway, node: BrokerId) -> bool {
+/// Returns whether `node` can serve instances. The instances of a fenced broker count as lost.
+pub(super) fn is_serving(gateway: &Gateway, node: BrokerId) -> bool {
     let image = gateway.node.image();
     node == gateway.node.id()
         || image
@@ -198,48 +202,48 @@ pub(super) fn is_present(gateway: &Gateway, node: BrokerId) -> bool {
             .is_some_and(|broker| broker.state != BrokerState::Fenced && broker.supports_calls())
 }
 
-/// Asks all of `nodes` at once. Returns the first that has the instance, or else those that have not answered.
-async fn survey(
+/// Queries all `nodes` concurrently. Returns the first that has the instance, or else those that did not respond.
+async fn query_nodes(
     gateway: &Arc<Gateway>,
     nodes: Vec<BrokerId>,
-    question: Bytes,
+    peer_request: Bytes,
 ) -> Result<BrokerId, Vec<BrokerId>> {
-    let (tell, mut answers) = mpsc::unbounded_channel();
+    let (sender, mut replies) = mpsc::unbounded_channel();
     for node in nodes {
         let gateway = gateway.clone();
-        let question = question.clone();
-        let tell = tell.clone();
+        let peer_request = peer_request.clone();
+        let sender = sender.clone();
         tokio::spawn(async move {
-            let answered = ask(&gateway, node, question, SURVEY_MAX).await;
-            // Another node's answer may have ended the survey.
-            let _ = tell.send((node, answered.map(|(answer, ..)| answer)));
+            let result = call_node(&gateway, node, peer_request, LOOKUP_TIMEOUT).await;
+            // The receiver is gone if another node has already reported the instance.
+            let _ = sender.send((node, result.map(|(peer_reply, ..)| peer_reply)));
         });
     }
-    drop(tell);
-    let mut silent = Vec::new();
-    while let Some((node, answer)) = answers.recv().await {
-        match answer {
-            Ok(Answer::Present) => return Ok(node),
-            Ok(Answer::Absent) | Err(PeerCallError::NotServed) => {}
-            Ok(_) | Err(PeerCallError::Unreachable) => silent.push(node),
+    drop(sender);
+    let mut unresponsive = Vec::new();
+    while let Some((node, peer_reply)) = replies.recv().await {
+        match peer_reply {
+            Ok(PeerReply::Present) => return Ok(node),
+            Ok(PeerReply::Absent) | Err(PeerCallError::NotServed) => {}
+            Ok(_) | Err(PeerCallError::Unreachable) => unresponsive.push(node),
         }
     }
-    Err(silent)
+    Err(unresponsive)
 }
 
-pub(super) async fn ask(
+pub(super) async fn call_node(
     gateway: &Gateway,
     node: BrokerId,
-    question: Bytes,
-    patience: Duration,
-) -> Result<(Answer, Bytes, CallReceipt), PeerCallError> {
-    let deadline = Instant::now() + patience;
-    let mut asked = pin!(gateway.node.peer_calls().clone().call(node, question));
-    while is_present(gateway, node) && Instant::now() < deadline {
-        if let Ok(answered) = timeout(LOOK_INTERVAL, &mut asked).await {
-            let (parts, receipt) = answered?;
-            let (answer, body) = Answer::decode(&parts).ok_or(PeerCallError::Unreachable)?;
-            return Ok((answer, body, receipt));
+    peer_request: Bytes,
+    wait_max: Duration,
+) -> Result<(PeerReply, Bytes, CallReceipt), PeerCallError> {
+    let deadline = Instant::now() + wait_max;
+    let mut call = pin!(gateway.node.peer_calls().clone().call(node, peer_request));
+    while is_serving(gateway, node) && Instant::now() < deadline {
+        if let Ok(result) = timeout(CHECK_INTERVAL, &mut call).await {
+            let (parts, receipt) = result?;
+            let (peer_reply, body) = PeerReply::decode(&parts).ok_or(PeerCallError::Unreachable)?;
+            return Ok((peer_reply, body, receipt));
         }
     }
     Err(PeerCallError::Unreachable)
