@@ -1,0 +1,176 @@
+/**
+ * The dialog that edits a record and sends it again. It submits only the changed parts; the node copies the others.
+ * @module
+ */
+
+import { formatJson, isJsonContainer, minifyJson } from "../json.js";
+import { getJson } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { commandText, wordsOn } from "../ui/command.js";
+import { callout } from "../ui/components.js";
+import { field, input, select } from "../ui/form.js";
+import { icon } from "../ui/icon.js";
+import { button, iconButton } from "./controls.js";
+import { FORMATS, displayText, storedBytes, storedText, toHex } from "./record.js";
+import { openSendDialog } from "./send-dialog.js";
+
+/** @typedef {import("./record.js").KafkaRecord} KafkaRecord */
+/** @typedef {import("./record.js").KeyValue} KeyValue */
+/** @typedef {import("./record.js").Part} Part */
+
+const ROWS_MAX = 16;
+
+/**
+ * Chooses a representation that converts back to the stored bytes. `restore` undoes what only served the editing.
+ * @param {KeyValue & Partial<KafkaRecord>} record
+ * @param {Part} part
+ * @returns {{ format: string, text: string, restore?: (text: string) => string }}
+ */
+function editableForm(record, part) {
+  if (record[part] === null) return { format: "null", text: "" };
+  const json = record[`${part}_json`];
+  if (json !== undefined) {
+    if (record[`${part}_schema`]) return { format: "schema", text: formatJson(json), restore: minifyJson };
+    return { format: record[`${part}_format`] ?? "text", text: displayText(record, part) ?? "" };
+  }
+  const text = storedText(record, part);
+  if (text !== undefined && !text.includes("\r")) {
+    if (!isJsonContainer(text)) return { format: "text", text };
+    if (minifyJson(text) !== text) return { format: "json", text };
+    return { format: "json", text: formatJson(text), restore: minifyJson };
+  }
+  // A text area converts all line endings to LF. That is reversible only if all of them are CRLF.
+  if (text !== undefined && !/[\r\n]/.test(text.replaceAll("\r\n", ""))) {
+    return { format: "text", text: text.replaceAll("\r\n", "\n"), restore: (edited) => edited.replaceAll("\n", "\r\n") };
+  }
+  return { format: "hex", text: toHex(storedBytes(record, part)) };
+}
+
+/** The text and the format of a key or value, of a record or of a header. */
+class PartEditor {
+  /**
+   * @param {KeyValue & Partial<KafkaRecord>} record
+   * @param {Part} part
+   * @param {string} label
+   */
+  constructor(record, part, label) {
+    this.original = editableForm(record, part);
+    const { format, text } = this.original;
+    const name = label.toLowerCase().replace(" ", "-");
+    const rows = Math.min(Math.max(text.split("\n").length, Math.ceil(text.length / 80)), ROWS_MAX);
+    this.text = h("textarea", { name, rows, spellcheck: "false", "aria-label": label, disabled: format === "null" });
+    this.text.value = text;
+    this.text.setSelectionRange(0, 0);
+    const schema = record[`${part}_schema`];
+    const choices = [...FORMATS, ["null", label === "Value" ? "Null (tombstone)" : "Null"]];
+    if (schema?.type) choices.unshift(["schema", `Same schema (${schema.type}, id ${schema.id ?? schema.guid})`]);
+    this.format = select(`${name}-format`, choices, format);
+    this.format.ariaLabel = `${label} format`;
+    this.format.addEventListener("input", () => (this.text.disabled = this.format.value === "null"));
+  }
+
+  isChanged() {
+    return this.format.value !== this.original.format || this.text.value !== this.original.text;
+  }
+
+  /** Returns the part as `api/send-edited` expects it. */
+  content() {
+    const format = this.format.value;
+    if (format === "null") return null;
+    const restore = format === this.original.format ? this.original.restore : undefined;
+    return { format, text: restore?.(this.text.value) ?? this.text.value };
+  }
+
+  section() {
+    const heading = h("div", { class: "record-heading" }, h("h3", null, this.text.ariaLabel), this.format);
+    return h("div", { class: "record-editor" }, heading, this.text);
+  }
+}
+
+/** The list of headers, which preserves their order, duplicate names and binary data. */
+class HeaderEditor {
+  /** @type {Set<{ key: PartEditor, value: PartEditor }>} */
+  rows = new Set();
+  addButton = button([icon("plus"), "Add header"], () => this.add({ key: "", value: "" }).focus(), { class: "small" });
+  heading = h("div", { class: "record-heading" }, h("h3", null, "Headers"), this.addButton);
+  element = h("div", { class: "record-editor" }, this.heading);
+
+  /** @param {KeyValue[]} headers */
+  constructor(headers) {
+    headers.forEach((header) => this.add(header));
+    this.original = JSON.stringify(this.content());
+  }
+
+  /**
+   * @param {KeyValue} header
+   * @returns {HTMLElement} the field for its name
+   */
+  add(header) {
+    const row = {
+      key: new PartEditor(header, "key", "Header name"),
+      value: new PartEditor(header, "value", "Header value"),
+    };
+    const remove = iconButton("trash-2", "Remove header", () => {
+      this.rows.delete(row);
+      element.remove();
+      this.addButton.focus();
+      this.element.dispatchEvent(new Event("input", { bubbles: true }));
+    });
+    const element = h("div", { class: "header-editor" }, row.key.text, row.value.text, row.value.format, remove);
+    this.rows.add(row);
+    this.element.append(element);
+    return row.key.text;
+  }
+
+  isChanged() {
+    return JSON.stringify(this.content()) !== this.original;
+  }
+
+  content() {
+    return [...this.rows].map(({ key, value }) => ({ key: key.content(), value: value.content() }));
+  }
+}
+
+/**
+ * @param {KafkaRecord} record with its entire key and value
+ * @param {import("./record.js").Codec} codec the options that have decoded it
+ * @param {import("./send-dialog.js").SendListener} listener
+ */
+export function openEditDialog(record, codec, listener) {
+  const { topic, partition, offset, transaction } = record;
+  const editors = {
+    key: new PartEditor(record, "key", "Key"),
+    value: new PartEditor(record, "value", "Value"),
+    headers: new HeaderEditor(record.headers),
+  };
+  editors.value.text.autofocus = true;
+  const target = input("partition", { type: "number", min: 0, placeholder: `${partition}, or by key if the key changes` });
+  const changed = () => Object.entries(editors).filter(([, editor]) => editor.isChanged());
+  const send = () => {
+    const body = JSON.stringify({
+      target_partition: target.value ? target.valueAsNumber : undefined,
+      avro_json: codec.avro_json || undefined,
+      ...Object.fromEntries(changed().map(([name, editor]) => [name, editor.content()])),
+    });
+    const init = { method: "POST", headers: { "Content-Type": "application/json" }, body };
+    return getJson("send-edited", { topic, partition, offset: String(offset) }, init);
+  };
+  const state = transaction === "aborted" ? "This record's transaction was aborted." : "This record may be uncommitted.";
+  const fields = [
+    h("p", { class: "muted" }, `Appends a copy to ${topic}, with a new timestamp. Unedited parts keep their exact bytes.`),
+    transaction && callout("warning", `${state} The copy belongs to no transaction, so every consumer receives it.`),
+    editors.key.section(),
+    editors.value.section(),
+    editors.headers.element,
+    field("Partition", target),
+  ];
+  const commandLine = () => (changed().length === 0 && !target.value ? copyCommand(record) : null);
+  openSendDialog({ title: `Edit and resend offset ${offset}`, fields, commandLine, send, listener });
+}
+
+/** @param {KafkaRecord} record */
+function copyCommand({ topic, partition, offset }) {
+  const range = ["--partition", `${partition}`, "--from", `${offset}`, "--until", `${BigInt(offset) + 1n}`];
+  const consume = commandText(wordsOn("consume", [topic], [...range, "--json"]));
+  return `${consume} | jq -c 'del(.timestamp)' | ${commandText(wordsOn("produce", [topic], ["--from-json"]))}`;
+}

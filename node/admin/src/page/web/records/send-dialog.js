@@ -1,0 +1,90 @@
+/**
+ * The dialog that producing a new record and resending an existing one share.
+ * @module
+ */
+
+import { ApiError } from "../lib/api.js";
+import { h, render } from "../lib/dom.js";
+import { actionButton } from "../ui/action.js";
+import { commandBlock } from "../ui/command.js";
+import { callout } from "../ui/components.js";
+import { closeButton, dialogFooter, openDialog, openMessage } from "../ui/dialog.js";
+import { errorCallout } from "../ui/states.js";
+import { button } from "./controls.js";
+
+/** @typedef {{ partition: number, offset: number | bigint }} Position */
+/** @typedef {Position & { schema?: string, key_schema?: string, notes?: string[] }} Receipt */
+/** @typedef {{ onProduced: () => void, openPanel: (id: string) => void }} SendListener */
+
+/**
+ * A button that needs the write permission on `topic`.
+ * @param {string} topic
+ * @param {Omit<Parameters<typeof actionButton>[0], "permissions">} options
+ */
+export function writeButton(topic, options) {
+  return actionButton({ ...options, permissions: [{ operation: "write", resource: "topic", name: topic }] });
+}
+
+/**
+ * Opens the dialog, which stays open after sending, so that the user can send variations.
+ * @param {object} options
+ * @param {string} options.title
+ * @param {import("../lib/dom.js").Child[]} options.fields
+ * @param {() => string | null} options.commandLine returns the equivalent command, if there is one
+ * @param {() => Promise<Receipt>} options.send
+ * @param {SendListener} options.listener
+ * @returns {() => void} updates the displayed command
+ */
+export function openSendDialog({ title, fields, commandLine, send, listener }) {
+  const status = h("div", { role: "status", class: "stack" });
+  const command = h("details");
+  const submit = h("button", { type: "submit", class: "primary" }, "Send");
+  const updateCommand = () => {
+    const text = commandLine();
+    command.hidden = text === null;
+    render(command, h("summary", null, "Equivalent command"), text && commandBlock(text));
+  };
+  const showRecord = (/** @type {Receipt} */ { partition, offset }) => {
+    dialog.close();
+    listener.openPanel(`${partition}:${offset}`);
+  };
+  const onsubmit = async (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    // A disabled button would lose the keyboard focus.
+    if (submit.ariaDisabled) return;
+    submit.ariaDisabled = "true";
+    updateCommand();
+    render(status, callout("info", "Waiting for the acknowledgement…"));
+    try {
+      const receipt = await send();
+      const link = button("Show record", () => showRecord(receipt), { class: "small" });
+      const notes = (receipt.notes ?? []).map((note) => callout("warning", note));
+      render(status, callout("success", describeReceipt(receipt), " ", link), notes);
+      listener.onProduced();
+    } catch (error) {
+      render(status, sendFailure(error));
+      if (!dialog.open) openMessage(title, sendFailure(error));
+    }
+    submit.ariaDisabled = null;
+    status.scrollIntoView({ block: "nearest" });
+  };
+  const props = { id: "send", class: "stack", onsubmit, oninput: updateCommand };
+  const dialog = openDialog(title, h("form", props, fields, command, status, dialogFooter(closeButton("Close"), submit)));
+  updateCommand();
+  return updateCommand;
+}
+
+/** @param {Receipt} receipt */
+function describeReceipt({ partition, offset, schema, key_schema }) {
+  const schemas = [key_schema && `the key in ${key_schema}`, schema && `the value in ${schema}`].filter(Boolean);
+  const encoding = schemas.length > 0 ? `, with ${schemas.join(" and ")}` : "";
+  return `The record was sent to partition ${partition}, offset ${offset}${encoding}.`;
+}
+
+/** @param {unknown} error */
+function sendFailure(error) {
+  // The network or a proxy can fail after the node has received the request.
+  const isProxyError = error instanceof ApiError && (error.status === 502 || error.status === 504);
+  const isOutcomeUnknown = isProxyError || error instanceof TypeError;
+  return errorCallout(isOutcomeUnknown ? "The node did not respond, so the record may or may not have been sent." : error);
+}
