@@ -18,7 +18,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of offsets per partition that the view reads of those that it has missed during a pause.
 const CATCH_UP_MAX: i64 = 1000;
 const LIVE_OPTIONS: ReaderOptions =
-    ReaderOptions { fetch_bytes_max: 4 << 20, partition_bytes_max: 1 << 20, ..PAGE_OPTIONS };
+    ReaderOptions { fetch_bytes_max: 2 << 20, partition_bytes_max: 1 << 20, ..PAGE_OPTIONS };
 
 #[derive(Debug)]
 pub(in crate::page) struct LiveRecords {
