@@ -360,6 +360,7 @@ async fn a_missing_resource_is_404_only_for_a_user_who_may_describe_it() {
         assert_eq!(tab.send("POST /api/records", &json!({ "topic": "missing", "value": "v" })).0, status);
         let resend = "POST /api/send-again?topic=missing&partition=0&offset=0";
         assert_eq!(tab.send(resend, &json!({})).0, status);
+        assert_eq!(tab.send(&resend.replace("again", "edited"), &json!({})).0, status);
     }
     // The web UI's script reads the message from the event stream.
     assert!(root.follow("topic%3Fname%3Dmissing").any(|line| line.contains("there is no topic missing")));
