@@ -1,6 +1,6 @@
 //! A node's HTTP ports for clients: the schema registry's, and the one for records.
 //!
-//! `port` has what both share: connections, their limits, and the reading of bodies and credentials.
+//! `port` contains the code that both share: connections, their limits, and the reading of bodies and credentials.
 //! All other HTTP ports use the same server through [`serve_web`].
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
@@ -12,6 +12,7 @@
 mod port;
 mod records;
 mod registry;
+mod timer;
 
 pub use port::{Entry, serve_web};
 pub use records::{BoxedDial, Gateway, GatewaySetup};

@@ -1,10 +1,10 @@
-//! Records over HTTP. Any node takes any request, and reaches the leaders as a client.
+//! Records over HTTP. Any node accepts any request, and connects to the partition leaders as a Kafka client.
 //!
 //! ```text
 //!  port ─▶ exchange ─▶ origins ─▶ caller ─▶ write | topics | events | instances ─▶ the node's own clients ─▶ leaders
 //! ```
 //!
-//! Those clients may do everything, so each handler checks the permissions of its [`caller::Caller`] first.
+//! Those clients have all permissions, so each handler checks the permissions of its [`caller::Caller`] first.
 
 mod call;
 mod caller;
@@ -40,30 +40,30 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 use workers::Workers;
 
-/// How long a client may read nothing of its response.
-const STALL_MAX: Duration = Duration::from_secs(30);
-/// How long a node that stops waits for the requests under way. The broker needs the rest of Docker's 10 seconds.
-const DRAIN_MAX: Duration = Duration::from_secs(2);
-/// A consumer instance is connected to its coordinator and to each leader. This allows for three brokers, and counts both ends:
-/// the other one takes a descriptor from the clients of Kafka's protocol.
+/// How long the port waits for a client that has stopped reading its response.
+const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a stopping node waits for the requests in flight. The broker needs the rest of Docker's 10 seconds.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// A consumer instance connects to its coordinator and to each leader. The estimate assumes three brokers. It counts
+/// both ends of each connection, because the broker's end uses a descriptor that a Kafka client could have had.
 const DESCRIPTORS_PER_INSTANCE: usize = 8;
 
 /// A client of the node's own cluster.
 pub(crate) type Client = Cluster<BoxedDial>;
 
-/// What a [`Gateway`] starts with.
+/// The parameters of [`Gateway::start`].
 #[derive(Debug)]
 pub struct GatewaySetup {
     pub node: Arc<Node>,
-    /// Where the node's own tasks run.
+    /// The runtime of the broker's tasks.
     pub node_runtime: Handle,
-    /// Reaches the brokers with all permissions.
+    /// Connects to the brokers with all permissions.
     pub dial: BoxedDial,
     /// `HOST:PORT` of this node for `dial`.
     pub bootstrap: String,
     pub entry: Entry,
     pub has_tls: bool,
-    /// The file descriptors for all connections: those of clients, and the port's own to the brokers.
+    /// The number of file descriptors for connections from clients and to brokers together.
     pub connections_max: usize,
 }
 
@@ -73,10 +73,10 @@ pub struct Gateway {
     settings: HttpSettings,
     access: HttpAccess,
     contact: caller::Contact,
-    /// All callers share its connections, so it is only for requests that do not wait.
+    /// All callers share this client's connections, so it must not send long polls.
     client: Client,
     counters: Arc<HttpCounters>,
-    /// Where all that takes a cell's lock must run.
+    /// The broker's runtime, on which all work that locks a cell must run.
     node_runtime: Handle,
     writer: write::Writer,
     streams: events::Streams,
@@ -85,27 +85,27 @@ pub struct Gateway {
     port: Port,
     is_local: bool,
     has_tls: bool,
-    /// The most connections of clients.
+    /// The maximum number of client connections.
     connections_max: usize,
     bodies: BodyMemory,
     workers: Workers,
 }
 
-/// What the parts of a [`Gateway`] are made from.
+/// The dependencies with which a [`Gateway`] constructs its components.
 pub(crate) struct Setup {
     node: Arc<Node>,
     settings: HttpSettings,
     counters: Arc<HttpCounters>,
-    /// It can be upgraded once [`Gateway::start`] has returned.
+    /// Upgrading this reference fails until [`Gateway::start`] has returned.
     gateway: Weak<Gateway>,
     client: Client,
 }
 
 impl Setup {
-    /// A limit of the node, with what raises it: its setting, unless the file descriptors allow less.
-    fn node_limit(&self, of: fn(&HttpSettings) -> usize, setting: &'static str) -> caller::Limit {
-        let max = of(&self.settings);
-        let is_lowered = max < of(&HttpSettings::from_config(self.node.static_config()));
+    /// Returns a node-wide limit, and the way to raise it: `setting`, or `ulimit` if file descriptors are the constraint.
+    fn node_limit(&self, select: fn(&HttpSettings) -> usize, setting: &'static str) -> caller::Limit {
+        let max = select(&self.settings);
+        let is_lowered = max < select(&HttpSettings::from_config(self.node.static_config()));
         caller::Limit {
             max,
             setting: if is_lowered { "its limit of open files (ulimit -n)" } else { setting },
@@ -128,7 +128,7 @@ impl Gateway {
     pub fn start(setup: GatewaySetup) -> Arc<Self> {
         let GatewaySetup { node, node_runtime, dial, bootstrap, entry, has_tls, connections_max } = setup;
         let mut settings = HttpSettings::from_config(node.static_config());
-        let connections_max = share_descriptors(connections_max, &mut settings);
+        let connections_max = allocate_descriptors(connections_max, &mut settings);
         let options = ClusterOptions { call_max: settings.request_timeout, ..ClusterOptions::default() };
         let client = new_client(dial, &bootstrap, options);
         let counters = node.counters().enable_http();
@@ -140,9 +140,10 @@ impl Gateway {
                 streams: events::Streams::new(&setup),
                 instances: instances::Instances::new(&setup),
                 formats: formats::Formats::default(),
-                port: Port::new("the HTTP port", port::Profile::Api { stall_max: STALL_MAX }),
+                port: Port::new("the HTTP port", port::Profile::Api { stall_max: WRITE_STALL_TIMEOUT })
+                    .with_idle_timeout(setup.settings.connection_idle_max),
                 bodies: BodyMemory::new(setup.settings.request_bytes_max),
-                workers: Workers::new(Handle::current()),
+                workers: Workers::new(),
                 node: setup.node,
                 settings: setup.settings,
                 client: setup.client,
@@ -162,7 +163,7 @@ impl Gateway {
         port::serve(self, listener, connections_max).await;
     }
 
-    /// Serves one connection to its end.
+    /// Serves one connection until it closes.
     pub async fn attend(
         self: Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -171,13 +172,13 @@ impl Gateway {
         port::attend(self, Box::new(stream), client).await;
     }
 
-    /// Ends streams and consumer instances, and lets the requests under way finish. The broker must still run.
+    /// Ends streams and consumer instances, and lets the requests in flight finish. The broker must still run.
     pub fn stop(&self) -> impl Future<Output = ()> + Send {
         self.port.stop();
         async {
             let ended = async { tokio::join!(self.instances.close(), self.port.drained()) };
-            if timeout(DRAIN_MAX, ended).await.is_err() {
-                tracing::info!("the HTTP port closes with {} requests under way", self.port.requests_open());
+            if timeout(DRAIN_TIMEOUT, ended).await.is_err() {
+                tracing::info!("the HTTP port closes with {} requests in flight", self.port.requests_open());
             }
         }
     }
@@ -186,14 +187,14 @@ impl Gateway {
         self.port.is_stopping()
     }
 
-    /// A client with connections of its own.
+    /// Creates a Kafka client that shares no connections.
     fn new_client(&self, options: ClusterOptions) -> Client {
         new_client(self.client.dialer().clone(), &self.client.bootstrap()[0].to_string(), options)
     }
 }
 
 fn new_client(dial: BoxedDial, bootstrap: &str, mut options: ClusterOptions) -> Client {
-    // Quotas and the permission to create a topic are those of each caller.
+    // The handlers apply quotas and create topics for each caller, so the brokers must do neither for this client.
     if !options.client.client_id.starts_with(HTTP_CLIENT_ID) {
         HTTP_CLIENT_ID.clone_into(&mut options.client.client_id);
     }
@@ -202,10 +203,10 @@ fn new_client(dial: BoxedDial, bootstrap: &str, mut options: ClusterOptions) -> 
 }
 
 /// Lowers the limits to what the file descriptors allow, and returns how many clients can connect.
-fn share_descriptors(descriptors: usize, settings: &mut HttpSettings) -> usize {
+fn allocate_descriptors(descriptors: usize, settings: &mut HttpSettings) -> usize {
     let to_brokers = descriptors / 8;
     let clients = descriptors - to_brokers;
-    // Streams never give way, so they must leave room for writers.
+    // The port never evicts a stream, so it reserves some connections for producers.
     let streams = clients - clients.div_ceil(8);
     let instances = to_brokers.div_ceil(DESCRIPTORS_PER_INSTANCE);
     if streams < settings.streams_max || instances < settings.instances_max {

@@ -1,4 +1,4 @@
-//! The body of a request, within the limits of size, time and memory.
+//! Reads the body of a request, within limits on size, time and memory.
 
 use super::caller::{Allowance, Caller, Share, counted};
 use super::{Gateway, node_stops};
@@ -15,18 +15,18 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
-/// The memory for the bodies of all requests under way, unless four of the largest need more.
+/// The memory for the bodies of all requests in flight, unless four bodies of the maximum size need more.
 const MEMORY_BYTES_MIN: usize = 128 << 20;
 /// The largest body of a token that is bound to a key. It fits into such a token's part of the memory.
 const BOUND_TOKEN_BYTES_MAX: usize = 4 << 20;
-/// How long a body that is read piece by piece may pause.
-const PAUSE_MAX: Duration = Duration::from_secs(300);
-/// How much is decompressed between two checks of the limits.
+/// The longest wait for the next chunk of a streamed body.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(300);
+/// The number of bytes decompressed between two checks of the limits.
 const INFLATE_STEP_BYTES: u64 = 64 << 10;
 
-/// The memory for bodies. One user gets half of it.
+/// The memory budget for request bodies, of which one user may use half.
 #[derive(Clone)]
 pub(super) struct BodyMemory {
     allowance: Arc<Allowance>,
@@ -39,7 +39,7 @@ impl BodyMemory {
         Self { allowance: Allowance::half_per_user("bytes of requests under way", bytes_max), bytes_max }
     }
 
-    /// A body must leave as much free as it has, so that large ones that stall never keep small ones out.
+    /// Grows `share` to `size` bytes. As many bytes must remain free, so that stalled large bodies never block small ones.
     fn grow(&self, share: &mut Share, size: usize) -> Result<(), RestApiError> {
         share.resize(size)?;
         if self.allowance.used() + size > self.bytes_max {
@@ -49,48 +49,53 @@ impl BodyMemory {
     }
 }
 
-/// What has not been read of a body. It goes back to the exchange, which must pass it before the connection's next request.
-pub(super) struct Unread(Option<(Incoming, oneshot::Sender<Incoming>)>);
+/// The unread remainder of a body. Dropping it returns it to `exchange`, which must discard it before the connection
+/// can serve another request.
+pub(super) struct UnreadBody(Option<(Incoming, oneshot::Sender<Incoming>)>);
 
-impl Unread {
+impl UnreadBody {
     pub(super) fn new(body: Incoming) -> (Self, oneshot::Receiver<Incoming>) {
-        let (give_back, rest) = oneshot::channel();
-        (Self(Some((body, give_back))), rest)
+        let (sender, rest) = oneshot::channel();
+        (Self(Some((body, sender))), rest)
     }
 }
 
-impl Drop for Unread {
+impl Drop for UnreadBody {
     fn drop(&mut self) {
-        if let Some((body, give_back)) = self.0.take() {
-            // If the response has begun, nobody takes it, and hyper closes the connection afterwards.
-            let _ = give_back.send(body);
+        if let Some((body, sender)) = self.0.take() {
+            // If the response has started, the receiver is gone, and hyper closes the connection afterwards.
+            let _ = sender.send(body);
         }
     }
 }
 
-/// Whose body it is.
+/// The caller and the connection whose limits apply to a body.
 #[derive(Clone)]
-pub(super) struct Sender {
+pub(super) struct BodyOwner {
     pub(super) gateway: Arc<Gateway>,
     pub(super) visit: Arc<Visit>,
     pub(super) caller: Caller,
 }
 
-/// See the [module](self).
+/// A request body, which a handler reads either completely or in chunks.
 pub(crate) struct RequestBody {
-    sender: Sender,
-    unread: Unread,
+    owner: BodyOwner,
+    unread: UnreadBody,
     is_chunked: bool,
     is_gzip: bool,
     bytes_read: usize,
-    /// When the wait for the next piece ends. It outlives a call of [`Self::next`] that is cancelled, and so does `inflating`.
+    /// The deadline for the next chunk. Like `inflating`, it survives the cancellation of [`Self::next`].
     deadline: Option<Instant>,
     /// The lock is never contended. It lets a handler hold a `&Call` while it waits.
     inflating: Mutex<Option<Boxed<'static, Result<Bytes, RestApiError>>>>,
 }
 
 impl RequestBody {
-    pub(super) fn new(sender: Sender, headers: &HeaderMap, unread: Unread) -> Result<Self, RestApiError> {
+    pub(super) fn new(
+        owner: BodyOwner,
+        headers: &HeaderMap,
+        unread: UnreadBody,
+    ) -> Result<Self, RestApiError> {
         let encoding = headers::text(headers, "content-encoding").unwrap_or_default().to_ascii_lowercase();
         let is_gzip = match encoding.as_str() {
             "gzip" | "x-gzip" => true,
@@ -106,7 +111,7 @@ impl RequestBody {
         };
         let is_chunked = unread.0.as_ref().is_some_and(|(body, _)| body.size_hint().exact().is_none());
         Ok(Self {
-            sender,
+            owner,
             unread,
             is_chunked,
             is_gzip,
@@ -116,43 +121,46 @@ impl RequestBody {
         })
     }
 
-    /// Whether the client has named no length.
+    /// Whether the request has no `Content-Length`.
     pub(crate) const fn is_chunked(&self) -> bool {
         self.is_chunked
     }
 
-    /// Reads and decompresses all that is left.
+    /// Reads and decompresses the remainder of the body.
     pub(crate) fn whole(&mut self) -> Boxed<'static, Result<Bytes, RestApiError>> {
-        Box::pin(self.sender.clone().read_whole(Unread(self.unread.0.take()), self.is_gzip))
+        Box::pin(self.owner.clone().read_whole(UnreadBody(self.unread.0.take()), self.is_gzip))
     }
 
-    /// The next piece of a body of any length. A compressed body comes as one piece. Nothing is lost if the future is dropped.
+    /// Returns the next chunk of a body of any length. A compressed body is a single chunk. This method is cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, RestApiError> {
         if self.is_gzip {
             return self.next_inflated().await;
         }
         let Some((body, _)) = &mut self.unread.0 else { return Ok(None) };
-        let Sender { gateway, caller, .. } = &self.sender;
-        let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + PAUSE_MAX);
-        let piece = tokio::select! {
+        let BodyOwner { gateway, caller, .. } = &self.owner;
+        let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + CHUNK_TIMEOUT);
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let chunk = tokio::select! {
             biased;
             () = gateway.port.stopping() => return Err(node_stops()),
-            piece = timeout_at(deadline, body::next(body, self.bytes_read)) => piece,
+            chunk = timeout(remaining, body::next(body, self.bytes_read)) => chunk,
         };
         self.deadline = None;
-        let piece = piece.map_err(|_| {
-            let message =
-                format!("No byte of the body has come for {} s. Send a new request.", PAUSE_MAX.as_secs());
+        let chunk = chunk.map_err(|_| {
+            let message = format!(
+                "No byte of the body has come for {} s. Send a new request.",
+                CHUNK_TIMEOUT.as_secs()
+            );
             RestApiError::new(RestErrorCode::RequestTimeout, message)
         })?;
-        let Some(piece) = piece.map_err(|error| self.sender.refusal(&error))? else {
+        let Some(chunk) = chunk.map_err(|error| self.owner.to_api_error(&error))? else {
             self.unread.0 = None;
             return Ok(None);
         };
-        self.bytes_read += piece.len();
-        let share = gateway.bodies.allowance.take(caller, piece.len())?;
-        // A copy, because a piece of a few bytes would keep a whole buffer of hyper.
-        Ok(Some(counted(piece.to_vec(), share)))
+        self.bytes_read += chunk.len();
+        let share = gateway.bodies.allowance.take(caller, chunk.len())?;
+        // Copy the chunk, because even a few bytes would keep hyper's entire buffer allocated.
+        Ok(Some(counted(chunk.to_vec(), share)))
     }
 
     async fn next_inflated(&mut self) -> Result<Option<Bytes>, RestApiError> {
@@ -170,13 +178,13 @@ impl RequestBody {
     }
 }
 
-impl Sender {
+impl BodyOwner {
     fn bytes_max(&self) -> usize {
         let bytes_max = self.gateway.settings.request_bytes_max;
         if self.caller.bound_key().is_some() { bytes_max.min(BOUND_TOKEN_BYTES_MAX) } else { bytes_max }
     }
 
-    async fn read_whole(self, mut unread: Unread, is_gzip: bool) -> Result<Bytes, RestApiError> {
+    async fn read_whole(self, mut unread: UnreadBody, is_gzip: bool) -> Result<Bytes, RestApiError> {
         let Some((body, _)) = &mut unread.0 else { return Ok(Bytes::new()) };
         let memory = &self.gateway.bodies;
         let mut share = memory.allowance.take(&self.caller, 0)?;
@@ -187,13 +195,13 @@ impl Sender {
         };
         let read = body::whole(body, &self.visit, self.bytes_max(), &mut reserve).await;
         reserved?;
-        let bytes = counted(read.map_err(|error| self.refusal(&error))?, share);
+        let bytes = counted(read.map_err(|error| self.to_api_error(&error))?, share);
         unread.0 = None;
         if !is_gzip || bytes.is_empty() {
             return Ok(bytes);
         }
-        let sender = self.clone();
-        self.gateway.apart_for(&self.caller, move || sender.inflate(&bytes)).await?
+        let owner = self.clone();
+        self.gateway.apart_for(&self.caller, move || owner.inflate(&bytes)).await?
     }
 
     fn inflate(&self, compressed: &[u8]) -> Result<Bytes, RestApiError> {
@@ -213,13 +221,13 @@ impl Sender {
                 return Ok(counted(bytes, share));
             }
             if bytes.len() > self.bytes_max() {
-                return Err(self.refusal(&BodyError::TooLarge));
+                return Err(self.to_api_error(&BodyError::TooLarge));
             }
             memory.grow(&mut share, bytes.len())?;
         }
     }
 
-    fn refusal(&self, error: &BodyError) -> RestApiError {
+    fn to_api_error(&self, error: &BodyError) -> RestApiError {
         match error {
             BodyError::TooLarge => {
                 let bytes_max = self.bytes_max();

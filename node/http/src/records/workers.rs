@@ -1,4 +1,4 @@
-//! Costly work runs on other threads than the connections, so that it delays no event. Users take turns there.
+//! Runs CPU-intensive work on blocking threads, so that it delays no connection. Users are served in round-robin order.
 
 use super::Gateway;
 use super::caller::Caller;
@@ -9,30 +9,33 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Semaphore, oneshot};
 
-/// Users are hashed to this many queues. Two that meet in one share its turns.
+/// The number of queues. Users whose hashes collide share one queue, and therefore its throughput.
 const QUEUES: usize = 256;
 
-/// See the [module](self).
+/// Limits the number of concurrent jobs, and schedules them fairly among users.
 pub(super) struct Workers {
     runtime: Handle,
     threads: Arc<Semaphore>,
-    /// Only the holder of a queue's lock waits for a thread. Both are granted in the order of arrival.
+    /// Only the holder of a queue's lock waits for a thread. The locks and the semaphore are FIFO.
     queues: Vec<Mutex<()>>,
 }
 
 impl Workers {
-    pub(super) fn new(runtime: Handle) -> Self {
-        // With one thread, a large body would hold up all others.
-        let threads = Arc::new(Semaphore::new(runtime.metrics().num_workers().max(2)));
+    /// Creates workers that use the blocking threads of the current runtime.
+    pub(super) fn new() -> Self {
+        let runtime = Handle::current();
+        let thread_count = real_tokio::runtime::Handle::current().metrics().num_workers();
+        // With one thread, a large body would delay all other requests.
+        let threads = Arc::new(Semaphore::new(thread_count.max(2)));
         Self { runtime, threads, queues: (0..QUEUES).map(|_| Mutex::new(())).collect() }
     }
 
-    /// Returns once the work has begun. If the future is dropped before, the work is not done.
-    #[allow(clippy::disallowed_methods, reason = "the simulator has no HTTP port")]
+    /// Returns once the work has started. Dropping the future earlier cancels the work.
+    #[allow(clippy::disallowed_methods, reason = "the work never blocks, so the simulator can run it inline")]
     async fn start(&self, caller: Option<&Caller>, work: Box<dyn FnOnce() + Send>) {
         let user = caller.map(|caller| (caller.principal(), caller.bound_key(), caller.host()));
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(user);
-        let _first = self.queues[hash as usize % QUEUES].lock().await;
+        let _queue_head = self.queues[hash as usize % QUEUES].lock().await;
         let thread = self.threads.clone().acquire_owned().await;
         self.runtime.spawn_blocking(move || {
             contain_call("work for an HTTP request", work);
@@ -45,9 +48,9 @@ impl Workers {
         caller: Option<&Caller>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, RestApiError> {
-        let (tell, outcome) = oneshot::channel();
-        self.start(caller, Box::new(move || drop(tell.send(work())))).await;
-        outcome.await.map_err(|_| {
+        let (sender, receiver) = oneshot::channel();
+        self.start(caller, Box::new(move || drop(sender.send(work())))).await;
+        receiver.await.map_err(|_| {
             RestApiError::new(
                 RestErrorCode::Internal,
                 "The work on this request has failed. See the node's log.",
@@ -65,7 +68,7 @@ impl Gateway {
         self.workers.run(None, work)
     }
 
-    /// Runs work of one caller. However much of it waits, it delays another user's by one turn.
+    /// Runs work for one caller. The caller's backlog delays another user by at most one job.
     pub(super) fn apart_for<'a, T: Send + 'static>(
         &'a self,
         caller: &'a Caller,
