@@ -28,20 +28,20 @@ impl Call {
         self.head.method.as_str()
     }
 
-    /// The path with the query. It can hold a token, and must not be logged.
+    /// Returns the path and the query. Never log the result, which can contain a token.
     pub(crate) fn target(&self) -> &str {
         self.head.uri.path_and_query().map_or("/", |target| target.as_str())
     }
 
-    /// The port's URL as the client knows it, also behind a proxy. It is the client's own claim, and good only for links.
+    /// Returns the port's URL as the client sees it, also behind a proxy. The client controls it, so use it only for links.
     pub(crate) fn base_url(&self) -> String {
         // Each proxy appends to these lists, so the first entry is that of the client.
         let first =
             |name| self.header(name)?.split(',').next().map(str::trim).filter(|entry| !entry.is_empty());
-        let forwarded = |wanted: &str| {
+        let forwarded = |parameter: &str| {
             let mut pairs = first("forwarded")?.split(';').filter_map(|pair| pair.trim().split_once('='));
             pairs
-                .find(|(name, _)| name.eq_ignore_ascii_case(wanted))
+                .find(|(name, _)| name.eq_ignore_ascii_case(parameter))
                 .map(|(_, value)| value.trim_matches('"'))
         };
         let protocol = forwarded("proto").or_else(|| first("x-forwarded-proto"));
@@ -60,7 +60,7 @@ impl Call {
     }
 }
 
-/// What a handler answers. The exchange adds the headers.
+/// A handler's response, to which `exchange` adds the headers.
 pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) media: &'static str,
@@ -89,11 +89,7 @@ impl Response {
 }
 
 impl From<RestApiError> for Response {
-    fn from(problem: RestApiError) -> Self {
-        Self {
-            status: problem.status,
-            retry_after: problem.retry_after,
-            ..Self::json(media::JSON, problem.json())
-        }
+    fn from(error: RestApiError) -> Self {
+        Self { status: error.status, retry_after: error.retry_after, ..Self::json(media::JSON, error.json()) }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::request_body::{BodyOwner, UnreadBody};
 use super::{
-    Call, Gateway, RequestBody, Response, caller, events, instances, node_stops, origins, topics, write,
+    Call, Gateway, RequestBody, Response, caller, events, instances, origins, stopping_error, topics, write,
 };
 use crate::port::body::{self, Content};
 use crate::port::headers::{BASIC_CHALLENGE, accepted_credentials, is_browser, text};
@@ -109,7 +109,7 @@ async fn handle_request(
 /// Reserves a few connections for rejecting new clients, which would otherwise wait in the listener's backlog.
 fn check_capacity(gateway: &Gateway) -> Result<(), RestApiError> {
     if gateway.is_stopping() {
-        return Err(node_stops());
+        return Err(stopping_error());
     }
     let requests_max = (gateway.connections_max - gateway.connections_max.div_ceil(32)).max(1);
     if gateway.port.requests_open() >= requests_max {

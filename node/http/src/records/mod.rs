@@ -221,6 +221,6 @@ fn allocate_descriptors(descriptors: usize, settings: &mut HttpSettings) -> usiz
     clients
 }
 
-fn node_stops() -> RestApiError {
+fn stopping_error() -> RestApiError {
     RestApiError::new(RestErrorCode::Unavailable, "This node is stopping. Try again at another node.")
 }

@@ -1,7 +1,7 @@
 //! Reads the body of a request, within limits on size, time and memory.
 
 use super::caller::{Allowance, Caller, Share, counted};
-use super::{Gateway, node_stops};
+use super::{Gateway, stopping_error};
 use crate::port::body::{self, BodyError};
 use crate::port::{Boxed, Visit, headers};
 use bytes::Bytes;
@@ -142,7 +142,7 @@ impl RequestBody {
         let remaining = deadline.saturating_duration_since(Instant::now());
         let chunk = tokio::select! {
             biased;
-            () = gateway.port.stopping() => return Err(node_stops()),
+            () = gateway.port.stopping() => return Err(stopping_error()),
             chunk = timeout(remaining, body::next(body, self.bytes_read)) => chunk,
         };
         self.deadline = None;
@@ -201,7 +201,7 @@ impl BodyOwner {
             return Ok(bytes);
         }
         let owner = self.clone();
-        self.gateway.apart_for(&self.caller, move || owner.inflate(&bytes)).await?
+        self.gateway.offload_for(&self.caller, move || owner.inflate(&bytes)).await?
     }
 
     fn inflate(&self, compressed: &[u8]) -> Result<Bytes, RestApiError> {

@@ -61,7 +61,7 @@ impl Workers {
 
 impl Gateway {
     /// Runs work that serves many callers.
-    pub(super) fn apart<T: Send + 'static>(
+    pub(super) fn offload<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = Result<T, RestApiError>> {
@@ -69,7 +69,7 @@ impl Gateway {
     }
 
     /// Runs work for one caller. The caller's backlog delays another user by at most one job.
-    pub(super) fn apart_for<'a, T: Send + 'static>(
+    pub(super) fn offload_for<'a, T: Send + 'static>(
         &'a self,
         caller: &'a Caller,
         work: impl FnOnce() -> T + Send + 'static,

@@ -187,5 +187,5 @@ pub(super) async fn decode(
             aborted.iter().map(|it| (Offset(it.first_offset), ProducerId(it.producer_id))).collect();
         RecordPage::decode(topic, offset, batches, aborted).map_err(|_| ErrorCode::CorruptMessage)
     };
-    if is_quick { decode() } else { gateway.apart(decode).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) }
+    if is_quick { decode() } else { gateway.offload(decode).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) }
 }

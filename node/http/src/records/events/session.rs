@@ -366,7 +366,7 @@ impl Session {
             );
             text
         };
-        *out = self.gateway.apart_for(&self.stream.caller, write).await?;
+        *out = self.gateway.offload_for(&self.stream.caller, write).await?;
         Ok(())
     }
 

@@ -99,7 +99,7 @@ async fn decode_frame(
     if payload.len() > INLINE_PAYLOAD_BYTES_MAX || schema.is_slow.load(Relaxed) {
         let payload = payload.into_owned();
         let job = move || decode(&schema, &payload);
-        return registry.gateway.apart_for(registry.caller, job).await.map_err(worker_failure);
+        return registry.gateway.offload_for(registry.caller, job).await.map_err(worker_failure);
     }
     let started = Instant::now();
     let decoded = decode(&schema, &payload);

@@ -115,7 +115,7 @@ async fn encode_on_worker(
             return Err(RestApiError::new(RestErrorCode::TooLarge, message));
         }
         let (advanced, elapsed) =
-            registry.gateway.apart_for(registry.caller, move || encode_time_slice(encoder)).await??;
+            registry.gateway.offload_for(registry.caller, move || encode_time_slice(encoder)).await??;
         encoder = advanced;
         spent += elapsed;
     }
@@ -205,7 +205,7 @@ impl SchemaSearch<'_> {
             None => self.parse_text().await?,
         };
         let record_name =
-            self.registry.gateway.apart_for(self.registry.caller, move || schema.record_name()).await?;
+            self.registry.gateway.offload_for(self.registry.caller, move || schema.record_name()).await?;
         self.choice.subject_for(self.topic, self.part, record_name)
     }
 
@@ -235,7 +235,7 @@ impl SchemaSearch<'_> {
         let part = self.part;
         self.registry
             .gateway
-            .apart_for(self.registry.caller, move || choice.parse(part).map(Arc::new))
+            .offload_for(self.registry.caller, move || choice.parse(part).map(Arc::new))
             .await?
     }
 }

@@ -90,7 +90,7 @@ impl Registry<'_> {
             return request.parse_response(&response);
         }
         self.gateway
-            .apart_for(self.caller, move || request.parse_response(&response))
+            .offload_for(self.caller, move || request.parse_response(&response))
             .await
             .map_err(worker_failure)?
     }
@@ -110,7 +110,7 @@ impl Registry<'_> {
         let text_bytes = resolver.text_bytes();
         let schema = self
             .gateway
-            .apart_for(self.caller, move || resolver.parse().map(Arc::new))
+            .offload_for(self.caller, move || resolver.parse().map(Arc::new))
             .await
             .map_err(worker_failure)??;
         let parsed = ParsedSchema { schema, text_bytes };

@@ -58,7 +58,7 @@ pub(super) async fn decode(
     let is_compressed = headers.iter().any(|header| header.attributes.codec() != Ok(Codec::None));
     let _decompression = if is_compressed { instances.decompressions.acquire().await.ok() } else { None };
     let fetched =
-        gateway.apart_for(caller, move || read_committed_within(batches, from, aborted, bytes_max)).await;
+        gateway.offload_for(caller, move || read_committed_within(batches, from, aborted, bytes_max)).await;
     let FetchedRecords { records, position: end } =
         fetched.map_err(DecodeError::Failed)?.map_err(DecodeError::Malformed)?;
     if permit.is_none() && records.iter().any(|record| memory_size(record) > USUAL_BYTES_MAX) {
@@ -112,7 +112,7 @@ pub(super) async fn append_json(
             );
             json
         };
-        *out = gateway.apart_for(caller, write).await?;
+        *out = gateway.offload_for(caller, write).await?;
     }
     if out.len() - before > JSON_BYTES_MAX { Err(too_large()) } else { Ok(()) }
 }

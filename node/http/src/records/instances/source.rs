@@ -95,7 +95,7 @@ impl PatternMatches {
         if self.seen.is_none() || !names.is_empty() {
             let text = self.pattern.clone();
             let compiled =
-                gateway.apart_for(caller, move || Pattern::compile(&text, PatternLimits::FILTER)).await?;
+                gateway.offload_for(caller, move || Pattern::compile(&text, PatternLimits::FILTER)).await?;
             let invalid = |error| {
                 RestApiError::new(
                     RestErrorCode::Invalid,
@@ -106,7 +106,7 @@ impl PatternMatches {
             while !names.is_empty() {
                 let pattern = pattern.clone();
                 let (found, rest) =
-                    gateway.apart_for(caller, move || (match_some(&pattern, &mut names), names)).await?;
+                    gateway.offload_for(caller, move || (match_some(&pattern, &mut names), names)).await?;
                 self.topics.extend(found);
                 names = rest;
             }

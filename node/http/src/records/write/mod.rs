@@ -198,7 +198,7 @@ async fn compute<T: Send + 'static>(
         return work();
     }
     let permit = permit.clone();
-    gateway.apart_for(caller, move || (work(), permit).0).await?
+    gateway.offload_for(caller, move || (work(), permit).0).await?
 }
 
 fn bytes_of(drafts: &[RecordDraft]) -> usize {

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::records::caller::{Caller, Share, counted};
 use crate::records::formats::{EncodedParts, Encoder};
-use crate::records::{Call, Gateway, RequestBody, Response, node_stops};
+use crate::records::{Call, Gateway, RequestBody, Response, stopping_error};
 use bytes::Bytes;
 use highwater_codec::AvroJson;
 use highwater_core::time::Timestamp;
@@ -198,7 +198,7 @@ impl ProduceSession {
             self.stream_slot = Some(self.gateway.writer.open_streams.take(&self.caller, 1)?);
         }
         if self.is_stream && self.gateway.is_stopping() {
-            return Err(node_stops());
+            return Err(stopping_error());
         }
         self.caller.check_write(&self.topic)
     }
