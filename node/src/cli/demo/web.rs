@@ -82,7 +82,7 @@ pub(super) fn serve(demo: Arc<Demo>, listener: TcpListener, address: SocketAddr)
             "/positions.js",
             get(|| async { file("text/javascript; charset=utf-8", include_str!("web/positions.js")) }),
         )
-        .route("/page/{name}", get(|Path(name): Path<String>| async move { asset(&name) }))
+        .route("/page/{*name}", get(|Path(name): Path<String>| async move { asset(&name) }))
         .route("/api/city", get(city))
         .route("/api/riders", get(riders))
         .route("/api/node/{id}/{verb}", post(node))

@@ -1,155 +1,110 @@
 /**
- * The frame around the views: navigation, search, and whether the node answers.
+ * The entry point: loads the session, renders the shell, and opens the view that the URL names.
+ *
+ * - `lib/` has the API client and helpers without a design of their own.
+ * - `ui/` has the components, and `styles/` their style sheets and the design tokens.
+ * - `shell/` has the routes and everything around a view.
+ * - `views/`, `records/` and `overview.js` have the views, and `actions/` the dialogs that change the cluster.
  * @module
  */
 
-import { openAccess } from "./access.js";
-import { about, introduce } from "./command.js";
-import { h, show } from "./dom.js";
-import { ask, followAs, onLoginNeeded, onState } from "./live.js";
-import { account, loginForm } from "./login.js";
-import { openGroup } from "./group.js";
-import { openGroups } from "./groups.js";
-import { openLetters } from "./letters.js";
-import { openMessages } from "./messages.js";
-import { openMirrors } from "./mirrors.js";
-import { openOverview } from "./overview.js";
-import { openSchemas } from "./schemas.js";
-import { openSubject } from "./subject.js";
-import { openTopic } from "./topic.js";
-import { openTopics } from "./topics.js";
-import { openTransactions } from "./transactions.js";
+import { apiEvents, useWorkerOf } from "./lib/api.js";
+import { elementById, h, render } from "./lib/dom.js";
+import { refreshSession, session } from "./lib/session.js";
+import { openFinder } from "./shell/finder.js";
+import { initFrame, renderFrame, setConnection, setLocation } from "./shell/frame.js";
+import { loginView } from "./shell/login.js";
+import { NAVIGATION, resolveRoute } from "./shell/routes.js";
+import { errorState, loadingState } from "./ui/states.js";
 
-/**
- * Shows a view in an element, and returns what ends it.
- * @typedef {(main: HTMLElement, name: string, params: URLSearchParams) => () => void} Open
- */
+const RETRY_MS = 2000;
 
-/** @type {Record<string, { label?: string, open: Open }>} */
-const VIEWS = {
-  "": { label: "Overview", open: openOverview },
-  topics: { label: "Topics", open: openTopics },
-  messages: { label: "Messages", open: openMessages },
-  groups: { label: "Groups", open: openGroups },
-  transactions: { label: "Transactions", open: openTransactions },
-  schemas: { label: "Schemas", open: openSchemas },
-  mirrors: { label: "Mirrors", open: openMirrors },
-  access: { label: "Access", open: openAccess },
-  topic: { open: openTopic },
-  group: { open: openGroup },
-  letters: { open: openLetters },
-  subject: { open: openSubject },
-};
-/** Which entry of the navigation a view without one belongs to. */
-const PARENTS = /** @type {Record<string, string>} */ ({ topic: "topics", group: "groups", letters: "groups", subject: "schemas" });
-
-const main = /** @type {HTMLElement} */ (document.querySelector("main"));
-const nav = /** @type {HTMLElement} */ (document.querySelector("nav"));
-const state = /** @type {HTMLElement} */ (document.querySelector("#state"));
-const finder = /** @type {HTMLDialogElement} */ (document.querySelector("#finder"));
-const findInput = /** @type {HTMLInputElement} */ (finder.querySelector("input"));
-const found = /** @type {HTMLElement} */ (finder.querySelector("ul"));
-
-let close = () => {};
+const main = elementById("main");
+let closeView = () => {};
 let needsLogin = false;
 
-function leaveView() {
-  close();
+/** Closes the current view. Each view gets a new container, so a late response cannot render into its successor. */
+function replaceContainer() {
+  closeView();
+  closeView = () => {};
   for (const dialog of document.querySelectorAll("dialog")) dialog.close();
-  main.replaceChildren();
+  const container = h("div", { class: "stack" });
+  main.replaceChildren(container);
+  return container;
 }
 
-/** The address stays, so that its view opens after the login. */
+function openView() {
+  const container = replaceContainer();
+  const { route, name, params } = resolveRoute(location.hash);
+  setLocation(name || route.title, route.parent ?? route.path);
+  closeView = route.open(container, name, params) ?? closeView;
+}
+
+function handleNavigation() {
+  if (needsLogin) return;
+  const wasOnTab = document.activeElement?.matches(".tabs a");
+  openView();
+  window.scrollTo(0, 0);
+  const currentTab = main.querySelector(".tabs [aria-current]");
+  if (wasOnTab && currentTab instanceof HTMLElement) currentTab.focus();
+  if (!main.contains(document.activeElement)) main.focus({ preventScroll: true });
+  // A view without a stream receives no `connected` event, so this response also clears the alert.
+  refreshSession().then(() => setConnection("connected"), () => {});
+}
+
+/** Leaves the URL unchanged, so that its view opens after the login. */
 function showLogin() {
   if (needsLogin) return;
   needsLogin = true;
-  leaveView();
-  document.body.className = "needs-login";
-  main.append(h("section", { class: "card" }, h("h1", null, "Log in"), h("p", { class: "quiet" }, "You see and change what your ACLs allow."), loginForm()));
+  document.body.classList.add("needs-login");
+  setConnection("connected");
+  setLocation("Log in", null);
+  replaceContainer().append(loginView(renderFrame));
 }
 
-/** Shows the view that the address names: `#/topic/orders?from=3`. */
-function route() {
-  if (needsLogin) return;
-  const [path, query] = location.hash.replace(/^#\/?/, "").split("?");
-  const [kind, ...rest] = path.split("/");
-  const view = VIEWS[kind] ?? VIEWS[""];
-  const name = decodeURIComponent(rest.join("/"));
-  leaveView();
-  document.title = `${name || (view.label ?? "Highwater")} · Highwater`;
-  const here = PARENTS[kind] ?? kind;
-  show(
-    nav,
-    Object.entries(VIEWS)
-      .filter(([, { label }]) => label)
-      .map(([key, { label }]) => h("a", { href: `#/${key}`, "aria-current": key === here ? "page" : null }, label)),
-  );
-  close = view.open(main, name, new URLSearchParams(query));
+/** Picks up a renamed cluster, another node behind the same address, or an expired session. Views report failures. */
+function updateSession() {
+  refreshSession().then(renderFrame, () => {});
 }
 
-let finding = 0;
-
-async function find() {
-  const [text, turn] = [findInput.value.trim(), ++finding];
-  const params = { find: text, count: 8 };
-  const [topics, groups] = await Promise.all([ask("topics", params), ask("groups", params)]);
-  // A later letter may have been answered first.
-  if (turn !== finding) return;
-  const entry = (/** @type {string} */ kind, /** @type {string} */ name) =>
-    h("li", null, h("a", { href: `#/${kind}/${encodeURIComponent(name)}`, onclick: () => finder.close() }, h("span", { class: "quiet" }, kind), " ", name));
-  const entries = [
-    ...topics.topics.map((/** @type {{ name: string }} */ topic) => entry("topic", topic.name)),
-    ...groups.groups.map((/** @type {{ group: string }} */ group) => entry("group", group.group)),
-  ];
-  show(found, entries.length > 0 ? entries : h("li", { class: "quiet" }, "nothing of that name"));
-}
-
-function openFinder() {
-  findInput.value = "";
-  finder.showModal();
-  find().catch(() => {});
-}
-
-findInput.addEventListener("input", () => find().catch(() => {}));
-finder.addEventListener("keydown", (event) => {
-  const links = [...found.querySelectorAll("a")];
-  const at = links.indexOf(/** @type {HTMLAnchorElement} */ (document.activeElement));
-  if (event.key === "ArrowDown") links[Math.min(at + 1, links.length - 1)]?.focus();
-  else if (event.key === "ArrowUp") (at > 0 ? links[at - 1] : findInput).focus();
-  else if (event.key === "Enter" && at < 0) links[0]?.click();
-  else return;
-  event.preventDefault();
-});
-// A click beside it closes it.
-finder.addEventListener("click", (event) => event.target === finder && finder.close());
-document.querySelector("#find")?.addEventListener("click", openFinder);
-document.addEventListener("keydown", (event) => {
+/** @param {KeyboardEvent} event */
+function handleShortcut(event) {
   const isTyping = event.target instanceof HTMLElement && event.target.matches("input, textarea, select");
-  if (isTyping || event.ctrlKey || event.metaKey || event.altKey || needsLogin || document.querySelector("dialog[open]")) return;
-  if (event.key === "/") {
+  const hasModifier = event.ctrlKey || event.metaKey || event.altKey;
+  if (isTyping || hasModifier || needsLogin || document.querySelector("dialog[open]")) return;
+  const route = NAVIGATION[Number(event.key) - 1];
+  if (route) {
+    location.hash = `#/${route.path}`;
+  } else if (event.key === "/") {
     event.preventDefault();
     openFinder();
-  } else if (/^[1-8]$/.test(event.key)) {
-    location.hash = `#/${Object.keys(VIEWS)[Number(event.key) - 1]}`;
   }
-});
-
-/** @param {"live" | "waiting"} is */
-function tellState(is) {
-  if (needsLogin) return;
-  // A stream also ends with its session. Then this question brings the form.
-  if (is === "waiting") introduce().catch(() => {});
-  if (is === state.className) return;
-  state.className = is;
-  state.textContent = is === "live" ? `node ${about.id}` : `no answer since ${new Date().toLocaleTimeString("en-GB")}`;
-  // What is shown is how things were then.
-  document.body.classList.toggle("is-old", is !== "live");
 }
 
-onState(tellState);
-onLoginNeeded(showLogin);
-await introduce().then(() => tellState("live"), () => {});
-if (about.user) followAs(about.user);
-document.querySelector("#account")?.append(...account());
-window.addEventListener("hashchange", route);
-route();
+/** Views depend on the session's permissions, so none opens before the node has responded. */
+async function start() {
+  try {
+    await refreshSession();
+  } catch (error) {
+    if (needsLogin) return;
+    render(main, errorState(error));
+    window.setTimeout(start, RETRY_MS);
+    return;
+  }
+  if (session.user) useWorkerOf(session.user);
+  window.addEventListener("hashchange", handleNavigation);
+  openView();
+}
+
+for (const state of /** @type {const} */ (["connected", "disconnected"])) {
+  apiEvents.addEventListener(state, () => {
+    if (needsLogin) return;
+    setConnection(state);
+    updateSession();
+  });
+}
+apiEvents.addEventListener("loginrequired", showLogin);
+document.addEventListener("keydown", handleShortcut);
+initFrame();
+render(main, loadingState());
+start();

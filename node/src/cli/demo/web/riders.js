@@ -3,10 +3,13 @@
  * @module
  */
 
-import { about, command } from "/page/command.js";
-import { h, show, svg } from "/page/dom.js";
-import { duration, number } from "/page/format.js";
-import { ask, follow, onState } from "/page/live.js";
+import { apiEvents, getJson, subscribe } from "/page/lib/api.js";
+import { h, render, svg } from "/page/lib/dom.js";
+import { formatDuration, formatNumber } from "/page/lib/format.js";
+import { session } from "/page/lib/session.js";
+import { command } from "/page/ui/command.js";
+import { badge, stat } from "/page/ui/components.js";
+import { dataTable } from "/page/ui/table.js";
 import { Positions } from "./positions.js";
 
 /** @param {string} selector */
@@ -23,7 +26,7 @@ let dots = [];
 let arrivals = [];
 
 /** @param {string} path */
-const tell = (path) => ask(path, {}, { method: "POST" }).catch((error) => (state.textContent = error.message));
+const tell = (path) => getJson(path, {}, { method: "POST" }).catch((error) => (state.textContent = error.message));
 
 /** @param {any} city */
 function draw(city) {
@@ -76,9 +79,9 @@ function move(riders, /** @type {[number, number][]} */ partitions) {
 /**
  * @param {string} name
  * @param {number} value
- * @param {string} [kind]
+ * @param {import("/page/ui/components.js").Tone} [tone]
  */
-const figure = (name, value, kind = "") => h("div", { class: `figure ${kind}`, "data-figure": name }, h("span", null, name), h("b", null, number(value)));
+const figure = (name, value, tone) => stat(name, h("span", { "data-figure": name }, formatNumber(value)), tone);
 
 /**
  * What a key does, as the buttons show it.
@@ -90,13 +93,13 @@ const keys = new Map();
  * A button with its key.
  * @param {string} key
  * @param {string} path
- * @param {import("/page/dom.js").Props} props
- * @param {(import("/page/dom.js").Child | import("/page/dom.js").Child[])[]} label
+ * @param {import("/page/lib/dom.js").Props} props
+ * @param {(import("/page/lib/dom.js").Child | import("/page/lib/dom.js").Child[])[]} label
  * @param {string} state
  */
 function control(key, path, props, label, state) {
   keys.set(key, path);
-  return h("button", { type: "button", onclick: () => tell(path), ...props }, h("span", null, ...label), h("span", { class: "quiet" }, `${state} `, h("kbd", null, key)));
+  return h("button", { type: "button", onclick: () => tell(path), ...props }, h("span", null, ...label), h("span", { class: "muted" }, `${state} `, h("kbd", null, key)));
 }
 
 /** @param {any} look */
@@ -118,8 +121,8 @@ function showControls(look) {
       [`${partitions === null ? "Start" : "Stop"} ${name}`],
       partitions === null ? "stopped" : `${partitions} partitions`,
     );
-  const stream = h("p", { class: "quiet", id: "stream" }, positions.isOpen ? `Stream from node ${positions.node}: ${number(positions.count)} events` : "The map has no stream.");
-  show(controls, h("h2", null, "Nodes"), look.nodes.map(node), stream, h("h2", null, "Consumers"), look.consumers.map(consumer), h("h2", null, "Orders"), kitchen(look));
+  const stream = h("p", { class: "muted", id: "stream" }, positions.isOpen ? `Stream from node ${positions.node}: ${formatNumber(positions.count)} events` : "The map has no stream.");
+  render(controls, h("h2", null, "Nodes"), look.nodes.map(node), stream, h("h2", null, "Consumers"), look.consumers.map(consumer), h("h2", null, "Orders"), kitchen(look));
 }
 
 /**
@@ -128,25 +131,25 @@ function showControls(look) {
  */
 function kitchen({ orders, nodes }) {
   const { work, letter, is_mended: isMended } = orders;
-  if (!work) return [h("p", { class: "quiet" }, "The kitchen opens…")];
+  if (!work) return [h("p", { class: "muted" }, "The kitchen opens…")];
   const letters = work.dead_letters ?? 0;
   const page = nodes.find((/** @type {any} */ { is_running, page }) => is_running && page)?.page;
   const isMending = letters > 0 || !isMended;
   return [
     h(
       "p",
-      { class: "quiet", id: "orders" },
-      `${number(orders.orders)} orders, ${number(orders.waiting)} left`,
-      work.in_flight > 0 && `, ${number(work.in_flight)} at work`,
-      work.retrying > 0 && `, ${number(work.retrying)} to be tried again in ${duration(work.next_retry_seconds)}`,
+      { class: "muted", id: "orders" },
+      `${formatNumber(orders.orders)} orders, ${formatNumber(orders.waiting)} left`,
+      work.in_flight > 0 && `, ${formatNumber(work.in_flight)} at work`,
+      work.retrying > 0 && `, ${formatNumber(work.retrying)} to be tried again in ${formatDuration(work.next_retry_seconds)}`,
     ),
-    letter && h("p", { id: "letter" }, h("span", { class: "tag bad" }, "dead letter"), " ", h("code", null, letter.order), h("span", { class: "quiet" }, ` ${letter.message}`)),
+    letter && h("p", { id: "letter" }, badge("dead letter", "danger"), " ", h("code", null, letter.order), h("span", { class: "muted" }, ` ${letter.message}`)),
     control(
       "m",
       "orders/redrive",
       { id: "redrive", title: "and send the dead-letter records back to it", class: isMending ? null : "off" },
       [isMending ? "Mend the kitchen" : "The kitchen is mended"],
-      letters === 1 ? "1 dead letter" : `${number(letters)} dead letters`,
+      letters === 1 ? "1 dead letter" : `${formatNumber(letters)} dead letters`,
     ),
     page && h("p", null, h("a", { href: `${page}#/group/kitchen`, target: "_blank", rel: "noreferrer" }, "The group in a node's web UI")),
   ];
@@ -154,21 +157,19 @@ function kitchen({ orders, nodes }) {
 
 /** @param {any} look */
 function showRiders(look) {
-  const headings = ["Rider", "Street", "Arrives in", "Acknowledged", "Delivered", "Lost", "Out of order"];
-  const row = (/** @type {any} */ rider, /** @type {number} */ at) =>
-    h(
-      "tr",
-      null,
-      h("th", { scope: "row" }, `rider-${at + 1}`),
-      h("td", null, rider.street),
-      h("td", { class: "number" }, duration(rider.arrives_in_seconds)),
-      [rider.acknowledged, rider.delivered, rider.lost, rider.out_of_order].map((value, at) => h("td", { class: at > 1 && value > 0 ? "number bad" : "number" }, number(value))),
-    );
-  show(
-    table,
-    h("thead", null, h("tr", null, headings.map((text, at) => h("th", { scope: "col", class: at > 1 ? "number" : null }, text)))),
-    h("tbody", null, look.riders.map(row)),
-  );
+  const rows = look.riders.map((/** @type {any} */ rider, /** @type {number} */ index) => ({ ...rider, id: index + 1 }));
+  const faults = (/** @type {number} */ count) => h("span", { class: count > 0 && "text-danger" }, formatNumber(count));
+  /** @type {import("/page/ui/table.js").Column[]} */
+  const columns = [
+    { title: "Rider", value: (row) => `rider-${row.id}` },
+    { title: "Street", value: (row) => row.street },
+    { title: "Arrives in", kind: "number", cell: (row) => formatDuration(row.arrives_in_seconds) },
+    { title: "Acknowledged", kind: "number", value: (row) => row.acknowledged },
+    { title: "Delivered", kind: "number", value: (row) => row.delivered },
+    { title: "Lost", kind: "number", cell: (row) => faults(row.lost) },
+    { title: "Out of order", kind: "number", cell: (row) => faults(row.out_of_order) },
+  ];
+  render(table, dataTable({ label: "Riders", columns, rows }));
 }
 
 /** @param {[string, number | null][]} consumers */
@@ -180,15 +181,15 @@ const isCounting = (consumers) => consumers.some(([name, partitions]) => name.st
  */
 function advice({ nodes, consumers, pauses, waiting }) {
   const dead = nodes.filter((/** @type {any} */ { is_running }) => !is_running).map((/** @type {any} */ { id }) => id);
-  const riders = (/** @type {number} */ count) => (count === 1 ? "1 rider" : `${number(count)} riders`);
+  const riders = (/** @type {number} */ count) => (count === 1 ? "1 rider" : `${formatNumber(count)} riders`);
   if (!isCounting(consumers)) return "The group map has no members, so nobody counts what is delivered. Start map-1: it goes on where the group stopped.";
-  const still = pauses.still > 0 && `${riders(pauses.still)} ${pauses.still === 1 ? "has" : "have"} stood still for ${duration(pauses.still_seconds)}`;
+  const still = pauses.still > 0 && `${riders(pauses.still)} ${pauses.still === 1 ? "has" : "have"} stood still for ${formatDuration(pauses.still_seconds)}`;
   if (dead.length * 2 > nodes.length) {
-    const rest = still ? `${still}, ${number(waiting)} positions wait. ` : "";
+    const rest = still ? `${still}, ${formatNumber(waiting)} positions wait. ` : "";
     return `${dead.length} of ${nodes.length} nodes are dead, and one alone accepts nothing. ${rest}Start node ${dead[0]}.`;
   }
   if (still) return dead.length > 0 ? `Node ${dead[0]} is dead. ${still}, until another node leads them.` : `${still}.`;
-  const last = pauses.last_seconds !== null && `The last interruption: ${riders(pauses.last_riders)}, ${duration(pauses.last_seconds)}. `;
+  const last = pauses.last_seconds !== null && `The last interruption: ${riders(pauses.last_riders)}, ${formatDuration(pauses.last_seconds)}. `;
   if (dead.length > 0) return `Node ${dead[0]} is dead, and the others lead its riders. ${last || ""}Kill a second one to see everybody wait, or start node ${dead[0]}.`;
   return `${last || ""}Kill a node: its riders stand still for a moment, take another colour and ride on. Nothing is lost.`;
 }
@@ -196,22 +197,22 @@ function advice({ nodes, consumers, pauses, waiting }) {
 let turn = 0;
 
 /** @param {any} look */
-function render(look) {
+function update(look) {
   positions.keepOpen(city.topic, look.nodes);
   move(look.riders, look.partitions);
   const { acknowledged, delivered, lost, out_of_order: disorder } = look.total;
-  const wrong = (/** @type {number} */ n) => (n > 0 ? "bad" : "good");
+  const wrong = (/** @type {number} */ n) => (n > 0 ? "danger" : "success");
   const isStill = look.pauses.still > 0 && isCounting(look.consumers);
-  state.className = isStill ? "waiting" : "live";
+  state.className = isStill ? "badge tone-danger" : "badge tone-success";
   state.textContent = isStill ? "riders stand still" : "live";
-  show(guide, advice(look));
-  show(total, figure("Acknowledged", acknowledged), figure("Delivered", delivered), figure("Waiting", look.waiting, isStill ? "bad" : ""), figure("Lost", lost, wrong(lost)), figure("Out of order", disorder, wrong(disorder)));
+  render(guide, advice(look));
+  render(total, figure("Acknowledged", acknowledged), figure("Delivered", delivered), figure("Waiting", look.waiting, isStill ? "danger" : "neutral"), figure("Lost", lost, wrong(lost)), figure("Out of order", disorder, wrong(disorder)));
   showControls(look);
   // Nobody reads forty rows five times a second.
   if (turn++ % 5 === 0) {
     showRiders(look);
     const page = (/** @type {any} */ { id, page: href, is_running }) => href && is_running && h("a", { href, target: "_blank", rel: "noreferrer" }, `Web UI of node ${id}`);
-    show(find("nav"), look.nodes.map(page));
+    render(find("nav"), look.nodes.map(page));
   }
 }
 
@@ -219,13 +220,13 @@ document.addEventListener("keydown", (event) => {
   const path = keys.get(event.key);
   if (path && !event.repeat && !event.ctrlKey && !event.metaKey && !event.altKey) tell(path);
 });
-onState((is) => {
-  state.className = is;
-  state.textContent = is === "live" ? "live" : "the demo has ended";
+apiEvents.addEventListener("disconnected", () => {
+  state.className = "badge tone-danger";
+  state.textContent = "the demo has ended";
 });
 
-const city = await ask("city");
-about.bootstrap = city.bootstrap;
+const city = await getJson("city");
+session.bootstrap = city.bootstrap;
 draw(city);
-show(find("#terminal"), command("consume", city.topic, "--follow", "--format", "%k %v\\n"));
-follow("riders", {}, render, (why) => (state.textContent = why));
+render(find("#terminal"), command("consume", city.topic, "--follow", "--format", "%k %v\\n"));
+subscribe("riders", {}, update, (error) => (state.textContent = error.message));
