@@ -1,21 +1,22 @@
 //! Each action in a browser: on an open cluster, on a read-only one, and as a user with few rights. Commands check the results.
 
+use super::accessibility::audit;
 use super::browser::Browser;
-use super::{MARKUP, pictures};
+use super::{MARKUP, action_error, pictures, ui_url};
 use crate::input::harness::{Broker, Ran, run};
 use serde_json::{Value, json};
 
 const SUBMIT: &str = "document.querySelector('.modal [type=submit]')";
 
-/// Somebody with a browser, and an administrator with a terminal.
-struct Desk {
+/// A user with a browser, and an administrator with a terminal.
+struct Session {
     browser: Browser,
     broker: Broker,
     /// The administrator's flags.
     login: String,
 }
 
-impl Desk {
+impl Session {
     fn start(flags: &[&str], login: String) -> Option<Self> {
         let browser = Browser::start()?;
         Some(Self {
@@ -33,60 +34,55 @@ impl Desk {
     }
 
     fn open(&mut self, view: &str, title: &str) {
-        let page = self.broker.ready.split_whitespace().find_map(|word| word.strip_prefix("page=")).unwrap();
-        self.browser.open(&format!("{page}#/{view}"));
-        self.sees("h1", title);
-    }
-
-    fn sees(&mut self, selector: &str, text: &str) {
-        self.browser
-            .until(&format!("document.querySelector('{selector}').textContent.includes({})", json!(text)));
+        self.browser.open(&ui_url(&self.broker, view));
+        self.browser.wait_for_text("h1", title);
     }
 
     fn press(&mut self, label: &str) {
-        self.browser.until(&format!("([...document.querySelectorAll('button')].find((it) => it.innerText === '{label}').click(), true)"));
+        self.browser.click_button("body", label);
     }
 
     fn fill(&mut self, name: &str, text: &str) {
-        let field = format!(
-            "Object.assign(document.querySelector('form [name=\"{name}\"]'), {})",
-            json!({ "value": text })
-        );
-        self.browser.until(&format!("{field}.dispatchEvent(new Event('input', {{ bubbles: true }}))"));
+        self.browser.fill(&format!("form [name='{name}']"), text);
     }
 
-    fn is_held_back(&mut self, why: &str) {
-        self.sees(".preview", why);
-        assert_eq!(self.browser.value(&format!("{SUBMIT}.disabled")), true, "{why}");
+    fn assert_blocked(&mut self, reason: &str) {
+        self.browser.wait_for_text(".preview", reason);
+        assert_eq!(self.browser.value(&format!("{SUBMIT}.disabled")), true, "{reason}");
     }
 
     fn confirm(&mut self, loss: &str, name: &str) {
         self.fill("confirm", &name[1..]);
-        self.is_held_back(loss);
+        self.assert_blocked(loss);
         self.fill("confirm", name);
     }
 
     fn submit(&mut self, command: &str) {
-        self.sees(".modal .command", command);
+        self.browser.wait_for_text(".modal .command", command);
         self.browser.until(&format!("!{SUBMIT}.disabled"));
+        // Both tests open the same dialogs, so one audit is enough.
+        if self.login.is_empty() {
+            audit(&mut self.browser);
+        }
         self.browser.value(&format!("{SUBMIT}.click()"));
         self.browser.until("!document.querySelector('.modal')");
     }
 
-    fn is_off(&mut self, label: &str, why: &str) {
-        self.press(label);
-        self.sees(".modal", why);
+    fn assert_disabled(&mut self, label: &str, reason: &str) {
+        self.browser.click_button(".page-header", label);
+        self.browser.wait_for_text(".modal", reason);
+        let disabled = "[...document.querySelectorAll('main [aria-disabled=true]')]";
+        self.browser.until(&format!("{disabled}.some((button) => button.innerText.trim() === '{label}')"));
         self.press("Close");
         self.browser.until("!document.querySelector('.modal')");
     }
 
-    /// Asks the node without the form.
-    fn is_refused(&mut self, action: &str, request: &Value, why: &str) {
-        let post = format!("post('actions/{action}', {{ ...{request}, execute: true }})");
-        let said = self.browser.value(&format!(
-            "import('/page/live.js').then(({{ post }}) => {post}).catch((error) => error.message)"
-        ));
-        assert!(said.as_str().is_some_and(|said| said.contains(why)), "{action}: {said}");
+    /// Checks that the node rejects the action even without the dialog.
+    fn assert_rejected(&mut self, action: &str, request: &Value, reason: &str) {
+        let mut request = request.clone();
+        request["execute"] = true.into();
+        let error = action_error(&mut self.browser, action, &request);
+        assert!(error.contains(reason), "{action}: {error}");
     }
 
     fn orders(&self) -> Value {
@@ -94,134 +90,141 @@ impl Desk {
     }
 }
 
-fn does_everything(desk: &mut Desk) {
-    shapes_a_topic(desk);
-    moves_and_deletes_a_group(desk);
-    evolves_a_schema(desk);
-    empties_and_deletes_the_topic(desk);
-    assert_eq!(desk.browser.value("window.harmed ?? null"), Value::Null);
+fn does_everything(session: &mut Session) {
+    shapes_a_topic(session);
+    moves_and_deletes_a_group(session);
+    evolves_a_schema(session);
+    empties_and_deletes_the_topic(session);
+    assert_eq!(session.browser.value("window.harmed ?? null"), Value::Null);
 }
 
-fn shapes_a_topic(desk: &mut Desk) {
-    desk.open("topics", "Topics");
-    desk.press("Create topic");
-    desk.fill("topic", "orders");
-    desk.fill("settings", "segment.ms=<b>x</b>");
-    desk.is_held_back("<b>x</b>");
-    desk.fill("settings", "segment.ms = 600000\n");
-    desk.submit("topic create orders --config segment.ms=600000");
-    desk.run("produce orders", "a\nb\nc\n").ok();
-    desk.sees(".summary", "3 records ·");
+fn shapes_a_topic(session: &mut Session) {
+    session.open("topics", "Topics");
+    session.press("Create topic");
+    session.fill("topic", "orders");
+    session.fill("settings", "segment.ms=<b>x</b>");
+    session.assert_blocked("<b>x</b>");
+    session.fill("settings", "segment.ms = 600000\n");
+    session.submit("topic create orders --config segment.ms=600000");
+    session.run("produce orders", "a\nb\nc\n").ok();
+    session.browser.until("document.querySelector('#topic-summary .stat-value').innerText === '3'");
 
-    desk.press("Add partitions");
-    desk.submit("topic alter orders --partitions 2");
-    desk.press("Edit settings");
+    session.press("Add partitions");
+    session.submit("topic alter orders --partitions 2");
+    session.press("Edit settings");
     // The broker's setting is in hours.
-    desk.sees(".settings label", "inherited: 7200000 (2 h)");
-    desk.fill("segment.ms", "");
-    desk.fill("retention.ms", "3600000");
-    desk.confirm("older than 1 h", "orders");
-    desk.submit("topic alter orders --unset segment.ms --config retention.ms=3600000");
+    session.browser.wait_for_text(".setting-editors label", "Inherited: 7200000 (2 h)");
+    session.fill("segment.ms", "");
+    session.fill("retention.ms", "3600000");
+    session.confirm("older than 1 h", "orders");
+    session.submit("topic alter orders --unset segment.ms --config retention.ms=3600000");
     for setting in [["retention.bytes", "1"], ["cleanup.policy", "compact"]] {
-        desk.is_refused("alter-topic", &json!({ "topic": "orders", "settings": [setting] }), "type the name");
+        session.assert_rejected(
+            "alter-topic",
+            &json!({ "topic": "orders", "settings": [setting] }),
+            "type the name",
+        );
     }
-    let orders = desk.orders();
+    let orders = session.orders();
     assert_eq!(orders["configs"], json!([{ "name": "retention.ms", "value": "3600000", "source": "topic" }]));
     assert_eq!(orders["partitions"].as_array().unwrap().len(), 2);
 }
 
-fn moves_and_deletes_a_group(desk: &mut Desk) {
+fn moves_and_deletes_a_group(session: &mut Session) {
     let group = "ord<img/src=x/onerror=window.harmed=1>";
-    desk.run(&format!("group reset-offsets {group} --topic orders:0 --to-latest --execute"), "").ok();
+    session.run(&format!("group reset-offsets {group} --topic orders:0 --to-latest --execute"), "").ok();
     let offsets = format!("group reset-offsets {group} --all-topics --to-current --export");
-    desk.open(&format!("group/{group}"), group);
-    desk.press("Reset offsets");
-    desk.browser.call("Emulation.setTimezoneOverride", json!({ "timezoneId": "Europe/Berlin" }));
-    desk.fill("to", "to-datetime");
-    desk.fill("value", "2100-07-01 2:32");
-    desk.sees(".preview", "no record from 2100-07-01T00:32");
-    desk.fill("to", "shift-by");
-    desk.fill("value", "-2");
-    desk.sees(".preview", &format!("{group} would read 2 records again"));
-    assert_eq!(desk.run(&offsets, "").ok(), "orders,0,3\n");
-    desk.submit(&format!("group reset-offsets '{group}' --all-topics --shift-by -2 --execute"));
-    desk.is_refused("delete-group", &json!({ "group": group }), "type the name");
-    assert_eq!(desk.run(&offsets, "").ok(), "orders,0,1\n");
+    session.open(&format!("group/{group}"), group);
+    session.press("Reset offsets");
+    session.browser.call("Emulation.setTimezoneOverride", json!({ "timezoneId": "Europe/Berlin" }));
+    session.fill("to", "to-datetime");
+    session.fill("value", "2100-07-01 2:32");
+    session.browser.wait_for_text(".preview", "no record from 2100-07-01T00:32");
+    session.fill("to", "shift-by");
+    session.fill("value", "-2");
+    session.browser.wait_for_text(".preview", &format!("{group} would read 2 records again"));
+    assert_eq!(session.run(&offsets, "").ok(), "orders,0,3\n");
+    session.submit(&format!("group reset-offsets '{group}' --all-topics --shift-by -2 --execute"));
+    session.assert_rejected("delete-group", &json!({ "group": group }), "type the name");
+    assert_eq!(session.run(&offsets, "").ok(), "orders,0,1\n");
 
-    desk.press("Delete");
-    desk.confirm("1 partition of topic orders", group);
-    desk.run(&format!("group reset-offsets {group} --topic orders --to-latest --execute"), "").ok();
-    desk.press("Delete group");
-    desk.is_held_back("have changed");
-    desk.press("Check again");
-    desk.confirm("2 partitions of topic orders", group);
-    desk.submit("group delete");
-    desk.run(&offsets, "").tells(1, &["has committed nothing"]);
+    session.press("Delete");
+    session.confirm("1 partition of topic orders", group);
+    session.run(&format!("group reset-offsets {group} --topic orders --to-latest --execute"), "").ok();
+    session.press("Delete group");
+    session.assert_blocked("have changed");
+    session.press("Check again");
+    session.confirm("2 partitions of topic orders", group);
+    session.submit("group delete");
+    session.run(&offsets, "").tells(1, &["has committed nothing"]);
 }
 
-fn evolves_a_schema(desk: &mut Desk) {
-    desk.open("schemas", "Schemas");
-    desk.press("Register schema");
-    desk.fill("subject", "orders-value");
-    desk.fill("schema", &json!({ "type": "long", "note": MARKUP }).to_string());
-    desk.submit("schema register orders-value FILE --type avro");
-    desk.press("New version");
-    desk.fill("schema", "\"int\"");
-    desk.is_held_back("may not follow version 1");
-    desk.press("Cancel");
-    desk.press("Set level");
-    desk.fill("level", "FORWARD");
-    desk.sees(".preview", "would have level FORWARD");
-    desk.submit("schema level orders-value --set FORWARD");
-    desk.press("New version");
-    desk.fill("schema", "\"int\"");
-    desk.submit("schema register");
-    let shown = desk.run("schema show orders-value --json", "").json();
+fn evolves_a_schema(session: &mut Session) {
+    session.open("schemas", "Schemas");
+    session.press("Register schema");
+    session.fill("subject", "orders-value");
+    session.fill("schema", &json!({ "type": "long", "note": MARKUP }).to_string());
+    session.submit("schema register orders-value FILE --type avro");
+    session.press("New version");
+    session.fill("schema", "\"int\"");
+    session.assert_blocked("may not follow version 1");
+    session.press("Cancel");
+    session.press("Set compatibility");
+    session.fill("level", "FORWARD");
+    session.browser.wait_for_text(".preview", "would have level FORWARD");
+    session.submit("schema level orders-value --set FORWARD");
+    session.press("New version");
+    session.fill("schema", "\"int\"");
+    session.submit("schema register");
+    let shown = session.run("schema show orders-value --json", "").json();
     assert_eq!((&shown["version"], &shown["level"]), (&json!(2), &json!("FORWARD")));
 }
 
-fn empties_and_deletes_the_topic(desk: &mut Desk) {
-    desk.open("topic/orders", "orders");
+fn empties_and_deletes_the_topic(session: &mut Session) {
+    session.open("topic/orders", "orders");
     for action in ["empty-topic", "delete-topic"] {
-        desk.is_refused(action, &json!({ "topic": "orders", "confirm": "Orders" }), "type the name");
+        session.assert_rejected(action, &json!({ "topic": "orders", "confirm": "Orders" }), "type the name");
     }
-    desk.press("Empty");
-    desk.confirm("3 records in 1 partition", "orders");
-    pictures(&mut desk.browser, "empty");
-    desk.submit("topic trim orders --all --execute");
-    assert_eq!(desk.orders()["partitions"][0]["log_start_offset"], 3);
-    desk.press("Delete");
-    desk.confirm("has none now", "orders");
-    desk.run("topic delete orders", "").ok();
-    desk.run("topic create orders", "").ok();
-    desk.run("produce orders", "new").ok();
-    desk.press("Delete topic");
-    desk.is_held_back("created again");
-    desk.press("Check again");
-    desk.confirm("1 record in", "orders");
-    desk.submit("topic delete orders");
-    assert!(!desk.run("topic list", "").ok().contains("orders"));
+    session.press("Empty");
+    session.confirm("3 records in 1 partition", "orders");
+    pictures(&mut session.browser, "empty");
+    session.submit("topic trim orders --all --execute");
+    assert_eq!(session.orders()["partitions"][0]["log_start_offset"], 3);
+    session.press("Delete");
+    session.confirm("has none now", "orders");
+    session.run("topic delete orders", "").ok();
+    session.run("topic create orders", "").ok();
+    session.run("produce orders", "new").ok();
+    session.press("Delete topic");
+    session.assert_blocked("created again");
+    session.press("Check again");
+    session.confirm("1 record in", "orders");
+    session.submit("topic delete orders");
+    assert!(!session.run("topic list", "").ok().contains("orders"));
 }
 
 #[test]
 fn an_open_cluster_is_changed_only_with_admin_write() {
-    let Some(mut desk) = Desk::start(&["--admin-write", "--set", "log.roll.hours=2"], String::new()) else {
+    let Some(mut session) = Session::start(&["--admin-write", "--set", "log.roll.hours=2"], String::new())
+    else {
         return;
     };
-    does_everything(&mut desk);
-    desk.open("access", "Users");
-    desk.sees("#acls", "ACLs are off");
-    desk.open("topic/__consumer_offsets", "__consumer_offsets");
-    desk.press("Delete");
-    desk.is_held_back("the offsets of all consumer groups");
+    does_everything(&mut session);
+    session.open("access", "Access");
+    session.browser.wait_for_text("#acls", "ACLs are off");
+    session.open("topic/__consumer_offsets", "__consumer_offsets");
+    session.press("Delete");
+    session.assert_blocked("the offsets of all consumer groups");
     for topic in ["__consumer_offsets", "__schemas"] {
-        desk.run(&format!("topic trim {topic} --all"), "").tells(1, &["never trimmed"]);
+        session.run(&format!("topic trim {topic} --all"), "").tells(1, &["never trimmed"]);
     }
 
-    desk.broker = Broker::start();
-    desk.open("topics", "Topics");
-    desk.is_off("Create topic", "--admin-write");
-    desk.is_refused("create-topic", &json!({ "topic": "orders" }), "--admin-write");
+    session.broker = Broker::start();
+    session.open("topics", "Topics");
+    session.assert_disabled("Create topic", "--admin-write");
+    session.browser.wait_for_text("#header", "Read-only");
+    audit(&mut session.browser);
+    session.assert_rejected("create-topic", &json!({ "topic": "orders" }), "--admin-write");
 }
 
 #[test]
@@ -236,58 +239,63 @@ fn a_user_changes_what_is_hers_and_is_told_what_she_lacks() {
         "--set",
         "highwater.admin.tls=false",
     ];
-    let Some(mut desk) = Desk::start(&flags, format!(" --config {dir}/admin.properties")) else { return };
-    desk.run("user add ada --password-stdin", "lovelace").ok();
-    desk.run("topic create payroll", "").ok();
-    desk.run("schema register payroll-value -", "\"int\"").ok();
-    desk.run("group reset-offsets pay --topic payroll --to-latest --execute", "").ok();
-    desk.run("acl allow -u ada -o all -t ord -g ord --prefix", "").ok();
-    desk.run("acl allow -u ada -o describe -t payroll -g pay -g <b>x</b>", "").ok();
+    let Some(mut session) = Session::start(&flags, format!(" --config {dir}/admin.properties")) else {
+        return;
+    };
+    session.run("user add ada --password-stdin", "lovelace").ok();
+    session.run("topic create payroll", "").ok();
+    session.run("schema register payroll-value -", "\"int\"").ok();
+    session.run("group reset-offsets pay --topic payroll --to-latest --execute", "").ok();
+    session.run("acl allow -u ada -o all -t ord -g ord --prefix", "").ok();
+    session.run("acl allow -u ada -o describe -t payroll -g pay -g <b>x</b>", "").ok();
 
-    desk.open("topic/payroll", "Log in");
-    desk.fill("user", "ada");
-    desk.fill("password", "lovelace");
-    desk.press("Log in");
-    desk.sees("#account", "ada");
-    desk.sees(".command", "--command-config");
+    session.open("topic/payroll?tab=partitions", "Log in");
+    audit(&mut session.browser);
+    session.fill("user", "ada");
+    session.fill("password", "lovelace");
+    session.press("Log in");
+    session.browser.wait_for_text("#account", "ada");
+    session.browser.wait_for_text(".command", "--command-config");
     for (view, name, label, operation) in [
         ("topic", "payroll", "Edit settings", "alter-configs"),
         ("topic", "payroll", "Add partitions", "alter"),
         ("topic", "payroll", "Empty", "delete"),
         ("topic", "payroll", "Delete", "delete"),
         ("subject", "payroll-value", "New version", "write"),
-        ("subject", "payroll-value", "Set level", "alter-configs"),
+        ("subject", "payroll-value", "Set compatibility", "alter-configs"),
         ("group", "pay", "Reset offsets", "read"),
         ("group", "pay", "Delete", "delete"),
     ] {
-        desk.open(&format!("{view}/{name}"), name);
-        desk.is_off(label, &format!("User:ada lacks the {operation} permission"));
+        session.open(&format!("{view}/{name}"), name);
+        session.assert_disabled(label, &format!("User:ada lacks the {operation} permission"));
     }
-    desk.is_refused(
+    session.assert_rejected(
         "delete-topic",
         &json!({ "topic": "payroll", "confirm": "payroll" }),
         "TOPIC_AUTHORIZATION_FAILED",
     );
-    desk.open("access", "Users");
-    desk.sees("main", "lacks the describe permission on the cluster");
-    does_everything(&mut desk);
+    session.open("access", "Access");
+    session.browser.wait_for_text("#users .state-forbidden", "lacks the describe permission on the cluster");
+    audit(&mut session.browser);
+    does_everything(&mut session);
 
     // The brokers would move the one topic, and refuse the other.
-    desk.run("topic create ordinals", "").ok();
-    desk.run("group reset-offsets ord --topic ordinals --topic payroll --to-latest --execute", "").ok();
-    desk.open("group/ord", "ord");
-    desk.press("Reset offsets");
-    desk.is_held_back("read permission on topic payroll");
-    desk.is_refused(
+    session.run("topic create ordinals", "").ok();
+    session.run("group reset-offsets ord --topic ordinals --topic payroll --to-latest --execute", "").ok();
+    session.open("group/ord", "ord");
+    session.press("Reset offsets");
+    session.assert_blocked("read permission on topic payroll");
+    session.assert_rejected(
         "reset-offsets",
         &json!({ "group": "ord", "to": "to-latest" }),
         "were not moved: this needs the read permission on topic payroll",
     );
 
-    desk.run("acl allow -u ada -o describe --cluster", "").ok();
-    desk.open("access", "Users");
-    desk.sees("#users", "ada");
-    desk.sees("#acls", "<b>x</b>");
-    desk.press("Log out");
-    desk.sees("h1", "Log in");
+    session.run("acl allow -u ada -o describe --cluster", "").ok();
+    session.open("access", "Access");
+    session.browser.wait_for_text("#users", "ada");
+    session.browser.wait_for_text("#acls", "<b>x</b>");
+    audit(&mut session.browser);
+    session.press("Log out");
+    session.browser.wait_for_text("h1", "Log in");
 }

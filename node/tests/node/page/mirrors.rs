@@ -1,7 +1,10 @@
 //! Mirrors on the page: a copy that runs, and one that has stopped.
 
+use super::accessibility::audit;
+use super::action_error;
 use super::browser::Browser;
 use crate::broker::harness::Serve;
+use serde_json::json;
 
 #[test]
 fn the_view_of_mirrors_follows_a_copy_until_it_stops() {
@@ -11,10 +14,12 @@ fn the_view_of_mirrors_follows_a_copy_until_it_stops() {
     source.command("topic create orders");
     target.command(&format!("mirror create old --from {}", source.address()));
     browser.open(&format!("{}#/mirrors", target.told("page").expect("it has a page")));
-    browser.until("document.querySelector('td .tag')?.textContent === 'copying'");
-    let preview = "import('/page/live.js').then(({ post }) => post('actions/empty-topic', { topic: 'orders' })).catch(String)";
-    let said = browser.value(preview).to_string();
-    assert!(said.contains("a mirror writes this topic"), "{said}");
+    browser.until("document.querySelector('td .badge')?.textContent === 'copying'");
+    let error = action_error(&mut browser, "empty-topic", &json!({ "topic": "orders" }));
+    assert!(error.contains("a mirror writes this topic"), "{error}");
     source.command("topic delete orders");
-    browser.until("document.querySelector('.problem')?.textContent.includes('the source no longer has it')");
+    browser.until(
+        "document.querySelector('.callout.tone-danger')?.textContent.includes('the source no longer has it')",
+    );
+    audit(&mut browser);
 }

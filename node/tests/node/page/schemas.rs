@@ -1,7 +1,8 @@
 //! Schemas on the page: subjects, differences, and records that are decoded.
 
 use super::browser::Browser;
-use super::{MARKUP, pictures, unfolded};
+use super::record_browser::open_first_record;
+use super::{MARKUP, pictures};
 use crate::input::harness::Broker;
 use serde_json::json;
 
@@ -38,34 +39,35 @@ fn schemas_are_shown_as_text_and_records_are_decoded() {
     let Some(mut browser) = Browser::start() else { return };
     let broker = shop();
     let page = word(&broker, "page=");
-    browser.look(1280, 800, false);
 
     browser.open(&format!("{page}#/schemas"));
-    browser.until("document.querySelectorAll('.rows .row').length === 2");
-    browser.until("document.querySelector('.rows').innerText.includes('<script>')");
+    browser.wait_for_count("#subjects tbody tr", 2);
+    browser.wait_for_text("#subjects", "<script>");
     pictures(&mut browser, "schemas");
-    browser.value("document.querySelector('.rows a[href*=script]').click()");
-    browser.until("document.querySelector('#differences').innerText.includes('<script>')");
-    browser.until("document.querySelector('.remarks').innerText.startsWith('FORWARD')");
+    browser.value("document.querySelector('#subjects a[href*=script]').click()");
+    browser.wait_for_text(".diff", "<script>");
+    browser.until("document.querySelector('#comparison .callout').innerText.startsWith('Forward')");
     browser.open(&format!("{page}#/subject/orders-value"));
-    browser.until("document.querySelector('#differences del').innerText.includes('scale')");
+    browser.wait_for_text(".diff del", "scale");
     browser.until(
-        "[...document.querySelectorAll('#verdict b')].map((it) => it.innerText).join() === 'yes,yes,1'",
+        "[...document.querySelectorAll('.stat-value')].map((it) => it.innerText).join() === 'Yes,Yes,1'",
     );
-    browser.until("document.querySelector('.remarks').innerText.includes('price')");
+    browser.wait_for_text("#comparison .callout", "price");
     pictures(&mut browser, "subject");
 
-    browser.open(&format!("{page}#/topic/orders"));
-    browser.until(r"/value\s+2\s+AVRO, id 1\s+orders-value version 1/.test(document.querySelector('#carried').innerText)");
-    browser.until("document.querySelector('#carried').innerText.includes('has no schema 99')");
+    browser.open(&format!("{page}#/topic/orders?tab=schemas"));
+    browser.until(r"/value\s+2\s+AVRO, ID 1\s+orders-value version 1/.test(document.querySelector('#topic-schemas').innerText)");
+    browser.wait_for_text("#topic-schemas", "has no schema 99");
     pictures(&mut browser, "carried");
-    browser.value("document.querySelector('#carried a').click()");
-    browser.until("document.querySelector('#schema').innerText.includes('price') && !document.querySelector('#differences')");
+    browser.value("document.querySelector('#topic-schemas a').click()");
+    browser.until(
+        "document.querySelector('#schema').innerText.includes('price') && !document.querySelector('.diff')",
+    );
 
     browser.open(&format!("{page}#/messages?topic=orders"));
-    browser.until("document.querySelectorAll('.record').length === 4");
-    browser.until("document.querySelector('.undecoded').title.includes('has no schema 99')");
-    unfolded(&mut browser, "document.querySelector('.record .whole').innerText.includes('tip: 424242')");
+    browser.wait_for_count(".record", 4);
+    browser.until("document.querySelector('.record .badge').title.includes('has no schema 99')");
+    open_first_record(&mut browser, "panel.innerText.includes('tip: 424242')");
     pictures(&mut browser, "decoded");
     found_also_as_it_comes(&mut browser, page, &broker);
     assert_eq!(browser.value("window.harmed ?? null"), serde_json::Value::Null);
@@ -76,24 +78,23 @@ fn schemas_are_shown_as_text_and_records_are_decoded() {
     other.run("topic create copy").ok();
     other.run_with("produce copy --raw", b"\0\0\0\0\x03\x54").ok();
     browser.open(&format!("{}#/messages?topic=copy", word(&other, "page=")));
-    browser.until("document.querySelector('.record .value .guess').nextSibling.textContent === '42'");
+    browser
+        .until("document.querySelector('.record .value [title*=subject]').nextSibling.textContent === '42'");
     browser.until("/--schema-registry http:..127/.test(document.querySelector('.command code').innerText)");
 }
 
 /// The number is in no record's bytes.
 fn found_also_as_it_comes(browser: &mut Browser, page: &str, broker: &Broker) {
     browser.open(&format!("{page}#/messages?topic=orders&text=424242"));
-    browser.until("document.querySelectorAll('.record').length === 1");
-    browser.value(
-        "[...document.querySelectorAll('button')].find((button) => button.innerText === 'Live').click()",
-    );
+    browser.wait_for_count(".record", 1);
+    browser.click_button("#record-query", "Live");
     let records =
         "{\"item\":\"other\",\"price\":1,\"tip\":1}\n{\"item\":\"live\",\"price\":1,\"tip\":424242}";
     // The view begins at the topic's end, some time after the click.
     let has_come = (0..300).any(|_| {
         broker.run_with("produce orders --schema orders-value", records.as_bytes()).ok();
         std::thread::sleep(std::time::Duration::from_millis(200));
-        browser.value("document.querySelector('.record').innerText.includes('\"live\"')") == true
+        browser.value("document.querySelector('.record')?.innerText.includes('\"live\"')") == true
     });
     assert!(has_come);
     assert_eq!(browser.value("document.querySelector('#records').innerText.includes('other')"), false);

@@ -22,7 +22,6 @@ const CURRENT_IS_VISIBLE: &str = "(() => {
 async fn a_timeline_opens_at_its_trouble_and_shows_the_way_of_a_record() {
     let Some(mut browser) = Browser::start() else { return };
     let dir = tempfile::tempdir().unwrap();
-    browser.look(1280, 800, false);
     // The policy reports each script, style or request that it blocks.
     let listener = "window.problems = [];
         addEventListener('securitypolicyviolation', (event) => problems.push(event.violatedDirective));
