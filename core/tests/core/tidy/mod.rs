@@ -146,7 +146,7 @@ fn shell_has_no_global_state() {
 fn core_has_no_clock_thread_file_or_socket() {
     let violations = find_violations(
         |s| {
-            ["core/src/", "core/batch/src/", "core/protocol/src/", "core/rest/src/"]
+            ["core/src/", "core/batch/src/", "core/codec/src/", "core/protocol/src/", "core/rest/src/"]
                 .iter()
                 .any(|dir| s.path.starts_with(dir))
         },
