@@ -212,6 +212,23 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
         "only a few seeds lose a node for the healing delay",
         &[Guard::HealingMoveCurrent, Guard::VoterReplacedAfterDelay],
     ),
+    (
+        "only the full-node driver runs the HTTP port",
+        &[
+            Guard::InstanceIncarnation,
+            Guard::InstanceResponseDelivered,
+            Guard::InstanceRequestOrder,
+            Guard::InstanceLease,
+            Guard::InstanceOwnsRecords,
+            Guard::InstanceFetchContinues,
+            Guard::HttpOffsetTopicId,
+            Guard::StreamLogUnchanged,
+            Guard::StreamPositionEpoch,
+            Guard::StreamResponseEpoch,
+            Guard::HttpReplyMatchesAttempt,
+            Guard::HttpAbandonedBatchFenced,
+        ],
+    ),
     ("replicas move only where a scenario reshapes them", &[Guard::ReassignmentKeepsMinimum]),
 ];
 

@@ -44,6 +44,8 @@ pub enum Simulator {
     /// Two clusters of production brokers, one of which mirrors the other, run with `cargo sim`. The seed
     /// determines the entire run.
     Mirror,
+    /// A cluster of production brokers whose clients use the HTTP port for records, run with `cargo sim`.
+    Http,
 }
 
 /// A kind of change that the simulated operator makes to a running cluster's replicas, leaders or voters.

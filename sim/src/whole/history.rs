@@ -77,6 +77,33 @@ pub struct RunTotals {
     pub store: TierTotals,
     /// The counters of mirror events.
     pub mirror: MirrorTotals,
+    /// The counters of the HTTP clients.
+    pub http: HttpTotals,
+}
+
+/// Counters of the HTTP clients in a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HttpTotals {
+    /// The number of requests that were delayed or interrupted, or whose response was delayed or lost.
+    pub request_faults: u64,
+    /// The number of consumer instances that clients created.
+    pub instances: u64,
+    /// The number of records that event streams delivered.
+    pub streamed: u64,
+    /// The number of streams that were opened with an event id.
+    pub resumptions: u64,
+    /// The number of `gap` and `reset` events.
+    pub gaps: u64,
+}
+
+impl HttpTotals {
+    const fn add(&mut self, other: &Self) {
+        self.request_faults += other.request_faults;
+        self.instances += other.instances;
+        self.streamed += other.streamed;
+        self.resumptions += other.resumptions;
+        self.gaps += other.gaps;
+    }
 }
 
 /// Counters of the mirror events in a run.
@@ -204,6 +231,7 @@ impl RunTotals {
         self.schemas_compacted += other.schemas_compacted;
         self.store.add(&other.store);
         self.mirror.add(&other.mirror);
+        self.http.add(&other.http);
     }
 }
 

@@ -4,11 +4,13 @@
 //! This module performs kills and power losses. Immediately after each start, before any client is served, it
 //! compares the recovered logs with the logs from before the crash.
 
+mod http;
 mod offline;
 mod settings;
 mod sources;
 mod start_options;
 
+pub(crate) use http::{HTTP_PORT, HTTP_SETTING, INTERNAL_CLIENT_PORT};
 pub(crate) use offline::{MachineSnapshot, StoppedLog};
 pub(crate) use start_options::StartOptions;
 
@@ -38,7 +40,8 @@ use highwater_core::metadata::Endpoint;
 use highwater_core::replica::{OfflineReason, ReplicaRole};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_core::transport::PeerAddress;
+use highwater_core::transport::{PEER_LISTENER, PeerAddress};
+use highwater_http::Gateway;
 use highwater_protocol::Uuid;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::{JoinError, JoinHandle};
@@ -83,7 +86,7 @@ pub enum CrashKind {
 /// The result of starting a broker on a simulated machine.
 #[derive(Debug)]
 enum StartOutcome {
-    Running(Broker),
+    Running(Broker, Option<Arc<Gateway>>),
     Failed(String),
 }
 
@@ -318,6 +321,12 @@ impl SimMachine {
             for endpoint in &config.endpoints {
                 clients.push((endpoint.listener.clone(), listen(ip, endpoint.port, &world, &disk).await));
             }
+            let mut http_listener = None;
+            if config.fixed.contains_key(HTTP_SETTING) {
+                clients
+                    .push((PEER_LISTENER.to_owned(), listen(ip, INTERNAL_CLIENT_PORT, &world, &disk).await));
+                http_listener = Some(listen(ip, HTTP_PORT, &world, &disk).await);
+            }
             let open_peers = match is_single_node {
                 true => highwater_broker::peers::alone(),
                 false => {
@@ -328,7 +337,7 @@ impl SimMachine {
                         called.join(&call, &mut config).expect("no simulated disk is formatted in advance");
                         founder = None;
                     }
-                    highwater_broker::peers::over(dial, listener)
+                    highwater_broker::peers::over(dial.clone(), listener)
                 }
             };
             let open_store = crate::whole::store::open_store(&world, config.node_id.0, &disk);
@@ -349,7 +358,8 @@ impl SimMachine {
                         broker.node().yield_to_calling_cluster();
                     }
                     check_after_start(&world, broker.node(), &logs, &previous);
-                    StartOutcome::Running(broker)
+                    let gateway = http_listener.map(|it| http::start_gateway(broker.node(), it, dial));
+                    StartOutcome::Running(broker, gateway)
                 }
                 Err(error) => StartOutcome::Failed(error.to_string()),
             };
@@ -397,7 +407,7 @@ impl SimMachine {
             waited += Duration::from_millis(1);
             match &*self.start_outcome.lock() {
                 None => {}
-                Some(StartOutcome::Running(broker)) => {
+                Some(StartOutcome::Running(broker, _)) => {
                     let node = broker.node().clone();
                     self.world.history().nodes.insert(self.id, Arc::downgrade(&node));
                     self.node = Some(node);
@@ -417,7 +427,7 @@ impl SimMachine {
     pub fn start_error(&self) -> Option<String> {
         match &*self.start_outcome.lock() {
             Some(StartOutcome::Failed(error)) => Some(error.clone()),
-            Some(StartOutcome::Running(_)) | None => None,
+            Some(StartOutcome::Running(..)) | None => None,
         }
     }
 
@@ -446,8 +456,15 @@ impl SimMachine {
     /// Starts a clean shutdown and returns its task, or `None` if the node is not running.
     pub fn start_shutdown(&mut self) -> Option<JoinHandle<Result<(), LogError>>> {
         self.record_key_event("clean stop");
-        let Some(StartOutcome::Running(broker)) = self.start_outcome.lock().take() else { return None };
-        Some(self.madsim_node.spawn(async move { broker.shutdown().await }))
+        let Some(StartOutcome::Running(broker, gateway)) = self.start_outcome.lock().take() else {
+            return None;
+        };
+        Some(self.madsim_node.spawn(async move {
+            if let Some(gateway) = gateway {
+                gateway.stop().await;
+            }
+            broker.shutdown().await
+        }))
     }
 
     /// Records the outcome of a shutdown. After a clean shutdown, the oracles expect every log to be completely

@@ -11,6 +11,7 @@ pub mod history;
 pub(crate) mod logs;
 pub mod machine;
 pub mod network;
+mod oauth_provider;
 pub mod peer_net;
 pub mod run;
 pub(crate) mod store;

@@ -18,6 +18,7 @@ use crate::shared::request_coverage::RequestCoverage;
 use crate::shared::rng::Rng;
 use crate::shared::scenario::{LateRequestFaultKind, RequestCopy};
 use crate::whole::client::BROKER_PORT;
+use crate::whole::machine::INTERNAL_CLIENT_PORT;
 use bytes::Bytes;
 use forwarding::{FlushOutcome, ForwardingFaults, PeerFlush};
 use highwater_client::Dial;
@@ -383,8 +384,8 @@ impl Dial for SimDial {
         let inner = TcpStream::connect(SocketAddr::new(remote_ip, port)).await?;
         let end = match (port, &self.disk) {
             (BROKER_PORT, _) => StreamEnd::Client,
+            (INTERNAL_CLIENT_PORT, _) | (_, None) => StreamEnd::Other,
             (_, Some(_)) => StreamEnd::Peer(SocketAddr::new(self.local_ip, inner.local_addr()?.port())),
-            (_, None) => StreamEnd::Other,
         };
         Ok(SimStream {
             inner,

@@ -14,6 +14,7 @@ mod elections;
 mod expectations;
 mod faults;
 mod final_checks;
+pub mod http;
 mod late_requests;
 mod liveness;
 pub mod mirror;
