@@ -7,6 +7,7 @@
 #![cfg(madsim)]
 
 mod bank;
+mod http;
 mod list_offsets;
 mod machines;
 mod mirror;
@@ -31,9 +32,17 @@ const EXEMPTIONS: &[(Guard, &str)] = &[(
 )];
 
 fn proofs() -> impl Iterator<Item = &'static GuardProof> {
-    [list_offsets::PROOFS, machines::PROOFS, mirror::PROOFS, storage::PROOFS, tier::PROOFS]
-        .into_iter()
-        .flatten()
+    [
+        http::READ_PROOFS,
+        http::WRITE_PROOFS,
+        list_offsets::PROOFS,
+        machines::PROOFS,
+        mirror::PROOFS,
+        storage::PROOFS,
+        tier::PROOFS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 #[test]
