@@ -14,6 +14,6 @@ mod records;
 mod registry;
 mod timer;
 
-pub use port::{Entry, serve_web};
+pub use port::{AccessPolicy, serve_web};
 pub use records::{BoxedDial, Gateway, GatewaySetup};
 pub use registry::{FindRegistry, RegistryPort};

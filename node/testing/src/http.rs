@@ -12,14 +12,14 @@ use highwater_broker::config::{HTTP_LISTENER, HttpAccess, SCHEMAS_LISTENER};
 use highwater_broker::security::HttpClient;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_http::{Entry, RegistryPort};
+use highwater_http::{AccessPolicy, RegistryPort};
 use highwater_net_tcp::ACCEPT_BACKOFF;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
 /// Takes over a connection whose handshake is done.
-type Attend = Arc<dyn Fn(Box<dyn ClientStream>, HttpClient) + Send + Sync>;
+type ConnectionHandler = Arc<dyn Fn(Box<dyn ClientStream>, HttpClient) + Send + Sync>;
 
 /// Opens the schema registry's port on the current runtime, and returns its URL.
 pub(crate) async fn open_registry(world: World, access: Access) -> Result<String, Error> {
@@ -27,53 +27,56 @@ pub(crate) async fn open_registry(world: World, access: Access) -> Result<String
         let running = world.shared.reachable().into_iter().next()?;
         Some((running.node.schemas().clone(), running.host))
     };
-    let port = RegistryPort::new(Box::new(find), entry(SCHEMAS_LISTENER, &access));
-    open(access.tls, Arc::new(move |stream, client| drop(tokio::spawn(port.clone().attend(stream, client)))))
-        .await
+    let port = RegistryPort::new(Box::new(find), access_policy(SCHEMAS_LISTENER, &access));
+    open(
+        access.tls,
+        Arc::new(move |stream, client| drop(tokio::spawn(port.clone().serve_connection(stream, client)))),
+    )
+    .await
 }
 
 /// The same for records. As behind a load balancer, a connection stays with one node, and ends with it.
 pub(crate) async fn open_records(world: World, access: Access) -> Result<String, Error> {
-    let entry = entry(HTTP_LISTENER, &access);
+    let policy = access_policy(HTTP_LISTENER, &access);
     let has_tls = access.tls.is_some();
     let gateways = Mutex::new(SortedMap::<i32, Connections>::new());
-    let attend = move |stream, client| {
+    let handler = move |stream, client| {
         let mut gateways = gateways.lock();
         gateways.retain(|_, connections| !connections.is_closed());
         let mut connected = world.shared.machines.iter().filter(|it| !world.shared.network.is_cut(it.id));
         let Some(machine) = connected.find(|it| it.running().is_some()) else { return };
         let connections =
-            gateways.entry(machine.id).or_insert_with(|| machine.start_gateway(entry.clone(), has_tls));
+            gateways.entry(machine.id).or_insert_with(|| machine.start_gateway(policy.clone(), has_tls));
         // If the node has just died, the connection closes.
         let _ = connections.send((stream, client));
     };
-    open(access.tls, Arc::new(attend)).await
+    open(access.tls, Arc::new(handler)).await
 }
 
-fn entry(port: &'static str, access: &Access) -> Entry {
+fn access_policy(port: &'static str, access: &Access) -> AccessPolicy {
     let access = HttpAccess {
         port,
         needs_login: access.login.is_some(),
         listeners: vec![LISTENER.to_owned()],
         ..HttpAccess::default()
     };
-    Entry { access, is_local: true }
+    AccessPolicy { access, is_local: true }
 }
 
-async fn open(tls: Option<TlsAcceptor>, attend: Attend) -> Result<String, Error> {
+async fn open(tls: Option<TlsAcceptor>, handler: ConnectionHandler) -> Result<String, Error> {
     let (listener, address) = listen(Ipv4Addr::LOCALHOST.into(), 0).await?;
     let scheme = if tls.is_some() { "https" } else { "http" };
-    tokio::spawn(serve(listener, tls, attend));
+    tokio::spawn(serve(listener, tls, handler));
     Ok(format!("{scheme}://{address}"))
 }
 
-async fn serve(listener: TcpListener, tls: Option<TlsAcceptor>, attend: Attend) {
+async fn serve(listener: TcpListener, tls: Option<TlsAcceptor>, handler: ConnectionHandler) {
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        let attend = attend.clone();
+        let handler = handler.clone();
         let tls = tls.clone();
         tokio::spawn(async move {
             stream.set_nodelay(true)?;
@@ -81,7 +84,7 @@ async fn serve(listener: TcpListener, tls: Option<TlsAcceptor>, attend: Attend) 
                 Some(TlsAcceptor(accept)) => accept(stream).await?,
                 None => Box::new(stream),
             };
-            attend(stream, HttpClient { host: peer.ip(), certificate_user: None });
+            handler(stream, HttpClient { host: peer.ip(), certificate_user: None });
             std::io::Result::Ok(())
         });
     }

@@ -1,6 +1,6 @@
 //! The bodies of requests and of responses.
 
-use super::Visit;
+use super::ConnectionContext;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -13,39 +13,40 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long a body may take to arrive.
-const BODY_TIME_MAX: Duration = Duration::from_secs(30);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this time a client that still sends can be evicted from a full port.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
-/// How long a refusal waits for the rest of the body, which the connection must pass before its next request.
-const DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
+/// How long an error response waits for the rest of the body, which must be consumed before the next request.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A body that is made while it is sent. It is polled only while the client reads, and dropped when the client leaves.
-pub(crate) trait Chunks: Send {
+/// A body that is generated incrementally. The connection polls it only while the client reads, and drops it when the
+/// client disconnects.
+pub(crate) trait ChunkSource: Send {
     /// `None` ends the body.
     fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>>;
 }
 
 /// The body of a response.
-pub(crate) enum Content {
-    Whole(Bytes),
-    /// The request's body can be read meanwhile.
-    Streamed(Box<dyn Chunks>),
-    /// The last response of its connection. It is ended when the port stops.
-    Endless(Box<dyn Chunks>),
+pub(crate) enum ResponseBody {
+    Full(Bytes),
+    /// The handler can continue to read the request body while this body is sent.
+    Streamed(Box<dyn ChunkSource>),
+    /// The last response on its connection. Stopping the port ends it.
+    Endless(Box<dyn ChunkSource>),
     /// An error aborts the connection, so that the client does not take a truncated body for a complete one.
     Fallible(UnsyncBoxBody<Bytes, BoxError>),
 }
 
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
-/// Why the body of a request was not read.
+/// A failure to read a request body.
 #[derive(Debug)]
 pub(crate) enum BodyError {
     TooLarge,
     NoMemory,
-    Slow,
-    /// It is cut off, or its chunks are malformed.
-    Broken {
+    TimedOut,
+    /// The body is truncated, or its chunked encoding is malformed.
+    Malformed {
         bytes_read: usize,
         error: hyper::Error,
     },
@@ -56,30 +57,35 @@ impl fmt::Display for BodyError {
         match self {
             Self::TooLarge => f.write_str("The body is too large."),
             Self::NoMemory => f.write_str(
-                "The bodies of other requests fill this node's memory for them. Try again, or send a smaller body.",
+                "This node's memory for request bodies is full. Try again, or send a smaller body.",
             ),
-            Self::Slow => write!(f, "The body has not arrived within {} s.", BODY_TIME_MAX.as_secs()),
-            Self::Broken { bytes_read, error } => {
-                write!(f, "The body cannot be read after byte {bytes_read}: {}.", error.source().unwrap_or(error))
+            Self::TimedOut => write!(f, "The body has not arrived within {} s.", BODY_TIMEOUT.as_secs()),
+            Self::Malformed { bytes_read, error } => {
+                write!(
+                    f,
+                    "The body cannot be read after byte {bytes_read}: {}.",
+                    error.source().unwrap_or(error)
+                )
             }
         }
     }
 }
 
-/// The next bytes of a body. Nothing is lost if the future is dropped.
+/// Returns the next chunk of a body. This function is cancel safe.
 pub(crate) async fn next(body: &mut Incoming, bytes_read: usize) -> Result<Option<Bytes>, BodyError> {
     while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame.map_err(|error| BodyError::Broken { bytes_read, error })?.into_data() {
+        if let Ok(data) = frame.map_err(|error| BodyError::Malformed { bytes_read, error })?.into_data() {
             return Ok(Some(data));
         }
     }
     Ok(None)
 }
 
-/// Reads all of a body. `reserve` is asked for its size so far as the bytes arrive, so that a length alone holds no memory.
-pub(crate) async fn whole(
+/// Reads an entire body. Calls `reserve` with the cumulative size as chunks arrive, so that a `Content-Length` alone
+/// reserves no memory.
+pub(crate) async fn read_to_end(
     body: &mut Incoming,
-    visit: &Visit,
+    context: &ConnectionContext,
     bytes_max: usize,
     reserve: &mut (dyn FnMut(usize) -> bool + Send),
 ) -> Result<Vec<u8>, BodyError> {
@@ -103,18 +109,18 @@ pub(crate) async fn whole(
     if let Ok(read) = timeout(SLOW_AFTER, &mut reading).await {
         return read;
     }
-    visit.unsettle();
-    let read = timeout(BODY_TIME_MAX - SLOW_AFTER, &mut reading).await;
-    visit.settle();
-    read.unwrap_or(Err(BodyError::Slow))
+    context.mark_evictable();
+    let read = timeout(BODY_TIMEOUT - SLOW_AFTER, &mut reading).await;
+    context.mark_active();
+    read.unwrap_or(Err(BodyError::TimedOut))
 }
 
-/// Drops what a handler has left of a body. Returns whether the connection can take another request.
+/// Discards the unread remainder of a body. Returns whether the connection can serve another request.
 pub(crate) async fn discard(body: &mut Incoming, expects_continue: bool) -> bool {
     if body.is_end_stream() {
         return true;
     }
-    // Reading would tell such a client to send the body.
+    // Reading would trigger `100 Continue`, and the client would then send the body.
     if expects_continue {
         return false;
     }
@@ -122,5 +128,5 @@ pub(crate) async fn discard(body: &mut Incoming, expects_continue: bool) -> bool
         while next(body, 0).await?.is_some() {}
         Ok::<_, BodyError>(())
     };
-    matches!(timeout(DISCARD_TIME_MAX, rest).await, Ok(Ok(())))
+    matches!(timeout(DISCARD_TIMEOUT, rest).await, Ok(Ok(())))
 }

@@ -1,4 +1,4 @@
-//! What the headers of a request say about who asks.
+//! Extracts a client's credentials from the request headers, and detects browsers.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_broker::config::HttpAccess;
@@ -7,15 +7,16 @@ use highwater_registry::{RegistryApiError, RegistryErrorCode};
 use hyper::header::HeaderMap;
 use std::net::IpAddr;
 
-/// The `WWW-Authenticate` that asks for a password. Java's clients send none without it.
+/// The `WWW-Authenticate` challenge for a password. Java clients send no password until they receive it.
 pub(crate) const BASIC_CHALLENGE: &str = "Basic realm=\"Highwater\", charset=\"UTF-8\"";
 
-/// A header that is no UTF-8 reads as a replacement character: to take it as absent would select a default.
+/// Returns a header's value. Invalid UTF-8 yields a replacement character, because `None` would select a default.
 pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}"))
 }
 
-/// PowerShell begins its name as browsers do. So do WinHTTP, Apps Script and monitors, which call themselves compatible.
+/// Whether the `User-Agent` is a browser's. PowerShell also uses the prefix `Mozilla/`, as do WinHTTP, Apps Script and
+/// monitoring tools, which add `compatible;`.
 pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
     let agent = text(headers, "user-agent").unwrap_or_default();
     agent.starts_with("Mozilla/") && !agent.contains("PowerShell") && !agent.contains("compatible;")
@@ -23,12 +24,12 @@ pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
 
 /// Whether DNS rebinding may have made the port part of a page's own site. Clients other than browsers may use any
 /// name, such as that of a container's host.
-pub(crate) fn may_be_rebound(headers: &HeaderMap) -> bool {
-    is_browser(headers) && !names_this_machine(text(headers, "host").unwrap_or_default())
+pub(crate) fn may_be_dns_rebinding(headers: &HeaderMap) -> bool {
+    is_browser(headers) && !is_localhost_or_ip(text(headers, "host").unwrap_or_default())
 }
 
-/// Whether a `Host` is one that nobody else can give to this machine.
-fn names_this_machine(host: &str) -> bool {
+/// Whether `host` is `localhost` or an IP address, neither of which a third party's DNS can redirect.
+fn is_localhost_or_ip(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
         None => host.split(':').next().unwrap_or_default(),
@@ -58,9 +59,9 @@ fn credentials(headers: &HeaderMap) -> Result<Option<HttpCredentials>, RegistryA
         if !scheme.eq_ignore_ascii_case("basic") {
             return None;
         }
-        // Some clients use the alphabet for URLs.
+        // Some clients use the URL-safe alphabet.
         let bytes = BASE64_STANDARD.decode(value.trim().replace('-', "+").replace('_', "/")).ok()?;
-        // Others write Latin-1, as HTTP once said.
+        // Some clients send Latin-1, which older HTTP specifications prescribed.
         let pair = String::from_utf8(bytes)
             .unwrap_or_else(|error| error.into_bytes().into_iter().map(char::from).collect());
         let (user, password) = pair.split_once(':')?;
@@ -84,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_come_in_several_spellings() {
+    fn basic_credentials_accept_several_encodings() {
         let password = |value| match credentials(&headers(&[("authorization", value)])) {
             Ok(Some(HttpCredentials::Basic(user, password))) => Some(format!("{user} {password}")),
             _ => None,

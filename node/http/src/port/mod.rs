@@ -1,19 +1,19 @@
-//! An HTTP/1 server in front of a [`Service`]. It knows connections, and no routes.
+//! An HTTP/1 server that manages connections, and leaves routing to a [`Service`].
 //!
 //! Sockets and services are boxed, so that hyper's generic code is compiled only once.
 
 pub(crate) mod body;
 mod connection;
+mod context;
 pub(crate) mod headers;
 mod relay;
-mod visit;
+mod transport;
 mod web;
-mod wire;
 
-pub(crate) use visit::Visit;
+pub(crate) use context::ConnectionContext;
 pub use web::serve_web;
 
-use body::Content;
+use body::ResponseBody;
 use highwater_broker::config::HttpAccess;
 use highwater_broker::security::HttpClient;
 use highwater_core::sync::Mutex;
@@ -34,33 +34,33 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a TLS handshake may take. With [`Profile::Web`], this includes the head of the first request.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most load balancers keep idle connections for 60 seconds, and a request fails if the server closes first.
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
-pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Who gets in.
+/// The access policy of a port.
 #[derive(Clone, Debug, Default)]
-pub struct Entry {
-    /// What clients must show.
+pub struct AccessPolicy {
+    /// The authentication requirements for clients.
     pub access: HttpAccess,
-    /// Whether the port is bound to loopback, so that no other name can honestly lead to it.
+    /// Whether the port is bound to loopback, where a browser has no legitimate reason to use a non-local host name.
     pub is_local: bool,
 }
 
-/// What answers at a port.
+/// The request handler of a port.
 pub(crate) trait Service: Send + Sync {
     fn port(&self) -> &Port;
 
-    /// The future is dropped if the connection is evicted, and see [`Visit::end_at_hang_up`].
+    /// Handles one request. Evicting the connection drops the future. See also [`ConnectionContext::cancel_on_disconnect`].
     fn exchange(
         self: Arc<Self>,
-        visit: Arc<Visit>,
+        context: Arc<ConnectionContext>,
         request: hyper::Request<Incoming>,
-    ) -> Boxed<'static, hyper::Response<Content>>;
+    ) -> BoxFuture<'static, hyper::Response<ResponseBody>>;
 
-    /// Decides about a new connection. One that is refused is closed after the time in the error.
+    /// Admits or rejects a new connection. The port closes a rejected connection after the delay in the error.
     fn admit(&self, _host: IpAddr) -> Result<(), Duration> {
         Ok(())
     }
@@ -85,21 +85,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Profile {
     /// For Confluent's APIs. Header names are in title case, and a half-closed connection still gets its response.
-    /// A client may read nothing of a response, which holds memory meanwhile, for at most `stall_max`.
-    Api { stall_max: Duration },
+    /// An unsent response occupies memory, so the port disconnects a client that reads nothing for `stall_timeout`.
+    Api { stall_timeout: Duration },
     /// For browsers and probes. Header names are in lower case, and a client that closes its side cancels its request.
     Web,
 }
 
-/// What the connections of one port share.
+/// The state that all connections of a port share.
 pub(crate) struct Port {
-    /// What the log calls it.
+    /// The port's name in log messages.
     title: &'static str,
     profile: Profile,
-    /// How long a connection may take until the head of its next request is complete.
+    /// How long the port waits for the complete head of a connection's next request.
     idle_timeout: Duration,
-    /// The connections that cannot be evicted.
-    settled: AtomicUsize,
+    /// The number of connections that are serving an authenticated request, and therefore cannot be evicted.
+    active_connections: AtomicUsize,
     /// Each connection holds a receiver.
     is_stopping: watch::Sender<bool>,
     handshakes: Mutex<AcceptLogLimiter>,
@@ -111,7 +111,7 @@ impl Port {
             title,
             profile,
             idle_timeout: DEFAULT_IDLE_TIMEOUT,
-            settled: AtomicUsize::new(0),
+            active_connections: AtomicUsize::new(0),
             is_stopping: watch::Sender::new(false),
             handshakes: Mutex::default(),
         }
@@ -121,9 +121,9 @@ impl Port {
         Self { idle_timeout, ..self }
     }
 
-    /// How many authenticated requests are under way, including streams.
-    pub(crate) fn requests_open(&self) -> usize {
-        self.settled.load(Relaxed)
+    /// Returns the number of authenticated requests in flight, including streams.
+    pub(crate) fn requests_in_flight(&self) -> usize {
+        self.active_connections.load(Relaxed)
     }
 
     /// Closes the listener, idle connections and endless responses. Other requests get their responses.
@@ -137,7 +137,7 @@ impl Port {
 
     /// Waits for [`Self::stop`].
     pub(crate) async fn stopping(&self) {
-        // It cannot fail, since this port has the sender.
+        // Waiting cannot fail, because `self` owns the sender.
         let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
     }
 
@@ -146,12 +146,12 @@ impl Port {
         self.is_stopping.closed().await;
     }
 
-    fn tell_failed_handshake(&self, host: IpAddr, error: &dyn fmt::Display) {
+    fn log_failed_handshake(&self, host: IpAddr, error: &dyn fmt::Display) {
         if self.profile == Profile::Web {
             // TCP probes fail the handshake routinely.
             tracing::debug!(%host, %error, "a connection to {} has not completed TLS", self.title);
         } else if let Some(before) = self.handshakes.lock().record_failure(Instant::now()) {
-            tracing::warn!(before, "a handshake of TLS from {host} has failed at {}: {error}", self.title);
+            tracing::warn!(before, "a TLS handshake from {host} has failed at {}: {error}", self.title);
         }
     }
 }
@@ -159,12 +159,12 @@ impl Port {
 /// Accepts connections until the port stops. Beyond `connections_max`, a new one replaces one that is idle or has not
 /// authenticated. If there is none, clients wait in the listener's backlog.
 pub(crate) async fn serve(service: Arc<dyn Service>, mut listener: impl Listen, connections_max: usize) {
-    let lobby = PendingConnections::new(service.port().title, connections_max);
+    let pending_connections = PendingConnections::new(service.port().title, connections_max);
     let mut failures = AcceptLogLimiter::default();
     let accepting = async {
         loop {
-            let (stream, peer, seat) = lobby.accept(&mut listener, &mut failures).await;
-            spawn(service.clone(), Box::new(stream), peer, seat);
+            let (stream, peer, permit) = pending_connections.accept(&mut listener, &mut failures).await;
+            spawn(service.clone(), Box::new(stream), peer, permit);
         }
     };
     tokio::select! {
@@ -178,51 +178,51 @@ fn spawn(
     service: Arc<dyn Service>,
     stream: Box<dyn Stream>,
     peer: SocketAddr,
-    seat: PendingConnectionPermit,
+    permit: PendingConnectionPermit,
 ) {
-    let seat = Arc::new(seat);
-    let meeting = Box::pin(meet(service, stream, peer, seat.clone()));
-    tokio::spawn(async move { seat.run_until_evicted(meeting).await });
+    let permit = Arc::new(permit);
+    let connection = Box::pin(handshake_and_serve(service, stream, peer, permit.clone()));
+    tokio::spawn(async move { permit.run_until_evicted(connection).await });
 }
 
-async fn meet(
+async fn handshake_and_serve(
     service: Arc<dyn Service>,
     mut stream: Box<dyn Stream>,
     peer: SocketAddr,
-    seat: Arc<PendingConnectionPermit>,
+    permit: Arc<PendingConnectionPermit>,
 ) {
     let host = peer.ip().to_canonical();
     if let Err(pause) = service.admit(host) {
         return sleep(pause).await;
     }
-    let deadline = Instant::now() + HANDSHAKE_MAX;
-    let client = match timeout(HANDSHAKE_MAX, poll_fn(|cx| stream.poll_handshake(cx))).await {
+    let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+    let client = match timeout(HANDSHAKE_TIMEOUT, poll_fn(|cx| stream.poll_handshake(cx))).await {
         Ok(Ok(certificate_user)) => HttpClient { host, certificate_user },
-        Ok(Err(error)) => return service.port().tell_failed_handshake(host, &error),
-        Err(error) => return service.port().tell_failed_handshake(host, &error),
+        Ok(Err(error)) => return service.port().log_failed_handshake(host, &error),
+        Err(error) => return service.port().log_failed_handshake(host, &error),
     };
     let extensions = service.extensions(peer, &client);
-    let visit = Visit::begin(service, client, extensions, Some(seat));
-    let mut connection = run_contained(visit.clone(), Box::new(stream));
-    if visit.port().profile == Profile::Web {
+    let context = ConnectionContext::new(service, client, extensions, Some(permit));
+    let mut connection = run_contained(context.clone(), Box::new(stream));
+    if context.port().profile == Profile::Web {
         let remaining = deadline.saturating_duration_since(Instant::now());
         let has_ended = timeout(remaining, &mut connection).await.is_ok();
-        if has_ended || !visit.has_received_request() {
+        if has_ended || !context.has_received_request() {
             return;
         }
     }
     connection.await;
 }
 
-/// Serves a connection that the caller has accepted, to its end.
-pub(crate) fn attend(
+/// Serves an already accepted connection until it closes.
+pub(crate) fn serve_connection(
     service: Arc<dyn Service>,
     socket: Box<dyn Socket>,
     client: HttpClient,
-) -> Boxed<'static, ()> {
-    run_contained(Visit::begin(service, client, Extensions::new(), None), socket)
+) -> BoxFuture<'static, ()> {
+    run_contained(ConnectionContext::new(service, client, Extensions::new(), None), socket)
 }
 
-fn run_contained(visit: Arc<Visit>, socket: Box<dyn Socket>) -> Boxed<'static, ()> {
-    Box::pin(contain_task("an HTTP connection", connection::converse(visit, socket)))
+fn run_contained(context: Arc<ConnectionContext>, socket: Box<dyn Socket>) -> BoxFuture<'static, ()> {
+    Box::pin(contain_task("an HTTP connection", connection::run(context, socket)))
 }

@@ -1,8 +1,8 @@
 //! Sends an endless body with no buffer of its own. Thousands of these are open at once, and nearly all are idle.
 
 use super::Port;
-use super::visit::Endless;
-use super::wire::Wire;
+use super::context::EndlessBody;
+use super::transport::Transport;
 use bytes::Buf;
 use std::future::poll_fn;
 use std::io;
@@ -10,12 +10,12 @@ use std::pin::pin;
 use std::task::Poll;
 use tokio::io::AsyncWriteExt;
 
-/// Runs until the body ends, the client leaves or the port stops. The next chunk is asked for when the last one is sent.
-pub(super) async fn relay(wire: &mut Wire, mut body: Endless, port: &Port) -> io::Result<()> {
+/// Runs until the body ends, the client disconnects or the port stops. Sends each chunk before polling for the next.
+pub(super) async fn relay(transport: &mut Transport, mut body: EndlessBody, port: &Port) -> io::Result<()> {
     let mut stopping = pin!(port.stopping());
     loop {
         let next = poll_fn(|cx| {
-            if wire.poll_hang_up(cx).is_ready() {
+            if transport.poll_disconnect(cx).is_ready() {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted));
             }
             if stopping.as_mut().poll(cx).is_ready() {
@@ -24,21 +24,21 @@ pub(super) async fn relay(wire: &mut Wire, mut body: Endless, port: &Port) -> io
             body.chunks.poll_chunk(cx).map(Ok)
         });
         let Some(chunk) = next.await? else {
-            return send(wire, &[], body.is_chunked).await;
+            return send(transport, &[], body.is_chunked).await;
         };
         if !chunk.is_empty() {
-            send(wire, &chunk, body.is_chunked).await?;
+            send(transport, &chunk, body.is_chunked).await?;
         }
     }
 }
 
 /// An empty chunk ends the body (RFC 9112, section 7.1).
-async fn send(wire: &mut Wire, chunk: &[u8], is_chunked: bool) -> io::Result<()> {
+async fn send(transport: &mut Transport, chunk: &[u8], is_chunked: bool) -> io::Result<()> {
     if is_chunked {
         let length = format!("{:x}\r\n", chunk.len());
-        wire.write_all_buf(&mut length.as_bytes().chain(chunk).chain(&b"\r\n"[..])).await?;
+        transport.write_all_buf(&mut length.as_bytes().chain(chunk).chain(&b"\r\n"[..])).await?;
     } else {
-        wire.write_all(chunk).await?;
+        transport.write_all(chunk).await?;
     }
-    wire.flush().await
+    transport.flush().await
 }

@@ -1,7 +1,7 @@
 //! Serves a request handler from another crate, such as an axum router.
 
-use super::body::{BoxError, Content};
-use super::{Boxed, Port, Profile, Service, Visit};
+use super::body::{BoxError, ResponseBody};
+use super::{BoxFuture, ConnectionContext, Port, Profile, Service};
 use bytes::Bytes;
 use highwater_broker::security::HttpClient;
 use highwater_net_tcp::Listen;
@@ -18,7 +18,7 @@ struct WebService {
     handler: Box<Handler>,
 }
 
-type Handler = dyn Fn(Request<Incoming>) -> Boxed<'static, Response<Content>> + Send + Sync;
+type Handler = dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<ResponseBody>> + Send + Sync;
 
 impl Service for WebService {
     fn port(&self) -> &Port {
@@ -27,9 +27,9 @@ impl Service for WebService {
 
     fn exchange(
         self: Arc<Self>,
-        _: Arc<Visit>,
+        _: Arc<ConnectionContext>,
         request: Request<Incoming>,
-    ) -> Boxed<'static, Response<Content>> {
+    ) -> BoxFuture<'static, Response<ResponseBody>> {
         (self.handler)(request)
     }
 
@@ -40,8 +40,8 @@ impl Service for WebService {
 
 /// Serves `handler` until the task is aborted. `extensions` runs once per connection, and each request gets its result.
 ///
-/// A probe has no password and must always get in, so beyond `connections_max` a new connection may evict any other.
-/// A browser whose event stream ends that way reconnects.
+/// Health probes have no password and must always be able to connect, so beyond `connections_max` a new connection may
+/// evict any other. A browser reconnects if its event stream is evicted.
 pub async fn serve_web<F, B>(
     title: &'static str,
     listener: impl Listen,
@@ -55,7 +55,7 @@ pub async fn serve_web<F, B>(
     let handler: Box<Handler> = Box::new(move |request| {
         let response = handler(request);
         Box::pin(async {
-            response.await.map(|body| Content::Fallible(body.map_err(BoxError::from).boxed_unsync()))
+            response.await.map(|body| ResponseBody::Fallible(body.map_err(BoxError::from).boxed_unsync()))
         })
     });
     let service = WebService { port: Port::new(title, Profile::Web), extensions, handler };

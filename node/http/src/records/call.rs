@@ -2,7 +2,7 @@
 
 use super::RequestBody;
 use super::caller::Caller;
-use crate::port::body::{Chunks, Content};
+use crate::port::body::{ChunkSource, ResponseBody};
 use crate::port::headers;
 use bytes::Bytes;
 use highwater_rest::{QueryParameters, RestApiError, media};
@@ -65,21 +65,24 @@ pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) media: &'static str,
     pub(crate) retry_after: Option<Duration>,
-    pub(super) content: Content,
+    pub(super) content: ResponseBody,
 }
 
 impl Response {
     pub(crate) fn json(media: &'static str, body: impl Into<Bytes>) -> Self {
-        Self { status: 200, media, retry_after: None, content: Content::Whole(body.into()) }
+        Self { status: 200, media, retry_after: None, content: ResponseBody::Full(body.into()) }
     }
 
     pub(crate) fn no_content() -> Self {
         Self::json(media::V2, Bytes::new()).with_status(204)
     }
 
-    pub(crate) fn stream(media: &'static str, chunks: Box<dyn Chunks>) -> Self {
-        let content =
-            if media == media::EVENTS { Content::Endless(chunks) } else { Content::Streamed(chunks) };
+    pub(crate) fn stream(media: &'static str, chunks: Box<dyn ChunkSource>) -> Self {
+        let content = if media == media::EVENTS {
+            ResponseBody::Endless(chunks)
+        } else {
+            ResponseBody::Streamed(chunks)
+        };
         Self { status: 200, media, retry_after: None, content }
     }
 

@@ -4,9 +4,9 @@ use super::request_body::{BodyOwner, UnreadBody};
 use super::{
     Call, Gateway, RequestBody, Response, caller, events, instances, origins, stopping_error, topics, write,
 };
-use crate::port::body::{self, Content};
+use crate::port::body::{self, ResponseBody};
 use crate::port::headers::{BASIC_CHALLENGE, accepted_credentials, is_browser, text};
-use crate::port::{Boxed, Port, Service, Visit};
+use crate::port::{BoxFuture, ConnectionContext, Port, Service};
 use highwater_rest::{
     ConsumerRoute, InstanceAction, QueryParameters, RestApiError, RestErrorCode, Route, media,
 };
@@ -26,11 +26,11 @@ impl Service for Gateway {
 
     fn exchange(
         self: Arc<Self>,
-        visit: Arc<Visit>,
+        context: Arc<ConnectionContext>,
         request: hyper::Request<Incoming>,
-    ) -> Boxed<'static, hyper::Response<Content>> {
+    ) -> BoxFuture<'static, hyper::Response<ResponseBody>> {
         let (head, body) = request.into_parts();
-        Box::pin(exchange(self, visit, Arc::new(head), body))
+        Box::pin(exchange(self, context, Arc::new(head), body))
     }
 
     fn admit(&self, host: IpAddr) -> Result<(), Duration> {
@@ -44,18 +44,18 @@ impl Service for Gateway {
 
 async fn exchange(
     gateway: Arc<Gateway>,
-    visit: Arc<Visit>,
+    context: Arc<ConnectionContext>,
     head: Arc<Parts>,
     body: Incoming,
-) -> hyper::Response<Content> {
+) -> hyper::Response<ResponseBody> {
     let route = Route::parse(head.method.as_str(), head.uri.path());
     let label = route.as_ref().map_or("other", Route::label);
     let is_stream = matches!(route, Ok(Route::Events { .. }));
     if is_stream || route.as_ref().is_ok_and(is_poll) {
-        visit.end_at_hang_up();
+        context.cancel_on_disconnect();
     }
     let (unread, mut rest) = UnreadBody::new(body);
-    let outcome = handle_request(&gateway, visit, &head, route, unread).await;
+    let outcome = handle_request(&gateway, context, &head, route, unread).await;
     gateway.counters.count_response(
         label,
         outcome.as_ref().map_or_else(|error| error.status, |response| response.status),
@@ -69,7 +69,7 @@ async fn exchange(
         Err(error) => error.into(),
     };
     let mut http = with_headers(response, &head);
-    origins::grant(&gateway.settings, &head, http.headers_mut());
+    origins::add_cors_headers(&gateway.settings, &head, http.headers_mut());
     if let Ok(mut rest) = rest.try_recv()
         && !body::discard(&mut rest, head.headers.contains_key(header::EXPECT)).await
     {
@@ -81,7 +81,7 @@ async fn exchange(
 /// Authenticates before it reads the body, so that an unauthenticated client cannot occupy memory.
 async fn handle_request(
     gateway: &Arc<Gateway>,
-    visit: Arc<Visit>,
+    context: Arc<ConnectionContext>,
     head: &Arc<Parts>,
     route: Result<Route, RestApiError>,
     body: UnreadBody,
@@ -94,11 +94,11 @@ async fn handle_request(
     let route = route?;
     let query = QueryParameters::parse(head.uri.query().unwrap_or_default());
     let credentials = accepted_credentials(&gateway.access, &head.headers)?;
-    let caller = caller::identify(gateway, &visit.client, credentials, &route, &query).await?;
+    let caller = caller::authenticate(gateway, &context.client, credentials, &route, &query).await?;
     check_capacity(gateway)?;
-    visit.settle();
+    context.mark_active();
     let body = RequestBody::new(
-        BodyOwner { gateway: gateway.clone(), visit, caller: caller.clone() },
+        BodyOwner { gateway: gateway.clone(), context, caller: caller.clone() },
         &head.headers,
         body,
     )?;
@@ -112,7 +112,7 @@ fn check_capacity(gateway: &Gateway) -> Result<(), RestApiError> {
         return Err(stopping_error());
     }
     let requests_max = (gateway.connections_max - gateway.connections_max.div_ceil(32)).max(1);
-    if gateway.port.requests_open() >= requests_max {
+    if gateway.port.requests_in_flight() >= requests_max {
         let message = format!(
             "This node has {requests_max} requests and streams under way. Try again later or at another node, or raise its \
              limit of open files (ulimit -n)."
@@ -122,10 +122,14 @@ fn check_capacity(gateway: &Gateway) -> Result<(), RestApiError> {
     Ok(())
 }
 
-fn dispatch(gateway: &Arc<Gateway>, call: Call, route: Route) -> Boxed<'_, Result<Response, RestApiError>> {
+fn dispatch(
+    gateway: &Arc<Gateway>,
+    call: Call,
+    route: Route,
+) -> BoxFuture<'_, Result<Response, RestApiError>> {
     match route {
         Route::Root => Box::pin(async { Ok(Response::json(media::V2, "{}")) }),
-        Route::Metadata(route) => Box::pin(topics::answer(gateway, call, route)),
+        Route::Metadata(route) => Box::pin(topics::handle(gateway, call, route)),
         Route::Produce { topic, partition } => Box::pin(write::v2(gateway, call, topic, partition)),
         Route::ProduceV3 { cluster, topic } => Box::pin(write::v3(gateway, call, cluster, topic)),
         Route::Events { topic } => Box::pin(events::open(gateway, call, topic)),
@@ -148,10 +152,10 @@ fn is_event_source(request: &Parts) -> bool {
     accepts_events && (is_browser(&request.headers) || request.headers.contains_key("last-event-id"))
 }
 
-fn with_headers(response: Response, request: &Parts) -> hyper::Response<Content> {
+fn with_headers(response: Response, request: &Parts) -> hyper::Response<ResponseBody> {
     let value = HeaderValue::from_static;
     let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let is_buffered = matches!(response.content, Content::Whole(_));
+    let is_buffered = matches!(response.content, ResponseBody::Full(_));
     let mut http = hyper::Response::new(response.content);
     *http.status_mut() = status;
     let headers = http.headers_mut();

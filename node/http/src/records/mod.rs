@@ -18,12 +18,12 @@ mod topics;
 mod workers;
 mod write;
 
-pub(crate) use crate::port::body::Chunks;
+pub(crate) use crate::port::body::ChunkSource;
 pub(crate) use call::{Call, Response};
 pub use highwater_mirror_link::SourceDial as BoxedDial;
 pub(crate) use request_body::RequestBody;
 
-use crate::port::{self, Entry, Port};
+use crate::port::{self, AccessPolicy, Port};
 use highwater_broker::config::{HttpAccess, HttpSettings};
 use highwater_broker::node::Node;
 use highwater_broker::runtime::counters::HttpCounters;
@@ -61,7 +61,7 @@ pub struct GatewaySetup {
     pub dial: BoxedDial,
     /// `HOST:PORT` of this node for `dial`.
     pub bootstrap: String,
-    pub entry: Entry,
+    pub policy: AccessPolicy,
     pub has_tls: bool,
     /// The number of file descriptors for connections from clients and to brokers together.
     pub connections_max: usize,
@@ -72,7 +72,7 @@ pub struct Gateway {
     node: Arc<Node>,
     settings: HttpSettings,
     access: HttpAccess,
-    contact: caller::Contact,
+    contact: caller::ControllerContact,
     /// All callers share this client's connections, so it must not send long polls.
     client: Client,
     counters: Arc<HttpCounters>,
@@ -126,7 +126,7 @@ impl fmt::Debug for Gateway {
 impl Gateway {
     /// Starts the port's tasks on the current runtime.
     pub fn start(setup: GatewaySetup) -> Arc<Self> {
-        let GatewaySetup { node, node_runtime, dial, bootstrap, entry, has_tls, connections_max } = setup;
+        let GatewaySetup { node, node_runtime, dial, bootstrap, policy, has_tls, connections_max } = setup;
         let mut settings = HttpSettings::from_config(node.static_config());
         let connections_max = allocate_descriptors(connections_max, &mut settings);
         let options = ClusterOptions { call_max: settings.request_timeout, ..ClusterOptions::default() };
@@ -135,12 +135,16 @@ impl Gateway {
         Arc::new_cyclic(|gateway| {
             let setup = Setup { node, settings, counters, gateway: gateway.clone(), client };
             Self {
-                contact: caller::Contact::watch(&setup.node, &node_runtime, entry.access.needs_login),
+                contact: caller::ControllerContact::watch(
+                    &setup.node,
+                    &node_runtime,
+                    policy.access.needs_login,
+                ),
                 writer: write::Writer::new(&setup),
                 streams: events::Streams::new(&setup),
                 instances: instances::Instances::new(&setup),
                 formats: formats::Formats::default(),
-                port: Port::new("the HTTP port", port::Profile::Api { stall_max: WRITE_STALL_TIMEOUT })
+                port: Port::new("the HTTP port", port::Profile::Api { stall_timeout: WRITE_STALL_TIMEOUT })
                     .with_idle_timeout(setup.settings.connection_idle_max),
                 bodies: BodyMemory::new(setup.settings.request_bytes_max),
                 workers: Workers::new(),
@@ -148,8 +152,8 @@ impl Gateway {
                 settings: setup.settings,
                 client: setup.client,
                 counters: setup.counters,
-                access: entry.access,
-                is_local: entry.is_local,
+                access: policy.access,
+                is_local: policy.is_local,
                 node_runtime,
                 has_tls,
                 connections_max,
@@ -164,12 +168,12 @@ impl Gateway {
     }
 
     /// Serves one connection until it closes.
-    pub async fn attend(
+    pub async fn serve_connection(
         self: Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         client: HttpClient,
     ) {
-        port::attend(self, Box::new(stream), client).await;
+        port::serve_connection(self, Box::new(stream), client).await;
     }
 
     /// Ends streams and consumer instances, and lets the requests in flight finish. The broker must still run.
@@ -178,7 +182,10 @@ impl Gateway {
         async {
             let ended = async { tokio::join!(self.instances.close(), self.port.drained()) };
             if timeout(DRAIN_TIMEOUT, ended).await.is_err() {
-                tracing::info!("the HTTP port closes with {} requests in flight", self.port.requests_open());
+                tracing::info!(
+                    "the HTTP port closes with {} requests in flight",
+                    self.port.requests_in_flight()
+                );
             }
         }
     }

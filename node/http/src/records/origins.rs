@@ -1,10 +1,11 @@
-//! Which web pages may use the port, and the CORS headers that tell their browsers.
+//! Restricts which web origins may use the port, and adds the CORS headers.
 //!
-//! Any page can make a browser send requests to any address. CORS only hides the responses, so a page of another origin is refused
-//! before its request has an effect. `Access-Control-Allow-Credentials` is never sent: a page must bring its own token.
+//! Any web page can make a browser send requests to any address. CORS only hides the responses, so the port rejects other
+//! origins before their requests take effect. It never sends `Access-Control-Allow-Credentials`, so a page must supply
+//! its own token.
 
 use super::Gateway;
-use crate::port::headers::{is_browser, may_be_rebound, text};
+use crate::port::headers::{is_browser, may_be_dns_rebinding, text};
 use highwater_broker::config::HttpSettings;
 use highwater_rest::{RestApiError, RestErrorCode};
 use highwater_schema::json::shortened;
@@ -12,7 +13,7 @@ use hyper::Method;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 
-/// Refuses a request of a page whose origin is not named.
+/// Rejects a request from a web page whose origin is not in `highwater.http.origins`.
 pub(super) fn check(gateway: &Gateway, request: &Parts) -> Result<(), RestApiError> {
     let headers = &request.headers;
     let require = |origin: &str| {
@@ -43,36 +44,38 @@ pub(super) fn check(gateway: &Gateway, request: &Parts) -> Result<(), RestApiErr
             return Ok(());
         }
         let message = format!(
-            "This request of a browser has no Origin, and its header Host ('{}') is no site of highwater.http.origins. \
-             A proxy must pass the browser's Host on (nginx: proxy_set_header Host $http_host). If this is the browser's, \
-             add the site to that setting.",
+            "This request from a browser has no Origin, and its header Host ('{}') is not a site in \
+             highwater.http.origins. A proxy must pass the browser's Host on (nginx: proxy_set_header Host \
+             $http_host). If this is the browser's, add the site to that setting.",
             shortened(host)
         );
         Err(RestApiError::new(RestErrorCode::Forbidden, message))
     };
-    // A page gains no credentials by DNS rebinding. Beyond loopback any name is usual, so more must point to a browser.
-    let fears_rebinding = may_be_page
+    // DNS rebinding gives a page no credentials, so it threatens only ports without authentication. A non-loopback port
+    // can have any host name, so it needs `Accept-Language` as further evidence of a browser.
+    let should_check_rebinding = may_be_page
         && !gateway.access.needs_login
         && (gateway.is_local || headers.contains_key(header::ACCEPT_LANGUAGE));
     match text(headers, "sec-fetch-site") {
         Some("same-origin") => require_host(),
-        None if fears_rebinding && may_be_rebound(headers) => require_host(),
-        // A program, or an address that somebody has typed.
+        None if should_check_rebinding && may_be_dns_rebinding(headers) => require_host(),
+        // The client is not a browser, or the user typed the URL.
         None | Some("none") => Ok(()),
         Some(_) => Err(RestApiError::new(
             RestErrorCode::Forbidden,
-            "This request of a web page names no origin. Use fetch or EventSource, from an origin in highwater.http.origins.",
+            "This request from a web page names no origin. Use fetch or EventSource, from an origin in \
+             highwater.http.origins.",
         )),
     }
 }
 
-/// A URL up to its path.
+/// Returns the scheme and authority of a URL.
 fn origin_of(url: &str) -> &str {
     url.match_indices('/').nth(2).map_or(url, |(path_at, _)| &url[..path_at])
 }
 
-/// Lets a page of a named origin read the response, which may be a refusal.
-pub(super) fn grant(settings: &HttpSettings, request: &Parts, response: &mut HeaderMap) {
+/// Lets a page from an allowed origin read the response, including an error response.
+pub(super) fn add_cors_headers(settings: &HttpSettings, request: &Parts, response: &mut HeaderMap) {
     if !text(&request.headers, "origin").is_some_and(|origin| settings.allows_origin(origin)) {
         return;
     }
@@ -86,8 +89,8 @@ pub(super) fn grant(settings: &HttpSettings, request: &Parts, response: &mut Hea
     response.insert(header::ACCESS_CONTROL_ALLOW_METHODS, value("GET, HEAD, POST, DELETE"));
     // Chromium's maximum. A cached preflight grants nothing, since each request is checked again.
     response.insert(header::ACCESS_CONTROL_MAX_AGE, value("7200"));
-    if let Some(wanted) = request.headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
-        response.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
+    if let Some(requested) = request.headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+        response.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
     }
     if request.headers.contains_key("access-control-request-private-network") {
         response.insert("access-control-allow-private-network", value("true"));

@@ -1,9 +1,9 @@
 //! Reads the body of a request, within limits on size, time and memory.
 
-use super::caller::{Allowance, Caller, Share, counted};
+use super::caller::{Budget, BudgetShare, Caller, attach_share};
 use super::{Gateway, stopping_error};
 use crate::port::body::{self, BodyError};
-use crate::port::{Boxed, Visit, headers};
+use crate::port::{BoxFuture, ConnectionContext, headers};
 use bytes::Bytes;
 use flate2::bufread::MultiGzDecoder;
 use highwater_core::sync::Mutex;
@@ -29,20 +29,20 @@ const INFLATE_STEP_BYTES: u64 = 64 << 10;
 /// The memory budget for request bodies, of which one user may use half.
 #[derive(Clone)]
 pub(super) struct BodyMemory {
-    allowance: Arc<Allowance>,
+    budget: Arc<Budget>,
     bytes_max: usize,
 }
 
 impl BodyMemory {
     pub(super) fn new(request_bytes_max: usize) -> Self {
         let bytes_max = MEMORY_BYTES_MIN.max(4 * request_bytes_max);
-        Self { allowance: Allowance::half_per_user("bytes of requests under way", bytes_max), bytes_max }
+        Self { budget: Budget::half_per_user("bytes of requests under way", bytes_max), bytes_max }
     }
 
     /// Grows `share` to `size` bytes. As many bytes must remain free, so that stalled large bodies never block small ones.
-    fn grow(&self, share: &mut Share, size: usize) -> Result<(), RestApiError> {
+    fn grow(&self, share: &mut BudgetShare, size: usize) -> Result<(), RestApiError> {
         share.resize(size)?;
-        if self.allowance.used() + size > self.bytes_max {
+        if self.budget.used() + size > self.bytes_max {
             return Err(RestApiError::new(RestErrorCode::Unavailable, BodyError::NoMemory.to_string()));
         }
         Ok(())
@@ -73,7 +73,7 @@ impl Drop for UnreadBody {
 #[derive(Clone)]
 pub(super) struct BodyOwner {
     pub(super) gateway: Arc<Gateway>,
-    pub(super) visit: Arc<Visit>,
+    pub(super) context: Arc<ConnectionContext>,
     pub(super) caller: Caller,
 }
 
@@ -87,7 +87,7 @@ pub(crate) struct RequestBody {
     /// The deadline for the next chunk. Like `inflating`, it survives the cancellation of [`Self::next`].
     deadline: Option<Instant>,
     /// The lock is never contended. It lets a handler hold a `&Call` while it waits.
-    inflating: Mutex<Option<Boxed<'static, Result<Bytes, RestApiError>>>>,
+    inflating: Mutex<Option<BoxFuture<'static, Result<Bytes, RestApiError>>>>,
 }
 
 impl RequestBody {
@@ -127,8 +127,8 @@ impl RequestBody {
     }
 
     /// Reads and decompresses the remainder of the body.
-    pub(crate) fn whole(&mut self) -> Boxed<'static, Result<Bytes, RestApiError>> {
-        Box::pin(self.owner.clone().read_whole(UnreadBody(self.unread.0.take()), self.is_gzip))
+    pub(crate) fn read_to_end(&mut self) -> BoxFuture<'static, Result<Bytes, RestApiError>> {
+        Box::pin(self.owner.clone().read_to_end(UnreadBody(self.unread.0.take()), self.is_gzip))
     }
 
     /// Returns the next chunk of a body of any length. A compressed body is a single chunk. This method is cancel safe.
@@ -148,7 +148,7 @@ impl RequestBody {
         self.deadline = None;
         let chunk = chunk.map_err(|_| {
             let message = format!(
-                "No byte of the body has come for {} s. Send a new request.",
+                "No byte of the body has arrived for {} s. Send a new request.",
                 CHUNK_TIMEOUT.as_secs()
             );
             RestApiError::new(RestErrorCode::RequestTimeout, message)
@@ -158,14 +158,14 @@ impl RequestBody {
             return Ok(None);
         };
         self.bytes_read += chunk.len();
-        let share = gateway.bodies.allowance.take(caller, chunk.len())?;
+        let share = gateway.bodies.budget.take(caller, chunk.len())?;
         // Copy the chunk, because even a few bytes would keep hyper's entire buffer allocated.
-        Ok(Some(counted(chunk.to_vec(), share)))
+        Ok(Some(attach_share(chunk.to_vec(), share)))
     }
 
     async fn next_inflated(&mut self) -> Result<Option<Bytes>, RestApiError> {
         if self.unread.0.is_some() {
-            let whole = self.whole();
+            let whole = self.read_to_end();
             *self.inflating.lock() = Some(whole);
         }
         let whole = std::future::poll_fn(|cx| match &mut *self.inflating.lock() {
@@ -184,18 +184,18 @@ impl BodyOwner {
         if self.caller.bound_key().is_some() { bytes_max.min(BOUND_TOKEN_BYTES_MAX) } else { bytes_max }
     }
 
-    async fn read_whole(self, mut unread: UnreadBody, is_gzip: bool) -> Result<Bytes, RestApiError> {
+    async fn read_to_end(self, mut unread: UnreadBody, is_gzip: bool) -> Result<Bytes, RestApiError> {
         let Some((body, _)) = &mut unread.0 else { return Ok(Bytes::new()) };
         let memory = &self.gateway.bodies;
-        let mut share = memory.allowance.take(&self.caller, 0)?;
+        let mut share = memory.budget.take(&self.caller, 0)?;
         let mut reserved = Ok(());
         let mut reserve = |size| {
             reserved = memory.grow(&mut share, size);
             reserved.is_ok()
         };
-        let read = body::whole(body, &self.visit, self.bytes_max(), &mut reserve).await;
+        let read = body::read_to_end(body, &self.context, self.bytes_max(), &mut reserve).await;
         reserved?;
-        let bytes = counted(read.map_err(|error| self.to_api_error(&error))?, share);
+        let bytes = attach_share(read.map_err(|error| self.to_api_error(&error))?, share);
         unread.0 = None;
         if !is_gzip || bytes.is_empty() {
             return Ok(bytes);
@@ -206,7 +206,7 @@ impl BodyOwner {
 
     fn inflate(&self, compressed: &[u8]) -> Result<Bytes, RestApiError> {
         let memory = &self.gateway.bodies;
-        let mut share = memory.allowance.take(&self.caller, 0)?;
+        let mut share = memory.budget.take(&self.caller, 0)?;
         let mut decoder = MultiGzDecoder::new(compressed);
         let mut bytes = Vec::new();
         loop {
@@ -214,11 +214,11 @@ impl BodyOwner {
                 decoder.by_ref().take(INFLATE_STEP_BYTES).read_to_end(&mut bytes).map_err(|error| {
                     RestApiError::new(
                         RestErrorCode::BadRequest,
-                        format!("The Content-Encoding is gzip, but the body is no valid gzip: {error}."),
+                        format!("The Content-Encoding is gzip, but the body is not valid gzip: {error}."),
                     )
                 })?;
             if step == 0 {
-                return Ok(counted(bytes, share));
+                return Ok(attach_share(bytes, share));
             }
             if bytes.len() > self.bytes_max() {
                 return Err(self.to_api_error(&BodyError::TooLarge));
@@ -243,11 +243,11 @@ impl BodyOwner {
                 RestApiError::new(RestErrorCode::TooLarge, message)
             }
             BodyError::NoMemory => RestApiError::new(RestErrorCode::Unavailable, error.to_string()),
-            BodyError::Slow => RestApiError::new(
+            BodyError::TimedOut => RestApiError::new(
                 RestErrorCode::RequestTimeout,
                 format!("{error} Check its Content-Length, or send a smaller one."),
             ),
-            BodyError::Broken { .. } => RestApiError::new(RestErrorCode::BadRequest, error.to_string()),
+            BodyError::Malformed { .. } => RestApiError::new(RestErrorCode::BadRequest, error.to_string()),
         }
     }
 }

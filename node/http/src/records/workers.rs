@@ -53,7 +53,7 @@ impl Workers {
         receiver.await.map_err(|_| {
             RestApiError::new(
                 RestErrorCode::Internal,
-                "The work on this request has failed. See the node's log.",
+                "Processing this request has failed. See the node's log.",
             )
         })
     }

@@ -1,15 +1,15 @@
-//! What the headers of a request to the registry say: whether a web page asks, and which media type it takes.
+//! Negotiates the media type of a registry request, and rejects requests from web pages.
 
-use crate::port::headers::{may_be_rebound, text};
+use crate::port::headers::{may_be_dns_rebinding, text};
 use highwater_registry::{RegistryApiError, RegistryErrorCode};
 use hyper::Method;
 use hyper::header::HeaderMap;
 
-/// Confluent's types, the usual one first.
+/// Confluent's media types. The first is the default.
 const MEDIA_TYPES: [&str; 3] =
     ["application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json"];
 
-/// The types with which a web page can send to any address without asking it first.
+/// The media types that a web page can send to any address without a CORS preflight.
 const FORM_TYPES: [&str; 3] = ["application/x-www-form-urlencoded", "multipart/form-data", "text/plain"];
 
 pub(super) fn media_type(headers: &HeaderMap) -> &'static str {
@@ -17,8 +17,8 @@ pub(super) fn media_type(headers: &HeaderMap) -> &'static str {
     MEDIA_TYPES.into_iter().find(|media| accepted.contains(media)).unwrap_or(MEDIA_TYPES[0])
 }
 
-/// Any page that somebody opens can make the browser send requests to this port, with a login that the browser remembers. The
-/// registry has no page of its own, so a browser may only follow a link to it.
+/// Any web page can make a browser send requests to this port with cached credentials. The registry serves no web UI, so
+/// a browser may only follow a link to it.
 pub(super) fn refuse_web_pages(
     method: &Method,
     headers: &HeaderMap,
@@ -29,10 +29,10 @@ pub(super) fn refuse_web_pages(
     if headers.contains_key("origin") || (site.is_some() && !is_link) {
         return Err(RegistryApiError::new(
             RegistryErrorCode::Forbidden,
-            "The schema registry does not answer to web pages.",
+            "The schema registry does not accept requests from web pages.",
         ));
     }
-    if is_local && may_be_rebound(headers) {
+    if is_local && may_be_dns_rebinding(headers) {
         return Err(RegistryApiError::new(
             RegistryErrorCode::Forbidden,
             "A browser reaches this port only as localhost or 127.0.0.1.",
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn a_browser_follows_links_and_does_nothing_else() {
         let code = |method, pairs: &[_]| {
-            refuse_web_pages(&method, &headers(pairs), true).err().map(|problem| problem.code)
+            refuse_web_pages(&method, &headers(pairs), true).err().map(|error| error.code)
         };
         let browser = |host| [("user-agent", "Mozilla/5.0"), ("host", host)];
         let link = [("sec-fetch-site", "cross-site"), ("sec-fetch-mode", "navigate")];

@@ -1,10 +1,10 @@
-//! The schema registry's port: it finds out who asks, reads the body, and hands the call to the broker.
+//! The schema registry's port. It authenticates each request, reads the body, and passes the call to the broker.
 
 mod headers;
 
-use crate::port::body::{self, BodyError, Content};
+use crate::port::body::{self, BodyError, ResponseBody};
 use crate::port::headers::{BASIC_CHALLENGE, accepted_credentials};
-use crate::port::{self, Boxed, Entry, Port, Service, Visit};
+use crate::port::{self, AccessPolicy, BoxFuture, ConnectionContext, Port, Service};
 use bytes::Bytes;
 use highwater_broker::schemas::{SchemaCall, SchemaRegistryService};
 use highwater_broker::security::HttpClient;
@@ -23,25 +23,25 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// How long a client may read nothing of its response.
-const STALL_MAX: Duration = Duration::from_secs(300);
-/// The memory for the bodies of all requests under way.
+/// How long the port waits for a client that has stopped reading its response.
+const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// The memory for the bodies of all requests in flight.
 const BODIES_BYTES_MAX: usize = 128 << 20;
 
-/// Finds a node's registry, with the runtime on which that node runs. A test cluster has none while all its nodes are dead.
+/// Returns a node's registry and that node's runtime, or `None` while all nodes of a test cluster are down.
 pub type FindRegistry = Box<dyn Fn() -> Option<(Arc<SchemaRegistryService>, Handle)> + Send + Sync>;
 
 /// The schema registry's HTTP port.
 pub struct RegistryPort {
     port: Port,
     find: FindRegistry,
-    entry: Entry,
+    policy: AccessPolicy,
     bodies: Semaphore,
 }
 
 impl fmt::Debug for RegistryPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("RegistryPort").field(&self.entry).finish()
+        f.debug_tuple("RegistryPort").field(&self.policy).finish()
     }
 }
 
@@ -52,18 +52,19 @@ impl Service for RegistryPort {
 
     fn exchange(
         self: Arc<Self>,
-        visit: Arc<Visit>,
+        context: Arc<ConnectionContext>,
         request: hyper::Request<Incoming>,
-    ) -> Boxed<'static, hyper::Response<Content>> {
-        Box::pin(async move { self.respond(&visit, request).await })
+    ) -> BoxFuture<'static, hyper::Response<ResponseBody>> {
+        Box::pin(async move { self.respond(&context, request).await })
     }
 }
 
 impl RegistryPort {
-    /// A port in front of the registry that `find` returns for each request.
-    pub fn new(find: FindRegistry, entry: Entry) -> Arc<Self> {
-        let port = Port::new("the schema registry", port::Profile::Api { stall_max: STALL_MAX });
-        Arc::new(Self { port, find, entry, bodies: Semaphore::new(BODIES_BYTES_MAX) })
+    /// Creates a port that calls `find` for each request to locate the registry.
+    pub fn new(find: FindRegistry, policy: AccessPolicy) -> Arc<Self> {
+        let port =
+            Port::new("the schema registry", port::Profile::Api { stall_timeout: WRITE_STALL_TIMEOUT });
+        Arc::new(Self { port, find, policy, bodies: Semaphore::new(BODIES_BYTES_MAX) })
     }
 
     /// Accepts connections until the task is aborted.
@@ -71,22 +72,26 @@ impl RegistryPort {
         port::serve(self, listener, connections_max).await;
     }
 
-    /// Serves one connection to its end.
-    pub async fn attend(
+    /// Serves one connection until it closes.
+    pub async fn serve_connection(
         self: Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         client: HttpClient,
     ) {
-        port::attend(self, Box::new(stream), client).await;
+        port::serve_connection(self, Box::new(stream), client).await;
     }
 
-    async fn respond(&self, visit: &Visit, request: hyper::Request<Incoming>) -> hyper::Response<Content> {
+    async fn respond(
+        &self,
+        context: &ConnectionContext,
+        request: hyper::Request<Incoming>,
+    ) -> hyper::Response<ResponseBody> {
         let (head, mut body) = request.into_parts();
         let response = match (self.find)() {
-            None => node_is_gone().into(),
+            None => node_down_error().into(),
             Some((schemas, runtime)) => {
-                self.call(&schemas, &runtime, visit, &head, &mut body).await.unwrap_or_else(|problem| {
-                    let response = RegistryResponse::from(problem);
+                self.call(&schemas, &runtime, context, &head, &mut body).await.unwrap_or_else(|error| {
+                    let response = RegistryResponse::from(error);
                     schemas.count_response(&response);
                     response
                 })
@@ -102,22 +107,22 @@ impl RegistryPort {
         if !body::discard(&mut body, head.headers.contains_key(header::EXPECT)).await {
             http = http.header(header::CONNECTION, "close");
         }
-        http.body(Content::Whole(response.body)).expect("the status and the headers are ours")
+        http.body(ResponseBody::Full(response.body)).expect("the status and the headers are valid")
     }
 
-    /// The login comes before the body, so that a stranger holds no memory.
+    /// Authenticates before it reads the body, so that an unauthenticated client cannot occupy memory.
     async fn call(
         &self,
         schemas: &Arc<SchemaRegistryService>,
         runtime: &Handle,
-        visit: &Visit,
+        context: &ConnectionContext,
         head: &Parts,
         body: &mut Incoming,
     ) -> Result<RegistryResponse, RegistryApiError> {
-        headers::refuse_web_pages(&head.method, &head.headers, self.entry.is_local)?;
-        let principal = self.identify(schemas, runtime, &visit.client, &head.headers).await?;
-        visit.settle();
-        let (body, _memory) = self.read(visit, body).await?;
+        headers::refuse_web_pages(&head.method, &head.headers, self.policy.is_local)?;
+        let principal = self.authenticate(schemas, runtime, &context.client, &head.headers).await?;
+        context.mark_active();
+        let (body, _memory) = self.read(context, body).await?;
         let method = if head.method == hyper::Method::HEAD { "GET" } else { head.method.as_str() };
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         let call = SchemaCall {
@@ -125,21 +130,21 @@ impl RegistryPort {
             target: target.to_owned(),
             body,
             principal,
-            host: visit.client.host,
+            host: context.client.host,
         };
         let schemas = schemas.clone();
-        // On the node's own runtime, so that the call ends with a node that a test kills.
-        runtime.spawn(async move { schemas.call(call).await }).await.map_err(|_| node_is_gone())
+        // Use the node's runtime, so that a test that kills the node also cancels the call.
+        runtime.spawn(async move { schemas.call(call).await }).await.map_err(|_| node_down_error())
     }
 
-    async fn identify(
+    async fn authenticate(
         &self,
         schemas: &Arc<SchemaRegistryService>,
         runtime: &Handle,
         client: &HttpClient,
         headers: &HeaderMap,
     ) -> Result<Arc<str>, RegistryApiError> {
-        let access = &self.entry.access;
+        let access = &self.policy.access;
         // No token grants a part of the registry, so ignoring one exposes nothing that the operator has restricted.
         if !access.needs_login && client.certificate_user.is_none() {
             return Ok(ANONYMOUS.into());
@@ -147,12 +152,12 @@ impl RegistryPort {
         let credentials = accepted_credentials(access, headers)?;
         let (schemas, access, client) = (schemas.clone(), access.clone(), client.clone());
         let login = runtime.spawn(async move { schemas.authenticate(&access, &client, credentials).await });
-        Ok(login.await.map_err(|_| node_is_gone())??.principal)
+        Ok(login.await.map_err(|_| node_down_error())??.principal)
     }
 
     async fn read(
         &self,
-        visit: &Visit,
+        context: &ConnectionContext,
         body: &mut Incoming,
     ) -> Result<(Bytes, SemaphorePermit<'_>), RegistryApiError> {
         let mut memory = self.bodies.try_acquire_many(0).map_err(|_| RegistryApiError::busy())?;
@@ -160,19 +165,20 @@ impl RegistryPort {
             let more = u32::try_from(size - memory.num_permits()).expect("it is below the limit of a body");
             self.bodies.try_acquire_many(more).map(|more| memory.merge(more)).is_ok()
         };
-        let bytes =
-            body::whole(body, visit, BODY_BYTES_MAX, &mut reserve).await.map_err(|error| match error {
+        let bytes = body::read_to_end(body, context, BODY_BYTES_MAX, &mut reserve).await.map_err(
+            |error| match error {
                 BodyError::TooLarge => RegistryRequest::body_too_large(),
                 BodyError::NoMemory => RegistryApiError::busy(),
-                BodyError::Slow => RegistryApiError::new(RegistryErrorCode::SlowBody, error.to_string()),
-                BodyError::Broken { .. } => {
+                BodyError::TimedOut => RegistryApiError::new(RegistryErrorCode::SlowBody, error.to_string()),
+                BodyError::Malformed { .. } => {
                     RegistryApiError::new(RegistryErrorCode::BadRequest, error.to_string())
                 }
-            })?;
+            },
+        )?;
         Ok((bytes.into(), memory))
     }
 }
 
-fn node_is_gone() -> RegistryApiError {
-    RegistryApiError::new(RegistryErrorCode::NoLeader, "The node behind this port does not run.")
+fn node_down_error() -> RegistryApiError {
+    RegistryApiError::new(RegistryErrorCode::NoLeader, "The node behind this port is not running.")
 }

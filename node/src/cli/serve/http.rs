@@ -50,7 +50,7 @@ impl RecordsPort {
             node_runtime: Handle::current(),
             bootstrap: dial.bootstrap().to_string(),
             dial: BoxedDial::new(dial),
-            entry: bound.entry(&config.access.http),
+            policy: bound.access_policy(&config.access.http),
             has_tls: keys.http.is_some(),
             connections_max,
         };

@@ -12,7 +12,7 @@ use highwater_broker::config::{
 use highwater_broker::node::Node;
 use highwater_core::metadata::Endpoint;
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
-use highwater_http::{Entry, RegistryPort};
+use highwater_http::{AccessPolicy, RegistryPort};
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use highwater_platform::{NodeCredentials, TlsListen, serve_clients};
 use std::io;
@@ -133,7 +133,7 @@ impl AdminPort {
         let page = Some(listener.local_addr().map_err(CliError::new)?);
         let settings = PageSettings {
             password: config.admin_password.clone(),
-            may_write: config.admin_may_write,
+            can_write: config.admin_may_write,
             forwarded_port: args.page_forwarded_port,
         };
         runtime.spawn(pages.clone().serve(listener, settings, connections_max));
@@ -207,8 +207,8 @@ impl HttpListener {
             .await
     }
 
-    pub(super) fn entry(&self, access: &HttpAccess) -> Entry {
-        Entry { access: access.clone(), is_local: self.address.ip().is_loopback() }
+    pub(super) fn access_policy(&self, access: &HttpAccess) -> AccessPolicy {
+        AccessPolicy { access: access.clone(), is_local: self.address.ip().is_loopback() }
     }
 
     pub(super) fn url(&self, has_tls: bool) -> String {
@@ -223,10 +223,10 @@ impl HttpListener {
         keys: &NodeCredentials,
         connections_max: usize,
     ) -> String {
-        let entry = self.entry(&config.access.schemas);
+        let policy = self.access_policy(&config.access.schemas);
         let url = self.url(keys.schemas.is_some());
         let (schemas, runtime) = (Arc::downgrade(node.schemas()), Handle::current());
-        let port = RegistryPort::new(Box::new(move || Some((schemas.upgrade()?, runtime.clone()))), entry);
+        let port = RegistryPort::new(Box::new(move || Some((schemas.upgrade()?, runtime.clone()))), policy);
         tokio::spawn(port.serve(TlsListen(self.listener, keys.schemas.clone()), connections_max));
         url
     }

@@ -4,7 +4,7 @@ use super::network::{PeerDial, Port, peer_port};
 use super::{Machine, PEER_HOST};
 use crate::access::ClientStream;
 use highwater_broker::security::HttpClient;
-use highwater_http::{BoxedDial, Entry, Gateway, GatewaySetup};
+use highwater_http::{AccessPolicy, BoxedDial, Gateway, GatewaySetup};
 use tokio::sync::mpsc;
 
 /// More than a process has descriptors. A test cluster does not share those out.
@@ -14,7 +14,7 @@ const CONNECTIONS_MAX: usize = 1 << 20;
 pub(crate) type Connections = mpsc::UnboundedSender<(Box<dyn ClientStream>, HttpClient)>;
 
 impl Machine {
-    pub(crate) fn start_gateway(&self, entry: Entry, has_tls: bool) -> Connections {
+    pub(crate) fn start_gateway(&self, policy: AccessPolicy, has_tls: bool) -> Connections {
         let (connections, mut arrived): (Connections, _) = mpsc::unbounded_channel();
         let Some(running) = self.running() else { return connections };
         let id = self.id;
@@ -24,14 +24,14 @@ impl Machine {
             node_runtime: running.host.clone(),
             dial: BoxedDial::new(PeerDial { network: network.clone(), from: id, to: Port::Gateways }),
             bootstrap: format!("{PEER_HOST}:{}", peer_port(id)),
-            entry,
+            policy,
             has_tls,
             connections_max: CONNECTIONS_MAX,
         };
         running.host.spawn(async move {
             let gateway = Gateway::start(setup);
             while let Some((stream, client)) = arrived.recv().await {
-                let traffic = Box::pin(gateway.clone().attend(stream, client));
+                let traffic = Box::pin(gateway.clone().serve_connection(stream, client));
                 let network = network.clone();
                 tokio::spawn(async move { network.carry(&[id], traffic).await });
             }

@@ -1,15 +1,15 @@
-//! Who sends a request, and what that user may do.
+//! Authenticates the sender of a request, and checks its permissions.
 //!
-//! The node's own clients may do everything, so no broker checks anything behind this port. Handlers ask the [`Caller`] before
-//! they look whether a topic or a group exists.
+//! The node's own clients have all permissions, so the brokers check nothing for this port. Handlers must check the
+//! [`Caller`]'s permissions before they look up whether a topic or a group exists.
 
-mod allowance;
+mod budget;
 mod contact;
 mod creation;
 mod quotas;
 
-pub(crate) use allowance::{Allowance, Limit, Share, counted};
-pub(crate) use contact::Contact;
+pub(crate) use budget::{Budget, BudgetShare, Limit, attach_share};
+pub(crate) use contact::ControllerContact;
 
 use super::Gateway;
 use highwater_broker::node::Node;
@@ -28,28 +28,28 @@ use std::sync::Arc;
 /// The query parameter for a token (RFC 6750, section 2.3). A browser's `EventSource` cannot send headers.
 const URL_TOKEN: &str = "access_token";
 
-/// See the [module](self).
+/// The authenticated sender of a request. Cloning is cheap.
 #[derive(Clone)]
-pub(crate) struct Caller(Arc<Identified>);
+pub(crate) struct Caller(Arc<CallerInner>);
 
-struct Identified {
+struct CallerInner {
     node: Arc<Node>,
     login: HttpLogin,
     payer: QuotaPayer,
-    contact: Contact,
+    contact: ControllerContact,
     host: IpAddr,
     permissions: UserPermissions,
 }
 
-/// Authenticates a request. `credentials` are those of its header `Authorization`.
-pub(crate) async fn identify(
+/// Authenticates a request. `credentials` come from its `Authorization` header.
+pub(crate) async fn authenticate(
     gateway: &Arc<Gateway>,
     client: &HttpClient,
     credentials: Option<HttpCredentials>,
     route: &Route,
     query: &QueryParameters,
 ) -> Result<Caller, RestApiError> {
-    require_cluster_rules(gateway)?;
+    require_current_security(gateway)?;
     let is_anonymous =
         !gateway.access.needs_login && credentials.is_none() && client.certificate_user.is_none();
     let login = match query.bytes(URL_TOKEN) {
@@ -63,16 +63,18 @@ pub(crate) async fn identify(
     };
     let caller = Caller::new(gateway, login, client.host);
     caller.check_anonymous_access()?;
-    let checks_keys = matches!(route, Route::Produce { .. } | Route::ProduceV3 { .. } | Route::Events { .. });
-    if !checks_keys {
+    let supports_bound_tokens =
+        matches!(route, Route::Produce { .. } | Route::ProduceV3 { .. } | Route::Events { .. });
+    if !supports_bound_tokens {
         caller.require_unbound("use this route")?;
     }
     Ok(caller)
 }
 
-/// Refuses while this node cannot decide as the others would. Metadata from before its start may have a revoked permission.
-fn require_cluster_rules(Gateway { node, contact, .. }: &Gateway) -> Result<(), RestApiError> {
-    contact.require()?;
+/// Fails while this node might authorize differently from the rest of the cluster. For example, metadata from before its
+/// start may contain a revoked permission.
+fn require_current_security(Gateway { node, contact, .. }: &Gateway) -> Result<(), RestApiError> {
+    contact.require_recent()?;
     if node.security().has_current_metadata() {
         return require_authorizer(node);
     }
@@ -86,8 +88,8 @@ fn require_cluster_rules(Gateway { node, contact, .. }: &Gateway) -> Result<(), 
 fn require_authorizer(node: &Node) -> Result<(), RestApiError> {
     let Some(broker) = node.security().acl_enforcing_broker() else { return Ok(()) };
     let message = format!(
-        "Broker {broker} checks ACLs, but this node has no authorizer. Use another node, or give this one the cluster's \
-         authorizer.class.name and other security settings."
+        "Broker {broker} checks ACLs, but this node has no authorizer. Use another node, or give this one the \
+         cluster's authorizer.class.name and other security settings."
     );
     Err(RestApiError::new(RestErrorCode::Unavailable, message))
 }
@@ -98,11 +100,11 @@ async fn log_in(
     credentials: Option<HttpCredentials>,
 ) -> Result<HttpLogin, RestApiError> {
     let login = Box::pin(gateway.node.schemas().authenticate(&gateway.access, client, credentials)).await;
-    login.map_err(|problem| {
-        let is_verdict = problem.code == highwater_registry::RegistryErrorCode::Unauthenticated;
+    login.map_err(|error| {
+        let is_rejected = error.code == highwater_registry::RegistryErrorCode::Unauthenticated;
         RestApiError::new(
-            if is_verdict { RestErrorCode::Unauthenticated } else { RestErrorCode::Unavailable },
-            problem.message,
+            if is_rejected { RestErrorCode::Unauthenticated } else { RestErrorCode::Unavailable },
+            error.message,
         )
     })
 }
@@ -116,8 +118,8 @@ async fn log_in_by_url(
     let login = log_in(gateway, client, Some(token)).await?;
     if login.key.is_none() {
         let message = format!(
-            "Proxies and browsers keep URLs, so {URL_TOKEN} takes only a token with the claim {KEY_CLAIM}. Send this one in the \
-             header Authorization."
+            "Proxies and browsers keep URLs, so {URL_TOKEN} takes only a token with the claim {KEY_CLAIM}. Send this \
+             one in the header Authorization."
         );
         return Err(RestApiError::new(RestErrorCode::Unauthenticated, message));
     }
@@ -130,7 +132,7 @@ impl Caller {
         let permissions = UserPermissions::for_client(&login.principal, host, node.security());
         let payer =
             QuotaPayer { principal: login.principal.clone(), key: login.key.as_deref().map(Arc::from) };
-        Self(Arc::new(Identified {
+        Self(Arc::new(CallerInner {
             node: node.clone(),
             contact: contact.clone(),
             login,
@@ -141,12 +143,12 @@ impl Caller {
     }
 
     /// The caller of one request that another node has authenticated.
-    pub(crate) fn passed_on(
+    pub(crate) fn forwarded(
         gateway: &Gateway,
         principal: Arc<str>,
         host: IpAddr,
     ) -> Result<Self, RestApiError> {
-        require_cluster_rules(gateway)?;
+        require_current_security(gateway)?;
         Ok(Self::new(gateway, HttpLogin::permanent(principal), host))
     }
 
@@ -163,14 +165,15 @@ impl Caller {
         self.0.login.key.as_deref()
     }
 
-    /// Decides by the present ACLs. A denial is neither logged nor counted, so this is for what the caller has not named.
-    pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    /// Evaluates the current ACLs without logging or counting a denial. Use it for resources that the caller has not
+    /// named.
+    pub(crate) fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.0.permissions.is_allowed(operation, resource)
     }
 
     /// Checks a permission on a resource that the caller has named.
     pub(crate) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), RestApiError> {
-        if self.allows(operation, resource) {
+        if self.is_allowed(operation, resource) {
             return Ok(());
         }
         self.0.permissions.report_denial("HTTP", operation, resource);
@@ -196,7 +199,7 @@ impl Caller {
     /// Checks that the caller's authentication is still valid. Streams and polls repeat this check.
     pub(crate) fn check_login(&self) -> Result<(), RestApiError> {
         self.check_anonymous_access()?;
-        let Identified { login, node, .. } = &*self.0;
+        let CallerInner { login, node, .. } = &*self.0;
         if !login.has_credentials() || login.is_valid(node.clock().timestamp()) {
             return Ok(());
         }
@@ -210,12 +213,12 @@ impl Caller {
         Err(RestApiError::new(RestErrorCode::Unauthenticated, message))
     }
 
-    /// Whether the caller may read a topic now.
+    /// Checks that the caller may currently read `topic`.
     pub(crate) fn check_read(&self, topic: &str) -> Result<(), RestApiError> {
         self.check_records(Operation::Read, topic)
     }
 
-    /// Whether the caller may write to a topic now.
+    /// Checks that the caller may currently write to `topic`.
     pub(crate) fn check_write(&self, topic: &str) -> Result<(), RestApiError> {
         self.check_records(Operation::Write, topic)?;
         let is_for_brokers = is_internal(topic)
@@ -230,11 +233,11 @@ impl Caller {
     }
 
     fn check_records(&self, operation: Operation, topic: &str) -> Result<(), RestApiError> {
-        self.0.contact.require()?;
+        self.0.contact.require_recent()?;
         require_authorizer(&self.0.node)?;
         self.check_login()?;
         self.check(operation, Resource::topic(topic))?;
-        // A Kafka client finds the leaders first, and an ACL can deny just that.
+        // A Kafka client needs `Describe` to find the leaders, and an ACL can deny that operation alone.
         self.check(Operation::Describe, Resource::topic(topic))?;
         if is_internal(topic) {
             self.require_unbound("use an internal topic")?;
@@ -242,50 +245,54 @@ impl Caller {
         Ok(())
     }
 
-    /// Whether the caller may write a record as it has sent it, before a schema encodes its key.
-    pub(crate) fn check_sent(&self, draft: &RecordDraft) -> Result<(), RestApiError> {
-        let Some(own) = self.bound_key() else { return Ok(()) };
-        let wish = match draft.record.key.as_deref() {
+    /// Checks a record against the caller's bound key, before a schema encodes the record's key.
+    pub(crate) fn check_draft(&self, draft: &RecordDraft) -> Result<(), RestApiError> {
+        let Some(bound_key) = self.bound_key() else { return Ok(()) };
+        let action = match draft.record.key.as_deref() {
             None => "write a record without a key",
-            Some(sent) if !key::is_usual_spelling(sent, own) => "write another key",
+            Some(sent) if !key::is_usual_spelling(sent, bound_key) => "write another key",
             // With another schema, the same bytes are another key.
             Some(_) if key::has_schema_header(&draft.record.headers) => "name the key's schema in a header",
-            // A tombstone would not reach the key there.
+            // A later tombstone for the key would not reach an explicitly chosen partition.
             Some(_) if draft.partition.is_some() => "choose a partition",
             Some(_) => return Ok(()),
         };
-        Err(self.beyond_key(own, wish))
+        Err(self.deny_bound_token(bound_key, action))
     }
 
-    /// Whether streams will take a key that is stored as these bytes for the caller's.
+    /// Checks that streams will recognize the encoded key `stored` as the caller's bound key.
     pub(crate) fn check_key(&self, stored: Option<&[u8]>) -> Result<(), RestApiError> {
-        let Some(own) = self.bound_key() else { return Ok(()) };
-        if stored.is_some_and(|stored| *key::name(stored) == *own.as_bytes()) {
+        let Some(bound_key) = self.bound_key() else { return Ok(()) };
+        if stored.is_some_and(|stored| *key::name(stored) == *bound_key.as_bytes()) {
             return Ok(());
         }
-        Err(self.beyond_key(own, "write a key whose schema is not a plain string"))
+        Err(self.deny_bound_token(bound_key, "write a key whose schema is not a plain string"))
     }
 
-    /// The [name](key::name) of the key that a stream shows; `None` if it shows all.
-    pub(crate) fn key_to_follow(&self, asked: Option<&[u8]>) -> Result<Option<Vec<u8>>, RestApiError> {
-        let Some(own) = self.bound_key() else { return Ok(asked.map(|asked| key::name(asked).into_owned())) };
-        let is_own = |asked: &[u8]| asked == own.as_bytes() || *key::name(asked) == *own.as_bytes();
-        if asked.is_none_or(is_own) {
-            return Ok(Some(own.into()));
+    /// Returns the [name](key::name) of the key by which a stream filters, or `None` for all keys.
+    pub(crate) fn key_filter(&self, requested: Option<&[u8]>) -> Result<Option<Vec<u8>>, RestApiError> {
+        let Some(bound_key) = self.bound_key() else {
+            return Ok(requested.map(|requested| key::name(requested).into_owned()));
+        };
+        let is_bound_key = |requested: &[u8]| {
+            requested == bound_key.as_bytes() || *key::name(requested) == *bound_key.as_bytes()
+        };
+        if requested.is_none_or(is_bound_key) {
+            return Ok(Some(bound_key.into()));
         }
-        Err(self.beyond_key(own, "follow another key"))
+        Err(self.deny_bound_token(bound_key, "follow another key"))
     }
 
-    /// Refuses a bound token. `wish` completes "it cannot".
-    pub(crate) fn require_unbound(&self, wish: &'static str) -> Result<(), RestApiError> {
-        self.bound_key().map_or(Ok(()), |own| Err(self.beyond_key(own, wish)))
+    /// Rejects a key-bound token. `action` is a verb phrase for the error message, such as "use this route".
+    pub(crate) fn require_unbound(&self, action: &'static str) -> Result<(), RestApiError> {
+        self.bound_key().map_or(Ok(()), |bound_key| Err(self.deny_bound_token(bound_key, action)))
     }
 
-    fn beyond_key(&self, own: &str, wish: &'static str) -> RestApiError {
-        self.0.node.security().report_bound_token(self.principal(), self.host(), wish);
+    fn deny_bound_token(&self, bound_key: &str, action: &'static str) -> RestApiError {
+        self.0.node.security().report_bound_token(self.principal(), self.host(), action);
         let message = format!(
-            "This token can only write and follow the key {}. To {wish}, use a token without the claim {KEY_CLAIM}.",
-            quoted(own)
+            "This token can only write and follow the key {}. To {action}, use a token without the claim {KEY_CLAIM}.",
+            quoted(bound_key)
         );
         RestApiError::new(RestErrorCode::Forbidden, message)
     }

@@ -8,7 +8,7 @@ mod worker;
 
 pub(crate) use opening::open;
 
-use super::caller::{Allowance, Limit};
+use super::caller::{Budget, Limit};
 use super::{Client, Gateway, Setup};
 use highwater_client::{ClientOptions, ClusterOptions};
 use highwater_core::ids::{BrokerId, Offset, TopicId};
@@ -37,7 +37,7 @@ pub(crate) struct Streams {
     outgoing: Mutex<OutgoingEvents>,
     /// One permit, so that large records leave the port's other workers free.
     large_record_permit: Semaphore,
-    allowance: Arc<Allowance>,
+    budget: Arc<Budget>,
     client: Client,
     started: tokio::time::Instant,
 }
@@ -73,7 +73,7 @@ impl Streams {
             state: Mutex::new(state),
             outgoing: Mutex::new(OutgoingEvents::new(OUTGOING_BYTES_MAX)),
             large_record_permit: Semaphore::new(1),
-            allowance: Allowance::new("open streams", node, user),
+            budget: Budget::new("open streams", node, user),
             client: setup.new_client(ClusterOptions { client, ..ClusterOptions::default() }),
             started: tokio::time::Instant::now(),
         }

@@ -36,8 +36,8 @@ pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Re
     let request =
         StreamRequest::parse(&call.query, call.header("last-event-id"), |it| datetime::parse(it).ok())?;
     let caller = call.caller;
-    let keys = keys_to_follow(&caller, &request.keys)?;
-    let mut share = gateway.streams.allowance.take(&caller, 1)?;
+    let keys = keys_to_follow(&caller, &request.keys).map_err(|error| request.explain_key_refusal(error))?;
+    let mut share = gateway.streams.budget.take(&caller, 1)?;
     let topic = find_topic(gateway, &name).await?;
     let count = topic.partitions.len();
     request.selection.check(&name, count)?;
@@ -77,15 +77,16 @@ pub(crate) async fn open(gateway: &Arc<Gateway>, call: Call, name: String) -> Re
         caller,
         topic: topic.name.clone(),
         render_mode: request.render_mode,
+        exact_keys: request.exact_keys,
         is_reset,
     };
     Ok(Response::stream(media::EVENTS, Box::new(StreamBody::open(gateway.clone(), opened, share).await)))
 }
 
 fn keys_to_follow(caller: &Caller, requested: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, RestApiError> {
-    let mut keys = Vec::from_iter(caller.key_to_follow(None)?);
+    let mut keys = Vec::from_iter(caller.key_filter(None)?);
     for key in requested {
-        let name = caller.key_to_follow(Some(key))?.filter(|name| !keys.contains(name));
+        let name = caller.key_filter(Some(key))?.filter(|name| !keys.contains(name));
         keys.extend(name);
     }
     Ok(keys)

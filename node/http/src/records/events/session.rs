@@ -1,8 +1,8 @@
 //! One open stream. Its connection pulls the events, so nothing is prepared for a client that does not read.
 
 use super::{TICK, with_state};
-use crate::records::caller::{Caller, Share};
-use crate::records::{Chunks, Gateway, formats};
+use crate::records::caller::{BudgetShare, Caller};
+use crate::records::{ChunkSource, Gateway, formats};
 use bytes::Bytes;
 use highwater_core::batch::Record;
 use highwater_core::client::consumer::memory_size;
@@ -13,6 +13,7 @@ use highwater_rest::events::{
     StreamId, StreamStep, end_event, retry_after, start_record,
 };
 use highwater_rest::formats::{DecodedRecord, RenderMode, StoredRecord};
+use highwater_rest::key::ExactKeys;
 use highwater_rest::{RestApiError, RestErrorCode};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -47,6 +48,7 @@ pub(super) struct OpenedStream {
     pub(super) caller: Caller,
     pub(super) topic: Arc<str>,
     pub(super) render_mode: RenderMode,
+    pub(super) exact_keys: ExactKeys,
     pub(super) is_reset: bool,
 }
 
@@ -58,7 +60,7 @@ type NextChunk = Pin<Box<dyn Future<Output = Option<(Bytes, Box<Session>)>> + Se
 struct Session {
     gateway: Arc<Gateway>,
     stream: OpenedStream,
-    _share: Share,
+    _share: BudgetShare,
     phase: Phase,
     sent_at: Instant,
     /// The reason why available records cannot be sent, and the start of that delay.
@@ -85,7 +87,7 @@ enum SessionAction {
 }
 
 impl StreamBody {
-    pub(super) async fn open(gateway: Arc<Gateway>, stream: OpenedStream, share: Share) -> Self {
+    pub(super) async fn open(gateway: Arc<Gateway>, stream: OpenedStream, share: BudgetShare) -> Self {
         gateway.counters.streams.fetch_add(1, Ordering::Relaxed);
         let session = Box::new(Session {
             gateway,
@@ -110,7 +112,7 @@ impl StreamBody {
     }
 }
 
-impl Chunks for StreamBody {
+impl ChunkSource for StreamBody {
     fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let Some(next) = &mut self.0 else { return Poll::Ready(None) };
         let (chunk, session) = ready!(next.as_mut().poll(cx)).unzip();
@@ -216,9 +218,9 @@ impl Session {
     }
 
     async fn step(&mut self) -> Result<SessionAction, RestApiError> {
-        let quota_pause = self.stream.caller.read_pause();
+        let quota_pause = self.stream.caller.fetch_throttle_time();
         if !quota_pause.is_zero() {
-            let reason = format!("{}.", self.stream.caller.excess(QuotaKind::Fetch));
+            let reason = format!("{}.", self.stream.caller.quota_exceeded_message(QuotaKind::Fetch));
             return Ok(self.delayed(&reason, quota_pause.min(BLOCKED_PAUSE), Instant::now()));
         }
         let id = self.stream.id;
@@ -336,7 +338,7 @@ impl Session {
         Ok((count, action))
     }
 
-    /// Starts a record's event, unless the record's decoded key differs from the key of the caller's token.
+    /// Starts a record's event, unless its key only resembles that of the filter or of the caller's token.
     async fn render(
         &self,
         partition: PartitionIndex,
@@ -345,7 +347,9 @@ impl Session {
     ) -> Result<(), RestApiError> {
         let render_mode = self.stream.render_mode;
         let borrowed = StoredRecord::new(&self.stream.topic, partition, record);
-        if !formats::is_visible(&self.gateway, &self.stream.caller, borrowed).await? {
+        if !self.stream.exact_keys.allows(record)
+            || !formats::is_visible(&self.gateway, &self.stream.caller, borrowed).await?
+        {
             return Ok(());
         }
         start_record(out);

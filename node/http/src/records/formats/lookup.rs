@@ -165,7 +165,7 @@ impl SchemaLookup<'_> {
 
     fn find_in(&self, entries: &Entries, key: String) -> Option<CacheHit> {
         let can_read = |subject: &Subject| {
-            self.registry.caller.allows(Operation::Describe, Resource::topic(subject.topic()))
+            self.registry.caller.is_allowed(Operation::Describe, Resource::topic(subject.topic()))
         };
         let mut entries = entries.lock();
         let entry = entries.find(&key)?;

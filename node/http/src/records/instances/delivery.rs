@@ -2,8 +2,8 @@
 
 use super::CHARGE_BYTES_MAX;
 use super::decoding::{no_permit_error, try_permit};
-use crate::records::caller::{Caller, counted};
-use crate::records::{Chunks, Gateway, Response};
+use crate::records::caller::{Caller, attach_share};
+use crate::records::{ChunkSource, Gateway, Response};
 use bytes::Bytes;
 use highwater_broker::peers::calls::CallReceipt;
 use highwater_rest::RestApiError;
@@ -25,7 +25,7 @@ pub(super) fn deliver(
     let permit = is_huge
         .then(|| try_permit(&gateway.instances.huge_sending).ok_or_else(no_permit_error))
         .transpose()?;
-    let body = counted(body, (share, permit));
+    let body = attach_share(body, (share, permit));
     if body.len() > SMALL_BYTES_MAX {
         return Ok(Response::stream(
             media,
@@ -43,7 +43,7 @@ struct LargeResponse {
     receipt: Option<CallReceipt>,
 }
 
-impl Chunks for LargeResponse {
+impl ChunkSource for LargeResponse {
     fn poll_chunk(&mut self, _: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if self.body.is_none()
             && let Some(receipt) = self.receipt.take()

@@ -7,7 +7,7 @@
 use super::coordinator::partition_of;
 use super::{CHARGE_BYTES_MAX, unavailable};
 use crate::records::Gateway;
-use crate::records::caller::{Caller, Share};
+use crate::records::caller::{BudgetShare, Caller};
 use highwater_client::messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData};
 use highwater_client::{BrokerId, ClientError, Connection, Isolation, LeaderEpoch, Position, Uuid};
 use highwater_core::ids::TopicPartition;
@@ -39,7 +39,7 @@ pub(super) struct FetchPlan {
 #[derive(Default)]
 pub(super) struct FetchResults {
     pub(super) partitions: SortedMap<TopicPartition, (Position, Result<PartitionData, RestApiError>)>,
-    memory: Vec<Share>,
+    memory: Vec<BudgetShare>,
 }
 
 struct FetchOutcome {

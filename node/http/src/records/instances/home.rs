@@ -6,7 +6,7 @@
 use super::messages::{InstanceId, PeerReply, PeerRequest};
 use super::{ownership, unavailable};
 use crate::records::Gateway;
-use crate::records::caller::Share;
+use crate::records::caller::BudgetShare;
 use bytes::Bytes;
 use highwater_broker::peers::calls::CallResponder;
 use highwater_rest::instances::fencing::InstanceIncarnation;
@@ -46,7 +46,7 @@ pub(super) struct Registration {
     pub(super) id: InstanceId,
     pub(super) incarnation: InstanceIncarnation,
     pub(super) requests: mpsc::Receiver<(Request, CallResponder)>,
-    share: Option<Share>,
+    share: Option<BudgetShare>,
 }
 
 impl Registration {
@@ -71,7 +71,7 @@ impl Registration {
     }
 
     /// Turns the reservation into an instance. Returns `false` if another node has won the name.
-    pub(super) fn activate(&mut self, share: Share) -> bool {
+    pub(super) fn activate(&mut self, share: BudgetShare) -> bool {
         match self.gateway.instances.entries.lock().get_mut(&self.id) {
             Some(entry) if !self.is_lost() => entry.is_active = true,
             _ => return false,

@@ -132,7 +132,7 @@ impl Instance {
         })?;
         let caller = match request.host == self.caller.host() {
             true => self.caller.clone(),
-            false => Caller::passed_on(&self.gateway, self.caller.principal().clone(), request.host)?,
+            false => Caller::forwarded(&self.gateway, self.caller.principal().clone(), request.host)?,
         };
         let group = &self.registration.id.group;
         match command {
@@ -152,6 +152,7 @@ impl Instance {
             );
             return Err(RestApiError::new(RestErrorCode::FormatMismatch, message));
         }
+        self.progress.apply_poll_numbers(request.action, &request.query)?;
         self.caller = caller;
         Ok(command)
     }

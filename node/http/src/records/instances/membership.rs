@@ -109,7 +109,7 @@ impl Instance {
     fn may_use_group(&self) -> bool {
         READ_OPERATIONS
             .into_iter()
-            .all(|operation| self.caller.allows(operation, Resource::group(&self.registration.id.group)))
+            .all(|operation| self.caller.is_allowed(operation, Resource::group(&self.registration.id.group)))
     }
 
     /// Commits the finished records if automatic commits are enabled. Returns only retriable errors: as in Kafka's

@@ -23,7 +23,7 @@ mod source;
 
 pub(crate) use routing::handle;
 
-use super::caller::{Allowance, Limit};
+use super::caller::{Budget, Limit};
 use super::{Client, Setup};
 use highwater_client::{BrokerId, ClientError, ClientOptions, ClusterOptions, Connection};
 use highwater_core::sorted::SortedMap;
@@ -59,9 +59,9 @@ pub(crate) struct Instances {
     remote_homes: Mutex<SortedMap<InstanceId, BrokerId>>,
     ownership: ownership::Ownership,
     client: Client,
-    count: Arc<Allowance>,
-    reading: Arc<Allowance>,
-    sending: Arc<Allowance>,
+    count: Arc<Budget>,
+    reading: Arc<Budget>,
+    sending: Arc<Budget>,
     large_fetches: Semaphore,
     decompressions: Semaphore,
     /// One permit each: for decoding a huge record, and for sending a huge response to a client.
@@ -73,13 +73,13 @@ impl Instances {
     pub(crate) fn new(setup: &Setup) -> Self {
         tokio::spawn(home::serve(setup.gateway.clone(), setup.node.peer_calls().serve()));
         tokio::spawn(ownership::watch(setup.gateway.clone()));
-        let memory = |what| Allowance::half_per_user(what, MEMORY_BYTES_MAX);
+        let memory = |what| Budget::half_per_user(what, MEMORY_BYTES_MAX);
         Self {
             entries: Mutex::default(),
             remote_homes: Mutex::default(),
             ownership: ownership::Ownership::default(),
             client: setup.new_client(client_options()),
-            count: Allowance::new(
+            count: Budget::new(
                 "consumer instances",
                 setup.node_limit(|settings| settings.instances_max, "highwater.http.max.consumers"),
                 Limit {

@@ -8,7 +8,7 @@ use super::instance::Instance;
 use super::messages::PeerReply;
 use super::source::{Source, check_group, may_read, name_of, resolve};
 use super::{BACKOFF, CHARGE_BYTES_MAX, POLL_WAIT_MAX, unavailable};
-use crate::records::caller::Share;
+use crate::records::caller::BudgetShare;
 use bytes::Bytes;
 use highwater_broker::peers::calls::CallResponder;
 use highwater_client::messages::PartitionData;
@@ -46,7 +46,7 @@ struct PollResponse {
     bytes: usize,
     bytes_max: usize,
     is_full: bool,
-    memory: Share,
+    memory: BudgetShare,
     /// The node's permit for a huge record, if the response contains one.
     permit: Option<OwnedSemaphorePermit>,
 }
@@ -124,7 +124,7 @@ impl Instance {
                     "The group has taken this instance's partitions away during the poll",
                 ));
             }
-            if self.caller.read_pause().is_zero() {
+            if self.caller.fetch_throttle_time().is_zero() {
                 self.start_fetches(self.bytes_to_read(&response), is_long_poll);
             }
             let results = self
@@ -132,7 +132,7 @@ impl Instance {
                 .next(wait.saturating_sub(started_at.elapsed()).clamp(BACKOFF, CHECK_INTERVAL))
                 .await;
             self.check_permissions()?;
-            let is_throttled = !self.caller.read_pause().is_zero();
+            let is_throttled = !self.caller.fetch_throttle_time().is_zero();
             let has_advanced = !is_throttled && self.add_results(results, &mut response).await;
             is_long_poll = !is_throttled && !has_advanced;
 

@@ -41,7 +41,7 @@ pub(crate) async fn handle(
     route: ConsumerRoute,
 ) -> Result<Response, RestApiError> {
     check_name("a group", &group)?;
-    let body = call.body.whole().await?;
+    let body = call.body.read_to_end().await?;
     check_body_size(&body)?;
     if !body.is_empty() {
         media::expect_json(call.header("content-type"))?;
@@ -104,7 +104,7 @@ async fn create(
         RestApiError::new(RestErrorCode::InstanceExists, message)
     };
     // The instance outlives the token of this request. Each later request brings its own.
-    let owner = Caller::passed_on(gateway, caller.principal().clone(), caller.host())?;
+    let owner = Caller::forwarded(gateway, caller.principal().clone(), caller.host())?;
     ownership::require(gateway).await?;
     let mut registration = Registration::reserve(gateway, id).ok_or_else(exists)?;
     if settings.name.is_some() {

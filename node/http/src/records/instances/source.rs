@@ -156,7 +156,7 @@ pub(super) fn check_group(caller: &Caller, group: &str) -> Result<(), RestApiErr
 
 /// As [`Caller::check_read`], without logging a denial.
 pub(super) fn may_read(caller: &Caller, topic: &str) -> bool {
-    READ_OPERATIONS.into_iter().all(|operation| caller.allows(operation, Resource::topic(topic)))
+    READ_OPERATIONS.into_iter().all(|operation| caller.is_allowed(operation, Resource::topic(topic)))
 }
 
 pub(super) fn resolve(image: &MetadataImage, named: &NamedPartition) -> Result<TopicPartition, RestApiError> {

@@ -1,6 +1,6 @@
 //! Splits the body of a version 3 request into groups of records that are produced together.
 
-use crate::records::caller::{Caller, Share};
+use crate::records::caller::{BudgetShare, Caller};
 use crate::records::{Gateway, RequestBody};
 use bytes::Bytes;
 use highwater_rest::write::RecordSplitter;
@@ -24,7 +24,7 @@ const YIELD_BYTES: usize = 64 << 10;
 
 pub(super) struct RecordInput {
     /// The chunked body and its memory reservation, or `None` if the complete body is already buffered.
-    stream: Option<(RequestBody, Share)>,
+    stream: Option<(RequestBody, BudgetShare)>,
     /// Received bytes that the splitter has not consumed yet.
     chunk: Bytes,
     splitter: RecordSplitter,

@@ -11,7 +11,7 @@ mod v3;
 pub(crate) use v2::handle as v2;
 pub(crate) use v3::handle as v3;
 
-use super::caller::{Allowance, Caller, Share};
+use super::caller::{Budget, BudgetShare, Caller};
 use super::{Gateway, Setup};
 use bytes::Bytes;
 use highwater_broker::node::Node;
@@ -62,10 +62,10 @@ pub(crate) struct Writer {
     destinations: Mutex<DestinationCache>,
     small_memory: Arc<Semaphore>,
     large_memory: Arc<Semaphore>,
-    open_streams: Arc<Allowance>,
-    arriving_records: Arc<Allowance>,
-    unread_reports: Arc<Allowance>,
-    large_responses: Arc<Allowance>,
+    open_streams: Arc<Budget>,
+    arriving_records: Arc<Budget>,
+    unread_reports: Arc<Budget>,
+    large_responses: Arc<Budget>,
 }
 
 /// Caches each topic's settings for one metadata image, because resolving them costs more than a small request.
@@ -90,10 +90,10 @@ impl Writer {
             destinations: Mutex::default(),
             small_memory: Arc::new(Semaphore::new(SMALL_MEMORY_BYTES)),
             large_memory: Arc::new(Semaphore::new(LARGE_MEMORY_BYTES)),
-            open_streams: Allowance::half_per_user("open streams of version 3", streams_max),
-            arriving_records: Allowance::half_per_user("bytes in unfinished requests", bytes_max),
-            unread_reports: Allowance::half_per_user("bytes of unread reports", bytes_max),
-            large_responses: Allowance::half_per_user("bytes of unread responses", LARGE_MEMORY_BYTES),
+            open_streams: Budget::half_per_user("open streams of version 3", streams_max),
+            arriving_records: Budget::half_per_user("bytes in unfinished requests", bytes_max),
+            unread_reports: Budget::half_per_user("bytes of unread reports", bytes_max),
+            large_responses: Budget::half_per_user("bytes of unread responses", LARGE_MEMORY_BYTES),
         }
     }
 
@@ -108,7 +108,7 @@ impl Writer {
 
     /// Reserves memory for a large response before any record is produced. A response can be far larger than its
     /// request, and the client may read it slowly.
-    fn reserve_response(&self, caller: &Caller, bytes: usize) -> Result<Option<Share>, RestApiError> {
+    fn reserve_response(&self, caller: &Caller, bytes: usize) -> Result<Option<BudgetShare>, RestApiError> {
         if bytes <= SMALL_BYTES_MAX { Ok(None) } else { self.large_responses.take(caller, bytes).map(Some) }
     }
 

@@ -3,8 +3,8 @@
 //! Many libraries read nothing until they have sent their whole body, so waiting for them would deadlock. Buffered
 //! reports differ in little but their offsets, and are therefore compressed.
 
-use crate::records::Chunks;
-use crate::records::caller::{Allowance, Caller, Share};
+use crate::records::ChunkSource;
+use crate::records::caller::{Budget, BudgetShare, Caller};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::bufread::{DeflateDecoder, DeflateEncoder};
@@ -26,12 +26,12 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 struct ReportGroup {
     text: Box<[u8]>,
     is_compressed: bool,
-    _share: Option<Share>,
+    _share: Option<BudgetShare>,
 }
 
 pub(super) struct Sender {
     groups: mpsc::UnboundedSender<ReportGroup>,
-    memory: Arc<Allowance>,
+    memory: Arc<Budget>,
     caller: Caller,
     sent: u64,
     /// The number of groups that the connection has dequeued.
@@ -45,7 +45,7 @@ pub(super) struct Receiver {
     lines: Bytes,
 }
 
-pub(super) fn channel(memory: Arc<Allowance>, caller: Caller) -> (Sender, Receiver) {
+pub(super) fn channel(memory: Arc<Budget>, caller: Caller) -> (Sender, Receiver) {
     let (groups, unread) = mpsc::unbounded_channel();
     let (count, taken) = watch::channel(0);
     let sender = Sender { groups, memory, caller, sent: 0, taken, is_over_limit: false };
@@ -88,7 +88,7 @@ impl Sender {
     }
 }
 
-impl Chunks for Receiver {
+impl ChunkSource for Receiver {
     /// Clients of Confluent parse each chunk as one report.
     fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         loop {

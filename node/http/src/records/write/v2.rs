@@ -1,7 +1,7 @@
 //! Handles `POST /topics/T`. Validates every record before it produces the first.
 
 use super::{PARTS, bytes_of, compute, data_of, destination, grow_reservation, reserve};
-use crate::records::caller::counted;
+use crate::records::caller::attach_share;
 use crate::records::formats::{EncodedParts, Encoder};
 use crate::records::{Call, Gateway, Response};
 use bytes::Bytes;
@@ -20,14 +20,14 @@ pub(crate) async fn handle(
     let caller = call.caller.clone();
     caller.check_write(&topic)?;
     let format = media::format_of_records(call.header("content-type"))?;
-    let body = call.body.whole().await?;
+    let body = call.body.read_to_end().await?;
     let mut permit = reserve(gateway, estimate_memory_bytes(&body)).await?;
     let now = gateway.node.clock().timestamp();
     let sender = caller.clone();
     let parse = move || {
         let request = v2::parse(&body, format, partition, now)?;
         for (index, draft) in request.drafts.iter().enumerate() {
-            sender.check_sent(draft).map_err(|error| with_record_index(index, error))?;
+            sender.check_draft(draft).map_err(|error| with_record_index(index, error))?;
         }
         Ok(request)
     };
@@ -74,7 +74,7 @@ pub(crate) async fn handle(
     let outcomes = gateway.writer.write(&destination, drafts, &permit).await;
     let (status, text) =
         compute(gateway, &caller, &permit, move || Ok(v2::build_response(&outcomes, schema_ids))).await?;
-    Ok(Response::json(media::V2, counted(text.into_bytes(), share)).with_status(status))
+    Ok(Response::json(media::V2, attach_share(text.into_bytes(), share)).with_status(status))
 }
 
 /// Encodes keys and values without registering their schemas. Copies the bytes into `drafts` for validation.

@@ -7,7 +7,7 @@ use super::input::RecordInput;
 use super::{
     Destination, MemoryPermit, PARTS, compute, data_of, destination, grow_reservation, reports, reserve,
 };
-use crate::records::caller::{Caller, Share, counted};
+use crate::records::caller::{BudgetShare, Caller, attach_share};
 use crate::records::formats::{EncodedParts, Encoder};
 use crate::records::{Call, Gateway, RequestBody, Response, stopping_error};
 use bytes::Bytes;
@@ -61,7 +61,7 @@ pub(crate) async fn handle(
     if is_stream {
         session.handle_chunked(call.body).await
     } else {
-        session.handle_buffered(call.body.whole().await?).await
+        session.handle_buffered(call.body.read_to_end().await?).await
     }
 }
 
@@ -75,7 +75,7 @@ struct ProduceSession {
     started_at: Instant,
     /// Counts the request as an open stream. Only long-lived requests need it, as many libraries chunk every
     /// request.
-    stream_slot: Option<Share>,
+    stream_slot: Option<BudgetShare>,
     reporter: ReportWriter,
     /// The error of a record that found the cluster unavailable. The rest of its group, or of an unchunked body,
     /// fails with this error without waiting again.
@@ -135,8 +135,8 @@ impl ProduceSession {
         Ok(Response::stream(media::JSON, Box::new(unread)))
     }
 
-    fn into_response(mut self, share: Option<Share>) -> Response {
-        let text = counted(self.reporter.take(), share);
+    fn into_response(mut self, share: Option<BudgetShare>) -> Response {
+        let text = attach_share(self.reporter.take(), share);
         Response::json(media::JSON, text).with_status(self.reporter.status())
     }
 
@@ -216,7 +216,7 @@ impl ProduceSession {
         let sender = self.caller.clone();
         let read = move |text: Vec<u8>| {
             let request = v3::parse(&text, now)?;
-            sender.check_sent(&request.draft).map(|()| request)
+            sender.check_draft(&request.draft).map(|()| request)
         };
         let parse = move || Ok(Vec::from_iter(texts.into_iter().map(read)));
         let requests = compute(&self.gateway, &self.caller, &permit, parse).await?;

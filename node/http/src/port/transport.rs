@@ -1,6 +1,6 @@
 //! A socket whose writes fail once the client has stopped reading.
 
-use super::{Profile, Socket, Visit};
+use super::{ConnectionContext, Profile, Socket};
 use highwater_core::sync::Mutex;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,21 +10,21 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// See the [module](self).
-pub(super) struct Wire {
+pub(super) struct Transport {
     shared: Arc<Mutex<Peekable>>,
-    visit: Arc<Visit>,
-    /// Runs while a write waits.
+    context: Arc<ConnectionContext>,
+    /// The stall timer, which runs while a write is blocked.
     stall: Option<Pin<Box<Sleep>>>,
 }
 
-/// A socket, and the byte that was read to see whether it has ended.
+/// A socket with one byte of lookahead, for detecting the end of its input.
 pub(super) struct Peekable {
     socket: Box<dyn Socket>,
     peeked: Option<u8>,
 }
 
 impl Peekable {
-    /// Whether the client has closed its side, and nothing is left to read. If not, the task is woken when that may change.
+    /// Whether the client has closed its side and all input has been read. Otherwise, registers the task for a wakeup.
     pub(super) fn has_ended(&mut self, cx: &mut Context<'_>) -> bool {
         if self.peeked.is_some() {
             return false;
@@ -51,18 +51,18 @@ impl Peekable {
     }
 }
 
-impl Wire {
-    pub(super) fn new(socket: Box<dyn Socket>, visit: Arc<Visit>) -> Self {
-        Self { shared: Arc::new(Mutex::new(Peekable { socket, peeked: None })), visit, stall: None }
+impl Transport {
+    pub(super) fn new(socket: Box<dyn Socket>, context: Arc<ConnectionContext>) -> Self {
+        Self { shared: Arc::new(Mutex::new(Peekable { socket, peeked: None })), context, stall: None }
     }
 
-    /// A handle with which the connection's task can watch the socket while hyper owns the wire.
+    /// Returns a handle through which the connection's task can check for EOF while hyper owns the transport.
     pub(super) fn watch(&self) -> Arc<Mutex<Peekable>> {
         self.shared.clone()
     }
 
-    /// Drops what the client sends. Ready when it has hung up.
-    pub(super) fn poll_hang_up(&self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Discards all input, and completes when the client has disconnected.
+    pub(super) fn poll_disconnect(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut space = [const { std::mem::MaybeUninit::uninit() }; 8192];
         loop {
             let mut buffer = ReadBuf::uninit(&mut space);
@@ -73,42 +73,42 @@ impl Wire {
         }
     }
 
-    fn unless_stalled<T>(
+    fn apply_stall_timeout<T>(
         &mut self,
         cx: &mut Context<'_>,
         outcome: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        let Profile::Api { stall_max } = self.visit.port().profile else { return outcome };
+        let Profile::Api { stall_timeout } = self.context.port().profile else { return outcome };
         if outcome.is_ready() {
             self.stall = None;
             return outcome;
         }
-        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(stall_max)));
+        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(stall_timeout)));
         ready!(stall.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client does not read its response")))
     }
 }
 
-impl AsyncRead for Wire {
+impl AsyncRead for Transport {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let wire = self.get_mut();
+        let transport = self.get_mut();
         let before = buf.filled().len();
-        ready!(wire.shared.lock().poll_read(cx, buf))?;
+        ready!(transport.shared.lock().poll_read(cx, buf))?;
         // Most clients read nothing until they have sent their whole request.
-        if let Some(stall) = &mut wire.stall
+        if let Some(stall) = &mut transport.stall
             && buf.filled().len() > before
-            && let Profile::Api { stall_max } = wire.visit.port().profile
+            && let Profile::Api { stall_timeout } = transport.context.port().profile
         {
-            stall.as_mut().reset(Instant::now() + stall_max);
+            stall.as_mut().reset(Instant::now() + stall_timeout);
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Wire {
+impl AsyncWrite for Transport {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.shared.lock().socket).poll_write(cx, buf);
-        self.unless_stalled(cx, outcome)
+        self.apply_stall_timeout(cx, outcome)
     }
 
     fn poll_write_vectored(
@@ -117,7 +117,7 @@ impl AsyncWrite for Wire {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.shared.lock().socket).poll_write_vectored(cx, bufs);
-        self.unless_stalled(cx, outcome)
+        self.apply_stall_timeout(cx, outcome)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -126,14 +126,14 @@ impl AsyncWrite for Wire {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let outcome = Pin::new(&mut self.shared.lock().socket).poll_flush(cx);
-        ready!(self.unless_stalled(cx, outcome))?;
+        ready!(self.apply_stall_timeout(cx, outcome))?;
         // hyper flushes the socket only when its own buffer is empty.
-        self.visit.note_flushed();
+        self.context.on_flushed();
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let outcome = Pin::new(&mut self.shared.lock().socket).poll_shutdown(cx);
-        self.unless_stalled(cx, outcome)
+        self.apply_stall_timeout(cx, outcome)
     }
 }
