@@ -4,6 +4,7 @@ use crate::page::Viewer;
 use crate::{Running, Stage};
 use highwater_broker::node::Node;
 use highwater_broker::storage::disk::{Space, SpareBytes};
+use highwater_core::ids::BrokerId;
 use highwater_core::metadata::BrokerState;
 use highwater_core::registration::RegistrationState;
 use highwater_core::security::anonymous::HttpApi;
@@ -15,52 +16,92 @@ use tokio::time::timeout;
 /// Timeout of the query for another broker's free space. The readiness probe waits for this query.
 const FREE_SPACE_QUERY_TIMEOUT: Duration = Duration::from_millis(800);
 
+/// The reason why a probe fails. Its text is the body of the response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProbeError {
+    #[error("starting: logs are being opened")]
+    Starting,
+    #[error("shutting down")]
+    Stopping,
+    #[error("the disk is full: this broker takes no records, and others do")]
+    DiskFull,
+    #[error("this node has no HTTP port: start it with --http")]
+    NoHttpPort,
+    #[error("an operator has taken this broker out of the cluster")]
+    Unregistered,
+    #[error("this broker is fenced: clients are sent to others")]
+    Fenced,
+    #[error("starting: the cluster has not let this node in yet{reason}")]
+    Joining { reason: String },
+    #[error("broker {broker} checks ACLs: set authorizer.class.name here, too")]
+    MissingAuthorizer { broker: BrokerId },
+    #[error("the controller refuses to register this broker: {reason}")]
+    RegistrationRejected { reason: String },
+    #[error(
+        "restart no broker now: of this node's partitions ({all}), {leaderless} have no leader, {incomplete} \
+                 are under-replicated, and the logs of {failed} are offline here"
+    )]
+    OutOfSync { all: usize, leaderless: usize, incomplete: usize, failed: usize },
+    #[error(
+        "restart no node now: the quorum lacks the vote of node {id}, which is down, or has a new disk and is catching up. If it \
+             is gone for good, run `highwater cluster remove-voter {id}`"
+    )]
+    MissingVote { id: BrokerId },
+    #[error("{0}")]
+    Halted(String),
+    #[error("{0}")]
+    NoController(String),
+    #[error("{0}")]
+    BypassedRestriction(String),
+}
+
 /// Returns `Ok` if clients can use this node, or else the reason for an operator.
 ///
 /// An unavailable partition does not fail the probe, because taking the node out of service would also remove its other
 /// partitions. [`sync`] and the metrics report such a partition.
-pub(crate) fn readiness(stage: &Stage) -> Result<(), String> {
+pub(crate) fn readiness(stage: &Stage) -> Result<(), ProbeError> {
     match stage {
-        Stage::Starting => Err("starting: logs are being opened".to_owned()),
+        Stage::Starting => Err(ProbeError::Starting),
         Stage::Joining(Running { node, .. }) => {
             let reason = no_controller(node).filter(|_| node.controller().staleness().is_some());
             let reason = reason.map_or_else(String::new, |reason| format!("; {reason}"));
-            Err(format!("starting: the cluster has not let this node in yet{reason}"))
+            Err(ProbeError::Joining { reason })
         }
         Stage::Ready(Running { node, .. }) => match node.halt_reason() {
-            Some(reason) => Err(reason),
+            Some(reason) => Err(ProbeError::Halted(reason)),
             None => membership(node),
         },
-        Stage::Stopping => Err("shutting down".to_owned()),
+        Stage::Stopping => Err(ProbeError::Stopping),
     }
 }
 
 /// Like [`readiness`], but also fails if this broker's disk is full while another broker accepts records.
 ///
 /// If no broker accepts records, redirecting clients would only prevent reads from this one.
-pub(crate) async fn service(stage: &Stage) -> Result<(), String> {
+pub(crate) async fn service(stage: &Stage) -> Result<(), ProbeError> {
     readiness(stage)?;
     let Stage::Ready(Running { node, viewer, .. }) = stage else { return Ok(()) };
     let accepts_records = !node.roles().broker || node.data_dir().spare_space().has_free_space();
     if accepts_records || !has_free_space_elsewhere(node, viewer).await {
         return Ok(());
     }
-    Err("the disk is full: this broker takes no records, and others do".to_owned())
+    Err(ProbeError::DiskFull)
 }
 
-/// Returns the reason why this node cannot serve HTTP clients. The HTTP port can reject requests while the node serves
+/// Checks that this node can serve HTTP clients. The HTTP port can reject requests while the node serves
 /// Kafka clients, and it needs no free space on the local disk.
-pub(crate) fn http_obstacle(stage: &Stage) -> Option<String> {
-    if let Err(reason) = readiness(stage) {
-        return Some(reason);
-    }
-    let Stage::Ready(Running { node, .. }) = stage else { return None };
+pub(crate) fn http_readiness(stage: &Stage) -> Result<(), ProbeError> {
+    readiness(stage)?;
+    let Stage::Ready(Running { node, .. }) = stage else { return Ok(()) };
     if node.counters().http().is_none() {
-        return Some("this node has no HTTP port: start it with --http".to_owned());
+        return Err(ProbeError::NoHttpPort);
     }
     match node.security().acl_enforcing_broker() {
-        Some(broker) => Some(format!("broker {broker} checks ACLs: set authorizer.class.name here, too")),
-        None => Some(node.security().bypassed_restriction(HttpApi::Records)?.to_string()),
+        Some(broker) => Err(ProbeError::MissingAuthorizer { broker }),
+        None => match node.security().bypassed_restriction(HttpApi::Records) {
+            Some(restriction) => Err(ProbeError::BypassedRestriction(restriction.to_string())),
+            None => Ok(()),
+        },
     }
 }
 
@@ -104,9 +145,8 @@ fn no_controller(node: &Node) -> Option<String> {
     if stale.is_none() && node.controller().active_controller().is_some() {
         return None;
     }
-    let staleness_note = stale.map_or_else(String::new, |silence| {
-        format!(", and nothing was heard of one for {} s", silence.as_secs())
-    });
+    let staleness_note = stale
+        .map_or_else(String::new, |age| format!(", and nothing was heard of one for {} s", age.as_secs()));
     let reason = match node.peers().foreign_cluster_id() {
         Some(other) => {
             let own = node.data_dir().cluster_id().unwrap_or_default();
@@ -120,29 +160,27 @@ fn no_controller(node: &Node) -> Option<String> {
 }
 
 /// Checks that the node knows an active controller and, if it is a broker, that its registration is active.
-fn membership(node: &Node) -> Result<(), String> {
+fn membership(node: &Node) -> Result<(), ProbeError> {
     if let Some(reason) = no_controller(node) {
-        return Err(reason);
+        return Err(ProbeError::NoController(reason));
     }
     match node.membership().registration_state() {
         _ if !node.roles().broker => Ok(()),
         RegistrationState::Active => Ok(()),
         RegistrationState::Rejected(reason) => {
-            Err(format!("the controller refuses to register this broker: {reason}"))
+            Err(ProbeError::RegistrationRejected { reason: reason.to_string() })
         }
-        RegistrationState::Unregistered => {
-            Err("an operator has taken this broker out of the cluster".to_owned())
-        }
+        RegistrationState::Unregistered => Err(ProbeError::Unregistered),
         RegistrationState::Starting
         | RegistrationState::Fenced
         | RegistrationState::Stopping
-        | RegistrationState::Stopped => Err("this broker is fenced: clients are sent to others".to_owned()),
+        | RegistrationState::Stopped => Err(ProbeError::Fenced),
     }
 }
 
 /// Returns `Ok` if the node is ready and all replicas of its partitions and of the metadata log are in sync. Containers
 /// use this as a probe, so it ignores the lasting risks that `/riskz` reports.
-pub(crate) fn sync(stage: &Stage) -> Result<(), String> {
+pub(crate) fn sync(stage: &Stage) -> Result<(), ProbeError> {
     readiness(stage)?;
     let Stage::Ready(Running { node, .. }) = stage else { return Ok(()) };
     let id = node.id();
@@ -157,18 +195,12 @@ pub(crate) fn sync(stage: &Stage) -> Result<(), String> {
     }
     match (leaderless, incomplete, node.partition_table().counts().1) {
         (0, 0, 0) => missing_vote(node).map_or(Ok(()), Err),
-        (_, _, failed) => Err(format!(
-            "restart no broker now: of this node's partitions ({all}), {leaderless} have no leader, {incomplete} \
-             are under-replicated, and the logs of {failed} are offline here"
-        )),
+        (_, _, failed) => Err(ProbeError::OutOfSync { all, leaderless, incomplete, failed }),
     }
 }
 
 /// Describes a voter that cannot vote, if this node knows of one.
-fn missing_vote(node: &Node) -> Option<String> {
+fn missing_vote(node: &Node) -> Option<ProbeError> {
     let id = node.controller().missing_votes().into_iter().next()?;
-    Some(format!(
-        "restart no node now: the quorum lacks the vote of node {id}, which is down, or has a new disk and is catching up. If it \
-         is gone for good, run `highwater cluster remove-voter {id}`"
-    ))
+    Some(ProbeError::MissingVote { id })
 }

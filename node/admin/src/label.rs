@@ -8,7 +8,7 @@ use std::fmt::{self, Write};
 /// Longer values are truncated: a group's name can have 32 KiB and appears in many series. Topic names always fit.
 const BYTES_MAX: usize = 256;
 
-/// Any text as the value of a label.
+/// A label value that is escaped and truncated when it is encoded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LabelValue<'a>(pub(crate) &'a str);
 
@@ -49,7 +49,7 @@ mod tests {
 
     fn written(text: &str) -> String {
         let mut written = String::new();
-        LabelValue(text).write(&mut written).expect("a string takes everything");
+        LabelValue(text).write(&mut written).expect("writing to a string cannot fail");
         written
     }
 

@@ -21,9 +21,9 @@ type Positions = SortedMap<String, Vec<(TopicPartition, BacklogOffsets)>>;
 
 /// Returns the lag of each group that this broker coordinates. Omits a group if the backlog of any partition is not
 /// available in time, because a partial sum would be misleading.
-pub(crate) async fn of_coordinator(node: &Node) -> GroupLags {
+pub(crate) async fn coordinated_group_lags(node: &Node) -> GroupLags {
     let mut positions = committed(node);
-    positions.extend(shared(node));
+    positions.extend(share_positions(node));
     let (groups, queries): (Vec<_>, Vec<_>) = positions
         .into_iter()
         .flat_map(|(group, pending)| {
@@ -81,10 +81,10 @@ fn committed(node: &Node) -> Positions {
 }
 
 /// Returns the unprocessed offsets of share groups, which the share state coordinator stores.
-fn shared(node: &Node) -> Positions {
+fn share_positions(node: &Node) -> Positions {
     let image = node.image();
     let topic = image.topic(SHARE_STATE_TOPIC).map(|topic| node.partition_table().topic_partitions(topic.id));
-    let mut shared = Positions::new();
+    let mut share_positions = Positions::new();
     for partition in topic.unwrap_or_default() {
         // A partition whose log is unavailable has no state to report.
         let _ = partition.inspect_coordinators(|coordinators, _| {
@@ -93,10 +93,10 @@ fn shared(node: &Node) -> Positions {
                 if let Some(state) = progress.state()
                     && image.topic_by_id(key.partition.topic_id).is_some()
                 {
-                    shared.entry(key.group_id).or_default().push((key.partition, state.backlog()));
+                    share_positions.entry(key.group_id).or_default().push((key.partition, state.backlog()));
                 }
             }
         });
     }
-    shared
+    share_positions
 }

@@ -27,6 +27,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use health::ProbeError;
 use highwater_broker::api::NodeService;
 use highwater_broker::config::ListenerAccessTable;
 use highwater_broker::node::Node;
@@ -50,7 +51,7 @@ use tokio::task::JoinSet;
 pub struct Admin {
     inner: Arc<Inner>,
     keys: Arc<NodeCredentials>,
-    other_registry: Option<Remote>,
+    external_registry: Option<Remote>,
     /// `None` if the port is served on the node's runtime.
     node_runtime: Option<Handle>,
 }
@@ -109,7 +110,7 @@ impl Admin {
                 health_report: tokio::sync::Mutex::default(),
             }),
             keys: Arc::default(),
-            other_registry: None,
+            external_registry: None,
             node_runtime: None,
         }
     }
@@ -120,9 +121,9 @@ impl Admin {
         Self { keys, ..self }
     }
 
-    /// Makes the web UI read schemas from `other_registry`, if given, instead of the cluster's own registry.
-    pub fn with_schema_registry(self, other_registry: Option<Remote>) -> Self {
-        Self { other_registry, ..self }
+    /// Makes the web UI read schemas from `external_registry`, if given, instead of the cluster's own registry.
+    pub fn with_schema_registry(self, external_registry: Option<Remote>) -> Self {
+        Self { external_registry, ..self }
     }
 
     /// Sets the node's runtime, for a port that has a separate one because the disk can block all of the node's
@@ -151,7 +152,7 @@ impl Admin {
     }
 
     fn join(&self, node: &Arc<Node>, server: &Server<NodeService>, endpoint: ClientEndpoint) {
-        let viewer = Viewer::new(node, endpoint, self.keys.clone(), self.other_registry.clone());
+        let viewer = Viewer::new(node, endpoint, self.keys.clone(), self.external_registry.clone());
         self.enter(Stage::Joining(Running { node: node.clone(), server: server.clone(), viewer }));
     }
 
@@ -189,19 +190,19 @@ impl Admin {
         self.stage().running().map(|running| running.viewer.clone())
     }
 
-    /// Metrics and health, which need no password.
+    /// Returns the routes for metrics and health probes, which need no password.
     fn probes(&self) -> Router {
         Router::new()
-            .route(METRICS_PATH, get(metrics_page))
-            .route("/livez", get(live_page))
-            .route("/readyz", get(ready_page))
-            .route("/readyz/http", get(http_ready_page))
-            .route("/syncz", get(sync_page))
-            .route("/riskz", get(risk_page))
+            .route(METRICS_PATH, get(serve_metrics))
+            .route("/livez", get(liveness_probe))
+            .route("/readyz", get(readiness_probe))
+            .route("/readyz/http", get(http_readiness_probe))
+            .route("/syncz", get(sync_probe))
+            .route("/riskz", get(risk_probe))
             .with_state(self.clone())
     }
 
-    /// Serves everything until the task is aborted, on at most `connections_max` connections.
+    /// Serves all routes until the task is aborted, on at most `connections_max` connections.
     pub async fn serve(
         self,
         listener: TcpListen,
@@ -227,7 +228,7 @@ impl Admin {
 
     /// Renders all metrics in the Prometheus text format.
     async fn metrics(&self) -> Result<String, std::fmt::Error> {
-        self.inner.scrapes.page(&self.inner.process, self.stage(), &self.node_runtime()).await
+        self.inner.scrapes.render(&self.inner.process, self.stage(), &self.node_runtime()).await
     }
 
     fn node_runtime(&self) -> Handle {
@@ -235,8 +236,8 @@ impl Admin {
     }
 }
 
-/// Serves every request but a scrape on the node's runtime. So a node that hangs fails its probes, and no such request keeps a
-/// scrape waiting.
+/// Runs all requests except scrapes on the node's runtime, so that a stalled node fails its probes and these requests
+/// cannot delay a scrape.
 async fn on_node_runtime(State(admin): State<Admin>, request: Request, next: Next) -> Response {
     if request.uri().path() == METRICS_PATH {
         return next.run(request).await;
@@ -257,11 +258,11 @@ const NEEDS_PASSWORD: &str = "This cluster is secured, and the web UI shows ever
                               highwater.admin.password and restart the node. Metrics and health need none.\n";
 
 /// The task name under which a handler's panic is logged.
-const PAGE: &str = "a page of the admin port";
+const HANDLER_TASK_NAME: &str = "a page of the admin port";
 
-async fn metrics_page(State(admin): State<Admin>) -> Response {
+async fn serve_metrics(State(admin): State<Admin>) -> Response {
     // A panic fails only this request.
-    contain_task(PAGE, async {
+    contain_task(HANDLER_TASK_NAME, async {
         match admin.metrics().await {
             Ok(page) => ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response(),
             Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
@@ -270,32 +271,32 @@ async fn metrics_page(State(admin): State<Admin>) -> Response {
     .await
 }
 
-async fn live_page() -> &'static str {
+async fn liveness_probe() -> &'static str {
     "ok\n"
 }
 
-async fn ready_page(State(admin): State<Admin>) -> Response {
-    contain_task(PAGE, async { probe_response(health::service(&admin.stage()).await) }).await
+async fn readiness_probe(State(admin): State<Admin>) -> Response {
+    contain_task(HANDLER_TASK_NAME, async { probe_response(health::service(&admin.stage()).await) }).await
 }
 
-async fn http_ready_page(State(admin): State<Admin>) -> Response {
-    contain_task(PAGE, async { probe_response(health::http_obstacle(&admin.stage()).map_or(Ok(()), Err)) })
-        .await
+async fn http_readiness_probe(State(admin): State<Admin>) -> Response {
+    contain_task(HANDLER_TASK_NAME, async { probe_response(health::http_readiness(&admin.stage())) }).await
 }
 
-async fn sync_page(State(admin): State<Admin>) -> Response {
-    contain_task(PAGE, async { probe_response(health::sync(&admin.stage())) }).await
+async fn sync_probe(State(admin): State<Admin>) -> Response {
+    contain_task(HANDLER_TASK_NAME, async { probe_response(health::sync(&admin.stage())) }).await
 }
 
-async fn risk_page(State(admin): State<Admin>) -> Response {
+async fn risk_probe(State(admin): State<Admin>) -> Response {
     // The route needs no authentication, so it names no topic of a secured cluster.
     let is_secured = admin.listeners().ui_needs_password;
-    let summary = contain_task(PAGE, admin.health_summary(Duration::ZERO, |_| !is_secured)).await;
+    let summary =
+        contain_task(HANDLER_TASK_NAME, admin.health_summary(Duration::ZERO, |_| !is_secured)).await;
     let status = if summary.is_clear() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, page::json(&summary)).into_response()
 }
 
-fn probe_response(health: Result<(), String>) -> Response {
+fn probe_response(health: Result<(), ProbeError>) -> Response {
     match health {
         Ok(()) => "ok\n".into_response(),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
@@ -309,7 +310,10 @@ mod tests {
     #[tokio::test]
     async fn a_starting_or_stopping_broker_is_not_ready_but_reports_process_metrics() {
         let admin = Admin::new(Arc::new(AtomicU64::new(3)));
-        assert_eq!(health::readiness(&admin.stage()), Err("starting: logs are being opened".to_owned()));
+        assert_eq!(
+            health::readiness(&admin.stage()).unwrap_err().to_string(),
+            "starting: logs are being opened"
+        );
         let page = admin.metrics().await.expect("a page");
         assert!(page.contains("highwater_build_info{version="), "{page}");
         assert!(page.contains("process_start_time_seconds"), "{page}");
@@ -317,6 +321,6 @@ mod tests {
         assert!(page.ends_with("# EOF\n"), "{page}");
 
         admin.stopping();
-        assert_eq!(health::readiness(&admin.stage()), Err("shutting down".to_owned()));
+        assert_eq!(health::readiness(&admin.stage()).unwrap_err().to_string(), "shutting down");
     }
 }

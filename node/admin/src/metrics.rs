@@ -39,7 +39,7 @@ use std::time::Duration;
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Maximum number of topics or groups with their own series in a metric. Those with the highest values are selected.
-const NAMED_MAX: usize = 200;
+const SERIES_MAX: usize = 200;
 
 /// The label for the sum of all values without their own series. Counters omit this sum, because it would appear to
 /// reset when a name leaves it.
@@ -69,40 +69,40 @@ impl Metrics {
 
 impl Collector for Metrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = MetricsWriter { encoder };
+        let mut writer = MetricsWriter { encoder };
         match &self.part {
             Part::Counters { process, partitions_age } => {
-                page.build()?;
-                page.process(process)?;
+                writer.build()?;
+                writer.process(process)?;
                 let Some(Running { node, server, viewer }) = self.stage.running() else { return Ok(()) };
                 let help = "Age of the figures that wait for the disk, such as those of partitions; above 120 they are left out";
-                page.gauge("highwater_metrics_age_seconds", help, partitions_age.as_secs_f64())?;
-                page.requests(node)?;
-                page.latencies(node)?;
-                page.disk_faults(node)?;
-                page.connections(server)?;
-                page.security(node, server, viewer.keys.expiry())?;
-                page.http(node)?;
-                page.healing(node)?;
-                page.peers(node)?;
-                page.cluster(node)
+                writer.gauge("highwater_metrics_age_seconds", help, partitions_age.as_secs_f64())?;
+                writer.requests(node)?;
+                writer.latencies(node)?;
+                writer.disk_faults(node)?;
+                writer.connections(server)?;
+                writer.security(node, server, viewer.keys.expiry())?;
+                writer.http(node)?;
+                writer.healing(node)?;
+                writer.peers(node)?;
+                writer.cluster(node)
             }
             Part::Partitions(lags) => {
                 let Some(Running { node, .. }) = self.stage.running() else { return Ok(()) };
-                page.node(node)?;
-                page.quorum(node)?;
-                page.risks(node)?;
-                page.findings(node)?;
-                page.topics(node)?;
-                page.replication(node)?;
-                page.groups(node)?;
-                page.lags(lags)?;
-                page.share_groups(node)?;
-                page.transactions(node)?;
-                page.schemas(node)?;
-                page.disk(node)?;
-                page.store(node)?;
-                page.mirrors(node)
+                writer.node(node)?;
+                writer.quorum(node)?;
+                writer.risks(node)?;
+                writer.findings(node)?;
+                writer.topics(node)?;
+                writer.replication(node)?;
+                writer.groups(node)?;
+                writer.lags(lags)?;
+                writer.share_groups(node)?;
+                writer.transactions(node)?;
+                writer.schemas(node)?;
+                writer.disk(node)?;
+                writer.store(node)?;
+                writer.mirrors(node)
             }
         }
     }
@@ -284,15 +284,15 @@ impl MetricsWriter<'_> {
 
     /// Writes the state of the local leaders' followers, and the replication traffic.
     fn replication(&mut self, node: &Node) -> fmt::Result {
-        let (mut leads, mut under_replicated, mut under_min_isr, mut lag_records) = (0, 0, 0, 0);
+        let (mut leaders, mut under_replicated, mut under_min_isr, mut lag_records) = (0, 0, 0, 0);
         for view in node.partition_table().all().iter().filter_map(|partition| partition.replication_stats())
         {
-            leads += 1;
+            leaders += 1;
             under_replicated += usize::from(view.isr < view.replicas);
             under_min_isr += usize::from(view.isr < view.min_isr);
             lag_records = lag_records.max(view.lag_records_max);
         }
-        self.gauge("highwater_leader_partitions", "Partitions that this broker leads", as_gauge(leads))?;
+        self.gauge("highwater_leader_partitions", "Partitions that this broker leads", as_gauge(leaders))?;
         let help = "Partitions led by this broker that have a replica out of sync";
         self.gauge("highwater_under_replicated_partitions", help, as_gauge(under_replicated))?;
         let help = "Partitions led by this broker that refuse acks=all because too few replicas are in sync";
@@ -438,8 +438,8 @@ impl MetricsWriter<'_> {
     /// Writes share group metrics for the partitions that this broker leads. The sum over all nodes is a group's total.
     fn share_groups(&mut self, node: &Node) -> fmt::Result {
         let stats = node.shares().stats();
-        type Of<T> = fn(&ShareStats) -> T;
-        let counts: [(&str, &str, Of<usize>); 3] = [
+        type Getter<T> = fn(&ShareStats) -> T;
+        let counts: [(&str, &str, Getter<usize>); 3] = [
             (
                 "highwater_share_group_in_flight_records",
                 "Records of this broker's partitions that members of a share group have",
@@ -456,11 +456,11 @@ impl MetricsWriter<'_> {
                 |stats| stats.dead_lettering,
             ),
         ];
-        for (name, help, of) in counts {
-            let by_group = stats.iter().map(|(group, stats)| (group.as_str().into(), of(stats) as u64));
+        for (name, help, getter) in counts {
+            let by_group = stats.iter().map(|(group, stats)| (group.as_str().into(), getter(stats) as u64));
             self.gauges(name, help, "group", highest(by_group.collect()).0)?;
         }
-        let times: [(&str, &str, Of<Option<Duration>>); 2] = [
+        let times: [(&str, &str, Getter<Option<Duration>>); 2] = [
             (
                 "highwater_share_group_in_flight_seconds_max",
                 "How long a member of a share group has had one of these records, 0 if there is none",
@@ -472,10 +472,10 @@ impl MetricsWriter<'_> {
                 |stats| stats.pause_remaining,
             ),
         ];
-        for (name, help, of) in times {
+        for (name, help, getter) in times {
             let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            for (group, stats) in stats.iter().take(NAMED_MAX) {
-                let seconds = of(stats).map_or(0.0, |time| time.as_secs_f64());
+            for (group, stats) in stats.iter().take(SERIES_MAX) {
+                let seconds = getter(stats).map_or(0.0, |time| time.as_secs_f64());
                 line(&mut metric, ("group", group), |line| line.encode_gauge(&seconds))?;
             }
         }
@@ -551,8 +551,8 @@ impl MetricsWriter<'_> {
         values: impl IntoIterator<Item = (impl AsRef<str>, impl TryInto<i64>)>,
     ) -> fmt::Result {
         let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        for (of, value) in values {
-            line(&mut metric, (label, of.as_ref()), |line| line.encode_gauge(&as_gauge(value)))?;
+        for (label_value, value) in values {
+            line(&mut metric, (label, label_value.as_ref()), |line| line.encode_gauge(&as_gauge(value)))?;
         }
         Ok(())
     }
@@ -571,8 +571,8 @@ impl MetricsWriter<'_> {
         values: impl IntoIterator<Item = (impl AsRef<str>, u64)>,
     ) -> fmt::Result {
         let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-        for (of, value) in values {
-            line(&mut metric, (label, of.as_ref()), |line| {
+        for (label_value, value) in values {
+            line(&mut metric, (label, label_value.as_ref()), |line| {
                 line.encode_counter::<NoLabelSet, _, u64>(&value, None)
             })?;
         }
@@ -589,18 +589,18 @@ fn line(
     write(&mut metric.encode_family(&[(label, LabelValue(value))])?)
 }
 
-/// Returns the [`NAMED_MAX`] highest values with their names, and the sum of the remaining values if there are any.
+/// Returns the [`SERIES_MAX`] highest values with their names, and the sum of the remaining values if there are any.
 fn highest(stats: SortedMap<Arc<str>, u64>) -> (Vec<(Arc<str>, u64)>, Option<u64>) {
     highest_of_list(stats.into_iter().collect())
 }
 
 /// As [`highest`], for a list that has each name once.
 fn highest_of_list(mut stats: Vec<(Arc<str>, u64)>) -> (Vec<(Arc<str>, u64)>, Option<u64>) {
-    if stats.len() <= NAMED_MAX {
+    if stats.len() <= SERIES_MAX {
         return (stats, None);
     }
     stats.sort_by_key(|(_, value)| Reverse(*value));
-    let others = stats.drain(NAMED_MAX..).map(|(_, value)| value).sum();
+    let others = stats.drain(SERIES_MAX..).map(|(_, value)| value).sum();
     (stats, Some(others))
 }
 
@@ -617,7 +617,7 @@ mod tests {
         let stats = |count: u64| (0..count).map(|n| (n.to_string().into(), n)).collect();
         assert_eq!(highest(stats(3)).0.len(), 3);
         let (named, others) = highest(stats(1000));
-        assert_eq!(named.len(), NAMED_MAX);
+        assert_eq!(named.len(), SERIES_MAX);
         assert_eq!(named[0], ("999".into(), 999), "the highest have lines of their own");
         assert_eq!(others, Some((0..800).sum()));
     }

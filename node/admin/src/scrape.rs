@@ -7,7 +7,7 @@
 use crate::lag::{self, GroupLags};
 use crate::metrics::{Metrics, Part};
 use crate::process::Process;
-use crate::{PAGE, Stage};
+use crate::{HANDLER_TASK_NAME, Stage};
 use highwater_core::sync::Mutex;
 use highwater_net_tcp::contain_task;
 use prometheus_client::encoding::text;
@@ -28,7 +28,7 @@ const AGE_MAX: Duration = Duration::from_secs(120);
 #[derive(Debug)]
 pub(crate) struct Scrapes {
     /// Locked for the duration of a collection.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    collection_lock: Arc<tokio::sync::Mutex<()>>,
     last: Arc<Mutex<Collected>>,
 }
 
@@ -41,12 +41,12 @@ struct Collected {
 
 impl Scrapes {
     pub(crate) fn new() -> Self {
-        let nothing = Collected { started_at: Instant::now(), lines: String::new() };
-        Self { turn: Arc::default(), last: Arc::new(Mutex::new(nothing)) }
+        let empty = Collected { started_at: Instant::now(), lines: String::new() };
+        Self { collection_lock: Arc::default(), last: Arc::new(Mutex::new(empty)) }
     }
 
     /// Renders all metrics in the Prometheus text format.
-    pub(crate) async fn page(
+    pub(crate) async fn render(
         &self,
         process: &Process,
         stage: Stage,
@@ -64,21 +64,21 @@ impl Scrapes {
                 partitions = last.lines;
             }
         }
-        let mut page = lines(stage, Part::Counters { process: process.clone(), partitions_age: age })?;
-        page.push_str(&partitions);
-        text::encode_eof(&mut page)?;
-        Ok(page)
+        let mut output = lines(stage, Part::Counters { process: process.clone(), partitions_age: age })?;
+        output.push_str(&partitions);
+        text::encode_eof(&mut output)?;
+        Ok(output)
     }
 
     /// Runs a new collection. Once started, it completes even if the caller is cancelled.
     async fn collect(&self, stage: Stage, node_runtime: &Handle) -> fmt::Result {
-        let turn = self.turn.clone().lock_owned().await;
+        let guard = self.collection_lock.clone().lock_owned().await;
         let last = self.last.clone();
         let collection = async move {
-            let _turn = turn;
+            let _guard = guard;
             let started_at = Instant::now();
             let lags = match stage.running() {
-                Some(running) => lag::of_coordinator(&running.node).await,
+                Some(running) => lag::coordinated_group_lags(&running.node).await,
                 None => GroupLags::new(),
             };
             let lines = lines(stage, Part::Partitions(lags))?;
@@ -86,7 +86,7 @@ impl Scrapes {
             Ok(())
         };
         // A collection that panics fails this scrape, and nothing else.
-        node_runtime.spawn(contain_task(PAGE, collection)).await.unwrap_or(Err(fmt::Error))
+        node_runtime.spawn(contain_task(HANDLER_TASK_NAME, collection)).await.unwrap_or(Err(fmt::Error))
     }
 }
 

@@ -1,4 +1,4 @@
-//! How long requests and the disk take.
+//! Latency histograms of requests and disk operations.
 
 use super::MetricsWriter;
 use highwater_broker::node::Node;

@@ -59,13 +59,13 @@ impl MetricsWriter<'_> {
             }
             groups.push((name, "copied".into(), as_gauge(mirror.copied_groups.len())));
             groups.push((name, "moved".into(), as_gauge(mirror.moved_groups.len())));
-            for (verdict, word) in [
+            for (verdict, label) in [
                 (FindingVerdict::Differs, "differs"),
                 (FindingVerdict::Pending, "pending"),
                 (FindingVerdict::Unknown, "unknown"),
             ] {
                 let count = mirror.findings.iter().filter(|finding| finding.verdict == verdict).count();
-                findings.push((name, word.into(), as_gauge(count)));
+                findings.push((name, label.into(), as_gauge(count)));
             }
         }
         self.by_mirror("highwater_mirror_partitions", "Partitions of mirror topics", "state", partitions)?;

@@ -17,13 +17,13 @@ pub struct Caller {
     from: SocketAddr,
     /// The user named in the client certificate.
     certificate_user: Option<String>,
-    service: Arc<OnceCell<Option<u32>>>,
+    service_account: Arc<OnceCell<Option<u32>>>,
 }
 
 impl Caller {
     /// Describes the peer at the address `from`.
     pub fn new(from: SocketAddr, certificate_user: Option<String>) -> Self {
-        Self { from, certificate_user, service: Arc::default() }
+        Self { from, certificate_user, service_account: Arc::default() }
     }
 
     pub(super) const fn address(&self) -> std::net::IpAddr {
@@ -37,7 +37,7 @@ impl Caller {
     /// Returns the peer's user id if it is a service account. Returns `None` for interactive users, for this process's
     /// own account, and if the system does not expose the account.
     #[expect(clippy::disallowed_methods, reason = "the simulator has no page")]
-    pub async fn service(&self, local_port: u16) -> Option<u32> {
+    pub async fn service_account(&self, local_port: u16) -> Option<u32> {
         let peer_port = self.from.port();
         let lookup = move || {
             let account = account_by_tables(Path::new(SOCKET_TABLES), peer_port, local_port)?;
@@ -45,7 +45,7 @@ impl Caller {
         };
         // The kernel is slow to generate a large socket table.
         let spawn_lookup = || async { tokio::task::spawn_blocking(lookup).await.ok().flatten() };
-        *self.service.get_or_init(spawn_lookup).await
+        *self.service_account.get_or_init(spawn_lookup).await
     }
 }
 
@@ -100,7 +100,7 @@ mod tests {
         let local_address = listener.local_addr().unwrap();
         let client = tokio::net::TcpStream::connect(local_address).await.unwrap();
         let caller = Caller::new(client.local_addr().unwrap(), None);
-        assert_eq!(caller.service(local_address.port()).await, None);
+        assert_eq!(caller.service_account(local_address.port()).await, None);
         let account = |dir| account_by_tables(Path::new(dir), caller.from.port(), local_address.port());
         assert_eq!(account(SOCKET_TABLES), cfg!(target_os = "linux").then(os::user_id));
         assert_eq!(account(env!("CARGO_MANIFEST_DIR")), None, "a system without the tables");

@@ -1,7 +1,7 @@
 //! A snapshot of the cluster: the local metadata and each broker's activity. It costs one request per broker and
 //! second, regardless of the number of browsers.
 
-use super::sums::PartitionCounts;
+use super::partition_counts::PartitionCounts;
 use super::viewer::{RESPONSE_TIMEOUT, Viewer};
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::ids::{BrokerId, TopicId};
@@ -24,27 +24,27 @@ pub(super) struct Snapshot {
     pub(super) image: Arc<MetadataImage>,
     /// The time since the last contact with a controller, if it is so long that `image` may be outdated.
     pub(super) stale: Option<Duration>,
-    pub(super) sums: Arc<PartitionCounts>,
+    pub(super) partition_counts: Arc<PartitionCounts>,
     pub(super) controller: Option<BrokerId>,
     pub(super) voters: Vec<BrokerId>,
     /// The activity of each broker that responded.
-    pub(super) brokers: SortedMap<BrokerId, Activity>,
+    pub(super) brokers: SortedMap<BrokerId, BrokerActivity>,
     pub(super) topic_stats: SortedMap<TopicId, TopicStats>,
     /// `None` in the first snapshot, because a rate needs two.
-    pub(super) throughput: Option<Point>,
+    pub(super) throughput: Option<ThroughputSample>,
     totals: VecDeque<Totals>,
 }
 
 /// The statistics that a broker reports about itself.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Activity {
+pub(super) struct BrokerActivity {
     pub(super) connections: Option<i64>,
     pub(super) disk_total_bytes: Option<i64>,
     pub(super) disk_available_bytes: Option<i64>,
     pub(super) produced_bytes_per_second: f64,
     pub(super) fetched_bytes_per_second: f64,
     /// The reason why the broker cannot use the object store.
-    pub(super) store_trouble: Option<String>,
+    pub(super) store_error: Option<String>,
 }
 
 /// A topic's throughput and size.
@@ -61,14 +61,14 @@ pub(super) struct TopicStats {
 
 /// One sample for the web UI's throughput charts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Point {
+pub(super) struct ThroughputSample {
     pub(super) timestamp: i64,
     pub(super) records_per_second: f64,
     pub(super) produced_bytes_per_second: f64,
     pub(super) fetched_bytes_per_second: f64,
 }
 
-/// Running totals, from which rates follow.
+/// Cumulative counters. Rates are computed from the difference between two samples.
 #[derive(Clone, Debug)]
 struct Totals {
     at: Instant,
@@ -84,10 +84,12 @@ pub(super) async fn take_snapshot(viewer: Weak<Viewer>, last: Option<Arc<Snapsho
     let node = viewer.node().ok()?;
     let responses = describe_log_dirs(&viewer, Detail::Partitions).await;
     let image = node.image();
-    let counted = last.as_ref().filter(|last| Arc::ptr_eq(&last.image, &image));
+    let unchanged = last.as_ref().filter(|last| Arc::ptr_eq(&last.image, &image));
     let mut snapshot = Snapshot {
-        sums: counted
-            .map_or_else(|| Arc::new(PartitionCounts::of(&image, |_| true)), |last| last.sums.clone()),
+        partition_counts: unchanged.map_or_else(
+            || Arc::new(PartitionCounts::of(&image, |_| true)),
+            |last| last.partition_counts.clone(),
+        ),
         image,
         stale: node.controller().staleness(),
         controller: node.controller().active_controller(),
@@ -144,7 +146,7 @@ pub(super) async fn describe_log_dirs(
 impl Snapshot {
     /// Returns the seconds since the last contact with a controller, if the metadata is stale.
     pub(super) fn stale_seconds(&self) -> Option<f64> {
-        self.stale.map(|silence| silence.as_secs_f64())
+        self.stale.map(|age| age.as_secs_f64())
     }
 
     fn apply_responses(
@@ -168,14 +170,14 @@ impl Snapshot {
             let known = |bytes: i64| (bytes >= 0).then_some(bytes);
             self.brokers.insert(
                 id,
-                Activity {
+                BrokerActivity {
                     connections: activity.map(|activity| activity.connections),
                     disk_total_bytes: known(response.total_bytes),
                     disk_available_bytes: known(response.usable_bytes),
-                    store_trouble: activity
+                    store_error: activity
                         .map(|a| a.store_trouble.clone())
                         .filter(|reason| !reason.is_empty()),
-                    ..Activity::default()
+                    ..BrokerActivity::default()
                 },
             );
             for topic in &response.topics {
@@ -207,14 +209,14 @@ impl Snapshot {
         self.totals = last.map(|last| last.totals.clone()).unwrap_or_default();
         // Discard totals from before an idle period, because they would not give a current rate.
         self.totals.retain(|before| now - before.at < RESPONSE_TIMEOUT * 10);
-        let mut point = Point {
+        let mut point = ThroughputSample {
             timestamp: Clock::wall().0,
             records_per_second: 0.0,
             produced_bytes_per_second: 0.0,
             fetched_bytes_per_second: 0.0,
         };
         let before = self.totals.front().cloned();
-        let is_rated = before.is_some();
+        let has_rates = before.is_some();
         let per_second = |now: i64, before: i64, seconds: f64| (now - before).max(0) as f64 / seconds;
         if let Some(before) = before {
             let seconds = (now - before.at).as_secs_f64().max(0.001);
@@ -241,6 +243,6 @@ impl Snapshot {
         if self.totals.len() > RATE_WINDOW_SNAPSHOTS {
             self.totals.pop_front();
         }
-        self.throughput = is_rated.then_some(point);
+        self.throughput = has_rates.then_some(point);
     }
 }

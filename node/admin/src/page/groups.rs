@@ -3,9 +3,9 @@
 
 use super::lag_trends::{Trends, has_members};
 use super::live::View;
-use super::may::{self, AllowedActions};
+use super::permissions::{self, AllowedActions};
 use super::shared::{Subscription, next};
-use super::topics::{Sort, Window};
+use super::topics::{ListQuery, Sort};
 use super::viewer::Viewer;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::security::{Operation, Resource};
@@ -32,7 +32,7 @@ pub(super) struct Groups {
     /// Recent samples that show whose lag is growing.
     pub(super) trends: Trends,
     /// The error of the last refresh. If it is set, `groups` is stale.
-    pub(super) trouble: Option<String>,
+    pub(super) refresh_error: Option<String>,
 }
 
 impl Groups {
@@ -41,24 +41,24 @@ impl Groups {
         if !viewer.is_restricted() {
             return self;
         }
-        let lists_all = viewer.can_describe_cluster();
+        let can_list_all = viewer.can_describe_cluster();
         let mut filtered = Self {
-            trouble: self.trouble.as_deref().map(|reason| viewer.redact_error(reason)),
+            refresh_error: self.refresh_error.as_deref().map(|reason| viewer.redact_error(reason)),
             ..Self::default()
         };
-        for whole in &self.groups {
-            let name = &whole.group;
-            let shows_offsets = viewer.allows(Operation::Describe, Resource::group(name));
-            if !shows_offsets && !lists_all {
+        for unfiltered in &self.groups {
+            let name = &unfiltered.group;
+            let can_see_offsets = viewer.allows(Operation::Describe, Resource::group(name));
+            if !can_see_offsets && !can_list_all {
                 continue;
             }
-            let mut group = whole.clone();
-            group.topics.retain(|lag| shows_offsets && viewer.can_describe_topic(&lag.topic));
+            let mut group = unfiltered.clone();
+            group.topics.retain(|lag| can_see_offsets && viewer.can_describe_topic(&lag.topic));
             let lag = group.topics.iter().map(|topic| topic.lag).reduce(Lag::and).unwrap_or(Lag::UNKNOWN);
             group.lag = lag.records;
             group.lag_seconds = lag.seconds;
             // Charts and trends are sums over all topics of a group.
-            if shows_offsets && group.topics.len() == whole.topics.len() {
+            if can_see_offsets && group.topics.len() == unfiltered.topics.len() {
                 filtered.history.extend(self.history.get(name).map(|points| (name.clone(), points.clone())));
                 filtered.trends.copy(&self.trends, name);
             }
@@ -94,11 +94,11 @@ pub(super) async fn take_snapshot(viewer: Weak<Viewer>, last: Option<Arc<Groups>
                     points.pop_front();
                 }
             }
-            Some(Groups { groups, history, trends, trouble: None })
+            Some(Groups { groups, history, trends, refresh_error: None })
         }
         Err(reason) => {
             let groups = last.map(|last| last.groups.clone()).unwrap_or_default();
-            Some(Groups { groups, history, trends, trouble: Some(reason) })
+            Some(Groups { groups, history, trends, refresh_error: Some(reason) })
         }
     }
 }
@@ -106,7 +106,7 @@ pub(super) async fn take_snapshot(viewer: Weak<Viewer>, last: Option<Arc<Groups>
 /// The group list. By default, sorts groups with members first, then by descending lag.
 #[derive(Debug)]
 pub(super) struct GroupList {
-    window: Window,
+    window: ListQuery,
     viewer: Arc<Viewer>,
     groups: Subscription<Groups>,
 }
@@ -116,7 +116,8 @@ pub(super) struct GroupListResponse {
     total: usize,
     from: usize,
     groups: Vec<GroupRow>,
-    trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    refresh_error: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -130,7 +131,7 @@ struct GroupRow {
 const ROW_POINTS_MAX: usize = 60;
 
 impl GroupList {
-    pub(super) fn new(viewer: &Arc<Viewer>, window: Window) -> Self {
+    pub(super) fn new(viewer: &Arc<Viewer>, window: ListQuery) -> Self {
         Self { window, viewer: viewer.clone(), groups: viewer.groups.subscribe() }
     }
 }
@@ -169,8 +170,8 @@ impl View for GroupList {
         Ok(GroupListResponse {
             total,
             from: self.window.from(),
-            groups: self.window.of(rows).into_iter().map(row).collect(),
-            trouble: groups.trouble.clone(),
+            groups: self.window.select(rows).into_iter().map(row).collect(),
+            refresh_error: groups.refresh_error.clone(),
         })
     }
 }
@@ -187,7 +188,8 @@ pub(super) struct GroupDetail {
 pub(super) struct GroupResponse {
     #[serde(flatten)]
     group: Group,
-    may: AllowedActions,
+    #[serde(rename = "may")]
+    allowed_actions: AllowedActions,
     partition_count: usize,
     history: Vec<[f64; 3]>,
 }
@@ -212,6 +214,11 @@ impl View for GroupDetail {
         let mut group = describe(&client, &self.name).await?;
         let partition_count = group.retain_most_lagging(PARTITIONS_MAX);
         let history = groups.history.get(&self.name).into_iter().flatten().copied().collect();
-        Ok(GroupResponse { group, may: may::on_group(&self.viewer, &self.name), partition_count, history })
+        Ok(GroupResponse {
+            group,
+            allowed_actions: permissions::on_group(&self.viewer, &self.name),
+            partition_count,
+            history,
+        })
     }
 }

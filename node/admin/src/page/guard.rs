@@ -4,8 +4,9 @@
 //! The guard does not cover metrics and health: they expose no records, and probes have no password.
 
 use super::account::Caller;
-use super::passed_on;
+use super::proxy_detection;
 use axum::http::{HeaderMap, Method, Request, StatusCode, header};
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use highwater_broker::security::{FailedAuthAttempts, HttpCredentials};
 use highwater_core::log_limiter::LogRateLimiter;
 use highwater_core::sync::Mutex;
@@ -25,7 +26,7 @@ const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 struct PasswordFailures {
     attempts: FailedAuthAttempts,
-    notices: LogRateLimiter<IpAddr>,
+    log_limiter: LogRateLimiter<IpAddr>,
 }
 
 /// Checks the origin, host and admin password of requests.
@@ -33,7 +34,7 @@ struct PasswordFailures {
 pub(super) struct Guard {
     /// `highwater.admin.password`
     password: Option<String>,
-    listens_at: SocketAddr,
+    listen_address: SocketAddr,
     forwarded_port: Option<u16>,
     failures: Arc<Mutex<PasswordFailures>>,
     started: std::time::Instant,
@@ -71,16 +72,16 @@ impl Denial {
             }
             Self::Password => {
                 "The web UI needs the password in highwater.admin.password; any user name will do. A proxy that asks for \
-                 passwords of its own must send this one on, as Authorization: Bearer PASSWORD.\n"
+                 passwords of its own must forward this one, as Authorization: Bearer PASSWORD.\n"
             }
             Self::Host => {
                 "Without a password the web UI answers only to localhost and 127.0.0.1: set highwater.admin.password to use \
                  another name.\n"
             }
-            Self::Origin => "The web UI does not answer to pages of other sites.\n",
-            Self::Proxied(trace) => {
+            Self::Origin => "The web UI rejects cross-site requests.\n",
+            Self::Proxied(evidence) => {
                 return format!(
-                    "A proxy has passed this request on: {trace}.\nWhoever reaches the proxy would read every record, so the \
+                    "A proxy has passed this request on: {evidence}.\nAnyone who can reach the proxy could read every record, so the \
                      web UI needs a password here: set highwater.admin.password (HIGHWATER_ADMIN_PASSWORD) and restart the \
                      node.\nA browser on the node's own machine needs none if it goes to the web UI directly.\n"
                 );
@@ -91,10 +92,10 @@ impl Denial {
 }
 
 impl Guard {
-    pub(super) fn new(password: Option<String>, listens_at: SocketAddr) -> Self {
+    pub(super) fn new(password: Option<String>, listen_address: SocketAddr) -> Self {
         Self {
             password,
-            listens_at,
+            listen_address,
             forwarded_port: None,
             failures: Arc::default(),
             started: std::time::Instant::now(),
@@ -110,16 +111,16 @@ impl Guard {
     }
 
     pub(super) const fn port(&self) -> u16 {
-        self.listens_at.port()
+        self.listen_address.port()
     }
 
     /// Rejects every password if no admin password is set.
     pub(super) fn check_password(&self, given: &str) -> Result<(), Denial> {
-        let is_right = self
+        let is_correct = self
             .password
             .as_ref()
             .is_some_and(|password| constant_time_eq(given.as_bytes(), password.as_bytes()));
-        if is_right { Ok(()) } else { Err(Denial::Password) }
+        if is_correct { Ok(()) } else { Err(Denial::Password) }
     }
 
     /// Logs a wrong password, and returns the response delay for a request with this verdict.
@@ -143,7 +144,7 @@ impl Guard {
         let is_wrong = verdict.is_err();
         let now = Instant::ZERO + self.started.elapsed();
         let mut failures = self.failures.lock();
-        if is_wrong && let Some(suppressed) = failures.notices.try_log(now, from) {
+        if is_wrong && let Some(suppressed) = failures.log_limiter.try_log(now, from) {
             tracing::warn!(
                 suppressed,
                 "authentication failed at the web UI: the password from {from} is wrong"
@@ -157,7 +158,7 @@ impl Guard {
         if self.has_password() {
             return Ok(());
         }
-        match caller.service(self.listens_at.port()).await {
+        match caller.service_account(self.listen_address.port()).await {
             Some(account) => {
                 Err(Denial::Proxied(format!("it comes from the account of a service (user id {account})")))
             }
@@ -176,13 +177,13 @@ impl Guard {
                 credentials(headers).ok_or(Denial::Password)?;
             return self.check_password(&given);
         }
-        if !self.listens_at.ip().is_loopback() {
+        if !self.listen_address.ip().is_loopback() {
             return Err(Denial::Unprotected);
         }
-        if let Some(trace) = passed_on::trace(request, self.listens_at.port())
-            && self.forwarded_port.is_none_or(|port| passed_on::trace(request, port).is_some())
+        if let Some(evidence) = proxy_detection::detect(request, self.listen_address.port())
+            && self.forwarded_port.is_none_or(|port| proxy_detection::detect(request, port).is_some())
         {
-            return Err(Denial::Proxied(trace));
+            return Err(Denial::Proxied(evidence));
         }
         let host = text(headers, header::HOST).unwrap_or_default();
         if is_local_host(host) { Ok(()) } else { Err(Denial::Host) }
@@ -235,30 +236,13 @@ pub(super) fn credentials(headers: &HeaderMap) -> Option<HttpCredentials> {
     if scheme.eq_ignore_ascii_case("bearer") {
         return Some(HttpCredentials::Bearer(credentials.trim().to_owned()));
     }
-    let decoded = from_base64(credentials.trim()).filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+    // Padding is optional.
+    let decoded = BASE64_STANDARD_NO_PAD.decode(credentials.trim().trim_end_matches('=')).ok()?;
     let (user, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
     Some(HttpCredentials::Basic(user.to_owned(), password.to_owned()))
-}
-
-fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| match byte {
-        b'A'..=b'Z' => Some(byte - b'A'),
-        b'a'..=b'z' => Some(byte - b'a' + 26),
-        b'0'..=b'9' => Some(byte - b'0' + 52),
-        b'+' => Some(62),
-        b'/' => Some(63),
-        _ => None,
-    };
-    let (mut bytes, mut word, mut bits) = (Vec::new(), 0_u32, 0);
-    for byte in text.trim_end_matches('=').bytes() {
-        word = word << 6 | u32::from(digit(byte)?);
-        bits += 6;
-        if bits >= 8 {
-            bits -= 8;
-            bytes.push((word >> bits & 0xff) as u8);
-        }
-    }
-    Some(bytes)
 }
 
 /// Compares in a time that does not depend on how many bytes match.
@@ -270,17 +254,17 @@ fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    fn check(listens_at: &str, password: Option<&str>, headers: &[(&str, &str)]) -> Result<(), Denial> {
-        check_with_method("GET", listens_at, password, headers)
+    fn check(listen_address: &str, password: Option<&str>, headers: &[(&str, &str)]) -> Result<(), Denial> {
+        check_with_method("GET", listen_address, password, headers)
     }
 
     fn check_with_method(
         method: &str,
-        listens_at: &str,
+        listen_address: &str,
         password: Option<&str>,
         headers: &[(&str, &str)],
     ) -> Result<(), Denial> {
-        let guard = Guard::new(password.map(str::to_owned), listens_at.parse().unwrap());
+        let guard = Guard::new(password.map(str::to_owned), listen_address.parse().unwrap());
         let request = Request::builder().method(method);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         guard.check(&request.body(()).unwrap())
@@ -316,21 +300,21 @@ mod tests {
 
     #[test]
     fn a_proxy_on_this_machine_needs_the_password() {
-        let passed_on = [("host", "127.0.0.1:9697"), ("x-forwarded-for", "192.0.2.7")];
-        let refused = check("127.0.0.1:9697", None, &passed_on).unwrap_err();
-        assert!(matches!(refused, Denial::Proxied(_)), "{refused:?}");
+        let proxied = [("host", "127.0.0.1:9697"), ("x-forwarded-for", "192.0.2.7")];
+        let denial = check("127.0.0.1:9697", None, &proxied).unwrap_err();
+        assert!(matches!(denial, Denial::Proxied(_)), "{denial:?}");
         assert!(
-            refused.reason().contains("x-forwarded-for")
-                && refused.reason().contains("highwater.admin.password")
+            denial.reason().contains("x-forwarded-for")
+                && denial.reason().contains("highwater.admin.password")
         );
-        let with_password = [&passed_on[..], &[("authorization", "Bearer s")]].concat();
+        let with_password = [&proxied[..], &[("authorization", "Bearer s")]].concat();
         assert_eq!(check("127.0.0.1:9697", Some("s"), &with_password), Ok(()));
-        assert_eq!(check("127.0.0.1:9697", Some("s"), &passed_on), Err(Denial::Password));
+        assert_eq!(check("127.0.0.1:9697", Some("s"), &proxied), Err(Denial::Password));
     }
 
     /// By default, nginx replaces `Host` with the upstream address.
     #[test]
-    fn the_page_can_write_through_a_proxy_that_changes_the_host() {
+    fn the_web_ui_can_write_through_a_proxy_that_rewrites_the_host() {
         let posted = |proof: (&str, &str)| {
             let headers = [
                 ("host", "127.0.0.1:9697"),
@@ -342,11 +326,11 @@ mod tests {
         assert_eq!(posted(("highwater-page", "1")), Ok(()), "the page's own script");
         assert_eq!(posted(("sec-fetch-site", "same-origin")), Ok(()), "the browser says so");
         assert_eq!(posted(("sec-fetch-site", "cross-site")), Err(Denial::Origin));
-        assert_eq!(posted(("accept", "*/*")), Err(Denial::Origin), "nobody vouches for it");
+        assert_eq!(posted(("accept", "*/*")), Err(Denial::Origin), "no header proves the origin");
     }
 
     #[test]
-    fn wrong_passwords_wait_ever_longer_and_a_request_without_one_does_not() {
+    fn backoff_applies_to_wrong_passwords_but_not_missing_ones() {
         let guard = Guard::new(Some("s".to_owned()), "0.0.0.0:9644".parse().unwrap());
         let wait_ms = |from: u8, authorization: Option<&str>| {
             let mut request = Request::new(());

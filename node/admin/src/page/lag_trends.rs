@@ -8,9 +8,9 @@ use serde::Serialize;
 use std::collections::VecDeque;
 
 /// The window over which the growth of lag is measured.
-const SPAN_MS: i64 = 60_000;
+const WINDOW_MS: i64 = 60_000;
 /// Minimum interval between samples.
-const STEP_MS: i64 = 5_000;
+const SAMPLE_INTERVAL_MS: i64 = 5_000;
 /// Growth below this threshold counts as normal fluctuation.
 const NOISE_SECONDS: f64 = 1.0;
 /// Maximum number of groups to display.
@@ -55,8 +55,10 @@ pub(super) struct LaggingGroup {
     pub(super) lag_seconds: Option<f64>,
     pub(super) is_growing: bool,
     /// The growth of the lag in the last minute, or since sampling started.
-    pub(super) more_records: Option<i64>,
-    pub(super) more_seconds: Option<f64>,
+    #[serde(rename = "more_records")]
+    pub(super) growth_records: Option<i64>,
+    #[serde(rename = "more_seconds")]
+    pub(super) growth_seconds: Option<f64>,
 }
 
 pub(super) fn has_members(group: &ListedGroup) -> bool {
@@ -71,12 +73,12 @@ impl Trends {
             let Some(records) = group.lag else { continue };
             let mut samples = before.remove(&group.group).unwrap_or_default();
             // Samples from an earlier visit of the web UI do not describe the last minute.
-            samples.retain(|sample| now - sample.timestamp < 2 * SPAN_MS);
-            if samples.back().is_none_or(|last| now - last.timestamp >= STEP_MS) {
+            samples.retain(|sample| now - sample.timestamp < 2 * WINDOW_MS);
+            if samples.back().is_none_or(|last| now - last.timestamp >= SAMPLE_INTERVAL_MS) {
                 samples.push_back(Sample { timestamp: now, records, seconds: group.lag_seconds });
             }
             // Retain one sample that is about as old as the window.
-            while samples.get(1).is_some_and(|next| now - next.timestamp >= SPAN_MS) {
+            while samples.get(1).is_some_and(|next| now - next.timestamp >= WINDOW_MS) {
                 samples.pop_front();
             }
             self.0.insert(group.group.clone(), samples);
@@ -90,11 +92,11 @@ impl Trends {
 
     fn describe(&self, group: &ListedGroup, has_recent_records: impl Fn(&str) -> bool) -> LaggingGroup {
         let before = self.0.get(&group.group).and_then(VecDeque::front);
-        let more_records = before.zip(group.lag).map(|(before, records)| records - before.records);
+        let growth_records = before.zip(group.lag).map(|(before, records)| records - before.records);
         // Sampling starts only when a view opens. Until it shows a change, new records that no member reads are
         // the evidence of growth.
         let is_unread = |topic: &TopicLag| topic.lag.records > Some(0) && has_recent_records(&topic.topic);
-        let is_growing = match more_records {
+        let is_growing = match growth_records {
             None | Some(0) => !has_members(group) && group.topics.iter().any(is_unread),
             Some(records) => records > 0,
         };
@@ -105,8 +107,8 @@ impl Trends {
             lag: group.lag,
             lag_seconds: group.lag.and(group.lag_seconds),
             is_growing,
-            more_records,
-            more_seconds: before
+            growth_records,
+            growth_seconds: before
                 .and_then(|before| before.seconds)
                 .zip(group.lag_seconds)
                 .map(|(before, now)| now - before),
@@ -118,11 +120,12 @@ impl LaggingGroup {
     /// Returns the fraction of the lag that is recent. Absolute growth would not distinguish a group that stalled weeks
     /// ago from one that has just stalled.
     fn urgency(&self) -> f64 {
-        let share =
-            |more: f64, all: f64, noise: f64| if more < noise { 0.0 } else { more / (all + 10.0 * noise) };
-        match (self.more_seconds, self.lag_seconds) {
-            (Some(more), Some(all)) => share(more, all, NOISE_SECONDS),
-            _ => share(self.more_records.unwrap_or(0) as f64, self.lag.unwrap_or(0) as f64, 10.0),
+        let share = |growth: f64, all: f64, noise: f64| {
+            if growth < noise { 0.0 } else { growth / (all + 10.0 * noise) }
+        };
+        match (self.growth_seconds, self.lag_seconds) {
+            (Some(growth), Some(all)) => share(growth, all, NOISE_SECONDS),
+            _ => share(self.growth_records.unwrap_or(0) as f64, self.lag.unwrap_or(0) as f64, 10.0),
         }
     }
 }
@@ -141,7 +144,7 @@ impl LaggingGroups {
             urgency.then(seconds(b).total_cmp(&seconds(a))).then(b.lag.cmp(&a.lag))
         });
         let idle_count = idle.iter().filter(|group| group.lag.is_some()).count();
-        Self { groups: lagging, truncated_count: 0, idle_count, is_current: groups.trouble.is_none() }
+        Self { groups: lagging, truncated_count: 0, idle_count, is_current: groups.refresh_error.is_none() }
     }
 
     /// Keeps only as many groups as the Overview displays.
@@ -168,8 +171,8 @@ mod tests {
         }
     }
 
-    fn names(late: &LaggingGroups) -> Vec<&str> {
-        late.groups.iter().map(|group| group.group.as_str()).collect()
+    fn names(lagging: &LaggingGroups) -> Vec<&str> {
+        lagging.groups.iter().map(|group| group.group.as_str()).collect()
     }
 
     #[test]
@@ -187,18 +190,18 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_falls_behind_now_comes_first() {
+    fn recent_lag_growth_ranks_first() {
         let mut groups = Groups::default();
         // Every two seconds for two minutes.
         for second in (0..=120).step_by(2) {
-            let passed = f64::from(second);
+            let elapsed = f64::from(second);
             let behind = |lag, seconds| (Some(lag), Some(seconds));
             let new = i64::from((second - 90).max(0));
             let each = [
-                ("left-long-ago", "Empty", behind(9_000_000, 1e8 + passed)),
-                ("stuck-for-weeks", "Stable", behind(5_000_000, 2e6 + passed)),
+                ("left-long-ago", "Empty", behind(9_000_000, 1e8 + elapsed)),
+                ("stuck-for-weeks", "Stable", behind(5_000_000, 2e6 + elapsed)),
                 ("well", "Stable", behind(i64::from(second % 5) + 1, 0.3)),
-                ("slow", "Stable", behind(10_000 + 50 * i64::from(second), 300.0 + passed / 4.0)),
+                ("slow", "Stable", behind(10_000 + 50 * i64::from(second), 300.0 + elapsed / 4.0)),
                 ("new", "Stable", behind(100 * new, new as f64)),
                 ("caught-up", "Stable", behind(0, 0.0)),
                 ("unknown", "Stable", (None, None)),
@@ -207,11 +210,11 @@ mod tests {
             groups.trends.record(i64::from(second) * 1000, &each);
             groups.groups = each.into();
         }
-        let late = LaggingGroups::of(&groups, |_| false);
-        assert_eq!(names(&late), ["new", "slow", "stuck-for-weeks", "well", "unknown"]);
-        assert_eq!((late.truncated_count, late.idle_count), (0, 1));
-        let more = |at: usize| late.groups[at].more_seconds.map(f64::round);
-        assert_eq!((more(0), more(1), more(4)), (Some(30.0), Some(15.0), None));
-        assert_eq!(late.groups[4].lag, None, "what is not known is not 0");
+        let lagging = LaggingGroups::of(&groups, |_| false);
+        assert_eq!(names(&lagging), ["new", "slow", "stuck-for-weeks", "well", "unknown"]);
+        assert_eq!((lagging.truncated_count, lagging.idle_count), (0, 1));
+        let growth = |at: usize| lagging.groups[at].growth_seconds.map(f64::round);
+        assert_eq!((growth(0), growth(1), growth(4)), (Some(30.0), Some(15.0), None));
+        assert_eq!(lagging.groups[4].lag, None, "an unknown lag is not reported as 0");
     }
 }

@@ -33,17 +33,17 @@ pub trait View: Send + 'static {
 }
 
 /// Whether the client accepts server-sent events.
-pub(super) fn wants_events(headers: &HeaderMap) -> bool {
+pub(super) fn accepts_events(headers: &HeaderMap) -> bool {
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     accepted.is_some_and(|accept| accept.contains("text/event-stream"))
 }
 
 /// Responds with one update of `view`, or streams its updates until the client disconnects.
-pub async fn show(headers: &HeaderMap, mut view: impl View) -> Response {
-    if !wants_events(headers) {
+pub async fn serve_view(headers: &HeaderMap, mut view: impl View) -> Response {
+    if !accepts_events(headers) {
         return match view.next().await {
             Ok(update) => json(&update),
-            Err(error) => failed(StatusCode::SERVICE_UNAVAILABLE, &error),
+            Err(error) => cli_error_response(StatusCode::SERVICE_UNAVAILABLE, &error),
         };
     }
     let (events, reader) = mpsc::channel::<String>(2);
@@ -56,10 +56,12 @@ pub async fn show(headers: &HeaderMap, mut view: impl View) -> Response {
                 () = events.closed() => return,
                 update = view.next() => update,
             };
-            let is_problem = update.is_err();
+            let has_failed = update.is_err();
             let event = match update {
                 // Embedded raw JSON can contain line breaks as whitespace, which would end the field.
-                Ok(update) => format!("event: look\ndata: {}\n\n", text(&update).replace(['\r', '\n'], " ")),
+                Ok(update) => {
+                    format!("event: look\ndata: {}\n\n", to_json(&update).replace(['\r', '\n'], " "))
+                }
                 Err(error) => {
                     problem_event(status_of(&error, StatusCode::SERVICE_UNAVAILABLE), &error.to_string())
                 }
@@ -68,7 +70,7 @@ pub async fn show(headers: &HeaderMap, mut view: impl View) -> Response {
                 return;
             }
             last_sent = event;
-            if is_problem {
+            if has_failed {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }
@@ -86,7 +88,7 @@ pub async fn show(headers: &HeaderMap, mut view: impl View) -> Response {
 /// Formats an error as a server-sent event. The extra field `status`, which standard clients ignore, lets the web UI
 /// distinguish a missing permission from a failure.
 pub(super) fn problem_event(status: StatusCode, message: &str) -> String {
-    format!("event: problem\ndata: {}\nstatus: {}\n\n", text(&message), status.as_u16())
+    format!("event: problem\ndata: {}\nstatus: {}\n\n", to_json(&message), status.as_u16())
 }
 
 /// Disables buffering in proxies. Otherwise nginx would delay events until it has several kilobytes.
@@ -99,7 +101,7 @@ pub(super) fn unbuffered(events: Response) -> Response {
 
 /// Responds with one JSON document.
 pub fn json(document: &impl Serialize) -> Response {
-    secured(([(header::CONTENT_TYPE, "application/json")], text(document)).into_response())
+    secured(([(header::CONTENT_TYPE, "application/json")], to_json(document)).into_response())
 }
 
 /// Responds with the status for the error's kind: 404 for a missing resource, 403 for a missing permission, and
@@ -107,8 +109,8 @@ pub fn json(document: &impl Serialize) -> Response {
 ///
 /// The status reveals no more than the message does. Handlers check permissions before they look a resource up,
 /// so an unauthorized user gets 403 whether or not the resource exists.
-pub(super) fn failed(fallback: StatusCode, error: &CliError) -> Response {
-    refused(status_of(error, fallback), &error.to_string())
+pub(super) fn cli_error_response(fallback: StatusCode, error: &CliError) -> Response {
+    error_response(status_of(error, fallback), &error.to_string())
 }
 
 fn status_of(error: &CliError, fallback: StatusCode) -> StatusCode {
@@ -121,8 +123,8 @@ fn status_of(error: &CliError, fallback: StatusCode) -> StatusCode {
 }
 
 /// Responds with `status` and a JSON error message.
-pub fn refused(status: StatusCode, message: &str) -> Response {
-    let body = text(&serde_json::json!({ "error": message }));
+pub fn error_response(status: StatusCode, message: &str) -> Response {
+    let body = to_json(&serde_json::json!({ "error": message }));
     secured((status, [(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 
@@ -146,14 +148,14 @@ pub(crate) async fn errors_as_json(request: Request, next: Next) -> Response {
         "" => format!("{method} {}: {status}", uri.path()),
         text => text.to_owned(),
     };
-    let (json_parts, json_body) = refused(status, &message).into_parts();
+    let (json_parts, json_body) = error_response(status, &message).into_parts();
     parts.headers.remove(header::CONTENT_LENGTH);
     // `extend` replaces the values of a header that both maps contain.
     parts.headers.extend(json_parts.headers);
     Response::from_parts(parts, json_body)
 }
 
-fn text(document: &impl Serialize) -> String {
+fn to_json(document: &impl Serialize) -> String {
     serde_json::to_string(document)
         .unwrap_or_else(|error| format!("{{\"error\":\"{}\"}}", error.classify() as u8))
 }

@@ -1,11 +1,11 @@
-//! Logging in to the web UI of a cluster that has users: with a form, with the header `Authorization`, or with a certificate.
+//! Web UI login for a cluster that has users: by form, `Authorization` header or client certificate.
 
 use super::account::Caller;
+use super::auth::{AdmittedUser, admit_by_guard, with_basic_challenge};
 use super::guard::{self, Denial, Guard};
 use super::identity::ClusterIdentity;
 use super::live;
 use super::sessions::{COOKIE_PREFIX, Session, Sessions};
-use super::visitor::{AdmittedUser, admit_by_guard, with_basic_challenge};
 use crate::Admin;
 use axum::extract::{ConnectInfo, DefaultBodyLimit, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
@@ -28,9 +28,9 @@ const FORM_BYTES_MAX: usize = 64 << 10;
 enum LoginError {
     NoCredentials,
     WrongAdminPassword,
-    NodeIsDown,
+    NodeUnavailable,
     /// The broker rejected the credentials with this message.
-    ByBroker(String),
+    Rejected(String),
 }
 
 impl LoginError {
@@ -42,8 +42,8 @@ impl LoginError {
             Self::WrongAdminPassword => {
                 "That is not the password in highwater.admin.password. To log in as a user, give its name."
             }
-            Self::NodeIsDown => "The node is starting or stopping.",
-            Self::ByBroker(reason) => reason,
+            Self::NodeUnavailable => "The node is starting or stopping.",
+            Self::Rejected(reason) => reason,
         }
     }
 }
@@ -61,7 +61,7 @@ pub(super) struct Logins {
 /// The fields of the login form. If `user` is empty, `password` is the admin password.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Form {
+struct LoginForm {
     user: String,
     password: String,
     token: String,
@@ -104,21 +104,21 @@ impl Logins {
         verdict: Result<(), Denial>,
     ) -> Result<AdmittedUser, Response> {
         if let Some(session) = self.sessions.find(headers, caller.certificate_user()) {
-            return Ok(AdmittedUser { may_log_out: true, ..AdmittedUser::of_session(session, caller) });
+            return Ok(AdmittedUser { can_log_out: true, ..AdmittedUser::from_session(session, caller) });
         }
         let has_admin_password = verdict.is_ok() && self.guard.has_password();
         let login = match guard::credentials(headers) {
             Some(credentials) if !has_admin_password => {
                 // A separate task counts the failed attempt even if the client disconnects early.
                 let checked = tokio::spawn(self.clone().check_header(caller.clone(), credentials)).await;
-                checked.unwrap_or(Err(LoginError::NodeIsDown))
+                checked.unwrap_or(Err(LoginError::NodeUnavailable))
             }
             None if caller.certificate_user().is_some() => self.identify(caller, None).await,
             _ => Err(LoginError::NoCredentials),
         };
         let is_local = self.admits_locals && !headers.contains_key(header::AUTHORIZATION);
         match login {
-            Ok(login) => Ok(AdmittedUser::of_session(Session::new(Some(login), None), caller)),
+            Ok(login) => Ok(AdmittedUser::from_session(Session::new(Some(login), None), caller)),
             Err(error) if has_admin_password || is_local => {
                 admit_by_guard(&self.guard, caller, headers, verdict)
                     .await
@@ -147,7 +147,8 @@ impl Logins {
         caller: &Caller,
         credentials: Option<HttpCredentials>,
     ) -> Result<HttpLogin, LoginError> {
-        let node = self.admin.viewer().and_then(|viewer| viewer.node().ok()).ok_or(LoginError::NodeIsDown)?;
+        let node =
+            self.admin.viewer().and_then(|viewer| viewer.node().ok()).ok_or(LoginError::NodeUnavailable)?;
         let client = HttpClient {
             host: caller.address(),
             certificate_user: caller.certificate_user().map(str::to_owned),
@@ -155,14 +156,14 @@ impl Logins {
         node.schemas()
             .authenticate(&self.access, &client, credentials)
             .await
-            .map_err(|problem| LoginError::ByBroker(problem.message))
+            .map_err(|problem| LoginError::Rejected(problem.message))
     }
 
-    /// The user, or `None` for the admin password.
+    /// Verifies the form's credentials. Returns the user's login, or `None` for the admin password.
     async fn check_form(
         &self,
         caller: &Caller,
-        Form { user, password, token }: Form,
+        LoginForm { user, password, token }: LoginForm,
     ) -> Result<Option<HttpLogin>, LoginError> {
         let credentials = match (user.is_empty(), token.trim()) {
             (true, "") => {
@@ -220,7 +221,7 @@ impl Logins {
 /// Responds with the authentication methods that the login form offers.
 async fn login_methods(State(logins): State<Arc<Logins>>) -> Response {
     let Some(node) = logins.admin.viewer().and_then(|viewer| viewer.node().ok()) else {
-        return live::refused(StatusCode::SERVICE_UNAVAILABLE, LoginError::NodeIsDown.reason());
+        return live::error_response(StatusCode::SERVICE_UNAVAILABLE, LoginError::NodeUnavailable.reason());
     };
     let mechanisms = node.security().mechanisms_over_http(&logins.access);
     let login_methods = json!({
@@ -236,14 +237,14 @@ async fn log_in(
     State(logins): State<Arc<Logins>>,
     ConnectInfo(caller): ConnectInfo<Caller>,
     headers: HeaderMap,
-    Json(form): Json<Form>,
+    Json(form): Json<LoginForm>,
 ) -> Response {
     match logins.check_form(&caller, form).await {
         Ok(login) => {
             let session = Session::new(login, caller.certificate_user().map(str::to_owned));
             logins.replace_session(&caller, &headers, Some(session))
         }
-        Err(refusal) => live::refused(StatusCode::UNAUTHORIZED, refusal.reason()),
+        Err(refusal) => live::error_response(StatusCode::UNAUTHORIZED, refusal.reason()),
     }
 }
 

@@ -7,7 +7,9 @@
 mod account;
 mod actions;
 mod assets;
+mod auth;
 mod cluster;
+mod dead_letters;
 mod decoding;
 mod groups;
 mod guard;
@@ -16,35 +18,34 @@ mod health;
 mod history;
 mod identity;
 mod lag_trends;
-mod letters;
 mod live;
+mod log_start_offsets;
 mod login;
-mod may;
 mod mirrors;
 mod multiplex;
 mod overview;
-mod passed_on;
+mod partition_counts;
+mod permissions;
+mod produce;
+mod proxy_detection;
 mod records;
 mod schemas;
 mod search;
-mod sending;
 mod sessions;
 mod shared;
-mod starts;
-mod sums;
 mod topics;
 mod transactions;
 mod viewer;
-mod visitor;
 
 pub use account::Caller;
 pub use assets::{asset, secured};
 pub(super) use history::record_history;
 pub(super) use live::errors_as_json;
-pub use live::{View, json, refused, show};
+pub use live::{View, error_response, json, serve_view};
 pub(super) use viewer::{ClientEndpoint, Viewer};
 
 use crate::Admin;
+use auth::{AdmittedUser, AuthState, ReadAccess, WriteAccess};
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -58,7 +59,6 @@ use highwater_records::codec::CodecOptions;
 use login::Logins;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
-use visitor::{AdmittedUser, AuthState, ReadAccess, WriteAccess};
 
 /// The web UI's configuration.
 #[derive(Clone, Debug, Default)]
@@ -66,13 +66,13 @@ pub struct PageSettings {
     /// `highwater.admin.password`
     pub password: Option<String>,
     /// `highwater.admin.write`
-    pub may_write: bool,
+    pub can_write: bool,
     /// A local port from which `highwater dev` forwards connections. Requests to it do not count as proxied.
     pub forwarded_port: Option<u16>,
 }
 
-/// Returns the web UI's routes for the admin port at `listens_at`.
-pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAddr) -> Router {
+/// Returns the web UI's routes for the admin port at `listen_address`.
+pub(super) fn routes(admin: Admin, settings: PageSettings, listen_address: SocketAddr) -> Router {
     let routes = Router::new()
         .route("/", get(|| async { assets::asset("index.html") }))
         .route("/page/{*name}", get(|Path(name): Path<String>| async move { assets::asset(&name) }))
@@ -89,37 +89,37 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAdd
         .route("/api/letters", get(dead_letter_list))
         .route("/api/subjects", get(subject_list))
         .route("/api/subject", get(subject))
-        .route("/api/carried", get(carried))
+        .route("/api/carried", get(topic_schemas))
         .route("/api/doors", get(listeners))
         .route("/api/about", get(about))
-        .route("/api/may", get(may_on_subject))
+        .route("/api/may", get(subject_permissions))
         .route("/api/records", post(send))
         .route("/api/send-again", post(send_again))
         .route("/api/send-edited", post(send_edited))
         .route("/api/redrive", post(redrive))
         .merge(actions::routes())
         .merge(search::routes());
-    let guard = Guard::new(settings.password, listens_at).with_forwarded_port(settings.forwarded_port);
+    let guard = Guard::new(settings.password, listen_address).with_forwarded_port(settings.forwarded_port);
     let logins = Logins::of(&admin, &guard);
     let pages = routes.with_state(admin).merge(logins.clone().map(Logins::routes).unwrap_or_default());
-    with_authentication(AuthState { guard, logins, may_write: settings.may_write }, pages)
+    with_authentication(AuthState { guard, logins, can_write: settings.can_write }, pages)
 }
 
-/// Adds the web UI's access control to `pages`, which the listener at `listens_at` serves.
-pub fn guarded(pages: Router, password: Option<String>, listens_at: SocketAddr) -> Router {
+/// Adds the web UI's access control to `pages`, which the listener at `listen_address` serves.
+pub fn with_access_control(pages: Router, password: Option<String>, listen_address: SocketAddr) -> Router {
     with_authentication(
-        AuthState { guard: Guard::new(password, listens_at), logins: None, may_write: true },
+        AuthState { guard: Guard::new(password, listen_address), logins: None, can_write: true },
         pages,
     )
 }
 
 fn with_authentication(auth: AuthState, pages: Router) -> Router {
-    multiplex::with_live_route(pages).route_layer(middleware::from_fn_with_state(auth, visitor::authenticate))
+    multiplex::with_live_route(pages).route_layer(middleware::from_fn_with_state(auth, auth::authenticate))
 }
 
 /// The name of a view's topic or group.
 #[derive(Debug, Deserialize)]
-struct Named {
+struct NameQuery {
     name: String,
 }
 
@@ -144,10 +144,14 @@ struct About {
     cluster: identity::ClusterIdentity,
     /// `null` unless the client is authenticated as one of the cluster's users.
     user: Option<String>,
-    may_log_in: bool,
-    may_log_out: bool,
-    may_write: bool,
-    may: may::AllowedActions,
+    #[serde(rename = "may_log_in")]
+    can_log_in: bool,
+    #[serde(rename = "may_log_out")]
+    can_log_out: bool,
+    #[serde(rename = "may_write")]
+    can_write: bool,
+    #[serde(rename = "may")]
+    allowed_actions: permissions::AllowedActions,
     /// The node's address for Kafka clients.
     bootstrap: Option<String>,
     /// The address of the external schema registry, if the web UI uses one.
@@ -157,7 +161,7 @@ struct About {
 async fn about(
     State(admin): State<Admin>,
     ReadAccess(viewer): ReadAccess,
-    Extension(visitor): Extension<AdmittedUser>,
+    Extension(user): Extension<AdmittedUser>,
 ) -> Response {
     respond(viewer.node().map(|node| {
         let image = node.image();
@@ -166,19 +170,19 @@ async fn about(
             id: node.id().0,
             version: env!("CARGO_PKG_VERSION"),
             cluster: identity::ClusterIdentity::of(&node),
-            user: visitor.ui_user.user().map(str::to_owned),
-            may_log_in: admin.listeners().ui_users.is_some(),
-            may_log_out: visitor.may_log_out,
-            may_write: visitor.may_write,
-            may: may::on_cluster(&viewer, &image),
-            bootstrap: endpoint.map(|at| format!("{}:{}", at.host, at.port)),
-            schema_registry: viewer.other_registry.as_ref().map(ToString::to_string),
+            user: user.ui_user.user().map(str::to_owned),
+            can_log_in: admin.listeners().ui_users.is_some(),
+            can_log_out: user.can_log_out,
+            can_write: user.can_write,
+            allowed_actions: permissions::on_cluster(&viewer, &image),
+            bootstrap: endpoint.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port)),
+            schema_registry: viewer.external_registry.as_ref().map(ToString::to_string),
         }
     }))
 }
 
-async fn may_on_subject(ReadAccess(viewer): ReadAccess, Query(of): Query<SubjectQuery>) -> Response {
-    live::json(&may::on_subject(&viewer, &of.subject))
+async fn subject_permissions(ReadAccess(viewer): ReadAccess, Query(filter): Query<SubjectQuery>) -> Response {
+    live::json(&permissions::on_subject(&viewer, &filter.subject))
 }
 
 /// Responds with the access rules of this node's listeners.
@@ -197,7 +201,7 @@ async fn overview(
     ReadAccess(viewer): ReadAccess,
     headers: HeaderMap,
 ) -> Response {
-    live::show(&headers, overview::Overview::new(admin, viewer, &headers)).await
+    live::serve_view(&headers, overview::Overview::new(admin, viewer, &headers)).await
 }
 
 async fn cluster_health(
@@ -205,44 +209,48 @@ async fn cluster_health(
     ReadAccess(viewer): ReadAccess,
     headers: HeaderMap,
 ) -> Response {
-    live::show(&headers, health::HealthView::new(admin, viewer)).await
+    live::serve_view(&headers, health::HealthView::new(admin, viewer)).await
 }
 
 async fn topics(
     ReadAccess(viewer): ReadAccess,
-    Query(window): Query<topics::Window>,
+    Query(window): Query<topics::ListQuery>,
     headers: HeaderMap,
 ) -> Response {
-    live::show(&headers, topics::Topics::new(&viewer, window)).await
+    live::serve_view(&headers, topics::Topics::new(&viewer, window)).await
 }
 
 async fn topic(
     ReadAccess(viewer): ReadAccess,
-    Query(named): Query<Named>,
-    Query(window): Query<topics::Window>,
+    Query(named): Query<NameQuery>,
+    Query(window): Query<topics::ListQuery>,
     headers: HeaderMap,
 ) -> Response {
-    live::show(&headers, topics::Partitions::new(&viewer, named.name, window)).await
+    live::serve_view(&headers, topics::Partitions::new(&viewer, named.name, window)).await
 }
 
 async fn group_list(
     ReadAccess(viewer): ReadAccess,
-    Query(window): Query<topics::Window>,
+    Query(window): Query<topics::ListQuery>,
     headers: HeaderMap,
 ) -> Response {
-    live::show(&headers, groups::GroupList::new(&viewer, window)).await
+    live::serve_view(&headers, groups::GroupList::new(&viewer, window)).await
 }
 
-async fn group(ReadAccess(viewer): ReadAccess, Query(named): Query<Named>, headers: HeaderMap) -> Response {
-    live::show(&headers, groups::GroupDetail::new(&viewer, named.name)).await
+async fn group(
+    ReadAccess(viewer): ReadAccess,
+    Query(named): Query<NameQuery>,
+    headers: HeaderMap,
+) -> Response {
+    live::serve_view(&headers, groups::GroupDetail::new(&viewer, named.name)).await
 }
 
 async fn transaction_list(ReadAccess(viewer): ReadAccess, headers: HeaderMap) -> Response {
-    live::show(&headers, transactions::Transactions::new(viewer)).await
+    live::serve_view(&headers, transactions::Transactions::new(viewer)).await
 }
 
 async fn mirror_list(ReadAccess(viewer): ReadAccess, headers: HeaderMap) -> Response {
-    live::show(&headers, mirrors::Mirrors::new(viewer)).await
+    live::serve_view(&headers, mirrors::Mirrors::new(viewer)).await
 }
 
 /// Lists existing records, or streams new ones if the client accepts server-sent events.
@@ -253,39 +261,43 @@ async fn record_list(
 ) -> Response {
     let query = match records::RecordQuery::extract(query) {
         Ok(query) => query,
-        Err(error) => return live::failed(StatusCode::BAD_REQUEST, &error),
+        Err(error) => return live::cli_error_response(StatusCode::BAD_REQUEST, &error),
     };
-    if !live::wants_events(&headers) {
+    if !live::accepts_events(&headers) {
         return respond(records::list(&viewer, &query).await);
     }
     match records::LiveRecords::new(&viewer, query).await {
-        Ok(tail) => live::show(&headers, tail).await,
-        Err(error) => live::failed(StatusCode::BAD_REQUEST, &error),
+        Ok(tail) => live::serve_view(&headers, tail).await,
+        Err(error) => live::cli_error_response(StatusCode::BAD_REQUEST, &error),
     }
 }
 
 async fn record(
     ReadAccess(viewer): ReadAccess,
-    Query(at): Query<RecordPosition>,
+    Query(position): Query<RecordPosition>,
     Query(codec): Query<CodecOptions>,
 ) -> Response {
-    respond(records::one(&viewer, &at.topic, at.partition, at.offset, codec).await)
+    respond(
+        records::describe_record(&viewer, &position.topic, position.partition, position.offset, codec).await,
+    )
 }
 
 /// Dead letters, the newest first.
 async fn dead_letter_list(
     ReadAccess(viewer): ReadAccess,
     query: Result<Query<records::RecordQuery>, QueryRejection>,
-    Query(of): Query<letters::GroupFilter>,
+    Query(filter): Query<dead_letters::GroupFilter>,
     headers: HeaderMap,
 ) -> Response {
     match records::RecordQuery::extract(query) {
-        Ok(query) => live::show(&headers, letters::DeadLetterView::new(&viewer, query, of)).await,
-        Err(error) => live::failed(StatusCode::BAD_REQUEST, &error),
+        Ok(query) => {
+            live::serve_view(&headers, dead_letters::DeadLetterView::new(&viewer, query, filter)).await
+        }
+        Err(error) => live::cli_error_response(StatusCode::BAD_REQUEST, &error),
     }
 }
 
-async fn subject_list(ReadAccess(viewer): ReadAccess, Query(window): Query<topics::Window>) -> Response {
+async fn subject_list(ReadAccess(viewer): ReadAccess, Query(window): Query<topics::ListQuery>) -> Response {
     respond(schemas::subjects(&viewer, &window).await)
 }
 
@@ -294,30 +306,33 @@ async fn subject(ReadAccess(viewer): ReadAccess, Query(request): Query<schemas::
 }
 
 /// The schemas that a topic's newest records carry.
-async fn carried(ReadAccess(viewer): ReadAccess, Query(named): Query<Named>) -> Response {
+async fn topic_schemas(ReadAccess(viewer): ReadAccess, Query(named): Query<NameQuery>) -> Response {
     respond(schemas::sample(&viewer, &named.name).await)
 }
 
-async fn redrive(WriteAccess(viewer): WriteAccess, Json(request): Json<letters::RedriveRequest>) -> Response {
-    respond(letters::redrive(&viewer, request).await)
+async fn redrive(
+    WriteAccess(viewer): WriteAccess,
+    Json(request): Json<dead_letters::RedriveRequest>,
+) -> Response {
+    respond(dead_letters::redrive(&viewer, request).await)
 }
 
 async fn send(
     WriteAccess(viewer): WriteAccess,
     Query(misplaced): Query<CodecOptions>,
-    Json(request): Json<sending::SendRequest>,
+    Json(request): Json<produce::SendRequest>,
 ) -> Response {
     if misplaced != CodecOptions::default() {
-        return refused(
+        return error_response(
             StatusCode::BAD_REQUEST,
             "put key_format, value_format and avro_json into the request's body",
         );
     }
-    respond(sending::send(&viewer, request).await)
+    respond(produce::send(&viewer, request).await)
 }
 
-async fn send_again(WriteAccess(viewer): WriteAccess, Query(at): Query<RecordPosition>) -> Response {
-    respond(sending::again(&viewer, &at.topic, at.partition, at.offset).await)
+async fn send_again(WriteAccess(viewer): WriteAccess, Query(position): Query<RecordPosition>) -> Response {
+    respond(produce::resend(&viewer, &position.topic, position.partition, position.offset).await)
 }
 
 async fn send_edited(
@@ -331,7 +346,7 @@ async fn send_edited(
 fn respond(found: Result<impl Serialize, CliError>) -> Response {
     match found {
         Ok(found) => live::json(&found),
-        Err(error) => live::failed(StatusCode::BAD_REQUEST, &error),
+        Err(error) => live::cli_error_response(StatusCode::BAD_REQUEST, &error),
     }
 }
 

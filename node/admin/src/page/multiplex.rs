@@ -1,8 +1,8 @@
 //! Multiplexes a browser's views over one connection, because a browser opens at most six connections to a host across
 //! all tabs. Each event passes through unchanged, with an `id` that identifies its view.
 
+use super::auth::AdmittedUser;
 use super::live;
-use super::visitor::AdmittedUser;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Query, Request};
 use axum::http::{StatusCode, header};
@@ -28,25 +28,25 @@ pub(super) fn with_live_route(views: Router) -> Router {
     let all = views.clone();
     views.route(
         "/api/live",
-        get(|Extension(visitor), Query(parameters)| async move { merged(&all, &visitor, parameters) }),
+        get(|Extension(user), Query(parameters)| async move { merged(&all, &user, parameters) }),
     )
 }
 
-fn merged(views: &Router, visitor: &AdmittedUser, parameters: Vec<(String, String)>) -> Response {
+fn merged(views: &Router, user: &AdmittedUser, parameters: Vec<(String, String)>) -> Response {
     let names: Vec<_> =
         parameters.into_iter().filter(|(key, _)| key == "follow").map(|(_, name)| name).collect();
     if names.is_empty() || names.len() > VIEWS_MAX {
         let reason = format!("follow= names 1 to {VIEWS_MAX} views, such as follow=overview");
-        return live::refused(StatusCode::BAD_REQUEST, &reason);
+        return live::error_response(StatusCode::BAD_REQUEST, &reason);
     }
     let (events, reader) = mpsc::channel(names.len());
     for (id, name) in names.into_iter().enumerate() {
-        let (views, visitor, events) = (views.clone(), visitor.clone(), events.clone());
+        let (views, user, events) = (views.clone(), user.clone(), events.clone());
         tokio::spawn(contain_task("a view of the web UI", async move {
             tokio::select! {
                 biased;
                 () = events.closed() => {}
-                () = follow(views, &visitor, id, &name, &events) => {}
+                () = follow(views, &user, id, &name, &events) => {}
             }
         }));
     }
@@ -58,16 +58,10 @@ fn merged(views: &Router, visitor: &AdmittedUser, parameters: Vec<(String, Strin
 }
 
 /// Forwards the server-sent events of one API route until the client disconnects.
-async fn follow(
-    mut views: Router,
-    visitor: &AdmittedUser,
-    id: usize,
-    name: &str,
-    events: &mpsc::Sender<Bytes>,
-) {
+async fn follow(mut views: Router, user: &AdmittedUser, id: usize, name: &str, events: &mpsc::Sender<Bytes>) {
     let mut last_error = None;
     loop {
-        match open(&mut views, visitor, name).await {
+        match open(&mut views, user, name).await {
             Ok(body) => {
                 last_error = None;
                 let mut parts = body.into_data_stream();
@@ -104,9 +98,9 @@ struct OpenError {
 }
 
 /// Opens one view's event stream.
-async fn open(views: &mut Router, visitor: &AdmittedUser, name: &str) -> Result<Body, OpenError> {
+async fn open(views: &mut Router, user: &AdmittedUser, name: &str) -> Result<Body, OpenError> {
     let request = Request::get(format!("/api/{name}")).header(header::ACCEPT, "text/event-stream");
-    let request = request.extension(visitor.clone()).body(Body::empty()).map_err(|error| OpenError {
+    let request = request.extension(user.clone()).body(Body::empty()).map_err(|error| OpenError {
         status: StatusCode::BAD_REQUEST,
         message: format!("{name}: {error}"),
     })?;

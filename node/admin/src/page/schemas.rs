@@ -4,7 +4,7 @@
 //! login, so this module filters its subjects.
 
 use super::records::{self, RecordQuery};
-use super::topics::Window;
+use super::topics::ListQuery;
 use super::viewer::Viewer;
 use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
@@ -42,12 +42,13 @@ pub(super) struct VersionQuery {
 
 /// The schemas of a topic's newest records.
 #[derive(Default, Serialize)]
-pub(super) struct Sample {
+pub(super) struct SchemaSample {
     /// The number of sampled records, which is 0 if the registry is empty.
     records: usize,
     /// The most frequent first, values before keys.
-    carried: Vec<SchemaUsage>,
-    /// The number of schemas that the sampled records use beyond those listed in `carried`.
+    #[serde(rename = "carried")]
+    usages: Vec<SchemaUsage>,
+    /// The number of schemas that the sampled records use beyond those listed in `usages`.
     others: usize,
 }
 
@@ -65,12 +66,12 @@ struct SchemaUsage {
     versions: Vec<SubjectVersion>,
 }
 
-pub(super) async fn subjects(viewer: &Viewer, window: &Window) -> Result<Subjects, CliError> {
+pub(super) async fn subjects(viewer: &Viewer, window: &ListQuery) -> Result<Subjects, CliError> {
     let registry = viewer.schemas()?.registry.clone();
     let mut names = registry.subjects(Deleted::Hidden).await?;
     names.retain(|name| window.matches_name(name) && viewer.can_describe_subject(name));
     let total = names.len();
-    let subjects = summaries(&registry, &window.of(names)).await?;
+    let subjects = summaries(&registry, &window.select(names)).await?;
     Ok(Subjects { total, from: window.from(), subjects })
 }
 
@@ -78,17 +79,17 @@ pub(super) async fn subject(viewer: &Viewer, query: &VersionQuery) -> Result<Det
     if !viewer.can_describe_subject(&query.name) {
         return Err(CliError::denied(format!("your ACLs do not let you see subject {}", query.name)));
     }
-    let wanted = Wanted { version: query.version, compares: true, earlier: query.earlier };
-    Ok(Detail::of(&viewer.schemas()?.registry, &query.name, wanted).await?)
+    let selection = Wanted { version: query.version, compares: true, earlier: query.earlier };
+    Ok(Detail::of(&viewer.schemas()?.registry, &query.name, selection).await?)
 }
 
-pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, CliError> {
+pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<SchemaSample, CliError> {
     viewer.require_topic(Operation::Read, topic).await?;
     let schemas = viewer.schemas()?;
     match schemas.registry.has_subjects().await {
         Ok(true) => {}
         // Status 422 means that the cluster's feature level has no registry yet.
-        Ok(false) | Err(RegistryError::Refused { status: 422, .. }) => return Ok(Sample::default()),
+        Ok(false) | Err(RegistryError::Refused { status: 422, .. }) => return Ok(SchemaSample::default()),
         Err(error) => return Err(error.into()),
     }
     let query = RecordQuery::newest(topic, SAMPLE_RECORDS);
@@ -108,24 +109,24 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, CliEr
         }
     }
     let mut tally = Vec::from_iter(tally);
-    tally.sort_by_key(|((part, _), carried)| (Reverse(*part), Reverse(carried.records)));
+    tally.sort_by_key(|((part, _), usage)| (Reverse(*part), Reverse(usage.records)));
     let others = tally.len().saturating_sub(LISTED_SCHEMAS_MAX);
-    let mut sample = Sample { records, carried: Vec::new(), others };
-    for ((part, id), mut carried) in tally.into_iter().take(LISTED_SCHEMAS_MAX) {
-        let is_registered = carried.schema.get("type").is_some();
+    let mut sample = SchemaSample { records, usages: Vec::new(), others };
+    for ((part, id), mut usage) in tally.into_iter().take(LISTED_SCHEMAS_MAX) {
+        let is_registered = usage.schema.get("type").is_some();
         if is_registered {
             let own_subject = part.subject(topic);
-            carried.versions = match schemas.registry.places(id, &own_subject).await {
+            usage.versions = match schemas.registry.places(id, &own_subject).await {
                 Err(error) if error.is_not_found() => Vec::new(),
-                places => places?,
+                versions => versions?,
             };
-            carried.versions.retain(|it| viewer.can_describe_subject(&it.subject));
-            if carried.versions.iter().any(|it| it.subject == own_subject) {
-                carried.versions.retain(|it| it.subject == own_subject);
+            usage.versions.retain(|it| viewer.can_describe_subject(&it.subject));
+            if usage.versions.iter().any(|it| it.subject == own_subject) {
+                usage.versions.retain(|it| it.subject == own_subject);
             }
-            carried.versions.truncate(LISTED_SCHEMAS_MAX);
+            usage.versions.truncate(LISTED_SCHEMAS_MAX);
         }
-        sample.carried.push(carried);
+        sample.usages.push(usage);
     }
     Ok(sample)
 }
@@ -154,25 +155,26 @@ impl SchemaUsage {
     }
 }
 
-/// A schema as a record names it.
+/// Identifies the schema that a record references.
 #[derive(Debug, Deserialize)]
-pub(super) struct NamedSchema {
+pub(super) struct SchemaIdQuery {
     /// Its id or GUID.
     id: String,
     /// The subject that serializers use for that part of the topic's records.
-    usual: String,
+    #[serde(rename = "usual")]
+    default_subject: String,
 }
 
 /// Returns the subject and version of a schema, preferring the default subject. Returns `None` if no subject is
 /// visible.
-pub(super) async fn subject_of(viewer: &Viewer, named: &NamedSchema) -> Result<Option<Value>, CliError> {
-    let guid = highwater_schema::parse_guid(&named.id).map(SchemaId::Guid);
-    let id = guid.or_else(|| named.id.parse().ok().map(SchemaId::Id));
+pub(super) async fn subject_of(viewer: &Viewer, query: &SchemaIdQuery) -> Result<Option<Value>, CliError> {
+    let guid = highwater_schema::parse_guid(&query.id).map(SchemaId::Guid);
+    let id = guid.or_else(|| query.id.parse().ok().map(SchemaId::Id));
     let id = id.ok_or_else(|| {
-        CliError::usage(format!("'{}' is neither the id nor the GUID of a schema", named.id))
+        CliError::usage(format!("'{}' is neither the id nor the GUID of a schema", query.id))
     })?;
-    let places = viewer.schemas()?.registry.places(id, &named.usual).await?;
-    let visible = places.into_iter().filter(|entry| viewer.can_describe_subject(&entry.subject));
-    let best = visible.max_by_key(|entry| (entry.subject == named.usual, entry.version));
+    let versions = viewer.schemas()?.registry.places(id, &query.default_subject).await?;
+    let visible = versions.into_iter().filter(|entry| viewer.can_describe_subject(&entry.subject));
+    let best = visible.max_by_key(|entry| (entry.subject == query.default_subject, entry.version));
     Ok(best.map(|entry| serde_json::json!({ "subject": entry.subject, "version": entry.version })))
 }

@@ -18,7 +18,7 @@ const SESSIONS_MAX: usize = 10_000;
 /// Prefix of the session cookie's name.
 pub(super) const COOKIE_PREFIX: &str = "highwater-";
 
-/// One login.
+/// An authenticated session. It ends at logout, after [`LIFETIME`], or when its login becomes invalid.
 #[derive(Debug)]
 pub(super) struct Session {
     /// `None` for the admin password.

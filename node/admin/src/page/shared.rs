@@ -48,10 +48,10 @@ impl<T> std::fmt::Debug for Shared<T> {
 impl<T: Send + Sync + 'static> Shared<T> {
     /// Creates a snapshot that is refreshed at most once per `interval`.
     pub(super) fn new(interval: Duration, refresh: Refresh<T>) -> Arc<Self> {
-        Arc::new(Self::lingering(LINGER, interval, refresh))
+        Arc::new(Self::with_linger(LINGER, interval, refresh))
     }
 
-    fn lingering(linger: Duration, interval: Duration, refresh: Refresh<T>) -> Self {
+    fn with_linger(linger: Duration, interval: Duration, refresh: Refresh<T>) -> Self {
         let state = Mutex::new(RefreshState { is_running: false, last: None });
         Self { refresh, interval, linger, latest: watch::Sender::new(None), state }
     }
@@ -73,12 +73,12 @@ impl<T: Send + Sync + 'static> Shared<T> {
         loop {
             let started_at = Instant::now();
             let last = self.state.lock().last.clone();
-            let made = tokio::spawn(contain_task("a view of the web UI", (self.refresh)(last)));
+            let task = tokio::spawn(contain_task("a view of the web UI", (self.refresh)(last)));
             // If a refresh panics, the panic is logged and subscribers miss one update.
-            if let Ok(made) = made.await {
-                let Some(made) = made.map(Arc::new) else { return };
-                self.state.lock().last = Some(made.clone());
-                self.latest.send_replace(Some(made));
+            if let Ok(snapshot) = task.await {
+                let Some(snapshot) = snapshot.map(Arc::new) else { return };
+                self.state.lock().last = Some(snapshot.clone());
+                self.latest.send_replace(Some(snapshot));
             }
             sleep(self.interval.max(started_at.elapsed() * IDLE_RATIO).min(LINGER)).await;
             if self.latest.receiver_count() > 0 {
@@ -119,13 +119,13 @@ mod tests {
     #[tokio::test]
     async fn refreshes_once_for_all_subscribers_and_stops_without_them() {
         let (tick, linger) = (Duration::from_millis(5), Duration::from_millis(20));
-        let made = Arc::new(AtomicU32::new(0));
-        let count = made.clone();
+        let refreshes = Arc::new(AtomicU32::new(0));
+        let count = refreshes.clone();
         let refresh: Refresh<u32> = Box::new(move |last| {
             count.fetch_add(1, SeqCst);
             Box::pin(async move { Some(last.map_or(0, |last| *last + 1)) })
         });
-        let shared = Arc::new(Shared::lingering(linger, tick, refresh));
+        let shared = Arc::new(Shared::with_linger(linger, tick, refresh));
         let (mut one, mut two) = (shared.subscribe(), shared.subscribe());
         let first = next(&mut one).await;
         assert_eq!((first.as_deref(), next(&mut two).await.is_some()), (Some(&0), true));
@@ -134,13 +134,13 @@ mod tests {
         while shared.state.lock().is_running {
             sleep(tick).await;
         }
-        let so_far = made.load(SeqCst);
+        let refresh_count = refreshes.load(SeqCst);
         sleep(linger * 3).await;
-        assert_eq!(made.load(SeqCst), so_far, "nobody looks");
+        assert_eq!(refreshes.load(SeqCst), refresh_count, "no refresh without subscribers");
         assert_eq!(
             next(&mut shared.subscribe()).await.as_deref(),
-            Some(&so_far),
-            "it goes on where it ended"
+            Some(&refresh_count),
+            "refreshing resumes from the last snapshot"
         );
     }
 }

@@ -1,11 +1,11 @@
-//! Topics, and the partitions of one of them by node. Only the rows that a browser shows are sent.
+//! The topic list and the partition grid of one topic. Responses contain only the requested rows.
 
 use super::cluster::{Snapshot, TopicStats};
 use super::groups::Groups;
 use super::live::View;
-use super::may::{self, AllowedActions};
+use super::log_start_offsets::LogStartOffsets;
+use super::permissions::{self, AllowedActions};
 use super::shared::{Subscription, next};
-use super::starts::LogStartOffsets;
 use super::viewer::Viewer;
 use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
 use highwater_core::metadata::{ConfigResource, MetadataImage, PartitionState, Topic};
@@ -22,10 +22,10 @@ use std::sync::Arc;
 /// Maximum number of rows in a response.
 const ROWS_MAX: usize = 500;
 
-/// Which rows a browser shows.
+/// The filter, sort order and row range of a list.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Window {
+pub(super) struct ListQuery {
     from: usize,
     count: Option<usize>,
     /// A substring that the name must contain.
@@ -47,7 +47,8 @@ pub(super) enum Sort {
     Rate,
     Size,
     Lag,
-    Trouble,
+    #[serde(rename = "trouble")]
+    Faults,
     Partitions,
     Records,
     State,
@@ -61,9 +62,9 @@ enum Order {
     Desc,
 }
 
-impl Window {
+impl ListQuery {
     /// Returns the rows within this window. The caller has sorted `rows` in the default order of the sort key.
-    pub(super) fn of<T>(&self, mut rows: Vec<T>) -> Vec<T> {
+    pub(super) fn select<T>(&self, mut rows: Vec<T>) -> Vec<T> {
         let default_order = match self.sort.unwrap_or_default() {
             Sort::Name | Sort::State => Order::Asc,
             _ => Order::Desc,
@@ -86,10 +87,10 @@ impl Window {
 
 #[derive(Debug)]
 pub(super) struct Topics {
-    window: Window,
+    window: ListQuery,
     cluster: Subscription<Snapshot>,
     groups: Subscription<Groups>,
-    starts: Subscription<LogStartOffsets>,
+    start_offsets: Subscription<LogStartOffsets>,
     viewer: Arc<Viewer>,
 }
 
@@ -116,24 +117,24 @@ struct TopicRow {
     offline: usize,
     /// Only the topic's own overrides.
     settings: SortedMap<String, String>,
-    groups: Vec<ReadingGroup>,
+    groups: Vec<ConsumingGroup>,
 }
 
 /// A group that has committed offsets of the topic.
 #[derive(Clone, Debug, Serialize)]
-struct ReadingGroup {
+struct ConsumingGroup {
     group: String,
     #[serde(flatten)]
     lag: Lag,
 }
 
 impl Topics {
-    pub(super) fn new(viewer: &Arc<Viewer>, window: Window) -> Self {
+    pub(super) fn new(viewer: &Arc<Viewer>, window: ListQuery) -> Self {
         Self {
             window,
             cluster: viewer.cluster.subscribe(),
             groups: viewer.groups.subscribe(),
-            starts: viewer.starts.subscribe(),
+            start_offsets: viewer.start_offsets.subscribe(),
             viewer: viewer.clone(),
         }
     }
@@ -144,30 +145,30 @@ impl View for Topics {
 
     async fn next(&mut self) -> Result<TopicsResponse, CliError> {
         let cluster = next(&mut self.cluster).await.ok_or_else(super::node_stopping)?;
-        let starts = LogStartOffsets::latest(&mut self.starts).await;
+        let start_offsets = LogStartOffsets::latest(&mut self.start_offsets).await;
         let viewer = &*self.viewer;
-        let shows_sizes = viewer.can_describe_cluster();
+        let can_see_sizes = viewer.can_describe_cluster();
         let groups = self.groups.borrow().clone();
         let groups = groups.map(|groups| groups.filtered_for(viewer));
         let readers = groups.as_deref().map(readers).unwrap_or_default();
-        let none = TopicStats::default();
+        let empty_stats = TopicStats::default();
         let is_selected = |topic: &&Arc<Topic>| {
             self.window.matches_name(&topic.name)
                 && (self.window.internal || !topic.is_internal())
                 && viewer.can_describe_topic(&topic.name)
         };
         let mut topics: Vec<_> = cluster.image.topics().filter(is_selected).collect();
-        let stats = |topic: &Topic| cluster.topic_stats.get(&topic.id).unwrap_or(&none);
+        let stats = |topic: &Topic| cluster.topic_stats.get(&topic.id).unwrap_or(&empty_stats);
         match self.window.sort.unwrap_or_default() {
             Sort::Name | Sort::State | Sort::LagSeconds => {}
             Sort::Partitions => topics.sort_by_key(|topic| Reverse(topic.partition_count())),
             Sort::Records => {
-                topics.sort_by_cached_key(|topic| Reverse(starts.records(topic.id, stats(topic))))
+                topics.sort_by_cached_key(|topic| Reverse(start_offsets.records(topic.id, stats(topic))))
             }
             Sort::Rate => {
                 topics.sort_by(|a, b| stats(b).records_per_second.total_cmp(&stats(a).records_per_second));
             }
-            Sort::Size => topics.sort_by_key(|topic| Reverse(shows_sizes.then_some(stats(topic).bytes))),
+            Sort::Size => topics.sort_by_key(|topic| Reverse(can_see_sizes.then_some(stats(topic).bytes))),
             Sort::Lag => {
                 let lag = |topic: &&Arc<Topic>| {
                     let readers = readers.get(&*topic.name);
@@ -175,7 +176,7 @@ impl View for Topics {
                 };
                 topics.sort_by_key(|topic| Reverse(lag(topic)));
             }
-            Sort::Trouble => topics.sort_by_key(|topic| Reverse(fault_counts(topic))),
+            Sort::Faults => topics.sort_by_key(|topic| Reverse(fault_counts(topic))),
         }
         let total = topics.len();
         let row = |topic: &Arc<Topic>| {
@@ -186,15 +187,15 @@ impl View for Topics {
                 partitions: topic.partition_count(),
                 replicas: topic.partitions.values().map(|state| state.replicas.len()).max().unwrap_or(0),
                 records_per_second: stats(topic).records_per_second,
-                records: starts.records(topic.id, stats(topic)),
-                bytes: shows_sizes.then_some(stats(topic).bytes),
+                records: start_offsets.records(topic.id, stats(topic)),
+                bytes: can_see_sizes.then_some(stats(topic).bytes),
                 under_replicated,
                 offline,
                 settings: settings(viewer, &cluster.image, topic),
                 groups: readers.get(&*topic.name).cloned().unwrap_or_default(),
             }
         };
-        let topics = self.window.of(topics).into_iter().map(row).collect();
+        let topics = self.window.select(topics).into_iter().map(row).collect();
         Ok(TopicsResponse { stale_seconds: cluster.stale_seconds(), total, from: self.window.from, topics })
     }
 }
@@ -202,9 +203,9 @@ impl View for Topics {
 /// Returns the numbers of offline and of under-replicated partitions.
 fn fault_counts(topic: &Topic) -> (usize, usize) {
     let states = topic.partitions.values();
-    states.fold((0, 0), |(offline, lacking), state| {
+    states.fold((0, 0), |(offline, under_replicated), state| {
         let is_under_replicated = state.is_under_replicated();
-        (offline + usize::from(state.leader.is_none()), lacking + usize::from(is_under_replicated))
+        (offline + usize::from(state.leader.is_none()), under_replicated + usize::from(is_under_replicated))
     })
 }
 
@@ -217,11 +218,11 @@ fn settings(viewer: &Viewer, image: &MetadataImage, topic: &Topic) -> SortedMap<
 }
 
 /// Returns the groups that consume each topic, by descending lag.
-fn readers(groups: &Groups) -> SortedMap<&str, Vec<ReadingGroup>> {
-    let mut readers: SortedMap<&str, Vec<ReadingGroup>> = SortedMap::new();
+fn readers(groups: &Groups) -> SortedMap<&str, Vec<ConsumingGroup>> {
+    let mut readers: SortedMap<&str, Vec<ConsumingGroup>> = SortedMap::new();
     for group in &groups.groups {
         for topic in &group.topics {
-            let reading = ReadingGroup { group: group.group.clone(), lag: topic.lag };
+            let reading = ConsumingGroup { group: group.group.clone(), lag: topic.lag };
             readers.entry(&topic.topic).or_default().push(reading);
         }
     }
@@ -233,10 +234,10 @@ fn readers(groups: &Groups) -> SortedMap<&str, Vec<ReadingGroup>> {
 #[derive(Debug)]
 pub(super) struct Partitions {
     topic: String,
-    window: Window,
+    window: ListQuery,
     cluster: Subscription<Snapshot>,
     groups: Subscription<Groups>,
-    starts: Subscription<LogStartOffsets>,
+    start_offsets: Subscription<LogStartOffsets>,
     viewer: Arc<Viewer>,
 }
 
@@ -245,16 +246,17 @@ pub(super) struct PartitionsResponse {
     stale_seconds: Option<f64>,
     topic: String,
     id: String,
-    may: AllowedActions,
+    #[serde(rename = "may")]
+    allowed_actions: AllowedActions,
     /// The columns of the grid.
     nodes: Vec<i32>,
     records: Option<i64>,
     records_per_second: f64,
     bytes: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    object_store: Option<Stored>,
+    object_store: Option<ObjectStoreTotals>,
     settings: SortedMap<String, String>,
-    groups: Vec<ReadingGroup>,
+    groups: Vec<ConsumingGroup>,
     total: usize,
     from: usize,
     partitions: Vec<PartitionRow>,
@@ -275,7 +277,7 @@ struct PartitionRow {
 
 /// A topic's totals in the object store.
 #[derive(Serialize)]
-struct Stored {
+struct ObjectStoreTotals {
     #[serde(rename = "use")]
     store_use: StoreUse,
     store_bytes: u64,
@@ -284,7 +286,7 @@ struct Stored {
     upload_lag_seconds: Option<f64>,
 }
 
-impl Stored {
+impl ObjectStoreTotals {
     fn of(image: &MetadataImage, topic: &Topic, stats: &TopicStats) -> Option<Self> {
         let store_use = stats.tiers.values().next()?.store_use;
         let at = |index: &PartitionIndex| TopicPartition { topic_id: topic.id, partition: *index };
@@ -301,13 +303,13 @@ impl Stored {
 }
 
 impl Partitions {
-    pub(super) fn new(viewer: &Arc<Viewer>, topic: String, window: Window) -> Self {
+    pub(super) fn new(viewer: &Arc<Viewer>, topic: String, window: ListQuery) -> Self {
         Self {
             topic,
             window,
             cluster: viewer.cluster.subscribe(),
             groups: viewer.groups.subscribe(),
-            starts: viewer.starts.subscribe(),
+            start_offsets: viewer.start_offsets.subscribe(),
             viewer: viewer.clone(),
         }
     }
@@ -318,9 +320,9 @@ impl View for Partitions {
 
     async fn next(&mut self) -> Result<PartitionsResponse, CliError> {
         let cluster = next(&mut self.cluster).await.ok_or_else(super::node_stopping)?;
-        let starts = LogStartOffsets::latest(&mut self.starts).await;
+        let start_offsets = LogStartOffsets::latest(&mut self.start_offsets).await;
         let viewer = &*self.viewer;
-        let shows_sizes = viewer.can_describe_cluster();
+        let can_see_sizes = viewer.can_describe_cluster();
         let groups = self.groups.borrow().clone();
         let groups = groups.map(|groups| groups.filtered_for(viewer));
         viewer.require(Operation::Describe, Resource::topic(&self.topic))?;
@@ -328,15 +330,15 @@ impl View for Partitions {
         let topic = image
             .topic(&self.topic)
             .ok_or_else(|| CliError::not_found(format!("there is no topic {}", self.topic)))?;
-        let none = TopicStats::default();
-        let stats = cluster.topic_stats.get(&topic.id).unwrap_or(&none);
+        let empty_stats = TopicStats::default();
+        let stats = cluster.topic_stats.get(&topic.id).unwrap_or(&empty_stats);
         let of_topic = topic.partitions.values().flat_map(|state| &state.replicas).copied();
         let nodes: SortedSet<BrokerId> = image.brokers().map(|(id, _)| id).chain(of_topic).collect();
         let rows = topic.partitions.iter().collect();
         let readers = groups.as_deref().map(readers).unwrap_or_default();
         let row = |partition| {
             let row = partition_row(partition, stats);
-            if shows_sizes { row } else { PartitionRow { bytes: None, object_store: None, ..row } }
+            if can_see_sizes { row } else { PartitionRow { bytes: None, object_store: None, ..row } }
         };
         Ok(PartitionsResponse {
             stale_seconds: cluster.stale_seconds(),
@@ -344,15 +346,15 @@ impl View for Partitions {
             id: highwater_protocol::Uuid(topic.id.0).to_string(),
             nodes: nodes.into_iter().map(|id| id.0).collect(),
             records_per_second: stats.records_per_second,
-            may: may::on_topic(viewer, &self.topic),
-            records: starts.records(topic.id, stats),
-            bytes: shows_sizes.then_some(stats.bytes),
-            object_store: if shows_sizes { Stored::of(image, topic, stats) } else { None },
+            allowed_actions: permissions::on_topic(viewer, &self.topic),
+            records: start_offsets.records(topic.id, stats),
+            bytes: can_see_sizes.then_some(stats.bytes),
+            object_store: if can_see_sizes { ObjectStoreTotals::of(image, topic, stats) } else { None },
             settings: settings(viewer, image, topic),
             groups: readers.get(&*self.topic).cloned().unwrap_or_default(),
             total: topic.partitions.len(),
             from: self.window.from,
-            partitions: self.window.of(rows).into_iter().map(row).collect(),
+            partitions: self.window.select(rows).into_iter().map(row).collect(),
         })
     }
 }

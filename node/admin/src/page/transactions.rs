@@ -12,9 +12,9 @@ use serde::Serialize;
 use std::sync::{Arc, Weak};
 
 /// Maximum number of displayed transactions, oldest first.
-const SHOWN_MAX: usize = 100;
-/// Maximum number of transactions whose partitions are queried. It exceeds [`SHOWN_MAX`], because ACLs give each user a
-/// different subset.
+const DISPLAYED_MAX: usize = 100;
+/// Maximum number of transactions whose partitions are queried. It exceeds [`DISPLAYED_MAX`], because ACLs give
+/// each user a different subset.
 const QUERIED_MAX: usize = 1000;
 
 /// The open transactions at one moment.
@@ -47,9 +47,9 @@ impl TransactionsSnapshot {
         };
         let visible = Vec::from_iter(self.transactions.iter().filter(is_visible));
         let total = visible.len();
-        let mut transactions = Vec::from_iter(visible.into_iter().take(SHOWN_MAX).cloned());
+        let mut transactions = Vec::from_iter(visible.into_iter().take(DISPLAYED_MAX).cloned());
         for transaction in &mut transactions {
-            transaction.partitions.retain(|place| viewer.can_describe_topic(&place.topic));
+            transaction.partitions.retain(|partition| viewer.can_describe_topic(&partition.topic));
         }
         let hidden = SortedSet::from_iter(
             self.transactions.iter().filter(|it| !is_visible(it)).map(|it| it.producer_id),

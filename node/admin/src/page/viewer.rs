@@ -8,8 +8,8 @@ use super::cluster::{self, Snapshot};
 use super::decoding::Schemas;
 use super::groups::{self, Groups};
 use super::history::History;
+use super::log_start_offsets::{self, LogStartOffsets};
 use super::shared::Shared;
-use super::starts::{self, LogStartOffsets};
 use super::{healing, mirrors, transactions};
 use highwater_broker::audit;
 use highwater_broker::node::Node;
@@ -61,9 +61,9 @@ pub(crate) struct Viewer {
     user_viewers: Mutex<Vec<Arc<Self>>>,
     caches: Mutex<Caches>,
     /// An external schema registry to use instead of the cluster's own.
-    pub(super) other_registry: Option<Remote>,
+    pub(super) external_registry: Option<Remote>,
     pub(super) history: Arc<Mutex<History>>,
-    pub(super) starts: Arc<Shared<LogStartOffsets>>,
+    pub(super) start_offsets: Arc<Shared<LogStartOffsets>>,
     pub(super) cluster: Arc<Shared<Snapshot>>,
     pub(super) groups: Arc<Shared<Groups>>,
     pub(super) transactions: Arc<Shared<Result<transactions::TransactionsSnapshot, CliError>>>,
@@ -85,13 +85,13 @@ impl Viewer {
         node: &Arc<Node>,
         endpoint: ClientEndpoint,
         keys: Arc<NodeCredentials>,
-        other_registry: Option<Remote>,
+        external_registry: Option<Remote>,
     ) -> Arc<Self> {
-        Arc::new_cyclic(|me: &Weak<Self>| {
-            let (of_cluster, of_groups, of_transactions) = (me.clone(), me.clone(), me.clone());
-            let of_mirrors = me.clone();
-            let of_healing = me.clone();
-            let of_starts = me.clone();
+        Arc::new_cyclic(|weak: &Weak<Self>| {
+            let (for_cluster, for_groups, for_transactions) = (weak.clone(), weak.clone(), weak.clone());
+            let for_mirrors = weak.clone();
+            let for_healing = weak.clone();
+            let for_start_offsets = weak.clone();
             Self {
                 node: Arc::downgrade(node),
                 endpoint,
@@ -100,38 +100,40 @@ impl Viewer {
                 permissions: UserPermissions::default(),
                 user_viewers: Mutex::default(),
                 caches: Mutex::default(),
-                other_registry,
+                external_registry,
                 history: Arc::default(),
-                starts: Shared::new(
+                start_offsets: Shared::new(
                     CLUSTER_INTERVAL,
-                    Box::new(move |last| Box::pin(starts::take_snapshot(of_starts.clone(), last))),
+                    Box::new(move |last| {
+                        Box::pin(log_start_offsets::take_snapshot(for_start_offsets.clone(), last))
+                    }),
                 ),
                 cluster: Shared::new(
                     CLUSTER_INTERVAL,
-                    Box::new(move |last| Box::pin(cluster::take_snapshot(of_cluster.clone(), last))),
+                    Box::new(move |last| Box::pin(cluster::take_snapshot(for_cluster.clone(), last))),
                 ),
                 transactions: Shared::new(
                     GROUPS_INTERVAL,
-                    Box::new(move |_| Box::pin(transactions::take_snapshot(of_transactions.clone()))),
+                    Box::new(move |_| Box::pin(transactions::take_snapshot(for_transactions.clone()))),
                 ),
                 healing: Shared::new(
                     HEALING_INTERVAL,
-                    Box::new(move |_| Box::pin(healing::query(of_healing.clone()))),
+                    Box::new(move |_| Box::pin(healing::query(for_healing.clone()))),
                 ),
                 mirrors: Shared::new(
                     GROUPS_INTERVAL,
-                    Box::new(move |_| Box::pin(mirrors::take_snapshot(of_mirrors.clone()))),
+                    Box::new(move |_| Box::pin(mirrors::take_snapshot(for_mirrors.clone()))),
                 ),
                 groups: Shared::new(
                     GROUPS_INTERVAL,
-                    Box::new(move |last| Box::pin(groups::take_snapshot(of_groups.clone(), last))),
+                    Box::new(move |last| Box::pin(groups::take_snapshot(for_groups.clone(), last))),
                 ),
             }
         })
     }
 
     /// Returns a user's viewer, or `None` once the node has stopped.
-    pub(super) fn of(&self, ui_user: &UiUser) -> Option<Arc<Self>> {
+    pub(super) fn for_user(&self, ui_user: &UiUser) -> Option<Arc<Self>> {
         let node = self.node.upgrade()?;
         let mut user_viewers = self.user_viewers.lock();
         let viewer = match user_viewers.iter().position(|known| known.ui_user.as_ref() == Some(ui_user)) {
@@ -144,9 +146,9 @@ impl Viewer {
                 node: self.node.clone(),
                 endpoint: self.endpoint.clone(),
                 keys: self.keys.clone(),
-                other_registry: self.other_registry.clone(),
+                external_registry: self.external_registry.clone(),
                 history: self.history.clone(),
-                starts: self.starts.clone(),
+                start_offsets: self.start_offsets.clone(),
                 cluster: self.cluster.clone(),
                 groups: self.groups.clone(),
                 transactions: self.transactions.clone(),
@@ -223,7 +225,7 @@ impl Viewer {
     /// Whether the user may see a subject. The cluster's own registry authorizes requests itself. An external registry
     /// sees only the node's login, so this method applies the same rule for it.
     pub(super) fn can_describe_subject(&self, subject: &str) -> bool {
-        self.other_registry.is_none() || self.can_describe_topic(Subject::parse(subject).topic())
+        self.external_registry.is_none() || self.can_describe_topic(Subject::parse(subject).topic())
     }
 
     /// Replaces a shared snapshot's error with a generic one for a restricted user, because it may contain hidden
@@ -241,16 +243,16 @@ impl Viewer {
         caches
     }
 
-    /// The node, while it runs.
+    /// Returns the node, or an error once it has stopped.
     pub(crate) fn node(&self) -> Result<Arc<Node>, CliError> {
         self.node.upgrade().ok_or_else(super::node_stopping)
     }
 
     /// Returns the schema registry's client, which sends no request until a view needs one.
     pub(super) fn schemas(&self) -> Result<Arc<Schemas>, CliError> {
-        let registry = match &self.other_registry {
+        let registry = match &self.external_registry {
             Some(remote) => Registry::at(remote.clone()),
-            None => Registry::of_cluster(self.client()?),
+            None => Registry::for_cluster(self.client()?),
         };
         Ok(self
             .caches(&*self.node()?)

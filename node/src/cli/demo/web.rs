@@ -11,7 +11,7 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use highwater_admin::page::{View, asset, guarded, json, refused, secured, show};
+use highwater_admin::page::{View, asset, error_response, json, secured, serve_view, with_access_control};
 use highwater_admin::serve_router;
 use highwater_core::sync::Mutex;
 use highwater_net_tcp::{SocketOptions, TcpListen};
@@ -31,7 +31,8 @@ const LEADERS_INTERVAL: Duration = Duration::from_millis(400);
 const LEADERS_MAX: Duration = Duration::from_secs(2);
 
 /// As for the web UI, but the page also reads a stream from the nodes, whose ports may change when they restart.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; \
+ img-src 'self' data:; \
                       connect-src 'self' http://127.0.0.1:*; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Everything that the page shows and acts on.
@@ -90,7 +91,12 @@ pub(super) fn serve(demo: Arc<Demo>, listener: TcpListener, address: SocketAddr)
         .route("/api/orders/redrive", post(redrive))
         .with_state(demo);
     let listener = TcpListen::new(listener, SocketOptions::default());
-    tokio::spawn(serve_router("the demo's web UI", listener, guarded(pages, None, address), usize::MAX));
+    tokio::spawn(serve_router(
+        "the demo's web UI",
+        listener,
+        with_access_control(pages, None, address),
+        usize::MAX,
+    ));
 }
 
 fn file(kind: &'static str, text: &'static str) -> Response {
@@ -121,7 +127,7 @@ async fn city(State(demo): State<Arc<Demo>>) -> Response {
 }
 
 async fn riders(State(demo): State<Arc<Demo>>, headers: HeaderMap) -> Response {
-    show(&headers, RidersView { demo, has_sent_update: false }).await
+    serve_view(&headers, RidersView { demo, has_sent_update: false }).await
 }
 
 /// The live view of the riders.
@@ -213,6 +219,6 @@ async fn redrive(State(demo): State<Arc<Demo>>) -> Response {
 fn done(outcome: Result<(), CliError>) -> Response {
     match outcome {
         Ok(()) => json(&true),
-        Err(error) => refused(StatusCode::BAD_REQUEST, &error.to_string()),
+        Err(error) => error_response(StatusCode::BAD_REQUEST, &error.to_string()),
     }
 }

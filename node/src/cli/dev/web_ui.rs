@@ -79,7 +79,7 @@ async fn responsive_node(layout: &Layout, preferred: u16) -> Option<u16> {
 
 async fn forward(mut client: TcpStream, target: SocketAddr) -> io::Result<()> {
     // The node takes a service account for a proxy, but it sees only this process's account.
-    if Caller::new(client.peer_addr()?, None).service(client.local_addr()?.port()).await.is_some() {
+    if Caller::new(client.peer_addr()?, None).service_account(client.local_addr()?.port()).await.is_some() {
         let response = format!(
             "HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\nServices must use a node's own port, such as {target}.\n"
         );

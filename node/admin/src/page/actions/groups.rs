@@ -1,6 +1,6 @@
 //! `highwater group reset-offsets` and `delete` in the web UI.
 
-use super::{Action, ActionOptions, Outcome, Precondition, client, unless_failed};
+use super::{Action, ActionOptions, Outcome, Precondition, client, into_result};
 use crate::page::Viewer;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
@@ -50,7 +50,7 @@ impl ResetOffsets {
 }
 
 impl Action for ResetOffsets {
-    fn basis(&self) -> Option<Precondition<'_>> {
+    fn precondition(&self) -> Option<Precondition<'_>> {
         Some(Precondition::Group(&self.group))
     }
 
@@ -93,11 +93,11 @@ impl Action for ResetOffsets {
         }
         if reset.kind == Kind::Share {
             warnings.push(
-                "a share group gets every record from its new offset on, also those that it has done"
+                "a share group gets every record from its new offset on, including those that it has already processed"
                     .to_owned(),
             );
         }
-        Ok(Outcome { warnings, moves: reset.partitions, ..Outcome::of(text) })
+        Ok(Outcome { warnings, moves: reset.partitions, ..Outcome::new(text) })
     }
 }
 
@@ -156,17 +156,17 @@ pub(super) struct Delete {
 }
 
 impl Action for Delete {
-    fn basis(&self) -> Option<Precondition<'_>> {
+    fn precondition(&self) -> Option<Precondition<'_>> {
         Some(Precondition::Group(&self.group))
     }
 
     async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         let group = &self.group;
-        options.check_loss(group)?;
+        options.require_confirmation(group)?;
         let cluster = client(viewer)?;
         if options.execute {
-            unless_failed(delete(&cluster, std::slice::from_ref(group), false).await?)?;
-            return Ok(Outcome::of(format!("group {group} deleted")));
+            into_result(delete(&cluster, std::slice::from_ref(group), false).await?)?;
+            return Ok(Outcome::new(format!("group {group} deleted")));
         }
         let state = Standing::of(&cluster, group).await?;
         if state.kind.is_none() {
@@ -187,7 +187,7 @@ impl Action for Delete {
                 count(partitions, "partition", "partitions")
             ));
         }
-        let text = "the records stay, and a consumer that takes this name again begins as a new group does";
-        Ok(Outcome { losses, ..Outcome::of(text.to_owned()) })
+        let text = "the records stay, and a consumer that reuses this name starts as a new group";
+        Ok(Outcome { losses, ..Outcome::new(text.to_owned()) })
     }
 }

@@ -4,8 +4,8 @@
 //! A request is a preview unless it sets `execute`. A request that destroys data must also repeat the name of its topic
 //! or group.
 
-mod basis;
 mod groups;
+mod precondition;
 mod schemas;
 mod topics;
 
@@ -15,34 +15,34 @@ use axum::extract::rejection::JsonRejection;
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use basis::Precondition;
 use highwater_operations::CliError;
 use highwater_operations::access::{self, User};
 use highwater_operations::client::Client;
 use highwater_operations::groups::reset::ResetPartition;
+use precondition::Precondition;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 pub(super) fn routes() -> Router<Admin> {
     Router::new()
-        .route("/api/actions/create-topic", post(act::<topics::Create>))
-        .route("/api/actions/alter-topic", post(act::<topics::Alter>))
-        .route("/api/actions/add-partitions", post(act::<topics::AddPartitions>))
-        .route("/api/actions/empty-topic", post(act::<topics::Empty>))
-        .route("/api/actions/delete-topic", post(act::<topics::Delete>))
-        .route("/api/actions/reset-offsets", post(act::<groups::ResetOffsets>))
-        .route("/api/actions/delete-group", post(act::<groups::Delete>))
-        .route("/api/actions/register-schema", post(act::<schemas::Register>))
-        .route("/api/actions/set-level", post(act::<schemas::SetLevel>))
+        .route("/api/actions/create-topic", post(handle_action::<topics::Create>))
+        .route("/api/actions/alter-topic", post(handle_action::<topics::Alter>))
+        .route("/api/actions/add-partitions", post(handle_action::<topics::AddPartitions>))
+        .route("/api/actions/empty-topic", post(handle_action::<topics::Empty>))
+        .route("/api/actions/delete-topic", post(handle_action::<topics::Delete>))
+        .route("/api/actions/reset-offsets", post(handle_action::<groups::ResetOffsets>))
+        .route("/api/actions/delete-group", post(handle_action::<groups::Delete>))
+        .route("/api/actions/register-schema", post(handle_action::<schemas::Register>))
+        .route("/api/actions/set-level", post(handle_action::<schemas::SetLevel>))
         .route("/api/settings", get(topics::settings))
         .route("/api/users", get(users))
         .route("/api/acls", get(acls))
 }
 
-/// The fields of one form.
+/// A modifying operation, deserialized from the fields of its form.
 trait Action {
     /// Returns the resource that must be unchanged since the preview.
-    fn basis(&self) -> Option<Precondition<'_>> {
+    fn precondition(&self) -> Option<Precondition<'_>> {
         None
     }
 
@@ -50,26 +50,28 @@ trait Action {
     fn run(
         self,
         viewer: &Viewer,
-        order: &ActionOptions,
+        options: &ActionOptions,
     ) -> impl Future<Output = Result<Outcome, CliError>> + Send;
 }
 
 #[derive(Deserialize)]
 struct ActionRequest<A> {
     #[serde(flatten)]
-    order: ActionOptions,
+    options: ActionOptions,
     #[serde(flatten)]
     action: A,
 }
 
 impl<A: Action> ActionRequest<A> {
     async fn run(self, viewer: &Viewer) -> Result<Outcome, CliError> {
-        let Self { order, action } = self;
-        let basis = match action.basis() {
-            Some(basis) => basis.check(&client(viewer)?, order.basis.as_deref()).await?,
+        let Self { options, action } = self;
+        let fingerprint = match action.precondition() {
+            Some(precondition) => {
+                precondition.check(&client(viewer)?, options.fingerprint.as_deref()).await?
+            }
             None => None,
         };
-        Ok(Outcome { basis, ..action.run(viewer, &order).await? })
+        Ok(Outcome { fingerprint, ..action.run(viewer, &options).await? })
     }
 }
 
@@ -81,12 +83,13 @@ struct ActionOptions {
     /// The name that the user has typed as confirmation.
     confirm: Option<String>,
     /// The fingerprint from the preview, if there was one.
-    basis: Option<String>,
+    #[serde(rename = "basis")]
+    fingerprint: Option<String>,
 }
 
 impl ActionOptions {
     /// Fails if the request would destroy data of `name` and the user has not confirmed that name.
-    fn check_loss(&self, name: &str) -> Result<(), CliError> {
+    fn require_confirmation(&self, name: &str) -> Result<(), CliError> {
         if self.execute && self.confirm.as_deref() != Some(name) {
             return Err(CliError::usage(format!("this destroys data: type the name {name} to confirm it")));
         }
@@ -104,22 +107,23 @@ struct Outcome {
     /// The group's new offsets.
     moves: Vec<ResetPartition>,
     /// The fingerprint that the browser sends back with `execute`.
-    basis: Option<String>,
+    #[serde(rename = "basis")]
+    fingerprint: Option<String>,
 }
 
 impl Outcome {
-    fn of(text: String) -> Self {
+    fn new(text: String) -> Self {
         Self { text, ..Self::default() }
     }
 }
 
-async fn act<A: Action>(
+async fn handle_action<A: Action>(
     WriteAccess(viewer): WriteAccess,
     request: Result<Json<ActionRequest<A>>, JsonRejection>,
 ) -> Response {
     match request {
         Ok(Json(request)) => action_response(request.run(&viewer).await),
-        Err(rejection) => super::refused(rejection.status(), &rejection.body_text()),
+        Err(rejection) => super::error_response(rejection.status(), &rejection.body_text()),
     }
 }
 
@@ -138,8 +142,8 @@ fn client(viewer: &Viewer) -> Result<Client, CliError> {
 }
 
 /// Converts a command's failures to an error. Commands continue after one name fails, but an action has only one name.
-fn unless_failed<T>((done, failures): (T, Vec<CliError>)) -> Result<T, CliError> {
-    CliError::combine(failures).map(|()| done)
+fn into_result<T>((output, failures): (T, Vec<CliError>)) -> Result<T, CliError> {
+    CliError::combine(failures).map(|()| output)
 }
 
 /// Builds the response. Strips advice about command-line flags from an error, because a form has none.

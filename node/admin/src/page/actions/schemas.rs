@@ -15,7 +15,7 @@ const NAME: &str = "this schema";
 
 /// Rejects an external registry: it sees only the node's login, so it could neither authorize nor audit the user.
 fn own_registry(viewer: &Viewer) -> Result<Registry, CliError> {
-    if viewer.other_registry.is_some() {
+    if viewer.external_registry.is_some() {
         return Err(CliError::new(
             "the web UI only reads another registry: use `highwater schema` with your own login",
         ));
@@ -40,7 +40,7 @@ impl Action for Register {
         let definition = Definition { schema_type: Some(kind), schema, references, ..Definition::default() };
         let draft = Draft::new(NAME, &subject, definition, &[], &registry).await?;
         if options.execute {
-            return Ok(Outcome::of(register(draft, false, &[], &registry).await?.sentence("")));
+            return Ok(Outcome::new(register(draft, false, &[], &registry).await?.sentence("")));
         }
         let verdict = Verdict::of_subject(&registry, &draft).await;
         let mut verdict = verdict.map_err(|error| error.of_command(format!("subject {subject}")))?;
@@ -48,7 +48,7 @@ impl Action for Register {
             return Err(CliError::new(verdict.text(NAME, Some(&subject))));
         }
         let warnings = verdict.review.warnings.drain(..).map(|remark| remark.text).collect();
-        Ok(Outcome { warnings, ..Outcome::of(verdict.text(NAME, Some(&subject))) })
+        Ok(Outcome { warnings, ..Outcome::new(verdict.text(NAME, Some(&subject))) })
     }
 }
 
@@ -80,6 +80,6 @@ impl Action for SetLevel {
             (None, true) => "now inherits its level".to_owned(),
             (None, false) => "would inherit its level".to_owned(),
         };
-        Ok(Outcome::of(format!("subject {subject} {result}")))
+        Ok(Outcome::new(format!("subject {subject} {result}")))
     }
 }

@@ -1,7 +1,7 @@
 //! `highwater topic create`, `alter`, `trim` and `delete` in the web UI.
 
-use super::{Action, ActionOptions, Outcome, Precondition, action_response, client, unless_failed};
-use crate::page::{Named, ReadAccess, Viewer};
+use super::{Action, ActionOptions, Outcome, Precondition, action_response, client, into_result};
+use crate::page::{NameQuery, ReadAccess, Viewer};
 use axum::extract::Query;
 use axum::response::Response;
 use highwater_operations::CliError;
@@ -35,13 +35,13 @@ impl Action for Create {
             if_not_exists: false,
             dry_run: !options.execute,
         };
-        let created = unless_failed(create(&client(viewer)?, &request).await?)?;
-        Ok(Outcome::of(created.iter().map(|topic| topic.line(request.dry_run)).collect()))
+        let created = into_result(create(&client(viewer)?, &request).await?)?;
+        Ok(Outcome::new(created.iter().map(|topic| topic.line(request.dry_run)).collect()))
     }
 }
 
-/// All settings of a topic, each with what it would inherit.
-pub(super) async fn settings(ReadAccess(viewer): ReadAccess, Query(topic): Query<Named>) -> Response {
+/// Responds with all settings of a topic, and the value that each would inherit without an override.
+pub(super) async fn settings(ReadAccess(viewer): ReadAccess, Query(topic): Query<NameQuery>) -> Response {
     let settings = async { describe(&client(&viewer)?, &topic.name).await }.await;
     let row = |Setting { name, value, source, inherited, documentation }| json!({ "name": name, "value": value, "source": source, "inherited": inherited, "documentation": documentation });
     action_response(settings.map(|all| json!({ "settings": Vec::from_iter(all.into_iter().map(row)) })))
@@ -55,18 +55,18 @@ pub(super) struct Alter {
 }
 
 impl Action for Alter {
-    fn basis(&self) -> Option<Precondition<'_>> {
+    fn precondition(&self) -> Option<Precondition<'_>> {
         Some(Precondition::Topic(&self.topic))
     }
 
     async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         let cluster = client(viewer)?;
         // ACLs may allow a user to change the settings but not to read them.
-        let present = describe(&cluster, &self.topic).await.unwrap_or_default();
+        let current = describe(&cluster, &self.topic).await.unwrap_or_default();
         let mut outcome = Outcome::default();
         let mut changes = Vec::new();
         for (name, value) in &self.settings {
-            let known = present.iter().find(|setting| setting.name == *name);
+            let known = current.iter().find(|setting| setting.name == *name);
             let old = known.and_then(|setting| setting.value.as_deref());
             let new = value.as_deref().or_else(|| known?.inherited.as_deref());
             outcome.losses.extend(loss(name, old, new));
@@ -75,8 +75,8 @@ impl Action for Alter {
             changes.push(value.as_ref().map_or_else(|| unset(name), |value| set(name, value)));
         }
         if !outcome.losses.is_empty() {
-            outcome.losses.extend(state_in(viewer, &self.topic));
-            options.check_loss(&self.topic)?;
+            outcome.losses.extend(describe_internal_state(viewer, &self.topic));
+            options.require_confirmation(&self.topic)?;
         }
         alter_one(&cluster, (TOPIC, &self.topic), changes, !options.execute).await?;
         Ok(outcome)
@@ -89,9 +89,9 @@ fn loss(name: &str, old: Option<&str>, new: Option<&str>) -> Option<String> {
     let limit =
         |text: Option<&str>| Some(u64::try_from(text?.trim().parse::<i64>().ok()?).unwrap_or(u64::MAX));
     let shrinks = limit(new).unwrap_or(0) < limit(old).unwrap_or(u64::MAX);
-    let gains = |word: &str| {
-        let has_word = |text: &str| text.to_ascii_lowercase().contains(word);
-        new.is_none_or(has_word) && !old.is_some_and(has_word)
+    let gains = |keyword: &str| {
+        let has_keyword = |text: &str| text.to_ascii_lowercase().contains(keyword);
+        new.is_none_or(has_keyword) && !old.is_some_and(has_keyword)
     };
     let amount = new.unwrap_or("the inherited number of");
     // Use larger units, because a missing zero is easy to overlook in milliseconds.
@@ -120,7 +120,7 @@ pub(super) struct AddPartitions {
 }
 
 impl Action for AddPartitions {
-    fn basis(&self) -> Option<Precondition<'_>> {
+    fn precondition(&self) -> Option<Precondition<'_>> {
         Some(Precondition::Topic(&self.topic))
     }
 
@@ -132,7 +132,7 @@ impl Action for AddPartitions {
                        ones with the same key";
         Ok(Outcome {
             warnings: vec![warning.to_owned()],
-            ..Outcome::of(format!("topic {topic} {verb} {partitions} partitions"))
+            ..Outcome::new(format!("topic {topic} {verb} {partitions} partitions"))
         })
     }
 }
@@ -143,15 +143,16 @@ pub(super) struct Empty {
 }
 
 impl Action for Empty {
-    fn basis(&self) -> Option<Precondition<'_>> {
+    fn precondition(&self) -> Option<Precondition<'_>> {
         Some(Precondition::Topic(&self.topic))
     }
 
     async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
-        options.check_loss(&self.topic)?;
-        let trimmed = trim(&client(viewer)?, &whole(&self.topic), Before::End, options.execute).await?;
+        options.require_confirmation(&self.topic)?;
+        let trimmed =
+            trim(&client(viewer)?, &all_partitions(&self.topic), Before::End, options.execute).await?;
         if options.execute {
-            return Ok(Outcome::of(format!("deleted {}", trimmed.loss())));
+            return Ok(Outcome::new(format!("deleted {}", trimmed.loss())));
         }
         let image = viewer.node()?.image();
         if image.topic(&self.topic).is_some_and(|topic| image.mirrors().role_of(topic.id).is_some()) {
@@ -159,8 +160,8 @@ impl Action for Empty {
                 "a mirror writes this topic, so it cannot be emptied before `highwater mirror promote`",
             ));
         }
-        let text = "the topic keeps its partitions and settings, and its offsets go on counting";
-        Ok(Outcome { losses: vec![all_records(&trimmed)], ..Outcome::of(text.to_owned()) })
+        let text = "the topic keeps its partitions and settings, and its offsets are not reset";
+        Ok(Outcome { losses: vec![all_records(&trimmed)], ..Outcome::new(text.to_owned()) })
     }
 }
 
@@ -170,31 +171,31 @@ pub(super) struct Delete {
 }
 
 impl Action for Delete {
-    fn basis(&self) -> Option<Precondition<'_>> {
+    fn precondition(&self) -> Option<Precondition<'_>> {
         Some(Precondition::Topic(&self.topic))
     }
 
     async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         let topic = &self.topic;
-        options.check_loss(topic)?;
+        options.require_confirmation(topic)?;
         let cluster = client(viewer)?;
         if options.execute {
-            unless_failed(delete(&cluster, std::slice::from_ref(topic), false).await?)?;
-            return Ok(Outcome::of(format!("topic {topic} deleted")));
+            into_result(delete(&cluster, std::slice::from_ref(topic), false).await?)?;
+            return Ok(Outcome::new(format!("topic {topic} deleted")));
         }
         // A topic whose leaders are down can be deleted, too.
-        let records = match Trim::plan(&cluster, &whole(topic), Before::End).await {
+        let records = match Trim::plan(&cluster, &all_partitions(topic), Before::End).await {
             Ok(plan) => all_records(&plan),
             Err(error) => format!("all records of topic {topic}, which cannot be counted: {error}"),
         };
-        let mut losses = Vec::from_iter(state_in(viewer, topic));
+        let mut losses = Vec::from_iter(describe_internal_state(viewer, topic));
         losses.extend([records, "its settings, and every group's offsets in it".to_owned()]);
         Ok(Outcome { losses, ..Outcome::default() })
     }
 }
 
 /// Describes the cluster state that an internal topic stores. Returns `None` for other topics.
-fn state_in(viewer: &Viewer, name: &str) -> Option<String> {
+fn describe_internal_state(viewer: &Viewer, name: &str) -> Option<String> {
     let is_internal =
         viewer.can_describe_topic(name) && viewer.node().ok()?.image().topic(name)?.is_internal();
     let state = match name {
@@ -207,7 +208,7 @@ fn state_in(viewer: &Viewer, name: &str) -> Option<String> {
     is_internal.then(|| format!("the cluster's own state: {state}"))
 }
 
-fn whole(topic: &str) -> Scope {
+fn all_partitions(topic: &str) -> Scope {
     Scope { topic: topic.to_owned(), partitions: Vec::new() }
 }
 

@@ -12,8 +12,8 @@ use super::history::ChartRow;
 use super::lag_trends::LaggingGroups;
 use super::live::{self, View};
 use super::mirrors::MirrorsSnapshot;
+use super::partition_counts::PartitionCounts;
 use super::shared::{Subscription, next};
-use super::sums::PartitionCounts;
 use super::viewer::Viewer;
 use crate::Admin;
 use axum::http::HeaderMap;
@@ -104,7 +104,11 @@ impl Overview {
             mirrors: viewer.mirrors.subscribe(),
             health: subscribe_to_health(admin, viewer.clone()),
             viewer,
-            initial_wait: Some(if live::wants_events(headers) { STREAM_WAIT_MAX } else { REQUEST_WAIT_MAX }),
+            initial_wait: Some(if live::accepts_events(headers) {
+                STREAM_WAIT_MAX
+            } else {
+                REQUEST_WAIT_MAX
+            }),
             live_rows: VecDeque::new(),
         }
     }
@@ -125,7 +129,7 @@ impl Overview {
         let counts = if viewer.is_restricted() {
             Arc::new(PartitionCounts::of(&cluster.image, |topic| viewer.can_describe_topic(topic)))
         } else {
-            cluster.sums.clone()
+            cluster.partition_counts.clone()
         };
         let nodes = if can_describe_cluster {
             nodes::detailed_rows(cluster, &counts)

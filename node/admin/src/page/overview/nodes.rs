@@ -1,7 +1,7 @@
 //! The Overview's table of nodes.
 
 use crate::page::cluster::Snapshot;
-use crate::page::sums::PartitionCounts;
+use crate::page::partition_counts::PartitionCounts;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::{BrokerState, DiskFault};
 use highwater_core::sorted::SortedSet;
@@ -77,7 +77,7 @@ pub(super) fn detailed_rows(cluster: &Snapshot, counts: &PartitionCounts) -> Vec
             connections: activity.connections,
             produced_bytes_per_second: Some(activity.produced_bytes_per_second),
             fetched_bytes_per_second: Some(activity.fetched_bytes_per_second),
-            store_error: activity.store_trouble,
+            store_error: activity.store_error,
         };
         row
     };
@@ -102,9 +102,9 @@ fn public_row(id: BrokerId, cluster: &Snapshot, counts: &PartitionCounts) -> Nod
             None => NodeState::Controller,
         },
         is_responding: cluster.brokers.contains_key(&id),
-        leaders: is_current.then_some(replicas.leads),
+        leaders: is_current.then_some(replicas.leaders),
         replicas: replicas.replicas,
-        out_of_sync: is_current.then_some(replicas.behind),
+        out_of_sync: is_current.then_some(replicas.out_of_sync),
         details: NodeDetails::default(),
     }
 }

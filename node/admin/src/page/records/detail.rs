@@ -33,7 +33,7 @@ impl From<BatchHeader> for BatchSummary {
 }
 
 /// Returns the JSON of one record with its entire key and value, its size, its batch and its transaction state.
-pub(in crate::page) async fn one(
+pub(in crate::page) async fn describe_record(
     viewer: &Viewer,
     topic: &str,
     partition: i32,
@@ -57,7 +57,7 @@ pub(in crate::page) async fn one(
 }
 
 /// Reads the record at exactly this offset.
-pub(in crate::page) async fn read_one(
+pub(in crate::page) async fn read_record(
     viewer: &Viewer,
     topic: &str,
     partition: i32,

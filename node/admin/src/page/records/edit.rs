@@ -1,8 +1,8 @@
 //! Produces an edited copy of a record. The node reads the original, so the unedited parts keep their exact bytes.
 
-use super::read_one;
+use super::read_record;
 use crate::page::RecordPosition;
-use crate::page::sending::{self, Receipt};
+use crate::page::produce::{self, Receipt};
 use crate::page::viewer::Viewer;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
@@ -60,10 +60,10 @@ pub(in crate::page) async fn send_edited(
     position: &RecordPosition,
     request: EditRequest,
 ) -> Result<Receipt, CliError> {
-    sending::authorize_copy(viewer, &position.topic, "/api/send-edited")?;
+    produce::authorize_copy(viewer, &position.topic, "/api/send-edited")?;
     let topic = viewer.require_topic(Operation::Write, &position.topic).await?;
     super::check_partition(&topic, request.target_partition)?;
-    let original = read_one(viewer, &position.topic, position.partition, position.offset).await?;
+    let original = read_record(viewer, &position.topic, position.partition, position.offset).await?;
     let decoder =
         viewer.schemas()?.decoder(CodecOptions { avro_json: request.avro_json, ..CodecOptions::default() });
     let key = request.key.apply(&original, RecordPart::Key, &decoder).await?;
@@ -75,7 +75,7 @@ pub(in crate::page) async fn send_edited(
     // The original's producer may use another partitioner, and equal keys must stay in one partition.
     let partition = request.target_partition.or((key == original.key).then_some(position.partition));
     let record = NewRecord { timestamp: Clock::wall(), key, value, headers };
-    sending::produce(viewer, &position.topic, partition, record).await
+    produce::produce(viewer, &position.topic, partition, record).await
 }
 
 impl From<Option<FormattedText>> for PartEdit {

@@ -6,7 +6,7 @@ mod live;
 mod preview;
 mod query;
 
-pub(super) use detail::{one, read_one};
+pub(super) use detail::{describe_record, read_record};
 pub(super) use edit::{EditRequest, send_edited};
 pub(super) use live::LiveRecords;
 pub(super) use preview::{Previewer, preview};

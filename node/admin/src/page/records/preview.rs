@@ -160,8 +160,8 @@ mod tests {
     fn a_preview_ends_between_characters() {
         let text = "a".repeat(PREVIEW_BYTES_MAX - 1) + "\u{20ac}\u{20ac}";
         assert_eq!(truncate(text.as_bytes()), "a".repeat(PREVIEW_BYTES_MAX - 1).as_bytes());
-        let shown = preview(&record("k", &text, ("h", "v")), &DecodedRecord::default());
-        assert_eq!(shown["value_bytes"], text.len());
-        assert_eq!(shown["value"].as_str().map(str::len), Some(PREVIEW_BYTES_MAX - 1));
+        let displayed = preview(&record("k", &text, ("h", "v")), &DecodedRecord::default());
+        assert_eq!(displayed["value_bytes"], text.len());
+        assert_eq!(displayed["value"].as_str().map(str::len), Some(PREVIEW_BYTES_MAX - 1));
     }
 }

@@ -157,7 +157,7 @@ impl RecordQuery {
 }
 
 impl OpenQuery {
-    /// A user who names a start wants the records next to it.
+    /// Returns the requested order. The default is oldest first if the query has a start that is not relative to the end.
     pub(in crate::page) const fn order(&self) -> Order {
         match (self.order, self.start) {
             (Some(order), _) => order,

@@ -1,6 +1,6 @@
 //! All hits of a search as a file, with whole keys and values.
 
-use super::{AbortReason, Running};
+use super::{AbortReason, RunningSearch};
 use highwater_records::export;
 use highwater_records::reader::ScanEvent;
 use serde::Deserialize;
@@ -26,7 +26,7 @@ impl Format {
 
 /// Writes the export, and fails if records are missing. An HTTP/1.0 proxy hides an aborted response, so the file also
 /// reports the failure in an unterminated last line.
-pub(super) async fn write(mut running: Running, format: Format) -> Result<(), AbortReason> {
+pub(super) async fn write(mut running: RunningSearch, format: Format) -> Result<(), AbortReason> {
     let outcome = write_hits(&mut running, format).await;
     if let Err(reason @ (AbortReason::Gap(_) | AbortReason::Failed(_) | AbortReason::Json(_))) = &outcome {
         running.write(format!("The export is incomplete. {reason}").into()).await?;
@@ -34,7 +34,7 @@ pub(super) async fn write(mut running: Running, format: Format) -> Result<(), Ab
     outcome
 }
 
-async fn write_hits(running: &mut Running, format: Format) -> Result<(), AbortReason> {
+async fn write_hits(running: &mut RunningSearch, format: Format) -> Result<(), AbortReason> {
     let mut buffer = if format == Format::Csv { export::CSV_HEAD.into() } else { Vec::new() };
     loop {
         if !buffer.is_empty() {

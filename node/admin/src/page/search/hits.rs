@@ -1,6 +1,6 @@
 //! The response to a search: JSON lines with its progress and the hits to display.
 
-use super::{AbortReason, Running};
+use super::{AbortReason, RunningSearch};
 use highwater_client::ConsumedRecord;
 use highwater_records::reader::search::Progress;
 use highwater_records::reader::{Order, ScanEvent, Shortlist};
@@ -27,8 +27,9 @@ struct Line {
     /// The number of hits on earlier pages.
     preceding: u64,
     /// Partition and offset of the hits to show, in their order.
-    shown: Vec<(i32, i64)>,
-    /// The records of `shown` that the client has not received yet.
+    #[serde(rename = "shown")]
+    displayed: Vec<(i32, i64)>,
+    /// The records of `displayed` that the client has not received yet.
     records: Vec<Value>,
     /// New messages about omitted records, with the reasons.
     notes: Vec<String>,
@@ -54,7 +55,7 @@ impl Listing {
             order: shortlist.order(),
             preceding: 0,
             progress: Progress::default(),
-            shown: Vec::new(),
+            displayed: Vec::new(),
             records: Vec::new(),
             notes,
         };
@@ -62,7 +63,7 @@ impl Listing {
     }
 
     /// Runs the search. Writes a line at the start, at regular intervals, and at the end.
-    pub(super) async fn write(mut self, mut running: Running) -> Result<(), AbortReason> {
+    pub(super) async fn write(mut self, mut running: RunningSearch) -> Result<(), AbortReason> {
         let mut line_due = Instant::now();
         self.line.state = loop {
             if Instant::now() >= line_due {
@@ -86,11 +87,12 @@ impl Listing {
         self.write_line(&mut running).await
     }
 
-    async fn write_line(&mut self, running: &mut Running) -> Result<(), AbortReason> {
+    async fn write_line(&mut self, running: &mut RunningSearch) -> Result<(), AbortReason> {
         let position = |record: &ConsumedRecord| (record.lane.partition.0, record.offset.0);
         let listed = self.shortlist.records();
-        let added = listed.iter().copied().filter(|hit| !self.line.shown.contains(&position(hit))).collect();
-        self.line.shown = listed.into_iter().map(position).collect();
+        let added =
+            listed.iter().copied().filter(|hit| !self.line.displayed.contains(&position(hit))).collect();
+        self.line.displayed = listed.into_iter().map(position).collect();
         self.line.records = running.previewer.previews(&running.reader, added).await;
         self.line.preceding = self.shortlist.preceding();
         self.line.progress = running.search.progress;

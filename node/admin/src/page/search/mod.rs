@@ -73,7 +73,7 @@ impl SearchOptions {
 #[derive(Debug, thiserror::Error)]
 enum AbortReason {
     #[error("the client has stopped reading the response")]
-    Unread,
+    ClientStalled,
     #[error("{0}")]
     Gap(String),
     #[error(transparent)]
@@ -83,14 +83,14 @@ enum AbortReason {
 }
 
 /// A running search and the channel to its response body.
-struct Running {
+struct RunningSearch {
     search: Search,
     reader: RecordReader,
     previewer: Previewer,
     response: mpsc::Sender<Bytes>,
 }
 
-impl Running {
+impl RunningSearch {
     #[expect(
         clippy::needless_pass_by_ref_mut,
         reason = "`Search` is not `Sync`, and this future must be `Send`"
@@ -98,7 +98,7 @@ impl Running {
     async fn write(&mut self, bytes: Vec<u8>) -> Result<(), AbortReason> {
         match timeout(READER_PAUSE_MAX, self.response.send(bytes.into())).await {
             Ok(Ok(())) => Ok(()),
-            _ => Err(AbortReason::Unread),
+            _ => Err(AbortReason::ClientStalled),
         }
     }
 }
@@ -112,10 +112,10 @@ async fn search(
     let prepared = async { prepare(&viewer, RecordQuery::extract(query)?, &options).await };
     let (job, response) = match prepared.await {
         Ok(prepared) => prepared,
-        Err(error) => return live::failed(StatusCode::BAD_REQUEST, &error),
+        Err(error) => return live::cli_error_response(StatusCode::BAD_REQUEST, &error),
     };
     if let Err(error) = thread.start(job).await {
-        return live::refused(StatusCode::SERVICE_UNAVAILABLE, &error.to_string());
+        return live::error_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string());
     }
     live::unbuffered(response)
 }
@@ -140,7 +140,7 @@ async fn prepare(
     if let Some(message) = export.and(offline.as_ref()) {
         return Err(CliError::new(message));
     }
-    let held_offsets = offset_count(&range.unstable);
+    let unstable_offsets = offset_count(&range.unstable);
     let shortlist = Shortlist::new(order, query.limit()).starting_after(options.page_start()?);
     let listing = hits::Listing::new(shortlist, range.notes, offline);
     // A connection belongs to the thread that first uses it, so new ones keep the records off the admin port's thread.
@@ -148,7 +148,7 @@ async fn prepare(
     let (sender, written) = mpsc::channel(1);
     let (complete, is_complete) = oneshot::channel();
     let search = Search::new(reader.clone(), &range.offsets, order, selector);
-    let running = Running { search, reader, previewer, response: sender.clone() };
+    let running = RunningSearch { search, reader, previewer, response: sender.clone() };
     let responding = async move {
         match export {
             Some(format) => export::write(running, format).await,
@@ -161,14 +161,14 @@ async fn prepare(
             () = sender.closed() => {}
             outcome = responding => match outcome {
                 Ok(()) => _ = complete.send(()),
-                Err(error) => tracing::info!(topic = query.topic, why = %error, "a search or an export of the web UI has broken off"),
+                Err(error) => tracing::info!(topic = query.topic, why = %error, "a search or an export of the web UI was aborted"),
             },
         }
     };
     let kind = export.unwrap_or(export::Format::Jsonl).media_type();
     let mut response = ([(header::CONTENT_TYPE, kind)], body(written, is_complete)).into_response();
     if export.is_some() {
-        response.headers_mut().insert("highwater-held-offsets", held_offsets.into());
+        response.headers_mut().insert("highwater-held-offsets", unstable_offsets.into());
         response.headers_mut().insert(header::CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
     }
     Ok((Box::pin(job), response))
@@ -189,6 +189,6 @@ fn body(written: mpsc::Receiver<Bytes>, is_complete: oneshot::Receiver<()>) -> B
     }))
 }
 
-async fn subject_of(ReadAccess(viewer): ReadAccess, Query(named): Query<schemas::NamedSchema>) -> Response {
+async fn subject_of(ReadAccess(viewer): ReadAccess, Query(named): Query<schemas::SchemaIdQuery>) -> Response {
     respond(schemas::subject_of(&viewer, &named).await)
 }

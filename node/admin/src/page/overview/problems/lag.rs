@@ -33,7 +33,7 @@ pub(super) fn group(group: &LaggingGroup) -> Option<Problem> {
         problem(Warning, "is falling behind")
     } else if group.lag_seconds? <= STEADY_LAG_SECONDS_MAX {
         return None;
-    } else if group.more_records.is_some_and(i64::is_negative) {
+    } else if group.growth_records.is_some_and(i64::is_negative) {
         problem(Info, "is catching up")
     } else {
         problem(Warning, "is far behind")

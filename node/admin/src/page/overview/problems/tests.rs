@@ -127,7 +127,7 @@ fn lag_between_commits_is_no_problem() {
     assert_eq!(severity(active(90.0)), Some(Severity::Warning));
     assert_eq!(severity(LaggingGroup { is_growing: false, ..active(700.0) }), Some(Severity::Warning));
     assert_eq!(
-        severity(LaggingGroup { is_growing: false, more_records: Some(-1), ..active(700.0) }),
+        severity(LaggingGroup { is_growing: false, growth_records: Some(-1), ..active(700.0) }),
         Some(Severity::Info)
     );
 }

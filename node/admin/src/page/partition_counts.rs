@@ -15,39 +15,39 @@ pub(super) struct PartitionCounts {
     pub(super) internal_partitions: usize,
     pub(super) under_replicated: usize,
     pub(super) offline: usize,
-    pub(super) replicas: SortedMap<BrokerId, Replicas>,
+    pub(super) replicas: SortedMap<BrokerId, ReplicaCounts>,
 }
 
 /// The replica counts of one node.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Replicas {
-    pub(super) leads: usize,
+pub(super) struct ReplicaCounts {
+    pub(super) leaders: usize,
     pub(super) replicas: usize,
     /// Replicas that are not in sync.
-    pub(super) behind: usize,
+    pub(super) out_of_sync: usize,
 }
 
 impl PartitionCounts {
-    pub(super) fn of(image: &MetadataImage, shows: impl Fn(&str) -> bool) -> Self {
-        let mut sums = Self::default();
-        for topic in image.topics().filter(|topic| shows(&topic.name)) {
+    pub(super) fn of(image: &MetadataImage, is_visible: impl Fn(&str) -> bool) -> Self {
+        let mut counts = Self::default();
+        for topic in image.topics().filter(|topic| is_visible(&topic.name)) {
             if topic.is_internal() {
-                sums.internal_partitions += topic.partitions.len();
+                counts.internal_partitions += topic.partitions.len();
             } else {
-                sums.topics += 1;
+                counts.topics += 1;
             }
             for state in topic.partitions.values() {
-                sums.partitions += 1;
-                sums.offline += usize::from(state.leader.is_none());
-                sums.under_replicated += usize::from(state.is_under_replicated());
+                counts.partitions += 1;
+                counts.offline += usize::from(state.leader.is_none());
+                counts.under_replicated += usize::from(state.is_under_replicated());
                 for id in &state.replicas {
-                    let of_node = sums.replicas.entry(*id).or_default();
-                    of_node.replicas += 1;
-                    of_node.leads += usize::from(state.leader == Some(*id));
-                    of_node.behind += usize::from(!state.isr.contains(id));
+                    let node_counts = counts.replicas.entry(*id).or_default();
+                    node_counts.replicas += 1;
+                    node_counts.leaders += usize::from(state.leader == Some(*id));
+                    node_counts.out_of_sync += usize::from(!state.isr.contains(id));
                 }
             }
         }
-        sums
+        counts
     }
 }

@@ -50,7 +50,7 @@ const HEADER_PREFIXES: &[&str] = &[
 
 /// Returns the evidence that a proxy forwarded `request`, as a clause that can follow "because". Returns `None` if the
 /// request appears to be direct.
-pub(super) fn trace<B>(request: &Request<B>, local_port: u16) -> Option<String> {
+pub(super) fn detect<B>(request: &Request<B>, local_port: u16) -> Option<String> {
     let headers = request.headers();
     if let Some(name) = headers.keys().map(header::HeaderName::as_str).find(|name| is_proxy_header(name)) {
         return Some(format!("it has the header {name}"));
@@ -60,8 +60,8 @@ pub(super) fn trace<B>(request: &Request<B>, local_port: u16) -> Option<String> 
         return Some("it speaks HTTP/1.0".to_owned());
     }
     // Every browser sends `Connection: keep-alive`. Proxies remove it, because it is a hop-by-hop header.
-    if text(headers, header::USER_AGENT).starts_with("Mozilla/") && !keeps_alive(headers) {
-        return Some("it is a browser's and lacks the browser's Connection header".to_owned());
+    if text(headers, header::USER_AGENT).starts_with("Mozilla/") && !has_keep_alive(headers) {
+        return Some("it comes from a browser but has no Connection header".to_owned());
     }
     let host = text(headers, header::HOST);
     let port = host.parse::<Authority>().ok().map(|host| host.port_u16().unwrap_or(80));
@@ -82,7 +82,7 @@ fn text(headers: &HeaderMap, name: header::HeaderName) -> &str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-fn keeps_alive(headers: &HeaderMap) -> bool {
+fn has_keep_alive(headers: &HeaderMap) -> bool {
     let mut options = text(headers, header::CONNECTION).split(',');
     options.any(|option| option.trim().eq_ignore_ascii_case("keep-alive"))
 }
@@ -91,10 +91,10 @@ fn keeps_alive(headers: &HeaderMap) -> bool {
 mod tests {
     use super::*;
 
-    fn traced(version: Version, headers: &[(&str, &str)]) -> Option<String> {
+    fn detect_in(version: Version, headers: &[(&str, &str)]) -> Option<String> {
         let request = Request::builder().version(version);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        trace(&request.body(()).unwrap(), 9697)
+        detect(&request.body(()).unwrap(), 9697)
     }
 
     const LOCAL_HOST: (&str, &str) = ("host", "127.0.0.1:9697");
@@ -102,19 +102,19 @@ mod tests {
         ("user-agent", "Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101 Firefox/140.0");
 
     #[test]
-    fn browsers_and_programs_on_this_machine_leave_no_trace() {
+    fn direct_local_requests_are_not_flagged() {
         let browser =
             [LOCAL_HOST, BROWSER, ("connection", "keep-alive"), ("x-requested-with", "XMLHttpRequest")];
-        assert_eq!(traced(Version::HTTP_11, &browser), None);
+        assert_eq!(detect_in(Version::HTTP_11, &browser), None);
         for agent in [("user-agent", "curl/8.5.0"), ("connection", "close")] {
-            assert_eq!(traced(Version::HTTP_11, &[LOCAL_HOST, agent]), None, "{agent:?}");
+            assert_eq!(detect_in(Version::HTTP_11, &[LOCAL_HOST, agent]), None, "{agent:?}");
         }
-        assert_eq!(traced(Version::HTTP_11, &[("host", "[::1]:9697")]), None);
+        assert_eq!(detect_in(Version::HTTP_11, &[("host", "[::1]:9697")]), None);
     }
 
     #[test]
-    fn proxies_leave_traces_as_they_are_installed() {
-        let evidence = |version, headers: &[_]| traced(version, headers).unwrap_or_default();
+    fn detects_proxies_with_default_configurations() {
+        let evidence = |version, headers: &[_]| detect_in(version, headers).unwrap_or_default();
         // Caddy, Apache and Traefik.
         let forwarded = evidence(Version::HTTP_11, &[LOCAL_HOST, ("X-Forwarded-For", "192.0.2.7")]);
         assert_eq!(forwarded, "it has the header x-forwarded-for");

@@ -15,16 +15,16 @@ pub(super) type AllowedActions = SortedMap<&'static str, bool>;
 
 pub(super) fn on_cluster(viewer: &Viewer, image: &MetadataImage) -> AllowedActions {
     // Topic names cannot contain a space, so this name represents those that no specific rule matches.
-    const FRESH: &str = " ";
-    let creates = |name: &str| viewer.allows(Create, Resource::topic(name));
+    const UNMATCHED_NAME: &str = " ";
+    let can_create = |name: &str| viewer.allows(Create, Resource::topic(name));
     let mut rules = image.security().acls.iter().filter(|acl| {
         acl.resource_type == ResourceType::Topic && matches!(acl.operation, Create | Operation::All)
     });
-    let creates_some = viewer.allows(Create, Resource::CLUSTER)
-        || creates(FRESH)
-        || rules.any(|acl| creates(&acl.name) || creates(&format!("{}{FRESH}", acl.name)));
+    let can_create_any = viewer.allows(Create, Resource::CLUSTER)
+        || can_create(UNMATCHED_NAME)
+        || rules.any(|acl| can_create(&acl.name) || can_create(&format!("{}{UNMATCHED_NAME}", acl.name)));
     AllowedActions::from_iter([
-        ("create_topic", creates_some),
+        ("create_topic", can_create_any),
         ("see_cluster", viewer.can_describe_cluster()),
     ])
 }
@@ -38,25 +38,29 @@ pub(super) fn on_topic(viewer: &Viewer, topic: &str) -> AllowedActions {
         ("describe_configs", DescribeConfigs),
         ("alter_configs", AlterConfigs),
     ];
-    let mut may = on(viewer, Resource::topic(topic), &actions);
+    let mut allowed_actions = on_resource(viewer, Resource::topic(topic), &actions);
     // The delete permission on the cluster allows deleting a topic, but not emptying it.
-    may.insert(
+    allowed_actions.insert(
         "delete_topic",
         viewer.allows(Delete, Resource::topic(topic)) || viewer.allows(Delete, Resource::CLUSTER),
     );
-    may
+    allowed_actions
 }
 
 pub(super) fn on_group(viewer: &Viewer, group: &str) -> AllowedActions {
-    on(viewer, Resource::group(group), &[("reset", Read), ("delete", Delete)])
+    on_resource(viewer, Resource::group(group), &[("reset", Read), ("delete", Delete)])
 }
 
 pub(super) fn on_subject(viewer: &Viewer, subject: &str) -> AllowedActions {
     let subject = Subject::parse(subject);
     let resource = if subject.is_context() { Resource::CLUSTER } else { Resource::topic(subject.topic()) };
-    on(viewer, resource, &[("register", Write), ("set_level", AlterConfigs)])
+    on_resource(viewer, resource, &[("register", Write), ("set_level", AlterConfigs)])
 }
 
-fn on(viewer: &Viewer, resource: Resource<'_>, actions: &[(&'static str, Operation)]) -> AllowedActions {
+fn on_resource(
+    viewer: &Viewer,
+    resource: Resource<'_>,
+    actions: &[(&'static str, Operation)],
+) -> AllowedActions {
     actions.iter().map(|(action, operation)| (*action, viewer.allows(*operation, resource))).collect()
 }

@@ -43,7 +43,7 @@ impl Precondition<'_> {
             return Ok(fingerprint);
         }
         let change = match self {
-            _ if fingerprint.is_none() => "the cluster does not tell what has changed".to_owned(),
+            _ if fingerprint.is_none() => "the cluster cannot confirm that nothing has changed".to_owned(),
             Self::Topic(name) => format!("topic {name} was deleted and created again"),
             Self::Group(name) => format!("the offsets of group {name} have changed"),
         };

@@ -32,20 +32,21 @@ pub(super) async fn take_snapshot(
     let partitions_of = |topic: &Topic| {
         Vec::from_iter((0..topic.partition_count()).map(|index| PartitionName::new(&topic.name, index)))
     };
-    let is_led = |topic: &&Arc<Topic>| topic.partitions.values().all(|state| state.leader.is_some());
-    let requested = Vec::from_iter(image.topics().filter(is_led).flat_map(|topic| partitions_of(topic)));
-    let knows_leaders = last.is_some_and(|last| last.image.as_ptr() == Arc::as_ptr(&image));
+    let has_all_leaders = |topic: &&Arc<Topic>| topic.partitions.values().all(|state| state.leader.is_some());
+    let requested =
+        Vec::from_iter(image.topics().filter(has_all_leaders).flat_map(|topic| partitions_of(topic)));
+    let has_current_metadata = last.is_some_and(|last| last.image.as_ptr() == Arc::as_ptr(&image));
     let listed = timeout(RESPONSE_TIMEOUT, async {
         let client = viewer.client().ok()?;
-        if !knows_leaders {
+        if !has_current_metadata {
             // Otherwise the client would request each topic's metadata separately.
             client.refresh(None).await.ok()?;
         }
         offsets::list(&client, &requested, EARLIEST).await.ok()
     });
-    let Ok(Some(starts)) = listed.await else { return Some(LogStartOffsets::default()) };
+    let Ok(Some(start_offsets)) = listed.await else { return Some(LogStartOffsets::default()) };
     let sum = |topic: &Topic| {
-        partitions_of(topic).iter().map(|partition| starts.get(partition)).sum::<Option<i64>>()
+        partitions_of(topic).iter().map(|partition| start_offsets.get(partition)).sum::<Option<i64>>()
     };
     let sums = image.topics().filter_map(|topic| Some((topic.id, sum(topic)?))).collect();
     Some(LogStartOffsets { sums, image: Arc::downgrade(&image) })
@@ -62,7 +63,7 @@ impl LogStartOffsets {
         }
     }
 
-    /// The offsets between start and end. Compaction and the markers of transactions leave fewer records than that.
+    /// Returns the number of offsets in the topic. Compaction and transaction markers make the record count lower.
     pub(super) fn records(&self, topic: TopicId, stats: &TopicStats) -> Option<i64> {
         let end: i64 = stats.partitions.iter().map(|(end, _)| end).sum();
         Some((end - self.sums.get(&topic)?).max(0))

@@ -30,7 +30,7 @@ pub(super) struct AuthState {
     pub(super) guard: Guard,
     pub(super) logins: Option<Arc<Logins>>,
     /// `highwater.admin.write`
-    pub(super) may_write: bool,
+    pub(super) can_write: bool,
 }
 
 /// The request extension that identifies an admitted user.
@@ -38,18 +38,18 @@ pub(super) struct AuthState {
 pub(super) struct AdmittedUser {
     pub(super) ui_user: UiUser,
     pub(super) session: Option<Arc<Session>>,
-    /// Whether changes are sent on to the brokers, which check the ACLs.
-    pub(super) may_write: bool,
-    pub(super) may_log_out: bool,
+    /// Whether modifying requests are forwarded to the brokers, which check the ACLs.
+    pub(super) can_write: bool,
+    pub(super) can_log_out: bool,
 }
 
 impl AdmittedUser {
     fn new(identity: UiIdentity, caller: &Caller) -> Self {
         let ui_user = UiUser { identity, host: caller.address() };
-        Self { may_write: ui_user.user().is_some(), ui_user, session: None, may_log_out: false }
+        Self { can_write: ui_user.user().is_some(), ui_user, session: None, can_log_out: false }
     }
 
-    pub(super) fn of_session(session: Arc<Session>, caller: &Caller) -> Self {
+    pub(super) fn from_session(session: Arc<Session>, caller: &Caller) -> Self {
         let identity = session.identity();
         Self { session: Some(session), ..Self::new(identity, caller) }
     }
@@ -73,17 +73,17 @@ pub(super) async fn authenticate(
             admit_by_guard(&auth.guard, &caller, headers, verdict).await.map_err(|denial| refusal(&denial))
         }
     };
-    let mut visitor = match admitted {
-        Ok(visitor) => visitor,
+    let mut user = match admitted {
+        Ok(user) => user,
         Err(response) => return response,
     };
-    visitor.may_write |= auth.may_write;
-    if !visitor.may_write && !request.method().is_safe() {
-        audit::log_web_ui_denial(&visitor.ui_user, &summary(request).await);
+    user.can_write |= auth.can_write;
+    if !user.can_write && !request.method().is_safe() {
+        audit::log_web_ui_denial(&user.ui_user, &summary(request).await);
         return read_only_error();
     }
-    let session = visitor.session.clone();
-    request.extensions_mut().insert(visitor);
+    let session = user.session.clone();
+    request.extensions_mut().insert(user);
     let response = contain_task("the web UI", next.run(request)).await;
     let is_stream = response.body().size_hint().exact().is_none();
     match session {
@@ -92,7 +92,7 @@ pub(super) async fn authenticate(
     }
 }
 
-/// The route of a change and the names in its body, without records, schemas or settings.
+/// Summarizes a request for the audit log: its route and resource names, without records, schemas or settings.
 async fn summary(request: Request) -> Value {
     const BODY_BYTES_MAX: usize = 64 << 10;
     let route = request.uri().to_string();
@@ -105,7 +105,7 @@ async fn summary(request: Request) -> Value {
 
 fn read_only_error() -> Response {
     let reason = "this web UI only reads: start the node with --admin-write (highwater.admin.write=true)";
-    live::refused(StatusCode::FORBIDDEN, reason)
+    live::error_response(StatusCode::FORBIDDEN, reason)
 }
 
 /// Admits a request that has the admin password or, if none is set, that comes from this machine.
@@ -162,10 +162,10 @@ impl FromRequestParts<Admin> for ReadAccess {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Response> {
-        let viewer = admin.viewer().and_then(|viewer| viewer.of(&visitor(parts).ui_user));
-        viewer
-            .map(Self)
-            .ok_or_else(|| live::refused(StatusCode::SERVICE_UNAVAILABLE, "the node is starting or stopping"))
+        let viewer = admin.viewer().and_then(|viewer| viewer.for_user(&admitted_user(parts).ui_user));
+        viewer.map(Self).ok_or_else(|| {
+            live::error_response(StatusCode::SERVICE_UNAVAILABLE, "the node is starting or stopping")
+        })
     }
 }
 
@@ -176,13 +176,13 @@ impl FromRequestParts<Admin> for WriteAccess {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Response> {
-        if !visitor(parts).may_write {
+        if !admitted_user(parts).can_write {
             return Err(read_only_error());
         }
         ReadAccess::from_request_parts(parts, admin).await.map(|ReadAccess(viewer)| Self(viewer))
     }
 }
 
-fn visitor(parts: &Parts) -> &AdmittedUser {
-    parts.extensions.get().expect("`authenticate` names the visitor of every route that is not public")
+fn admitted_user(parts: &Parts) -> &AdmittedUser {
+    parts.extensions.get().expect("`authenticate` sets the user for every route that is not public")
 }

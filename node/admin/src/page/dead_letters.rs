@@ -37,12 +37,13 @@ pub(super) struct DeadLetterView {
     /// The sum of the topic's end offsets, and the redriven offsets, at the last update.
     last_state: Option<(i64, SortedMap<PartitionIndex, Sent>)>,
     /// The redrive history, which each update refreshes incrementally.
-    memory: Option<Memory>,
+    history: Option<Memory>,
 }
 
 #[derive(Serialize)]
 pub(super) struct DeadLetterList {
-    letters: Vec<DeadLetterRow>,
+    #[serde(rename = "letters")]
+    dead_letters: Vec<DeadLetterRow>,
     #[serde(flatten)]
     paging: Paging,
 }
@@ -56,47 +57,51 @@ struct DeadLetterRow {
 }
 
 impl DeadLetterView {
-    pub(super) fn new(viewer: &Arc<Viewer>, query: RecordQuery, of: GroupFilter) -> Self {
+    pub(super) fn new(viewer: &Arc<Viewer>, query: RecordQuery, filter: GroupFilter) -> Self {
         let cluster = viewer.cluster.subscribe();
-        Self { viewer: viewer.clone(), query, group: of.group, cluster, last_state: None, memory: None }
+        Self { viewer: viewer.clone(), query, group: filter.group, cluster, last_state: None, history: None }
     }
 
-    async fn sent(&mut self) -> Result<SortedMap<PartitionIndex, Sent>, CliError> {
-        let memory = match &mut self.memory {
-            Some(memory) => {
-                memory.refresh().await?;
-                memory
+    async fn redriven_offsets(&mut self) -> Result<SortedMap<PartitionIndex, Sent>, CliError> {
+        let history = match &mut self.history {
+            Some(history) => {
+                history.refresh().await?;
+                history
             }
             None => {
-                let memory = Memory::open(&self.viewer.client()?, &self.query.topic).await;
-                self.memory.insert(memory?)
+                let history = Memory::open(&self.viewer.client()?, &self.query.topic).await;
+                self.history.insert(history?)
             }
         };
-        Ok(memory.sent())
+        Ok(history.sent())
     }
 
-    async fn list(&self, sent: &SortedMap<PartitionIndex, Sent>) -> Result<DeadLetterList, CliError> {
+    async fn list(&self, redriven: &SortedMap<PartitionIndex, Sent>) -> Result<DeadLetterList, CliError> {
         let mut open = self.query.open(&self.viewer, records::PAGE_OPTIONS).await?;
         open.selector = open.selector.with_dead_letter_group(self.group.clone());
         let (mut page, paging) = records::select_page(&self.query, &mut open).await?;
         let mut records = open.reader.load(&mut page);
-        let mut letters = Vec::new();
+        let mut dead_letters = Vec::new();
         while let Some(record) = records.next().await? {
-            if let Some(letter) = DeadLetter::read(&record) {
-                letters.push(row(letter, &open.decoder.decode(&record).await, sent));
+            if let Some(dead_letter) = DeadLetter::read(&record) {
+                dead_letters.push(row(dead_letter, &open.decoder.decode(&record).await, redriven));
             }
         }
-        // A record can be older than others that the group gave up before it.
-        letters.sort_by_key(|letter| letter.story.given_up_ms);
-        letters.reverse();
-        Ok(DeadLetterList { letters, paging: paging.with_gaps(&page) })
+        // Sort by the time of dead-lettering, which can differ from the order of the records' timestamps.
+        dead_letters.sort_by_key(|dead_letter| dead_letter.story.given_up_ms);
+        dead_letters.reverse();
+        Ok(DeadLetterList { dead_letters, paging: paging.with_gaps(&page) })
     }
 }
 
-fn row(letter: DeadLetter, decoded: &DecodedRecord, sent: &SortedMap<PartitionIndex, Sent>) -> DeadLetterRow {
-    let story = letter.story(sent);
-    let timestamp = letter.record_time();
-    let DeadLetter { mut record, headers, .. } = letter;
+fn row(
+    dead_letter: DeadLetter,
+    decoded: &DecodedRecord,
+    redriven: &SortedMap<PartitionIndex, Sent>,
+) -> DeadLetterRow {
+    let story = dead_letter.story(redriven);
+    let timestamp = dead_letter.record_time();
+    let DeadLetter { mut record, headers, .. } = dead_letter;
     (record.headers, record.timestamp) = (headers, timestamp);
     DeadLetterRow { record: preview(&record, decoded), story }
 }
@@ -113,14 +118,14 @@ impl View for DeadLetterView {
                 return Err(error);
             }
             let Some(topic) = cluster.image.topic(&self.query.topic) else {
-                self.memory = None;
+                self.history = None;
                 if self.last_state.replace((0, SortedMap::new())).is_none() {
                     let note = format!(
                         "Topic {} does not exist yet: the first dead-letter record creates it.",
                         self.query.topic
                     );
                     return Ok(DeadLetterList {
-                        letters: Vec::new(),
+                        dead_letters: Vec::new(),
                         paging: Paging { notes: vec![note], ..Paging::default() },
                     });
                 }
@@ -129,13 +134,13 @@ impl View for DeadLetterView {
             let end = cluster
                 .topic_stats
                 .get(&topic.id)
-                .map_or(0, |flow| flow.partitions.iter().map(|(end, _)| end).sum());
-            let sent = self.sent().await?;
-            if self.last_state.as_ref().is_some_and(|(before, known)| *before == end && *known == sent) {
+                .map_or(0, |stats| stats.partitions.iter().map(|(end, _)| end).summary());
+            let redriven = self.redriven_offsets().await?;
+            if self.last_state.as_ref().is_some_and(|(before, known)| *before == end && *known == redriven) {
                 continue;
             }
-            let list = self.list(&sent).await?;
-            self.last_state = Some((end, sent));
+            let list = self.list(&redriven).await?;
+            self.last_state = Some((end, redriven));
             return Ok(list);
         }
     }
@@ -149,8 +154,8 @@ pub(super) struct RedriveRequest {
     #[serde(default)]
     group: String,
     /// The partition and offset of each dead letter.
-    #[serde(default)]
-    letters: Vec<(i32, i64)>,
+    #[serde(default, rename = "letters")]
+    dead_letters: Vec<(i32, i64)>,
     /// Selects all dead letters that have not been redriven yet.
     #[serde(default)]
     all: bool,
@@ -158,19 +163,19 @@ pub(super) struct RedriveRequest {
 
 /// Redrives the selected dead letters and returns a summary.
 pub(super) async fn redrive(viewer: &Viewer, request: RedriveRequest) -> Result<Value, CliError> {
-    if request.all != request.letters.is_empty() {
-        return Err(CliError::usage("name dead-letter records, or all of them"));
+    if request.all != request.dead_letters.is_empty() {
+        return Err(CliError::usage("select either specific dead-letter records or all of them"));
     }
     let client = viewer.client()?;
     // A separate task completes the redrive even if the browser disconnects.
-    let redriving = tokio::spawn(contain_task("a redrive", async move {
+    let task = tokio::spawn(contain_task("a redrive", async move {
         let redrive = Redrive::of(
             request.topic,
             Some(request.group).filter(|group| !group.is_empty()),
-            request.letters,
+            request.dead_letters,
         );
         let outcome = redrive.run(&client, None).await;
-        outcome.map(|sum| serde_json::json!({ "told": sum.text(&redrive), "sum": sum }))
+        outcome.map(|summary| serde_json::json!({ "told": summary.text(&redrive), "sum": summary }))
     }));
-    redriving.await.map_err(|_| CliError::new("the redrive has failed; the node's log has the cause"))?
+    task.await.map_err(|_| CliError::new("the redrive has failed; the node's log has the cause"))?
 }

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The delivery timeout is short, because the user is waiting in a dialog and can retry.
-const DELIVERY_MAX: Duration = Duration::from_secs(15);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// A longer value is compressed, because the original may have fit the topic's size limit only with compression.
 const UNCOMPRESSED_BYTES_MAX: usize = 512 << 10;
 
@@ -33,8 +33,8 @@ pub(super) struct SendRequest {
     headers: Option<Headers>,
     /// Whether a key or value without an explicit subject uses the topic's default subject. Otherwise it is sent
     /// unencoded, with a warning.
-    #[serde(default)]
-    usual_schemas: bool,
+    #[serde(default, rename = "usual_schemas")]
+    use_default_subjects: bool,
     /// The value's subject; empty for none.
     schema: Option<String>,
     schema_version: Option<i32>,
@@ -111,7 +111,7 @@ pub(super) async fn send(viewer: &Viewer, request: SendRequest) -> Result<Receip
 }
 
 /// Appends a record to its partition once more. Its bytes never leave the cluster, and only its time is new.
-pub(super) async fn again(
+pub(super) async fn resend(
     viewer: &Viewer,
     topic: &str,
     partition: i32,
@@ -119,7 +119,7 @@ pub(super) async fn again(
 ) -> Result<Receipt, CliError> {
     authorize_copy(viewer, topic, "/api/send-again")?;
     let ConsumedRecord { key, value, headers, .. } =
-        records::read_one(viewer, topic, partition, offset).await?;
+        records::read_record(viewer, topic, partition, offset).await?;
     produce(viewer, topic, Some(partition), NewRecord { timestamp: Clock::wall(), key, value, headers }).await
 }
 
@@ -168,7 +168,7 @@ async fn encoder(
     }
     let part = part.name();
     match latest {
-        Ok(_) if chosen.is_none() && !request.usual_schemas => {
+        Ok(_) if chosen.is_none() && !request.use_default_subjects => {
             notes.push(format!(
                 "The {part} was sent without a schema, so readers of subject {subject} may fail. \"usual_schemas\": true encodes it."
             ));
@@ -182,7 +182,7 @@ async fn encoder(
         Err(error) if chosen.is_some() => Err(CliError::from(error).context(format!("subject {subject}"))),
         Err(error) if error.is_not_found() || error == RegistryError::Absent => Ok(None),
         // A user with write permission could send the same record with any other client.
-        Err(error) if !error.affects_all_requests() || !request.usual_schemas => {
+        Err(error) if !error.affects_all_requests() || !request.use_default_subjects => {
             notes.push(format!("The {part} was sent without a schema. Subject {subject}: {error}"));
             Ok(None)
         }
@@ -212,7 +212,7 @@ async fn check_record_name_subjects(
     let names = abbreviated_list(&subjects);
     if subjects.is_empty() {
         Ok(None)
-    } else if request.usual_schemas {
+    } else if request.use_default_subjects {
         Err(CliError::usage(format!(
             "the topic has a subject for each record type: {names}. Choose one of them, or no schema"
         )))
@@ -229,7 +229,8 @@ pub(super) async fn produce(
 ) -> Result<Receipt, CliError> {
     let is_long = record.value.as_ref().is_some_and(|value| value.len() > UNCOMPRESSED_BYTES_MAX);
     let codec = if is_long { Codec::Gzip } else { Codec::None };
-    let settings = Settings { compression: codec.into(), delivery_max: DELIVERY_MAX, ..Settings::default() };
+    let settings =
+        Settings { compression: codec.into(), delivery_max: DELIVERY_TIMEOUT, ..Settings::default() };
     let options = ProducerOptions { settings, ..ProducerOptions::default() };
     let producer = Producer::new(viewer.client()?, options).await;
     let producer = producer.map_err(|error| CliError::call("the record was not sent", &error))?;
