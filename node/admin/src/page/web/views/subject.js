@@ -9,7 +9,7 @@ import { h } from "../lib/dom.js";
 import { formatCount } from "../lib/format.js";
 import { navigate, subjectUrl, topicUrl } from "../lib/links.js";
 import { commandOn } from "../ui/command.js";
-import { callout, chips, copyButton, definitionList, pageHeader, section, stat, stats } from "../ui/components.js";
+import { callout, chips, copyButton, definitionList, pageHeader, prose, section, stat, stats } from "../ui/components.js";
 import { controlOf, field, select } from "../ui/form.js";
 import { errorCallout, renderAsync } from "../ui/states.js";
 
@@ -114,7 +114,7 @@ function comparisonSection({ version, level, comparison: { earlier, lines, backw
  * @param {{ text: string }[]} items
  */
 function findings(label, tone, items) {
-  return items.map(({ text }) => callout(tone, h("strong", null, `${label}: `), text));
+  return items.map(({ text }) => callout(tone, h("strong", null, `${label}: `), prose(text)));
 }
 
 /** @param {DiffLine[]} lines */
