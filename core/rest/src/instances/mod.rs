@@ -2,6 +2,7 @@
 
 pub mod fencing;
 mod fields;
+mod numbering;
 mod order;
 mod progress;
 mod requests;

@@ -7,8 +7,9 @@
 //!    move to another group member.
 //! 3. *Done*, once the client polls again or commits the record. Only then does an automatic commit cover it.
 
+use super::numbering::{PollNumbering, ResponseStatus};
 use super::order::{PollDecision, RequestOrder};
-use crate::RestApiError;
+use crate::{InstanceAction, QueryParameters, RestApiError};
 use highwater_core::client::consumer::Position;
 use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
@@ -39,6 +40,8 @@ pub struct PartitionProgress {
     /// The offset at which the last response started, while the instance executes requests that arrived before
     /// that response was sent. Those requests neither commit nor finish the records from this offset on.
     unacknowledged_from: Option<Offset>,
+    /// The position at which the response to a numbered poll started, until the client reports it as received.
+    replay_from: Option<Position>,
     /// The offset after the last record that is in the current poll's response or that the client is still
     /// processing. `None` if the client has finished all records, by polling again or by committing them.
     unfinished_end: Option<Offset>,
@@ -81,7 +84,7 @@ impl PartitionProgress {
         // Defer the reset while records are staged: if their response is not delivered, the reset would skip
         // them.
         let has_staged_records = self.staged.is_some() && self.unfinished_end.is_some();
-        self.position.is_none() || (self.is_out_of_range && !has_staged_records)
+        self.position.is_none() || (self.is_out_of_range && !has_staged_records && self.replay_from.is_none())
     }
 
     /// Sets the position from which reading continues, discards the position that the current poll has reached,
@@ -90,6 +93,7 @@ impl PartitionProgress {
         self.position = Some(position);
         self.lookup_started_at = None;
         self.unacknowledged_from = None;
+        self.replay_from = None;
         self.epochs = vec![position];
         self.staged = None;
         self.is_out_of_range = false;
@@ -111,6 +115,7 @@ pub struct InstanceProgress {
     partitions: SortedMap<TopicPartition, PartitionProgress>,
     polls: u64,
     order: RequestOrder,
+    numbering: PollNumbering,
     has_lost_unfinished_records: bool,
 }
 
@@ -172,6 +177,27 @@ impl InstanceProgress {
         self.order.start_request();
     }
 
+    /// Applies the current request's parameters `poll` and `received`. A poll that does not report the last
+    /// numbered poll as received goes back to the start of its records. Fails for an outdated poll.
+    pub fn apply_poll_numbers(
+        &mut self,
+        action: InstanceAction,
+        query: &QueryParameters,
+    ) -> Result<(), RestApiError> {
+        let status = self.numbering.admit(action, query)?;
+        for progress in self.partitions.values_mut() {
+            match status {
+                ResponseStatus::Received => progress.replay_from = None,
+                ResponseStatus::Lost if progress.replay_from.is_some() => {
+                    progress.position = progress.replay_from.take();
+                    progress.is_out_of_range = false;
+                }
+                ResponseStatus::Lost | ResponseStatus::Unknown => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Decides whether the current poll returns the records that it has staged, given the number of requests
     /// that have arrived since the poll. Withheld records will be read again.
     pub fn decide_poll(&mut self, queued_requests: usize) -> PollDecision {
@@ -201,7 +227,7 @@ impl InstanceProgress {
     pub fn finish_records(&mut self) {
         self.has_lost_unfinished_records = false;
         for progress in self.partitions.values_mut() {
-            if progress.unacknowledged_from.is_none() {
+            if progress.unacknowledged_from.is_none() && progress.replay_from.is_none() {
                 progress.unfinished_end = None;
             }
         }
@@ -230,6 +256,9 @@ impl InstanceProgress {
             if self.order.is_next_overlapping() && progress.staged.is_some() {
                 let start = progress.position.map(|position| position.offset);
                 progress.unacknowledged_from = progress.unacknowledged_from.or(start);
+            }
+            if self.numbering.is_active() && progress.staged.is_some() && progress.unfinished_end.is_some() {
+                progress.replay_from = progress.position;
             }
             progress.position = progress.staged.take().or(progress.position);
         }
@@ -315,12 +344,12 @@ impl InstanceProgress {
     /// Returns the offset of the next record to deliver, for each partition whose position is known. If nothing
     /// was delivered since the start or the last seek, that is the offset at which reading starts. A commit
     /// request without explicit offsets commits these. They exclude a response that was sent after the current
-    /// request arrived.
+    /// request arrived, and that of a numbered poll which the client has not reported as received.
     pub fn delivered_offsets(&self) -> Vec<(TopicPartition, Offset)> {
         self.partitions
             .iter()
             .filter_map(|(partition, progress)| {
-                let next = progress.position?.offset;
+                let next = progress.replay_from.or(progress.position)?.offset;
                 Some((*partition, progress.unacknowledged_from.map_or(next, |start| start.min(next))))
             })
             .collect()

@@ -26,6 +26,8 @@ fn any_node_serves_an_instance_while_its_own_node_lives() {
     for node in 1..=3 {
         let value = i64::from(node);
         write(&at(home), "t", node - 1, value..value + 1);
+        // This forwarded poll is never reported as received, so the next one repeats its record.
+        assert_eq!(reader.poll(&format!("timeout=20000&poll={node}&received=0")), [value]);
         assert_eq!(reader.through(&at(node)).read(1), [value]);
     }
 

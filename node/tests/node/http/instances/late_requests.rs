@@ -38,3 +38,30 @@ fn a_commit_does_not_cover_the_poll_that_it_interrupts() {
     });
     assert_eq!(reader.read(3), [0, 1, 2]);
 }
+
+#[test]
+fn numbered_polls_repeat_a_lost_response_and_never_commit_it() {
+    for auto_commit in [false, true] {
+        let (_broker, http) = start(&serve());
+        write(&http, "t", 0, 0..3);
+        let reader = Instance::subscriber(&http, &json!({"auto.commit.enable": auto_commit}));
+        assert_eq!(reader.poll("timeout=20000&max_bytes=1&poll=1&received=0"), [0]);
+        // The client never sees this response.
+        assert_eq!(reader.poll("timeout=20000&poll=2&received=1"), [1, 2]);
+        for delayed_commit in ["offsets?received=1", "offsets"] {
+            reader.tell(delayed_commit, &json!({}));
+            assert_eq!(reader.committed(0), Some(1));
+        }
+        assert_eq!(reader.poll("timeout=20000&max_bytes=1&poll=4&received=1"), [1]);
+        assert_eq!(reader.committed(0), Some(1));
+        for delayed_poll in ["records?poll=3&received=1", "records?poll=4&received=1"] {
+            assert_eq!(reader.get(delayed_poll).refusal(), (409, 40903));
+        }
+        assert_eq!(reader.get("records?poll=5").status, 400);
+        reader.tell("offsets?received=4", &json!({}));
+        assert_eq!(reader.committed(0), Some(2));
+        assert_eq!(reader.poll("timeout=20000&poll=5&received=4"), [2]);
+        reader.delete();
+        assert_eq!(Instance::create(&http, &json!({})).committed(0), Some(2));
+    }
+}

@@ -1,0 +1,69 @@
+//! Numbered polls, which let an instance detect that a response was lost after it had left the node.
+//!
+//! The client gives each poll a higher number than the last, and reports in later requests the number of the last
+//! poll whose response it has received. Records stay uncommitted until then, and the next poll reads them again.
+//!
+//! A retry has a new number too. If it repeated the number, a delayed first attempt could run after the retry and
+//! read more records, which the client would then acknowledge without having seen them.
+
+use crate::{InstanceAction, QueryParameters, RestApiError, RestErrorCode};
+use highwater_core::guard;
+
+/// What a request means for the records of the last numbered poll.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ResponseStatus {
+    Received,
+    Lost,
+    Unknown,
+}
+
+/// The state of an instance's numbered polls.
+#[derive(Debug, Default)]
+pub(super) struct PollNumbering {
+    highest: Option<i64>,
+    /// The number of the most recent poll, if it had one.
+    current: Option<i64>,
+}
+
+impl PollNumbering {
+    pub(super) const fn is_active(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// Applies a request's parameters `poll` and `received`. A refused request changes nothing.
+    pub(super) fn admit(
+        &mut self,
+        action: InstanceAction,
+        query: &QueryParameters,
+    ) -> Result<ResponseStatus, RestApiError> {
+        let received = query.number("received")?;
+        let is_received = received == self.current;
+        if action != InstanceAction::Records {
+            return Ok(if is_received { ResponseStatus::Received } else { ResponseStatus::Unknown });
+        }
+        let number = query.number("poll")?;
+        match (number, received) {
+            (None, None) => {}
+            (Some(number), Some(received)) if received < number => self.advance(number)?,
+            _ => {
+                let message = "Send the parameters poll and received together, with received below poll. \
+                               Start with poll=1&received=0.";
+                return Err(RestApiError::new(RestErrorCode::BadRequest, message));
+            }
+        }
+        self.current = number;
+        Ok(if is_received { ResponseStatus::Received } else { ResponseStatus::Lost })
+    }
+
+    fn advance(&mut self, number: i64) -> Result<(), RestApiError> {
+        if let Some(highest) = self.highest
+            && !guard!(InstanceRequestOrder, number > highest)
+        {
+            let message =
+                format!("This instance has already seen poll={highest}. Poll with a higher number.");
+            return Err(RestApiError::new(RestErrorCode::IllegalState, message));
+        }
+        self.highest = Some(number);
+        Ok(())
+    }
+}
