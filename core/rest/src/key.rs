@@ -8,6 +8,7 @@
 //! a bound token additionally checks the key's schema.
 
 use crate::formats::{framed_string, string_payload};
+use highwater_codec::DataFormat;
 use highwater_core::batch::{Header, Record};
 use highwater_schema::frame::KEY_HEADER;
 use highwater_schema::json::{self, JsonValue};
@@ -56,5 +57,26 @@ pub fn name(stored: &[u8]) -> Cow<'_, [u8]> {
     match str::from_utf8(stored).ok().and_then(|text| json::parse(text).ok()).map(|json| json.value) {
         Some(JsonValue::String(text)) => text.into_bytes().into(),
         _ => stored.into(),
+    }
+}
+
+/// Narrows a key filter in a binary format to exactly its bytes. Two numbers can have the same [`name`], because
+/// their bytes can look like the same string after different schema ids.
+#[derive(Clone, Debug)]
+pub struct ExactKeys(Vec<Vec<u8>>);
+
+impl ExactKeys {
+    pub(crate) fn new(keys: &[Vec<u8>], format: DataFormat) -> Self {
+        Self(if format.is_binary() { keys.to_vec() } else { Vec::new() })
+    }
+
+    /// Returns the other names that these keys have in records whose header identifies the key's schema.
+    pub(crate) fn names_with_schema_header(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.0.iter().filter_map(|key| string_payload(key)).map(<[u8]>::to_vec)
+    }
+
+    /// Returns whether a record that matches by name passes the filter.
+    pub fn allows(&self, record: &Record) -> bool {
+        self.0.is_empty() || self.0.iter().any(|key| record.key.as_deref() == Some(key.as_slice()))
     }
 }

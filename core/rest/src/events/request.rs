@@ -1,10 +1,14 @@
 //! Parses the query parameters of `GET /topics/T/events`.
 
 use crate::formats::{PartFormat, RenderMode};
+use crate::key::ExactKeys;
+use crate::write::stored_json;
 use crate::{QueryParameters, RestApiError, RestErrorCode};
+use highwater_codec::DataFormat;
 use highwater_core::client::position::LogPosition;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
+use highwater_schema::frame;
 
 /// The maximum number of partitions per stream. An event id holds an offset for each partition, and must fit
 /// into an HTTP header.
@@ -41,6 +45,9 @@ const RECENT_OFFSETS: i64 = 10_000;
 pub struct StreamRequest {
     /// The record keys to filter by. An empty list selects all records.
     pub keys: Vec<Vec<u8>>,
+    /// The `key_format` in which the client has given `keys`. The parameter `format` does not affect it.
+    pub key_format: DataFormat,
+    pub exact_keys: ExactKeys,
     pub start: StreamStart,
     pub selection: PartitionSelection,
     pub render_mode: RenderMode,
@@ -76,13 +83,13 @@ impl StreamRequest {
     ) -> Result<Self, RestApiError> {
         check_names(query)?;
         let render_mode = parse_render_mode(query)?;
-        let keys =
-            query.all("key").map(|key| encode_key(key, query, render_mode)).collect::<Result<Vec<_>, _>>()?;
-        if keys.len() > KEYS_MAX || keys.iter().map(Vec::len).sum::<usize>() > KEY_BYTES_MAX {
-            return Err(bad_request(format!(
-                "A stream follows at most {KEYS_MAX} keys of {KEY_BYTES_MAX} bytes in all. Open several streams."
-            )));
-        }
+        let key_format = match render_mode.key {
+            PartFormat::Codec(format) if !single_value(query, "key_format")?.is_empty() => format,
+            _ => DataFormat::Auto,
+        };
+        let mut keys = parse_keys(query, key_format)?;
+        let exact_keys = ExactKeys::new(&keys, key_format);
+        keys.extend(exact_keys.names_with_schema_header());
         let mut ids = vec![id_header];
         for name in ID_PARAMETERS {
             ids.push(query.text(name)?);
@@ -90,11 +97,26 @@ impl StreamRequest {
         let last_event_id = ids.into_iter().flatten().map(str::trim).find(|id| !id.is_empty());
         Ok(Self {
             keys,
+            key_format,
+            exact_keys,
             start: StreamStart::parse(&single_value(query, "from")?, parse_time)?,
             selection: PartitionSelection::parse(query)?,
             render_mode,
             last_event_id: last_event_id.map(str::to_owned),
         })
+    }
+
+    /// Extends the refusal of a key-bound token if `key_format` converts keys, and so may be the cause.
+    pub fn explain_key_refusal(&self, mut error: RestApiError) -> RestApiError {
+        let format = self.key_format;
+        if format.is_binary() || format == DataFormat::Uuid {
+            error.message = format!(
+                "A token is bound to a text key, and key_format={format} converts the parameter key to other bytes. \
+                 Use key_format=text. {}",
+                error.message
+            );
+        }
+        error
     }
 
     /// Returns whether the stream searches old records, so that the records that its key filter discards also
@@ -130,16 +152,34 @@ fn parse_render_mode(query: &QueryParameters) -> Result<RenderMode, RestApiError
     })
 }
 
-/// Converts a `key` parameter from `key_format` to the stored bytes. The parameter `format` does not affect it.
-fn encode_key(key: &[u8], query: &QueryParameters, render_mode: RenderMode) -> Result<Vec<u8>, RestApiError> {
-    match render_mode.key {
-        PartFormat::Codec(format) if format.is_binary() && !single_value(query, "key_format")?.is_empty() => {
-            let encoded = format.encode(key.to_vec().into());
-            encoded
-                .map(Vec::from)
-                .map_err(|error| bad_request(format!("The parameter key must match key_format: {error}.")))
+/// Converts the `key` parameters to the bytes that a write in `format` stores.
+fn parse_keys(query: &QueryParameters, format: DataFormat) -> Result<Vec<Vec<u8>>, RestApiError> {
+    let mut keys = query.all("key").map(|key| encode_key(key, format)).collect::<Result<Vec<_>, _>>()?;
+    if keys.len() > KEYS_MAX || keys.iter().map(Vec::len).sum::<usize>() > KEY_BYTES_MAX {
+        return Err(bad_request(format!(
+            "A stream follows at most {KEYS_MAX} keys of {KEY_BYTES_MAX} bytes in all. Open several streams."
+        )));
+    }
+    // A write stores `key_text` unchanged, but normalizes `key`. The filter matches both.
+    if format == DataFormat::Json {
+        for key in query.all("key") {
+            keys.push(stored_json(key)?.into());
         }
-        _ => Ok(key.to_vec()),
+    }
+    Ok(keys)
+}
+
+fn encode_key(key: &[u8], format: DataFormat) -> Result<Vec<u8>, RestApiError> {
+    match format {
+        DataFormat::Schema if frame::split(key).is_some() => Ok(key.to_vec()),
+        DataFormat::Schema => Err(bad_request(
+            "With key_format=schema, the parameter key must be the stored bytes, including the schema id. \
+             To follow a key whose schema is a plain string by its text, leave out key_format.",
+        )),
+        _ => format.encode(key.to_vec().into()).map(Vec::from).map_err(|error| {
+            let hint = if format == DataFormat::Json { " Put a string in double quotes." } else { "" };
+            bad_request(format!("The parameter key must match key_format: {error}.{hint}"))
+        }),
     }
 }
 

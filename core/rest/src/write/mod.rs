@@ -26,6 +26,7 @@ pub use splitter::RecordSplitter;
 pub use target::ProduceTarget;
 
 use crate::{RestApiError, RestErrorCode};
+use bytes::Bytes;
 use highwater_core::client::producer::NewRecord;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
@@ -101,4 +102,9 @@ impl RecordOutcome {
         };
         Err(RestApiError::new(RestErrorCode::Unavailable, message))
     }
+}
+
+/// Returns the bytes that a produce request stores for the valid JSON `json`.
+pub(crate) fn stored_json(json: &[u8]) -> Result<Bytes, RestApiError> {
+    reader::JsonReader::new(json, RestErrorCode::BadRequest)?.json()
 }
