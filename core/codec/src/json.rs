@@ -36,45 +36,30 @@ pub fn write_json(out: &mut Vec<u8>, bytes: &[u8]) -> bool {
     true
 }
 
-/// Puts quotes around each number in the valid JSON `out[start..]` that JavaScript's `JSON.parse` would round.
-pub fn quote_inexact_numbers(out: &mut Vec<u8>, start: usize) {
-    let json = &out[start..];
+/// Whether JavaScript's `JSON.parse` and `JSON.stringify` certainly reproduce each number in the valid `json`.
+///
+/// The spelling counts as well as the value, because `1.0` and `1` have different types for many readers.
+pub fn numbers_survive_javascript(json: &[u8]) -> bool {
     let is_in_number = |byte: &&u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
-    let mut quoted = Vec::new();
-    let mut copied = 0;
     let mut number_end = 0;
-    for (index, byte) in outside_of_strings(json) {
+    outside_of_strings(json).all(|(index, byte)| {
         if index < number_end || !matches!(byte, b'-' | b'0'..=b'9') {
-            continue;
+            return true;
         }
         number_end = index + json[index..].iter().take_while(is_in_number).count();
-        let number = &json[index..number_end];
-        if !str::from_utf8(number).is_ok_and(round_trips_as_double) {
-            for fragment in [&json[copied..index], b"\"", number, b"\""] {
-                quoted.extend_from_slice(fragment);
-            }
-            copied = number_end;
-        }
-    }
-    out.splice(start..start + copied, quoted);
-}
-
-/// Whether a JSON number has the same value after it was parsed as a double and printed again.
-fn round_trips_as_double(number: &str) -> bool {
-    if number.len() <= f64::DIGITS as usize && !number.contains(['e', 'E']) {
-        return true;
-    }
-    if !number.contains(['.', 'e', 'E']) {
-        return number.parse::<i64>().is_ok_and(|integer| integer.unsigned_abs() <= SAFE_INTEGER_MAX);
-    }
-    number.parse::<f64>().is_ok_and(|double| {
-        double.is_finite() && significant_digits(&format!("{double:e}")).eq(significant_digits(number))
+        str::from_utf8(&json[index..number_end]).is_ok_and(round_trips_as_double)
     })
 }
 
-fn significant_digits(number: &str) -> impl Iterator<Item = u8> {
-    let mantissa = number.split_once(['e', 'E']).map_or(number, |(mantissa, _)| mantissa);
-    mantissa.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit)
+fn round_trips_as_double(number: &str) -> bool {
+    /// JavaScript prints smaller numbers with an exponent.
+    const PLAIN_MIN: f64 = 1e-6;
+    if let Ok(integer) = number.parse::<i64>() {
+        return integer.unsigned_abs() <= SAFE_INTEGER_MAX && number != "-0";
+    }
+    number.parse::<f64>().is_ok_and(|double| {
+        (PLAIN_MIN..SAFE_INTEGER_MAX as f64).contains(&double.abs()) && double.to_string() == number
+    })
 }
 
 /// Estimates the number of values in a JSON text.

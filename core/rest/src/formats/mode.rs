@@ -16,7 +16,7 @@ pub struct RenderMode {
 /// The format of either keys or values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartFormat {
-    /// A format of the codec. All but `Auto` are lossless, even for a client that parses numbers as doubles.
+    /// A format of the codec. All but `Auto` can be written back, even after parsing numbers as doubles.
     /// `Auto` uses the first form that applies: the schema, JSON, text, Base64.
     Codec(DataFormat),
     /// The stored JSON, as in Confluent's REST Proxy.

@@ -2,7 +2,9 @@
 //! requested format is written as Base64, and marked as such.
 
 use super::{PartFormat, RecordPart, RenderMode};
-use highwater_codec::json::{quote_inexact_numbers, write_base64, write_json, write_number, write_string};
+use highwater_codec::json::{
+    numbers_survive_javascript, write_base64, write_json, write_number, write_string,
+};
 use highwater_codec::{DataFormat, FormatError, Frame};
 use highwater_core::batch::{Header, Record};
 use highwater_core::ids::PartitionIndex;
@@ -64,7 +66,7 @@ impl DecodedPart {
     ) -> Self {
         let format = render_mode.format(part);
         let dialect = format.default_dialect().with_avro_json(render_mode.avro_json, schema);
-        let mut json = match dialect.decode(schema, id, payload) {
+        let json = match dialect.decode(schema, id, payload) {
             Ok(json) => json.into_bytes(),
             Err(error) => return Self::Failed(format!("The {error}.")),
         };
@@ -73,9 +75,6 @@ impl DecodedPart {
             return Self::Failed(format!(
                 "With schema {id}, the JSON would have more than {bytes_max} bytes."
             ));
-        }
-        if format == PartFormat::Codec(DataFormat::Schema) {
-            quote_inexact_numbers(&mut json, 0);
         }
         Self::Json { id, json, is_guess: false }
     }
@@ -149,6 +148,9 @@ fn write_part(
     match (decoded, format) {
         (Some(DecodedPart::Json { id, json, is_guess }), _) => {
             out.extend_from_slice(json);
+            if format == PartFormat::Codec(DataFormat::Schema) && needs_exact_text(json) {
+                write_exact_text(out, name, json);
+            }
             // The id also distinguishes a decoded null from a tombstone.
             if format != PartFormat::ConfluentSchema || json == b"null" {
                 write_schema_id(out, name, *id);
@@ -161,15 +163,15 @@ fn write_part(
         (None, PartFormat::BINARY) => write_base64(out, bytes),
         (None, PartFormat::ConfluentSchema) => write_marked_base64(out, name, bytes),
         (None, PartFormat::ConfluentJson) => {
-            if write_json(out, bytes) {
-                mark_json_null(out, name, bytes);
-            } else {
+            if !write_json(out, bytes) {
                 write_marked_base64(out, name, bytes);
+            } else if is_json_null(bytes) {
+                write_exact_text(out, name, bytes);
             }
         }
         (None, PartFormat::AUTO) => write_guessed(out, name, bytes),
         (None, PartFormat::Codec(format)) => {
-            if let Err(error) = write_lossless(out, name, bytes, format) {
+            if let Err(error) = write_lossless(out, part, bytes, format) {
                 write_undecoded(out, name, bytes, &format!("The {name} cannot be decoded: {error}."));
             }
         }
@@ -183,29 +185,41 @@ fn write_guessed(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
         write_text_or_base64(out, name, bytes);
     } else if !matches!(out.last(), Some(b'}' | b']' | b'"')) {
         write_text_field(out, name, "_guess", "json");
-        write_text_field(out, name, "_text", &String::from_utf8_lossy(bytes));
+        write_exact_text(out, name, bytes);
     }
 }
 
 /// Appends bytes without a schema in the format that the client has named. Appends nothing on failure.
 fn write_lossless(
     out: &mut Vec<u8>,
-    name: &str,
+    part: RecordPart,
     bytes: &[u8],
     format: DataFormat,
 ) -> Result<(), FormatError> {
+    let name = part.name();
     if format == DataFormat::Json {
-        let start = out.len();
         if !write_json(out, bytes) {
             return Err(FormatError::Invalid(format));
         }
-        quote_inexact_numbers(out, start);
-        mark_json_null(out, name, bytes);
+        // Whitespace, escapes and the order of members are part of a key's identity.
+        if part == RecordPart::Key || needs_exact_text(bytes) {
+            write_exact_text(out, name, bytes);
+        }
         return Ok(());
     }
     match format.decode(bytes)? {
-        Some(digits) if format == DataFormat::Long => write_string(out, &digits),
+        // `JSON.stringify` drops the sign of a negative zero.
+        Some(number) if format == DataFormat::Long || number == "-0.0" => write_string(out, &number),
         Some(json) => out.extend_from_slice(json.as_bytes()),
+        // Writes and key filters convert a UUID to lower case, which would be another key.
+        None if format == DataFormat::Uuid && bytes.iter().any(u8::is_ascii_uppercase) => {
+            write_undecoded(
+                out,
+                name,
+                bytes,
+                "The UUID has upper-case letters. Read it with the format text.",
+            );
+        }
         None => match str::from_utf8(bytes) {
             Ok(text) if text.bytes().filter(is_control).count() <= CONTROL_CHARACTERS_MAX => {
                 write_string(out, text)
@@ -216,11 +230,18 @@ fn write_lossless(
     Ok(())
 }
 
-/// Distinguishes the JSON text `null` from a tombstone.
-fn mark_json_null(out: &mut Vec<u8>, name: &str, json: &[u8]) {
-    if json.trim_ascii() == b"null" {
-        write_text_field(out, name, "_text", &String::from_utf8_lossy(json));
-    }
+/// Whether a client that parses `json` and writes the result back could store other numbers, or a tombstone.
+fn needs_exact_text(json: &[u8]) -> bool {
+    is_json_null(json) || !numbers_survive_javascript(json)
+}
+
+fn is_json_null(json: &[u8]) -> bool {
+    json.trim_ascii() == b"null"
+}
+
+/// Repeats JSON as a string, which no parser alters and which produce requests accept in place of the JSON.
+fn write_exact_text(out: &mut Vec<u8>, name: &str, json: &[u8]) {
+    write_text_field(out, name, "_text", &String::from_utf8_lossy(json));
 }
 
 fn write_undecoded(out: &mut Vec<u8>, name: &str, bytes: &[u8], reason: &str) {

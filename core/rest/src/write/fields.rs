@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
+use highwater_codec::DataFormat;
 use highwater_core::batch::Header;
 use highwater_core::time::Timestamp;
 use highwater_schema::json::shortened;
@@ -48,6 +49,26 @@ impl JsonReader<'_> {
 
     pub(super) fn data(&mut self) -> Result<Option<Bytes>, RestApiError> {
         if self.null() { Ok(None) } else { self.json().map(Some) }
+    }
+
+    /// Reads an optional string that contains JSON, and returns that JSON unchanged.
+    pub(super) fn exact_text(&mut self) -> Result<Option<Bytes>, RestApiError> {
+        let json = self.text()?.map(|text| DataFormat::Json.encode(text.into()));
+        json.transpose().map_err(|_| self.invalid("expected a string that contains JSON"))
+    }
+
+    /// Returns the data of the field `name` or of its exact text. Rejects both together, because a client may have
+    /// edited only one of them.
+    pub(super) fn data_or_text(
+        &self,
+        name: &str,
+        data: Option<Bytes>,
+        text: Option<Bytes>,
+    ) -> Result<Option<Bytes>, RestApiError> {
+        if data.is_some() && text.is_some() {
+            return Err(self.invalid(format!("send either {name} or {name}_text, not both")));
+        }
+        Ok(data.or(text))
     }
 
     pub(super) fn base64(&mut self) -> Result<Option<Bytes>, RestApiError> {

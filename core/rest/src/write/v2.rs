@@ -85,10 +85,14 @@ fn parse_record(
 ) -> Result<RecordDraft, RestApiError> {
     let data = if format == EmbeddedFormat::Binary { JsonReader::base64 } else { JsonReader::data };
     let mut record = super::NewRecord { timestamp: now, ..Default::default() };
+    let mut key_text = None;
+    let mut value_text = None;
     reader.object(&mut |reader, field| {
         match field {
             "key" => record.key = data(reader)?,
             "value" => record.value = data(reader)?,
+            "key_text" if format != EmbeddedFormat::Binary => key_text = reader.exact_text()?,
+            "value_text" if format != EmbeddedFormat::Binary => value_text = reader.exact_text()?,
             "partition" => partition = reader.integer()?.or(partition),
             "headers" => record.headers = reader.headers()?,
             "timestamp" => record.timestamp = reader.timestamp()?.unwrap_or(now),
@@ -96,6 +100,8 @@ fn parse_record(
         }
         Ok(())
     })?;
+    record.key = reader.data_or_text("key", record.key, key_text)?;
+    record.value = reader.data_or_text("value", record.value, value_text)?;
     Ok(RecordDraft { partition: partition.map(PartitionIndex), record })
 }
 

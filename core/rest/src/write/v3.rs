@@ -95,11 +95,13 @@ fn parse_part(reader: &mut JsonReader<'_>, data: &mut Option<Bytes>) -> Result<P
         return Err(reader.invalid(format!("expected an object with type and data, as in {EXAMPLE}")));
     }
     let mut name = None;
+    let mut data_text = None;
     let mut choice = SchemaChoice::default();
     reader.object(&mut |reader, field| {
         match field {
             "type" => name = reader.text()?,
             "data" => *data = reader.data()?,
+            "data_text" => data_text = reader.exact_text()?,
             "subject" => choice.subject = reader.text()?,
             "subject_name_strategy" => choice.strategy = reader.text()?,
             "schema" => choice.text = reader.schema()?,
@@ -112,6 +114,7 @@ fn parse_part(reader: &mut JsonReader<'_>, data: &mut Option<Bytes>) -> Result<P
         }
         Ok(())
     })?;
+    *data = reader.data_or_text("data", data.take(), data_text)?;
 
     let has_schema_fields = choice != SchemaChoice::default();
     if let Some(name) = name {

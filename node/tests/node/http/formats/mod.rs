@@ -3,6 +3,7 @@
 mod clusters;
 mod dialects;
 mod metrics;
+mod round_trips;
 mod schemas;
 mod stored;
 
