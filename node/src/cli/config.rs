@@ -115,7 +115,7 @@ fn run_explain(args: &ExplainArgs, output: Output) -> Result<(), CliError> {
         config.warnings.extend(settings::refused_by_directory(&config));
         let mut settings = explain(&config);
         settings.retain(|setting| {
-            is_selected(setting.name, setting.class) && (!args.changed || setting.source != "default")
+            is_selected(&setting.name, setting.class) && (!args.changed || setting.source != "default")
         });
         Explanations::Broker { settings, doors: config.access.rows, warnings: config.warnings }
     };
@@ -144,7 +144,7 @@ fn human(explanations: &Explanations, show_listeners: bool) -> String {
             let mut table = table(["SETTING", "VALUE", "SOURCE", "CLASS", "MEANING"]);
             for setting in settings {
                 let value = setting.value.as_deref().unwrap_or("-");
-                table.add_row([setting.name, value, &setting.source, setting.class, setting.doc]);
+                table.add_row([setting.name.as_str(), value, &setting.source, setting.class, setting.doc]);
             }
             let warnings: String = warnings.iter().map(|warning| format!("warning: {warning}\n")).collect();
             let doors = if show_listeners { format!("\n{}", listener_table(doors)) } else { String::new() };

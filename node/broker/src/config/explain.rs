@@ -7,7 +7,7 @@ use serde::Serialize;
 /// A broker setting's effective value, origin and documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SettingExplanation {
-    pub name: &'static str,
+    pub name: String,
     /// The effective value; `None` if the setting has no value or is sensitive.
     pub value: Option<String>,
     /// The source that sets this setting by its own name: a file and line, a variable or a flag. Otherwise
@@ -36,14 +36,14 @@ pub struct TopicSetting {
     pub doc: &'static str,
 }
 
-/// Explains every broker setting, in alphabetical order.
+/// Explains every broker setting and every configured override for a listener, in alphabetical order.
 pub fn explain(config: &NodeConfig) -> Vec<SettingExplanation> {
     let empty = ConfigMap::new();
     let explanation = |definition: &'static highwater_core::config::SettingDefinition| {
         let value = static_value(&config.fixed, &empty, definition);
         let origin = config.origins.get(definition.name);
         SettingExplanation {
-            name: definition.name,
+            name: definition.name.to_owned(),
             value: value.text.filter(|_| !definition.is_sensitive()).map(|text| text.into_owned()),
             source: origin.map_or_else(|| "default".to_owned(), ToString::to_string),
             class: definition.class.name(),
@@ -52,7 +52,17 @@ pub fn explain(config: &NodeConfig) -> Vec<SettingExplanation> {
         }
     };
     let mut explanations: Vec<_> = BROKER.definitions().map(explanation).collect();
-    explanations.sort_by_key(|explanation| explanation.name);
+    for (name, origin) in config.origins.iter().filter(|(name, _)| name.starts_with("listener.name.")) {
+        let Some(definition) = BROKER.definition(name) else { continue };
+        let value = if definition.is_sensitive() { None } else { config.fixed.get(name).cloned() };
+        explanations.push(SettingExplanation {
+            name: name.clone(),
+            value,
+            source: origin.to_string(),
+            ..explanation(definition)
+        });
+    }
+    explanations.sort_by(|left, right| left.name.cmp(&right.name));
     explanations
 }
 
