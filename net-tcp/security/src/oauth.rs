@@ -106,7 +106,7 @@ pub struct JwksValidator {
 
 impl JwksValidator {
     /// Creates a validator and loads the provider's keys. Blocks. An unreadable key file is an error, but a
-    /// failed download is only logged, and [`JwksValidator::refresh`] retries it.
+    /// failed download or an empty key set is only logged, and [`JwksValidator::refresh`] retries it.
     pub fn load(settings: ListenerSettings<'_>) -> Result<Self, String> {
         let (setting, url) = settings.find("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
         let audiences = split_list(settings.text("sasl.oauthbearer.expected.audience").unwrap_or_default());
@@ -135,9 +135,9 @@ impl JwksValidator {
             skew_ms: settings.number("sasl.oauthbearer.clock.skew.seconds") * 1000,
         };
         match (jwks.load_keys(), &jwks.source) {
-            (Err(reason), ProviderEndpoint::File(_)) => return Err(reason),
+            (Err(reason), ProviderEndpoint::File(_)) if !jwks.has_keys() => return Err(reason),
             // The provider may be starting at the same time as this node, or may even depend on it.
-            (Err(reason), ProviderEndpoint::Http(..)) => {
+            (Err(reason), _) => {
                 tracing::warn!(
                     "{reason}; OAUTHBEARER authentication is unavailable until the provider's keys are loaded"
                 );
@@ -157,9 +157,14 @@ impl JwksValidator {
         self.reload.lock().last_error.clone().map_or(Ok(()), Err)
     }
 
+    /// Whether the validator has no key, so that it accepts no token.
+    pub fn is_empty(&self) -> bool {
+        self.key_set.read().keys.is_empty()
+    }
+
     fn is_reload_due(&self) -> bool {
         let has_keys = self.has_keys();
-        let is_empty = self.key_set.read().keys.is_empty();
+        let is_empty = self.is_empty();
         let reload = self.reload.lock();
         let interval = if !has_keys {
             INITIAL_RETRY_INTERVAL
