@@ -16,6 +16,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use highwater_broker::audit;
 use highwater_broker::security::{UiIdentity, UiUser};
+use highwater_core::security::anonymous::{BypassedRestriction, HttpApi};
 use highwater_net_tcp::contain_task;
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -162,6 +163,12 @@ impl FromRequestParts<Admin> for ReadAccess {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Response> {
+        if matches!(admitted_user(parts).ui_user.identity, UiIdentity::Local)
+            && let Some(restriction) = bypassed_restriction(admin)
+        {
+            let reason = format!("{restriction}. To use the web UI until then, set highwater.admin.password");
+            return Err(live::error_response(StatusCode::FORBIDDEN, reason.as_str()));
+        }
         let viewer = admin.viewer().and_then(|viewer| viewer.for_user(&admitted_user(parts).ui_user));
         viewer.map(Self).ok_or_else(|| {
             live::error_response(StatusCode::SERVICE_UNAVAILABLE, "the node is starting or stopping")
@@ -185,4 +192,10 @@ impl FromRequestParts<Admin> for WriteAccess {
 
 fn admitted_user(parts: &Parts) -> &AdmittedUser {
     parts.extensions.get().expect("`authenticate` sets the user for every route that is not public")
+}
+
+/// Returns another broker's restriction that a user without a login would bypass with this node's permissions.
+fn bypassed_restriction(admin: &Admin) -> Option<BypassedRestriction> {
+    let node = admin.viewer()?.node().ok()?;
+    [HttpApi::Records, HttpApi::Schemas].into_iter().find_map(|api| node.security().bypassed_restriction(api))
 }
