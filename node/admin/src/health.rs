@@ -53,6 +53,8 @@ pub(crate) enum ProbeError {
     NoController(String),
     #[error("{0}")]
     BypassedRestriction(String),
+    #[error("{0}")]
+    LockedOut(String),
 }
 
 /// Returns `Ok` if clients can use this node, or else the reason for an operator.
@@ -95,6 +97,9 @@ pub(crate) fn http_readiness(stage: &Stage) -> Result<(), ProbeError> {
     let Stage::Ready(Running { node, .. }) = stage else { return Ok(()) };
     if node.counters().http().is_none() {
         return Err(ProbeError::NoHttpPort);
+    }
+    if let Some(reason) = node.security().http_lockout() {
+        return Err(ProbeError::LockedOut(reason));
     }
     match node.security().acl_enforcing_broker() {
         Some(broker) => Err(ProbeError::MissingAuthorizer { broker }),

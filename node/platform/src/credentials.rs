@@ -176,15 +176,16 @@ impl NodeCredentials {
     /// are any certificates or OAuth keys, also starts a thread that reloads them when they change, for as long
     /// as the node runs.
     pub fn attach_to(self: Arc<Self>, node: &Node) -> io::Result<()> {
+        for (listener, jwks) in &self.oauth_validators {
+            node.security().set_bearer_validator(listener, jwks.clone());
+        }
+        node.security().set_listeners_without_keys(self.listeners_without_keys());
         node.security().enable_diagnostics(self.setting_usage.clone());
         if let Some(authenticator) = &self.authenticator {
             *authenticator.view.lock() = Arc::downgrade(node.view());
         }
         if self.all_tls().next().is_none() && self.oauth_validators.is_empty() {
             return Ok(());
-        }
-        for (listener, jwks) in &self.oauth_validators {
-            node.security().set_bearer_validator(listener, jwks.clone());
         }
         self.all_tls().for_each(|tls| tls.log_certificate());
         if let Some(((_, tls), address)) =
@@ -200,9 +201,15 @@ impl NodeCredentials {
             let Some(view) = view.upgrade() else { return };
             errors = self.reload(&view, &errors);
             let Some(security) = security.upgrade() else { return };
+            security.set_listeners_without_keys(self.listeners_without_keys());
             security.set_certificate_expiry(self.expiry());
         };
         std::thread::Builder::new().name("hw-keys".to_owned()).spawn(reload_loop).map(drop)
+    }
+
+    fn listeners_without_keys(&self) -> Vec<String> {
+        let empty = self.oauth_validators.iter().filter(|(_, validator)| validator.is_empty());
+        empty.map(|(listener, _)| listener.clone()).collect()
     }
 
     /// Reloads changed certificates and OAuth keys. Returns all errors, and logs those that are not in

@@ -60,6 +60,8 @@ pub(super) fn tiering_rejection<'a>(
 ///
 /// `preview` returns the records for the request's broker changes and ignores `validate_only`, so that a dry
 /// run tests the store too.
+///
+/// Also rejects the request if a broker cannot apply one of its security settings.
 pub(super) fn probe_stores_then_plan<R>(
     call: RequestCall<'_>,
     preview: &dyn Fn(&Controller, PlanContext<'_>) -> Vec<Record>,
@@ -71,6 +73,10 @@ pub(super) fn probe_stores_then_plan<R>(
     let image = metadata.image();
     let context = metadata.plan_context();
     let records = preview(&Controller::new(MetadataImage::clone(&image)), context);
+    if let Err(error) = crate::security::check_security_changes(&image, &records) {
+        let rejection = RequestRejection::new(ErrorCode::InvalidConfig, error.to_string());
+        return call.responder.reject_all(&call.raw.body, &rejection);
+    }
     let stores = changed_store_settings(&image, &records, context);
     if stores.is_empty() {
         return metadata.plan(call.responder, plan);

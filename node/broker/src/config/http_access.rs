@@ -12,7 +12,7 @@ const TRUST_STORE: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certi
 const MAPPING_RULES: [&str; 1] = ["ssl.principal.mapping.rules"];
 
 /// The settings against which an HTTP port verifies passwords and tokens.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SaslSource {
     /// The settings of the client listeners.
     #[default]
@@ -29,7 +29,7 @@ pub enum SaslSource {
 
 impl SaslSource {
     /// Selects the source for the port whose listener name is `port`. `listeners` are the client listeners.
-    pub(super) fn from_config(fixed: &ConfigMap, port: &str, listeners: &[String]) -> Self {
+    pub(crate) fn from_config(fixed: &ConfigMap, port: &str, listeners: &[String]) -> Self {
         let own = ListenerSettings::from_static_config(fixed, port);
         let is_overridden = |name: &&str| {
             Mechanism::ALL.into_iter().any(|mechanism| own.with_mechanism(mechanism).has_override(name))
@@ -44,16 +44,23 @@ impl SaslSource {
         } else {
             return Self::ClientListeners;
         };
-        own.check_sasl().map_or_else(Self::Invalid, |()| source)
+        match own.check_sasl() {
+            Ok(()) => source,
+            Err(reason) if source == Self::OwnMechanisms => Self::Invalid(reason),
+            Err(reason) => {
+                let setting = own.override_name("sasl.enabled.mechanisms");
+                Self::Invalid(format!("{reason} (to choose the port's mechanisms, set {setting})"))
+            }
+        }
     }
 
-    pub(super) const fn is_own(&self) -> bool {
+    pub(crate) const fn is_own(&self) -> bool {
         matches!(self, Self::OwnSettings | Self::OwnMechanisms)
     }
 }
 
 /// The authentication rules of one HTTP port (web UI, schema registry or records).
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HttpAccess {
     /// The listener name (`ADMIN`, `SCHEMAS` or `HTTP`) under which the HTTP port can have its own settings.
     pub port: &'static str,
@@ -118,8 +125,33 @@ impl HttpAccess {
     /// Whether the port refuses anonymous clients, either in each request or in the TLS handshake.
     pub(crate) fn requires_authentication(&self, fixed: &ConfigMap) -> bool {
         let own = ListenerSettings::from_static_config(fixed, self.port);
-        let has_tls = own.text(&format!("highwater.{}.tls", self.port.to_ascii_lowercase())) == Some("true");
-        self.needs_login || (has_tls && own.client_auth() == ClientAuth::Required)
+        self.needs_login || (self.has_tls(fixed) && own.client_auth() == ClientAuth::Required)
+    }
+
+    pub(crate) fn has_tls(&self, fixed: &ConfigMap) -> bool {
+        let setting = match self.port {
+            ADMIN_LISTENER => "highwater.admin.tls",
+            HTTP_LISTENER => "highwater.http.tls",
+            _ => "highwater.schemas.tls",
+        };
+        fixed.get(setting).is_some_and(|value| value == "true")
+    }
+
+    /// Returns a warning if the port's own `ssl.client.auth` lets a certificate replace the password that the client
+    /// listeners require. Released configurations rely on that behaviour.
+    pub(super) fn certificate_warning(&self, own: ListenerSettings<'_>) -> Option<String> {
+        let methods = self.auth_methods(own);
+        let has_certificate_listener = self
+            .listeners
+            .iter()
+            .map(|name| own.for_listener(name))
+            .any(|listener| !listener.protocol().has_sasl && client_auth(listener) != ClientAuth::None);
+        let widens_access =
+            methods.accepts_certificate && !methods.credentials.is_empty() && !has_certificate_listener;
+        widens_access.then(|| format!(
+                "{} admits a trusted certificate without a password or token, because of {}. To demand both, set \
+                 that to required, and start the node with {}",
+self.title(), own.override_name("ssl.client.auth"), own.override_name("sasl.enabled.mechanisms")))
     }
 
     /// Returns the port's name for use in messages.
@@ -221,12 +253,28 @@ impl AuthMethods<'_> {
 
     /// Describes the credentials that a client must present, for use in messages. Meaningful only if at least
     /// one method is accepted.
-    pub(crate) fn description(&self) -> &'static str {
+    pub(crate) fn description(&self, settings: ListenerSettings<'_>) -> String {
+        let secrets = self.secrets(settings);
         match (self.credentials.is_empty(), self.accepts_certificate) {
-            (false, false) => "a password or a token",
-            (false, true) => "a password, a token or a trusted certificate",
-            (true, true) => "a trusted certificate",
-            (true, false) => "a trusted certificate and also a password or a token",
+            (false, false) => secrets.join(" or "),
+            (false, true) => format!("{} or a trusted certificate", secrets.join(", ")),
+            (true, true) => "a trusted certificate".to_owned(),
+            (true, false) => format!("a trusted certificate and also {}", secrets.join(" or ")),
+        }
+    }
+
+    /// Names the kinds of secret that the enabled mechanisms accept, for use in messages.
+    pub(crate) fn secrets(&self, settings: ListenerSettings<'_>) -> &'static [&'static str] {
+        let listeners =
+            if self.credentials.is_empty() { &self.certified_credentials } else { &self.credentials };
+        let mechanisms =
+            Vec::from_iter(listeners.iter().flat_map(|name| settings.for_listener(name).mechanisms()));
+        if !mechanisms.contains(&Mechanism::OAuthBearer) {
+            &["a password"]
+        } else if mechanisms.iter().all(|mechanism| *mechanism == Mechanism::OAuthBearer) {
+            &["a token"]
+        } else {
+            &["a password", "a token"]
         }
     }
 }

@@ -266,11 +266,11 @@ fn http_row(
     } else if methods.is_empty() {
         Some(access.locked_out_description())
     } else if has_tls {
-        Some(format!("broker users with {}", methods.description()))
+        Some(format!("broker users with {}", methods.description(settings)))
     } else if methods.credentials.is_empty() {
         Some(format!("nobody, until {tls_setting}=true enables client certificates"))
     } else {
-        Some("broker users with a password or a token".to_owned())
+        Some(format!("broker users with {}", methods.secrets(settings).join(" or ")))
     };
     acl_governed_row(fixed, port, address.to_string(), has_tls, required_credentials)
 }

@@ -129,6 +129,7 @@ pub(super) fn warnings(config: &NodeConfig) -> Vec<String> {
     let usage = SettingUsage::from_config(config);
     warnings
         .extend(usage.unverified_issuers(&config.fixed).map(|problem| format!("{problem}. {ISSUER_REMEDY}")));
+    warnings.extend(usage.certificate_warnings(ListenerSettings::from_static_config(&config.fixed, "")));
     warnings.extend(usage.static_warnings(config));
     for user in Authorizer::super_users(&config.fixed) {
         if !user.starts_with("User:") || user.matches("User:").count() > 1 {

@@ -5,7 +5,7 @@
 
 use super::peer_access::controller_listener;
 use super::security::JAAS_FILE;
-use super::{ADMIN_LISTENER, EnforcementLevel, HttpAccess, NodeConfig, PortKind};
+use super::{ADMIN_LISTENER, EnforcementLevel, HttpAccess, NodeConfig, PortKind, SaslSource};
 use highwater_core::config::{BROKER, ConfigLayers, ConfigMap, LISTENER_LIMITS, SupportLevel};
 use highwater_core::security::sasl::{BoundUsers, Mechanism};
 use highwater_core::security::{ClientAuth, ListenerSettings, is_per_listener, jaas};
@@ -94,8 +94,14 @@ impl SettingUsage {
         Self { ports: ports.collect() }
     }
 
-    pub(crate) fn has_http_port(&self) -> bool {
-        self.ports.iter().any(|port| port.kind == PortKind::Http)
+    pub(crate) fn http_port(&self) -> Option<&HttpAccess> {
+        self.ports.iter().find(|port| port.kind == PortKind::Http)?.http.as_ref()
+    }
+
+    /// Returns a warning for each HTTPS port at which a certificate replaces a password.
+    pub(super) fn certificate_warnings(&self, common: ListenerSettings<'_>) -> Vec<String> {
+        let ports = self.ports.iter().filter(|port| port.has_tls).filter_map(|port| port.http.as_ref());
+        ports.filter_map(|access| access.certificate_warning(common.for_listener(access.port))).collect()
     }
 
     /// Returns the names of the listeners and HTTP ports that need a token validator.
@@ -126,10 +132,15 @@ impl SettingUsage {
         self.warnings(implemented, &used)
     }
 
-    /// Returns warnings about the dynamic security settings that have no effect.
+    /// Returns warnings about the dynamic security settings that have no effect or widen access.
     pub(crate) fn dynamic_warnings(&self, layers: ConfigLayers<'_>) -> Vec<String> {
         let used = self.used_settings(ListenerSettings::new(layers, ""));
-        self.warnings(layers.dynamic.keys().chain(layers.dynamic_default.keys()), &used)
+        let at_startup =
+            self.certificate_warnings(ListenerSettings::from_static_config(layers.static_config, ""));
+        let mut warnings = self.certificate_warnings(ListenerSettings::new(layers, ""));
+        warnings.retain(|warning| !at_startup.contains(warning));
+        warnings.extend(self.warnings(layers.dynamic.keys().chain(layers.dynamic_default.keys()), &used));
+        warnings
     }
 
     fn used_settings(&self, common: ListenerSettings<'_>) -> UsedSettings {
@@ -207,6 +218,9 @@ impl SettingUsage {
                 format!("{}, unless a more specific setting replaces it", applicability(setting))
             }
             _ if is_tls => "no port uses TLS; see `listeners` and highwater.http.tls".to_owned(),
+            _ if self.ports.iter().any(SecuredPort::has_invalid_sasl) => {
+                "no port has complete SASL settings".to_owned()
+            }
             _ => {
                 "no port uses SASL; see `listeners` and listener.name.http.sasl.enabled.mechanisms".to_owned()
             }
@@ -258,7 +272,14 @@ impl SecuredPort {
         format!("{} has no TLS; {remedy}", self.kind)
     }
 
+    fn has_invalid_sasl(&self) -> bool {
+        self.http.as_ref().is_some_and(|access| matches!(access.sasl, SaslSource::Invalid(_)))
+    }
+
     fn sasl_advice(&self) -> String {
+        if self.has_invalid_sasl() {
+            return format!("the SASL settings of {} are incomplete", self.kind);
+        }
         let remedy = match self.kind {
             PortKind::Clients(_) => "give it the protocol SASL_SSL or SASL_PLAINTEXT".to_owned(),
             PortKind::Nodes => "see highwater.peer.login".to_owned(),

@@ -1,7 +1,7 @@
 //! Reports security settings that protect less than they appear to, while the node runs.
 
 use super::NodeSecurity;
-use crate::config::{ISSUER_REMEDY, SettingUsage};
+use crate::config::{ISSUER_REMEDY, SaslSource, SettingUsage};
 use highwater_core::health::{FindingKind, NodeFinding};
 use highwater_core::security::anonymous::HttpApi;
 
@@ -29,17 +29,29 @@ impl NodeSecurity {
         usage.unverified_issuers(self.view.static_config()).map(finding).collect()
     }
 
-    /// Logs ineffective dynamic settings, and the reason why the HTTP port refuses anonymous callers.
+    /// Explains why no client can authenticate at the HTTP port for records. Returns `None` if some client can.
+    pub fn http_lockout(&self) -> Option<String> {
+        self.lockout(self.diagnostics.lock().as_ref()?.usage.http_port()?)
+    }
+
+    /// Logs ineffective dynamic settings, and the reason why the HTTP port refuses anonymous callers or all callers.
     pub(super) fn log_new_warnings(&self) {
         let mut diagnostics = self.diagnostics.lock();
         let Some(Diagnostics { usage, logged_warnings }) = &mut *diagnostics else { return };
         let mut warnings =
             usage.dynamic_warnings(self.view.image().layers(self.view.id(), self.view.static_config()));
-        if usage.has_http_port()
+        if usage.http_port().is_some()
             && self.has_current_metadata()
             && let Some(restriction) = self.bypassed_restriction(HttpApi::Records)
         {
             warnings.push(format!("the HTTP port refuses anonymous callers, because {restriction}"));
+        }
+        // Invalid static settings have their own warning.
+        if let Some(access) = usage.http_port()
+            && !matches!(access.sasl, SaslSource::Invalid(_))
+            && self.has_current_metadata()
+        {
+            warnings.extend(self.lockout(access));
         }
         for warning in warnings.iter().filter(|warning| !logged_warnings.contains(warning)) {
             tracing::warn!("{warning}");

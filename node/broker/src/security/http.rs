@@ -5,6 +5,8 @@
 //! expires or is revoked like the authentication of a Kafka connection.
 
 use super::NodeSecurity;
+use super::admission::{Admission, LoginMethod};
+use super::bound_users::AnnouncedBoundUsers;
 use super::revocation::{AccountStatus, AuthenticatedAccount};
 use super::tokens::{SigningKey, TokenOutcome};
 use crate::config::{ADMIN_LISTENER, HTTP_LISTENER, HttpAccess};
@@ -63,6 +65,10 @@ pub struct HttpLogin {
     expires: Option<Timestamp>,
     /// After token authentication, the key that signed the token.
     signing_key: Option<SigningKey>,
+    /// After authentication with a token that is not bound to a key, the users who may not use such a token.
+    bound_users: Option<Arc<AnnouncedBoundUsers>>,
+    /// The shared status that shows whether the port still accepts the client's authentication method.
+    admission_status: Option<Arc<AccountStatus>>,
 }
 
 impl HttpLogin {
@@ -76,7 +82,15 @@ impl HttpLogin {
 
     /// Creates a login that depends on no password or token checked by this node, and therefore never expires.
     pub const fn permanent(principal: Arc<str>) -> Self {
-        Self { principal, key: None, account_status: None, expires: None, signing_key: None }
+        Self {
+            principal,
+            key: None,
+            account_status: None,
+            expires: None,
+            signing_key: None,
+            bound_users: None,
+            admission_status: None,
+        }
     }
 
     /// Whether the client authenticated with a token, so that the login expires.
@@ -94,12 +108,21 @@ impl HttpLogin {
         self.signing_key.as_ref().is_some_and(SigningKey::is_withdrawn)
     }
 
-    /// Whether the login is still valid: its account exists, its token has not expired, and the token's signing
-    /// key is still published.
+    /// Whether the authentication settings have changed so that the port would no longer admit the client.
+    pub fn is_excluded_by_settings(&self) -> bool {
+        self.admission_status.as_ref().is_some_and(|status| status.is_revoked())
+            || self.bound_users.as_ref().is_some_and(|users| users.requires_key(&self.principal))
+    }
+
+    /// Whether the login is still valid: the settings admit it, its account exists, its token has not expired, and
+    /// the token's signing key is still published.
     pub fn is_valid(&self, now: Timestamp) -> bool {
         let is_revoked =
             self.account_status.as_ref().is_some_and(|account_status| account_status.is_revoked());
-        !is_revoked && !self.is_signing_key_withdrawn() && self.expires.is_none_or(|end| now < end)
+        !is_revoked
+            && !self.is_excluded_by_settings()
+            && !self.is_signing_key_withdrawn()
+            && self.expires.is_none_or(|end| now < end)
     }
 }
 
@@ -154,6 +177,29 @@ impl NodeSecurity {
         client: &HttpClient,
         credentials: Option<HttpCredentials>,
     ) -> Result<HttpLogin, RegistryApiError> {
+        let (mut login, method) = self.identify_http_client(pool, access, client, credentials).await?;
+        if method == LoginMethod::Anonymous && !access.has_tls(self.view.static_config()) {
+            // No dynamic setting of such a port affects anonymous clients.
+            return Ok(login);
+        }
+        let admission =
+            Admission { access: access.clone(), has_certificate: client.certificate_user.is_some(), method };
+        login.admission_status = Some(self.register_account(AuthenticatedAccount::HttpAdmission(admission)));
+        if login.is_excluded_by_settings() {
+            let message = "The port's authentication settings have changed. Connect again, with a client \
+                certificate if the port now requires one.";
+            return Err(RegistryApiError::new(RegistryErrorCode::Unauthenticated, message));
+        }
+        Ok(login)
+    }
+
+    async fn identify_http_client(
+        &self,
+        pool: &TimeSlicedPool,
+        access: &HttpAccess,
+        client: &HttpClient,
+        credentials: Option<HttpCredentials>,
+    ) -> Result<(HttpLogin, LoginMethod), RegistryApiError> {
         let auth_methods = access.auth_methods(self.settings(&self.view.image(), access.port));
         let mut listeners = auth_methods.credentials.clone();
         if client.certificate_user.is_some() {
@@ -170,8 +216,10 @@ impl NodeSecurity {
             {
                 self.verify_http_credentials(pool, access, &[], client.host, token).await
             }
-            (_, Some(user)) if auth_methods.accepts_certificate => Ok(HttpLogin::for_user(user)),
-            _ if !access.needs_login => Ok(HttpLogin::permanent(ANONYMOUS.into())),
+            (_, Some(user)) if auth_methods.accepts_certificate => {
+                Ok((HttpLogin::for_user(user), LoginMethod::Certificate))
+            }
+            _ if !access.needs_login => Ok((HttpLogin::permanent(ANONYMOUS.into()), LoginMethod::Anonymous)),
             _ if auth_methods.is_empty() => {
                 let message = format!("This port admits {}.", access.locked_out_description());
                 Err(RegistryApiError::new(RegistryErrorCode::Unauthenticated, message))
@@ -179,7 +227,7 @@ impl NodeSecurity {
             _ => {
                 let mut sentences = vec![format!(
                     "This port needs the credentials of a broker user: {}.",
-                    auth_methods.description()
+                    auth_methods.description(self.settings(&self.view.image(), access.port))
                 )];
                 if !listeners.is_empty() {
                     sentences.push("Send a password as Basic, or a token as Bearer.".to_owned());
@@ -187,7 +235,7 @@ impl NodeSecurity {
                 if client.certificate_user.is_none() && auth_methods.uses_certificates() {
                     let port = access.port.to_ascii_lowercase();
                     let setting = format!("highwater.{port}.tls");
-                    sentences.push(if self.view.static_config().get(&setting).is_some_and(|value| value == "true") {
+                    sentences.push(if access.has_tls(self.view.static_config()) {
                         "No certificate came. Give your client one, as with curl's --cert.".to_owned()
                     } else {
                         format!(
@@ -209,7 +257,7 @@ impl NodeSecurity {
         listeners: &[&str],
         host: IpAddr,
         credentials: HttpCredentials,
-    ) -> Result<HttpLogin, RegistryApiError> {
+    ) -> Result<(HttpLogin, LoginMethod), RegistryApiError> {
         let image = self.view.image();
         let mut offered = Vec::new();
         for listener in listeners {
@@ -219,13 +267,14 @@ impl NodeSecurity {
         let (claimed_user, result) = match &credentials {
             HttpCredentials::Basic(user, password) => {
                 let account = self.check_password(pool, &image, &offered, user, password).await;
-                let account = account.map(|account| match access.port {
-                    ADMIN_LISTENER => self.web_ui_account(&image, listeners, user),
-                    _ => account,
-                });
-                let login = |account| HttpLogin {
-                    account_status: Some(self.register_account(account)),
-                    ..HttpLogin::for_user(user)
+                let login = |account: AuthenticatedAccount| {
+                    let method = LoginMethod::for_password(&account);
+                    let account = match access.port {
+                        ADMIN_LISTENER => self.web_ui_account(&image, listeners, user),
+                        _ => account,
+                    };
+                    let account_status = Some(self.register_account(account));
+                    (HttpLogin { account_status, ..HttpLogin::for_user(user) }, method)
                 };
                 (user.as_str(), account.map(login))
             }
@@ -340,7 +389,7 @@ impl NodeSecurity {
         access: &HttpAccess,
         offered: &[(&str, Mechanism)],
         token: &str,
-    ) -> Result<Result<HttpLogin, String>, RegistryApiError> {
+    ) -> Result<Result<(HttpLogin, LoginMethod), String>, RegistryApiError> {
         let listeners = offered.iter().filter(|(_, mechanism)| *mechanism == Mechanism::OAuthBearer);
         let validators = Vec::from_iter(
             listeners.filter_map(|(listener, _)| self.bearer_validators.lock().get(*listener).cloned()),
@@ -357,10 +406,10 @@ impl NodeSecurity {
         }
         let login = match self.verify_token(&validators, token).await {
             TokenOutcome::Accepted(claims, key) if access.port == HTTP_LISTENER => {
-                Ok(HttpLogin::from_claims(claims, key))
+                Ok(self.token_login(claims, key))
             }
             TokenOutcome::Accepted(claims, key) => {
-                claims.require_unbound().map(|claims| HttpLogin::from_claims(claims, key))
+                claims.require_unbound().map(|claims| self.token_login(claims, key))
             }
             TokenOutcome::Rejected(rejection) => Err(rejection),
             TokenOutcome::KeysUnavailable => {
@@ -370,5 +419,14 @@ impl NodeSecurity {
             }
         };
         Ok(login.map_err(|rejection| rejection.to_string()))
+    }
+
+    fn token_login(&self, claims: OAuthClaims, key: SigningKey) -> (HttpLogin, LoginMethod) {
+        let validators = self.bearer_validators.lock();
+        let accepting = validators.iter().find(|(_, validator)| Arc::ptr_eq(validator, &key.validator));
+        let listener = accepting.map(|(listener, _)| Arc::from(listener.as_str()));
+        let method = LoginMethod::Sasl { mechanism: Mechanism::OAuthBearer.name(), listener };
+        let bound_users = claims.key.is_none().then(|| self.bound_users.clone());
+        (HttpLogin { bound_users, ..HttpLogin::from_claims(claims, key) }, method)
     }
 }

@@ -1,7 +1,10 @@
 //! A node's authentication and ACL enforcement. The decision logic is in [`highwater_core::security`].
 
+mod admission;
 mod attempts;
+mod bound_users;
 mod diagnostics;
+mod dynamic_settings;
 mod http;
 mod permissions;
 mod revocation;
@@ -10,6 +13,7 @@ mod tokens;
 mod ui_user;
 
 pub use attempts::FailedAuthAttempts;
+pub(crate) use dynamic_settings::check_security_changes;
 pub use http::{HTTP_CLIENT_ID, HttpClient, HttpCredentials, HttpLogin};
 pub(crate) use permissions::ConnectionPermissions;
 pub(crate) use sasl_session::SaslSession;
@@ -17,11 +21,12 @@ pub use ui_user::{UiIdentity, UiUser, UserPermissions};
 
 use crate::runtime::counters::NodeCounters;
 use crate::view::{NodeView, UNREGISTERED};
+use bound_users::{AnnouncedBoundUsers, ClusterValidator};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::log_limiter::LogRateLimiter;
 use highwater_core::metadata::CHECKS_ACLS;
-use highwater_core::metadata::{BrokerState, MetadataChanges, MetadataImage, Record};
+use highwater_core::metadata::{BrokerState, Endpoint, FeatureRange, MetadataChanges, MetadataImage, Record};
 use highwater_core::planted;
 use highwater_core::security::anonymous::{self, BypassedRestriction, HttpApi};
 use highwater_core::security::sasl::BearerValidator;
@@ -48,6 +53,8 @@ pub struct NodeSecurity {
     authorizer: Option<Arc<Authorizer>>,
     has_current_metadata: AtomicBool,
     bearer_validators: Mutex<SortedMap<String, Arc<dyn BearerValidator>>>,
+    listeners_without_keys: Mutex<Vec<String>>,
+    bound_users: Arc<AnnouncedBoundUsers>,
     certificate_expiry: Mutex<Option<i64>>,
     failed_attempts: Mutex<FailedAuthAttempts>,
     denial_log_limiter: Mutex<LogRateLimiter<String>>,
@@ -65,6 +72,8 @@ impl NodeSecurity {
             counters,
             has_current_metadata: AtomicBool::new(false),
             bearer_validators: Mutex::default(),
+            listeners_without_keys: Mutex::default(),
+            bound_users: Arc::default(),
             certificate_expiry: Mutex::default(),
             failed_attempts: Mutex::default(),
             denial_log_limiter: Mutex::default(),
@@ -73,6 +82,7 @@ impl NodeSecurity {
             has_warned_of_acls: AtomicBool::new(false),
             diagnostics: Mutex::default(),
         });
+        security.bound_users.update(&security.view.image(), security.view.id());
         security.warn_of_ignored_acls();
         security
     }
@@ -80,6 +90,9 @@ impl NodeSecurity {
     /// Applies the security effects of metadata `records`, whose image is already published: revokes the logins
     /// of removed accounts, and warns once if the cluster uses ACLs that this node does not enforce.
     pub(crate) fn apply_records(&self, records: &[Record], changes: &MetadataChanges) {
+        if changes.has_availability_change || changes.has_registration_change {
+            self.bound_users.update(&self.view.image(), self.view.id());
+        }
         let has_security_record = records.iter().any(|record| matches!(record, Record::Security(_)));
         if planted!(RemovedAccountEnds, false, has_security_record) || changes.has_settings_change {
             let mut active_accounts = self.active_accounts.lock();
@@ -128,6 +141,7 @@ impl NodeSecurity {
                     .or_insert_with(|| self.plain_jaas_options(image, listener));
                 options.contains_key(&format!("user_{user}"))
             }
+            AuthenticatedAccount::HttpAdmission(admission) => self.still_admits(image, admission),
             AuthenticatedAccount::WebUi { user, listeners, password_digest } => {
                 self.password_digest(image, listeners, user) == *password_digest
             }
@@ -208,7 +222,13 @@ impl NodeSecurity {
 
     /// Sets the token validator with which clients of `listener` authenticate through OAUTHBEARER.
     pub fn set_bearer_validator(&self, listener: &str, validator: Arc<dyn BearerValidator>) {
-        self.bearer_validators.lock().insert(listener.to_owned(), validator);
+        let validator = ClusterValidator { local: validator, bound_users: self.bound_users.clone() };
+        self.bearer_validators.lock().insert(listener.to_owned(), Arc::new(validator));
+    }
+
+    /// Records the listeners whose validators currently have no key of their OAuth provider.
+    pub fn set_listeners_without_keys(&self, listeners: Vec<String>) {
+        *self.listeners_without_keys.lock() = listeners;
     }
 
     /// Records when the first of the node's TLS certificates expires, in seconds since the Unix epoch.
@@ -268,4 +288,17 @@ impl NodeSecurity {
     ) -> ListenerSettings<'a> {
         ListenerSettings::new(image.layers(self.view.id(), self.view.static_config()), listener)
     }
+}
+
+/// Returns the flags with which a broker announces its bound users, and what its ports lack. `endpoints` are those of
+/// its client listeners.
+pub(crate) fn announce_authentication(fixed: &ConfigMap, endpoints: &[Endpoint]) -> Vec<FeatureRange> {
+    let listeners = Vec::from_iter(endpoints.iter().map(|endpoint| endpoint.listener.clone()));
+    let flags = dynamic_settings::flags(fixed, &listeners).into_iter().chain(bound_users::flag(fixed));
+    flags.map(|name| FeatureRange { name, min: 0, max: 0 }).collect()
+}
+
+fn has_plain_users(settings: ListenerSettings<'_>) -> bool {
+    let entry = settings.with_mechanism(Mechanism::Plain).text("sasl.jaas.config").unwrap_or_default();
+    jaas::options(entry).is_ok_and(|options| options.keys().any(|name| name.starts_with("user_")))
 }

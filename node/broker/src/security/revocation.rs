@@ -1,6 +1,7 @@
 //! Closes the connections of a user whose account is removed. Kafka keeps them open until they must
 //! re-authenticate, which by default is never.
 
+use super::admission::Admission;
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::Hash;
 use highwater_core::sorted::SortedMap;
@@ -30,6 +31,8 @@ pub(super) enum AuthenticatedAccount {
         listeners: Vec<Arc<str>>,
         password_digest: Vec<u8>,
     },
+    /// All clients that entered an HTTP port in one way. They are revoked when the port stops accepting it.
+    HttpAdmission(Admission),
 }
 
 impl AuthenticatedAccount {

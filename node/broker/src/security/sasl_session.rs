@@ -138,6 +138,12 @@ impl SaslSession {
             {
                 format!("the OAuth provider has withdrawn the key that signed the token of {}", principal())
             }
+            SaslState::Authenticated(_) if self.lacks_required_key_claim() => {
+                format!(
+                    "highwater.oauth.bound.users of another broker now refuses the token of {}",
+                    principal()
+                )
+            }
             SaslState::Authenticated(Some(end)) if end <= received_at => {
                 format!(
                     "the session of {} has expired, and the client has not authenticated again",
@@ -193,6 +199,14 @@ impl SaslSession {
                 respond(ErrorCode::None)
             }
         }
+    }
+
+    /// Whether the client's OAuth token must now be bound to a key. The tokens of Kafka clients never are.
+    fn lacks_required_key_claim(&self) -> bool {
+        self.signing_key.is_some()
+            && self
+                .authenticated()
+                .is_some_and(|client| self.security.bound_users.requires_key(&client.principal))
     }
 
     fn is_missing_oauth_keys(&self) -> bool {

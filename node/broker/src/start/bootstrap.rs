@@ -418,6 +418,7 @@ fn prepare_registration(
     let mut features =
         crate::start::features::supported(config.roles, Authorizer::from_config(&config.fixed).as_ref());
     features.extend(crate::start::features::anonymous_restrictions(&config.fixed, &config.endpoints));
+    features.extend(crate::security::announce_authentication(&config.fixed, &config.endpoints));
     features.extend(announce_settings(&config.fixed, config.roles.controller));
     if static_broker_config(&config.fixed).tiering.store.is_some() {
         features.push(FeatureRange { name: HAS_STORE.to_owned(), min: 0, max: 0 });

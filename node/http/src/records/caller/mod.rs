@@ -200,10 +200,12 @@ impl Caller {
     pub(crate) fn check_login(&self) -> Result<(), RestApiError> {
         self.check_anonymous_access()?;
         let CallerInner { login, node, .. } = &*self.0;
-        if !login.has_credentials() || login.is_valid(node.clock().timestamp()) {
+        if login.is_valid(node.clock().timestamp()) {
             return Ok(());
         }
-        let message = if login.is_signing_key_withdrawn() {
+        let message = if login.is_excluded_by_settings() {
+            "The port's authentication settings have changed. Connect again with what it now requires."
+        } else if login.is_signing_key_withdrawn() {
             "The OAuth provider has withdrawn the key that signed the token. Connect again with a new token."
         } else if login.is_token_based() {
             "The token has expired. Connect again with a new one."

@@ -223,7 +223,7 @@ async fn who_changes_logins_needs_the_right_that_changes_users() {
     }
 
     let bob = connect(&broker, &plain("bob")).await.unwrap();
-    set("ada", "listener.name.sasl_plaintext.ssl.client.auth=required");
+    set("ada", "listener.name.sasl_plaintext.ssl.truststore.type=PEM");
     let mut replace_all = AlterConfigsRequest { resources: vec![Default::default()], ..Default::default() };
     (replace_all.resources[0].resource_type, replace_all.resources[0].resource_name) = (4, "1".into());
     let answer = bob.send(&replace_all).await.unwrap();

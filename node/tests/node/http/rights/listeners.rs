@@ -22,6 +22,7 @@ fn own_sasl_settings_replace_those_of_the_client_listeners() {
 fn incomplete_sasl_settings_close_the_port() {
     let broker = plaintext_node().set(OWN_USERS).start();
     broker.says("the HTTP port admits nobody");
+    assert_eq!(broker.page("/readyz/http").0, 503);
     assert_eq!(
         [http(&broker, "app"), stranger(&broker)].map(|caller| caller.get("/topics").status),
         [401, 401]
@@ -39,8 +40,26 @@ fn an_open_port_refuses_tokens_and_ignores_passwords() {
 #[test]
 fn an_ineffective_dynamic_setting_is_logged() {
     let broker = plaintext_node().start();
-    broker.command("config set --broker 1 listener.name.http.sasl.enabled.mechanisms=SCRAM-SHA-512");
-    broker.says("listener.name.http.sasl.enabled.mechanisms has no effect");
+    broker.command("config set --broker 1 listener.name.other.sasl.enabled.mechanisms=SCRAM-SHA-512");
+    broker.says("listener.name.other.sasl.enabled.mechanisms has no effect");
+}
+
+#[test]
+fn an_inapplicable_dynamic_setting_is_refused() {
+    let broker = plaintext_node().set("listener.name.http.sasl.enabled.mechanisms=SCRAM-SHA-512").start();
+    for (setting, reason) in [
+        ("schemas.sasl.enabled.mechanisms=SCRAM-SHA-512", "without SASL of its own"),
+        ("http.sasl.enabled.mechanisms=PLAIN", "PLAIN has no users"),
+        ("http.sasl.enabled.mechanisms=OAUTHBEARER", "without OAUTHBEARER"),
+        ("http.ssl.client.auth=required", "has no TLS"),
+    ] {
+        let words = format!("config set --broker 1 listener.name.{setting} -b {}", broker.address());
+        let output = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"))
+            .args(words.split(' '))
+            .output()
+            .unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
+    }
 }
 
 #[test]
@@ -62,4 +81,5 @@ fn open_ports_close_when_a_secured_broker_joins() {
     assert_eq!(instance(&stranger(&open), "g").unwrap_err().status, 503);
     assert!(Http::at(open.told("schemas").unwrap()).get("/subjects").message().contains("broker 2 requires"));
     assert_eq!(open.page("/readyz/http").0, 503);
+    assert_eq!(open.page("/api/topics").0, 403);
 }

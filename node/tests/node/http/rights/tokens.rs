@@ -31,10 +31,14 @@ fn file_with(text: &str) -> NamedTempFile {
     file
 }
 
+fn published_keys() -> NamedTempFile {
+    let public = BASE64_URL_SAFE_NO_PAD.encode(signing_key().public_key());
+    file_with(&json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": public }] }).to_string())
+}
+
 /// A broker with the topic `t`, and the file of the provider's keys.
 fn start(serve: Serve) -> (Broker, NamedTempFile) {
-    let public = BASE64_URL_SAFE_NO_PAD.encode(signing_key().public_key());
-    let keys = file_with(&json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": public }] }).to_string());
+    let keys = published_keys();
     let broker = serve
         .set("listener.name.sasl_plaintext.sasl.enabled.mechanisms=PLAIN,OAUTHBEARER")
         .set(&format!("sasl.oauthbearer.jwks.endpoint.url=file:{}", keys.path().display()))
@@ -97,6 +101,8 @@ fn a_bound_token_writes_and_follows_its_key_alone() {
         assert_eq!([(); 3].map(|()| next_value(events).unwrap()), [1, 2, 3]);
     }
     post(&stranger(&broker).bearer(&bound(7)), "t", &json!([{ "key": 7, "value": 1 }])).ok();
+    let as_long = stranger(&broker).bearer(&bound(7)).get("/topics/t/events?key_format=long&key=7");
+    assert!(as_long.status == 403 && as_long.message().contains("key_format=long"));
 
     for path in [
         "/topics/t/events?key=r8",
@@ -294,4 +300,51 @@ fn a_missing_issuer_is_a_health_finding() {
     let (broker, _keys) = start(serve());
     broker.says("accepts OAuth tokens of any issuer");
     assert!(as_root(&broker, "cluster nodes --json").contains("unverified_issuer"));
+}
+
+#[test]
+fn removing_a_mechanism_ends_only_its_streams() {
+    let (broker, _keys) = start(serve());
+    let mut by_token = stranger(&broker).bearer(&token(json!({}))).events("/topics/t/events");
+    let mut by_password = http(&broker, "root").events("/topics/t/events?from=earliest");
+    as_root(&broker, "config set --broker 1 listener.name.sasl_plaintext.sasl.enabled.mechanisms=PLAIN");
+    assert_eq!(next_value(&mut by_token), Err(401));
+    post(&http(&broker, "root"), "t", &json!([{ "value": 1 }])).ok();
+    assert_eq!(next_value(&mut by_password), Ok(1.into()));
+}
+
+/// A node whose HTTP port accepts only tokens, and whose Kafka listener is open.
+fn token_only_node(keys: &NamedTempFile) -> Serve {
+    Serve::ephemeral()
+        .args(["--http", "127.0.0.1:0", "--admin", "127.0.0.1:0"])
+        .set("highwater.http.stream.heartbeat.ms=200")
+        .set("listener.name.http.sasl.enabled.mechanisms=OAUTHBEARER")
+        .set(&format!("sasl.oauthbearer.jwks.endpoint.url=file:{}", keys.path().display()))
+}
+
+#[test]
+fn a_node_without_keys_starts_but_its_http_port_is_not_ready() {
+    let keys = file_with(r#"{"keys": []}"#);
+    let broker = token_only_node(&keys).start();
+    broker.says("broker users with a token");
+    assert_eq!(["/readyz", "/readyz/http"].map(|path| broker.page(path).0), [200, 503]);
+}
+
+#[test]
+fn the_bound_users_of_one_broker_apply_on_all() {
+    let keys = published_keys();
+    let [voter] = crate::ports::lasting_addresses();
+    let node = || token_only_node(&keys).set(&format!("controller.quorum.voters=1@{voter}"));
+    let lenient = node().args(["--peer-listen", &voter]).start();
+    lenient.command("topic create t --partitions 1");
+    let unbound = stranger(&lenient).bearer(&token(json!({})));
+    let mut events = unbound.events("/topics/t/events");
+    let _strict = node()
+        .args(["--node-id", "2", "--peer-listen", "127.0.0.1:0"])
+        .set("process.roles=broker")
+        .set("highwater.oauth.bound.users=root")
+        .start();
+    assert_eq!(next_value(&mut events), Err(401));
+    assert!(unbound.get("/topics").message().contains("on broker 2"));
+    post(&stranger(&lenient).bearer(&bound("r7")), "t", &json!([{ "key": "r7", "value": 1 }])).ok();
 }
