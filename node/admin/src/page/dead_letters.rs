@@ -134,7 +134,7 @@ impl View for DeadLetterView {
             let end = cluster
                 .topic_stats
                 .get(&topic.id)
-                .map_or(0, |stats| stats.partitions.iter().map(|(end, _)| end).summary());
+                .map_or(0, |stats| stats.partitions.iter().map(|(end, _)| end).sum());
             let redriven = self.redriven_offsets().await?;
             if self.last_state.as_ref().is_some_and(|(before, known)| *before == end && *known == redriven) {
                 continue;

@@ -252,7 +252,7 @@ impl Viewer {
     pub(super) fn schemas(&self) -> Result<Arc<Schemas>, CliError> {
         let registry = match &self.external_registry {
             Some(remote) => Registry::at(remote.clone()),
-            None => Registry::for_cluster(self.client()?),
+            None => Registry::of_cluster(self.client()?),
         };
         Ok(self
             .caches(&*self.node()?)
