@@ -57,6 +57,8 @@ pub(super) struct TopicStats {
     pub(super) partitions: Vec<(i64, i64)>,
     /// The tiering state of the partitions that use the object store and whose leaders responded for this snapshot.
     pub(super) tiers: SortedMap<i32, Tiers>,
+    /// The first reported high watermark of each partition. The records below it do not count as throughput.
+    baselines: Vec<Option<i64>>,
 }
 
 /// One sample for the web UI's throughput charts.
@@ -72,7 +74,7 @@ pub(super) struct ThroughputSample {
 #[derive(Clone, Debug)]
 struct Totals {
     at: Instant,
-    /// The sum of a topic's high watermarks.
+    /// The sum of a topic's high watermarks, relative to their baselines.
     topics: Arc<SortedMap<TopicId, i64>>,
     /// Bytes produced and fetched.
     brokers: Arc<SortedMap<BrokerId, (i64, i64)>>,
@@ -156,12 +158,16 @@ impl Snapshot {
     ) {
         let image = self.image.clone();
         for topic in image.topics() {
-            let before = last.and_then(|last| last.topic_stats.get(&topic.id)).map(|stats| &stats.partitions);
+            let before = last.and_then(|last| last.topic_stats.get(&topic.id));
+            let mut baselines = before.map(|stats| stats.baselines.clone()).unwrap_or_default();
+            baselines.resize(topic.partitions.len(), None);
             // Start from the previous values, which remain in place if a leader does not respond.
-            let known = |index: i32| before?.get(usize::try_from(index).ok()?).copied();
+            let known = |index: i32| before?.partitions.get(usize::try_from(index).ok()?).copied();
             let partitions = (0..topic.partition_count()).map(|index| known(index).unwrap_or_default());
-            self.topic_stats
-                .insert(topic.id, TopicStats { partitions: partitions.collect(), ..TopicStats::default() });
+            self.topic_stats.insert(
+                topic.id,
+                TopicStats { partitions: partitions.collect(), baselines, ..TopicStats::default() },
+            );
         }
         let mut bytes = SortedMap::new();
         for (id, response) in responses {
@@ -190,6 +196,7 @@ impl Snapshot {
                     let index = usize::try_from(partition.partition_index).unwrap_or(usize::MAX);
                     if let Some(known) = stats.partitions.get_mut(index) {
                         *known = (partition.high_watermark, partition.partition_size);
+                        stats.baselines[index].get_or_insert(partition.high_watermark);
                     }
                     if let Some(tiers) = Tiers::of(&partition.tiers) {
                         stats.tiers.insert(partition.partition_index, tiers);
@@ -203,7 +210,14 @@ impl Snapshot {
     /// Computes the rates relative to the oldest retained totals.
     fn update_rates(&mut self, bytes: SortedMap<BrokerId, (i64, i64)>, last: Option<&Self>) {
         let now = Instant::now();
-        let sum = |stats: &TopicStats| stats.partitions.iter().map(|(end, _)| end).sum();
+        let sum = |stats: &TopicStats| {
+            stats
+                .partitions
+                .iter()
+                .zip(&stats.baselines)
+                .map(|((end, _), baseline)| end - baseline.unwrap_or(0))
+                .sum()
+        };
         let topics = self.topic_stats.iter().map(|(id, stats)| (*id, sum(stats))).collect();
         let totals = Totals { at: now, topics: Arc::new(topics), brokers: Arc::new(bytes) };
         self.totals = last.map(|last| last.totals.clone()).unwrap_or_default();

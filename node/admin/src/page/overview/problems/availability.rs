@@ -3,7 +3,7 @@
 use super::Severity::{Critical, Info, Unknown, Warning};
 use super::{Kind, Link, Observations, Problem, Source};
 use crate::page::overview::nodes::{NodeRow, NodeState};
-use highwater_core::health::{Consequence, FindingKind, NodeFinding};
+use highwater_core::health::{Consequence, FailureDomain, FindingKind, NodeFinding};
 use highwater_core::sorted::SortedSet;
 use highwater_operations::groups::lag::duration;
 use highwater_operations::health::{HealthSummary, RiskSummary};
@@ -73,10 +73,10 @@ pub(super) fn node(node: &NodeRow) -> Option<Problem> {
     }
 }
 
-pub(super) fn health(health: &HealthSummary, node_count: usize) -> Vec<Problem> {
+pub(super) fn health(health: &HealthSummary, nodes: &[NodeRow]) -> Vec<Problem> {
     let mut problems = Vec::from_iter(outages(health));
     problems.extend(health.findings.iter().map(finding));
-    problems.extend(redundancy(health, node_count));
+    problems.extend(redundancy(health, nodes));
     if !health.unknown.is_empty() {
         let problem =
             Problem::new(Unknown, Kind::CheckFailed, Link::Nodes, "The health report is incomplete");
@@ -118,11 +118,15 @@ fn finding(finding: &NodeFinding) -> Problem {
 }
 
 /// Merges the risks of all possible failures into one entry, because one cause usually produces a risk for each node.
-fn redundancy(health: &HealthSummary, node_count: usize) -> Option<Problem> {
+fn redundancy(health: &HealthSummary, nodes: &[NodeRow]) -> Option<Problem> {
     let mut risks = Vec::from_iter(health.risks.iter().flatten().filter(|risk| risk.failure.is_some()));
+    // A node that is already down has its own entry.
+    for node in nodes.iter().filter(|node| matches!(node.state, NodeState::Fenced) && !node.is_responding) {
+        risks.retain(|risk| !matches!(risk.failure, Some(FailureDomain::Node(id)) if id.0 == node.id));
+    }
     risks.sort_by_key(|risk| std::cmp::Reverse(risk.consequence));
     let worst = *risks.first()?;
-    if node_count == 1 {
+    if nodes.len() == 1 {
         let problem = Problem::new(Info, Kind::Redundancy, Link::Nodes, "A single node has no redundancy");
         return Some(problem.with_detail("A cluster needs three nodes to survive the loss of one."));
     }

@@ -146,7 +146,7 @@ pub(super) fn find(observed: &Observations<'_>) -> Vec<Problem> {
         "redundancy, disks, backups and certificates",
         Link::Nodes,
         |health| {
-            let mut problems = availability::health(health, observed.nodes.len());
+            let mut problems = availability::health(health, observed.nodes);
             problems
                 .extend(health.gauges.iter().flat_map(|(node, gauges)| resources::gauges(node.0, *gauges)));
             problems

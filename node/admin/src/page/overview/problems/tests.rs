@@ -140,3 +140,12 @@ fn many_similar_problems_are_counted() {
     assert_eq!(problems.len(), SIMILAR_PROBLEMS_MAX + 1);
     assert_eq!(problems[SIMILAR_PROBLEMS_MAX].title, "95 more problems of this kind");
 }
+
+#[test]
+fn a_node_that_is_down_is_not_a_future_risk() {
+    let mut health = HealthSummary::default();
+    health.risks.get_or_insert_default().extend([1, 3].map(|id| risk(Some(id), Consequence::LastCopyLost)));
+    let mut nodes = [1, 3].map(|id| NodeRow { id, ..NodeRow::default() });
+    nodes[1].state = NodeState::Fenced;
+    assert_eq!(availability::health(&health, &nodes)[0].title, "Losing node 1 would cause an outage");
+}
