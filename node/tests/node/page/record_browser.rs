@@ -35,6 +35,8 @@ fn a_browser_sends_finds_copies_and_exports_a_record() {
     browser.click_button("#send", "Send");
     browser.wait_for_text("#send > [role=status]", "offset 0, with the value in t-value version 1");
     browser.wait_for_text("#send .command", "--header=trace=a=b");
+    // A second click sends nothing, as the offsets below confirm.
+    browser.value("document.querySelector('#send [type=submit]').click()");
     pictures(browser, "send");
     browser.click_button("#send", "Close");
 

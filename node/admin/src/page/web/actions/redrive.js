@@ -49,6 +49,7 @@ export function redriveCommand({ topic, group }, positions) {
 function confirmRedrive(queue, scope, outcome) {
   if (outcome.ariaBusy) throw new Error("A redrive is still running. Wait for its result.");
   const onclick = async () => {
+    if (!dialog.open) return;
     dialog.close();
     outcome.ariaBusy = "true";
     render(outcome, callout("info", "Redriving…"));

@@ -26,7 +26,8 @@ export function writeButton(topic, options) {
 }
 
 /**
- * Opens the dialog, which stays open after sending, so that the user can send variations.
+ * Opens the dialog, which stays open after sending, so that the user can send variations. Send is then disabled until
+ * a field changes, and only "Send again" repeats a record.
  * @param {object} options
  * @param {string} options.title
  * @param {import("../lib/dom.js").Child[]} options.fields
@@ -48,27 +49,43 @@ export function openSendDialog({ title, fields, commandLine, send, listener }) {
     dialog.close();
     listener.openPanel(`${partition}:${offset}`);
   };
-  const onsubmit = async (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
+  let isSending = false;
+  let isEdited = false;
+  const sendRecord = async () => {
+    if (isSending) return;
+    isSending = true;
+    isEdited = false;
+    if (status.contains(document.activeElement)) submit.focus();
     // A disabled button would lose the keyboard focus.
-    if (submit.ariaDisabled) return;
     submit.ariaDisabled = "true";
     updateCommand();
     render(status, callout("info", "Waiting for the acknowledgement…"));
     try {
       const receipt = await send();
       const link = button("Show record", () => showRecord(receipt), { class: "small" });
+      const repeat = button("Send again", sendRecord, { class: "small" });
       const notes = (receipt.notes ?? []).map((note) => callout("warning", note));
-      render(status, callout("success", describeReceipt(receipt), " ", link), notes);
+      render(status, callout("success", describeReceipt(receipt), " ", link, " ", repeat), notes);
+      if (isEdited) submit.ariaDisabled = null;
       listener.onProduced();
     } catch (error) {
       render(status, sendFailure(error));
       if (!dialog.open) openMessage(title, sendFailure(error));
+      submit.ariaDisabled = null;
     }
-    submit.ariaDisabled = null;
+    isSending = false;
     status.scrollIntoView({ block: "nearest" });
   };
-  const props = { id: "send", class: "stack", onsubmit, oninput: updateCommand };
+  const onsubmit = (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    if (!submit.ariaDisabled) sendRecord();
+  };
+  const oninput = () => {
+    isEdited = true;
+    if (!isSending) submit.ariaDisabled = null;
+    updateCommand();
+  };
+  const props = { id: "send", class: "stack", onsubmit, oninput };
   const dialog = openDialog(title, h("form", props, fields, command, status, dialogFooter(closeButton("Close"), submit)));
   updateCommand();
   return updateCommand;

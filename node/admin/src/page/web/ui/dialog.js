@@ -24,9 +24,27 @@ export function openDialog(title, ...children) {
   const cluster = h("p", { class: "muted" }, "Cluster ", clusterBadge());
   const header = h("div", { class: "dialog-header" }, h("h2", null, title), cluster);
   const dialog = h("dialog", { class: "modal", "aria-label": title, onclose: () => dialog.remove() }, header, ...children);
+  dialog.addEventListener("click", ignoreRepeatedClick, { capture: true });
+  dialog.addEventListener("keydown", ignoreHeldEnter);
   document.body.append(dialog);
   dialog.showModal();
   return dialog;
+}
+
+/**
+ * The second click of a double-click must neither repeat a change, nor press a button that the first one has revealed.
+ * @param {MouseEvent} event
+ */
+function ignoreRepeatedClick(event) {
+  const button = /** @type {Element} */ (event.target).closest(".dialog-footer button, [role=status] button");
+  if (!button || event.detail < 2) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
+/** @param {KeyboardEvent} event */
+function ignoreHeldEnter(event) {
+  if (event.repeat && event.key === "Enter" && !(event.target instanceof HTMLTextAreaElement)) event.preventDefault();
 }
 
 /**
