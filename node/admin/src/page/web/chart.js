@@ -4,7 +4,7 @@
  */
 
 import { h, svg } from "./lib/dom.js";
-import { formatBytes, formatDuration, trimZeros } from "./lib/format.js";
+import { formatBytes, formatClock, formatDuration, trimZeros } from "./lib/format.js";
 
 /** The drawing's coordinate system, which CSS stretches to the available space. */
 const WIDTH = 600;
@@ -111,7 +111,7 @@ function showTooltip(event, points, series, format) {
   const fraction = (event.clientX - bounds.left) / bounds.width;
   const distance = (/** @type {Point} */ point) => Math.abs(position(point, points) - fraction);
   const nearest = points.reduce((best, point) => (distance(point) < distance(best) ? point : best));
-  const time = new Date(Number(nearest[0])).toLocaleTimeString(undefined, { hourCycle: "h23" });
+  const time = formatClock(Number(nearest[0]));
   const values = series.map(({ name, column }) => `${name} ${formatValue(nearest[column], format)}`);
   const { style } = document.documentElement;
   style.setProperty("--chart-cursor", `${position(nearest, points) * 100}%`);

@@ -4,9 +4,8 @@
  */
 
 import { h } from "../lib/dom.js";
-import { TIME_HINT } from "../lib/format.js";
 import { navigate } from "../lib/links.js";
-import { browserTimeZone, toUtcPosition } from "../records/time-zone.js";
+import { currentTimeZone, timeHint, toUtcPosition } from "../lib/time-zone.js";
 import { actionButton, openAction } from "../ui/action.js";
 import { commandOn } from "../ui/command.js";
 import { field, input, select } from "../ui/form.js";
@@ -18,7 +17,7 @@ import { field, input, select } from "../ui/form.js";
 const TARGETS = {
   "to-earliest": { label: "Earliest offset" },
   "to-latest": { label: "Latest offset" },
-  "to-datetime": { label: "Timestamp", valueLabel: "Time", hint: TIME_HINT },
+  "to-datetime": { label: "Timestamp", valueLabel: "Time" },
   "to-offset": { label: "Specific offset", valueLabel: "Offset" },
   "shift-by": { label: "Relative offset", valueLabel: "Shift by", hint: "-100 moves back 100 offsets in each partition." },
 };
@@ -62,12 +61,12 @@ function resetOffsets(group, topics) {
     const { valueLabel, hint } = TARGETS[target.value];
     valueInput.value = "";
     valueField.hidden = valueLabel === undefined;
-    valueField.replaceChildren(field(valueLabel, valueInput, hint));
+    valueField.replaceChildren(field(valueLabel, valueInput, target.value === "to-datetime" ? timeHint() : hint));
   };
   const scope = () => topic.value.replace(/\s/g, "");
   const value = () => {
     const text = valueInput.value.trim();
-    return GROUPED_INTEGER.test(text) ? text.replaceAll(",", "") : toUtcPosition(text, browserTimeZone());
+    return GROUPED_INTEGER.test(text) ? text.replaceAll(",", "") : toUtcPosition(text, currentTimeZone());
   };
   const isComplete = () => valueField.hidden || value() !== "";
   const flags = () => [

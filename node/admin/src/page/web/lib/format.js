@@ -3,6 +3,8 @@
  * @module
  */
 
+import { currentTimeZone, formatTimestamp } from "./time-zone.js";
+
 const INTEGER_FORMAT = new Intl.NumberFormat("en");
 const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
@@ -72,15 +74,21 @@ export function trimZeros(formatted) {
 }
 
 /**
- * Formats a timestamp in the browser's time zone. Omits today's date.
+ * Formats a timestamp in the chosen time zone, which it names. Omits today's date.
  * @param {number | bigint} ms
  */
 export function formatTime(ms) {
-  const date = new Date(Number(ms));
-  if (Number.isNaN(date.getTime())) return String(ms);
-  const clock = `${date.toLocaleTimeString("en-GB")}.${String(date.getMilliseconds()).padStart(3, "0")}`;
-  const isToday = date.toDateString() === new Date().toDateString();
-  return isToday ? clock : `${date.toLocaleDateString("sv-SE")} ${clock}`;
+  const zone = currentTimeZone();
+  const timestamp = formatTimestamp(ms, zone);
+  if (timestamp === String(ms)) return timestamp;
+  const [today] = formatTimestamp(Date.now(), zone).split(" ");
+  return `${timestamp.replace(`${today} `, "")} ${zone}`;
 }
 
-export const TIME_HINT = "For example 1h ago, 19:30 or 2026-11-22 19:30. Local time unless you add a zone.";
+/**
+ * Like {@link formatTime}, without milliseconds.
+ * @param {number | bigint} ms
+ */
+export function formatClock(ms) {
+  return formatTime(ms).replace(/\.\d{3} /, " ");
+}

@@ -5,6 +5,7 @@
  */
 
 import { h, render } from "../lib/dom.js";
+import { selectTimeZone } from "../lib/time-zone.js";
 import { callout, prose } from "../ui/components.js";
 import { RecordPanel } from "./panel.js";
 import { savePreferences } from "./preferences.js";
@@ -47,6 +48,7 @@ export class RecordBrowser {
   /** @param {Query} query */
   constructor(query) {
     this.query = query;
+    selectTimeZone(query.tz);
     /** @type {Toolbar} */
     this.toolbar = new Toolbar(this);
     /** @type {RecordPanel} */
@@ -122,6 +124,7 @@ export class RecordBrowser {
   /** @param {Partial<Query>} changes */
   replaceQuery(changes) {
     this.query = { ...this.query, ...changes };
+    selectTimeZone(this.query.tz);
     // The router learns of a navigation only after the URL has changed, and that URL must survive.
     if (location.hash === this.hash) history.replaceState(null, "", queryUrl(this.query));
     this.hash = queryUrl(this.query);

@@ -13,9 +13,8 @@ import { closeButton, dialogFooter, openDialog } from "../ui/dialog.js";
 import { errorState, loadingState } from "../ui/states.js";
 import { saveFile } from "./export.js";
 import { explainGuess, transactionBadge } from "./preview.js";
-import { parseQuery, timeZoneOf } from "./query.js";
 import { displayText, fetchRecord, hexDump, storedBytes, storedText, toHex } from "./record.js";
-import { formatTimestamp } from "./time-zone.js";
+import { currentTimeZone, formatTimestamp } from "../lib/time-zone.js";
 import { expandableText, jsonTree } from "./tree.js";
 
 /** @typedef {import("./record.js").KafkaRecord} KafkaRecord */
@@ -53,7 +52,7 @@ export async function openRecordDialog(preview) {
   openDialog(`Partition ${preview.partition}, offset ${preview.offset}`, content, footer);
   try {
     const record = { ...(await fetchRecord(preview, {})), headers: preview.headers, timestamp: preview.timestamp };
-    content.replaceChildren(recordDetails(record, timeZoneOf(parseQuery(record.topic, new URLSearchParams()))));
+    content.replaceChildren(recordDetails(record, currentTimeZone()));
   } catch (error) {
     content.replaceChildren(errorState(error));
   }

@@ -4,6 +4,7 @@
  */
 
 import { session } from "../lib/session.js";
+import { TIME_ZONE_STORAGE_KEY } from "../lib/time-zone.js";
 
 /** @typedef {Partial<import("./query.js").Query>} Preferences */
 
@@ -15,7 +16,7 @@ const NAMES = /** @type {const} */ (["tz", "key_format", "value_format", "avro_j
  * @param {string} name
  */
 function storageKey(topic, name) {
-  return name === "tz" ? "highwater/records/tz" : `highwater/records/${session.cluster.id}/${topic}/${name}`;
+  return name === "tz" ? TIME_ZONE_STORAGE_KEY : `highwater/records/${session.cluster.id}/${topic}/${name}`;
 }
 
 /**

@@ -6,7 +6,7 @@
 import { topicUrl } from "../lib/links.js";
 import { commandOn } from "../ui/command.js";
 import { loadPreferences } from "./preferences.js";
-import { browserTimeZone, isTimeZone, toUtcPosition } from "./time-zone.js";
+import { browserTimeZone, isTimeZone, selectedTimeZone, toUtcPosition } from "../lib/time-zone.js";
 
 export const PAGE_SIZE = 100;
 
@@ -50,7 +50,7 @@ const LAST_N = /^-[\d,_]+$/;
  */
 export function parseQuery(topic, params) {
   const known = [...params].filter(([name]) => Object.hasOwn(DEFAULTS, name));
-  const query = { ...DEFAULTS, ...loadPreferences(topic), ...Object.fromEntries(known), topic };
+  const query = { ...DEFAULTS, ...loadPreferences(topic), tz: selectedTimeZone(), ...Object.fromEntries(known), topic };
   if (!isTimeZone(query.tz)) query.tz = "";
   for (const name of /** @type {const} */ (["from", "until", "jump"])) {
     query[name] = toUtcPosition(query[name], timeZoneOf(query));

@@ -14,7 +14,7 @@ import { button } from "./controls.js";
 import { keyPreview, valuePreview } from "./preview.js";
 import { columnsOf, describeRange, hasFilters, isFirstPage, isSearch, orderOf, timeZoneOf } from "./query.js";
 import { recordId } from "./record.js";
-import { formatTimestamp } from "./time-zone.js";
+import { formatTimestamp } from "../lib/time-zone.js";
 
 /** @typedef {import("./browser.js").RecordBrowser} RecordBrowser */
 /** @typedef {import("./record.js").KafkaRecord} KafkaRecord */

@@ -12,10 +12,9 @@ import { openProduceDialog } from "./produce.js";
 import { NO_FILTERS, hasFilters, isSearch, orderOf, timeZoneOf } from "./query.js";
 import { FORMATS } from "./record.js";
 import { writeButton } from "./send-dialog.js";
-import { browserTimeZone, toLocalPosition, toUtcPosition } from "./time-zone.js";
+import { browserTimeZone, timeHint, toLocalPosition, toUtcPosition } from "../lib/time-zone.js";
 
 const DECODERS = [["auto", "Automatic"], ["schema", "Schema registry"], ...FORMATS, ["raw", "Raw"]];
-const TIME_HINT = "A time such as 1h ago, 19:30 or 2026-11-22 19:30 is in the selected time zone.";
 const CONDITION_HINT = "A field, one of = != < <= > >= ~ (contains), and a value. Join conditions with &&.";
 
 export class Toolbar {
@@ -23,13 +22,14 @@ export class Toolbar {
     text: input("text", { placeholder: "Key, value or header" }),
     where: input("where", { placeholder: "customer.city=Paris && total>20", title: CONDITION_HINT }),
     partition: input("partition", { type: "number", min: 0, placeholder: "All" }),
-    from: input("from", { placeholder: "Offset or time", title: `-N selects the last N records. ${TIME_HINT}` }),
-    until: input("until", { placeholder: "Offset or time", title: TIME_HINT }),
+    from: input("from", { placeholder: "Offset or time" }),
+    until: input("until", { placeholder: "Offset or time" }),
     key: input("key"),
     key_hex: input("key_hex", { placeholder: "0x…" }),
     header: input("header"),
     committed: select("committed", [["", "Uncommitted"], ["true", "Committed"]], ""),
   };
+  jumpTarget = input("jump", { required: true });
   /** The values that `update` has last written, so that it does not overwrite what the user has typed since. */
   appliedValues = new Map();
 
@@ -116,7 +116,9 @@ export class Toolbar {
   /** Renders the form that moves to an offset or a time. A search has no such position, so its range starts there. */
   jumpForm() {
     const label = "Jump to offset or time";
-    const target = input("jump", { required: true, placeholder: label, "aria-label": label, title: TIME_HINT });
+    const target = this.jumpTarget;
+    target.placeholder = label;
+    target.ariaLabel = label;
     const onsubmit = (/** @type {SubmitEvent} */ event) => {
       event.preventDefault();
       const { query } = this.browser;
@@ -163,6 +165,8 @@ export class Toolbar {
       control.value = value;
       if (value && this.moreFilters.content.contains(control)) this.moreFilters.setExpanded(true);
     }
+    this.filters.from.title = `${timeHint()} -N selects the last N records.`;
+    for (const control of [this.filters.until, this.jumpTarget]) control.title = timeHint();
     this.clear.hidden = !hasFilters(query);
     render(this.live, query.live ? [icon("pause"), "Pause"] : [icon("play"), "Live"]);
   }

@@ -4,6 +4,7 @@
  */
 
 import { elementById, h, render } from "../lib/dom.js";
+import { formatClock } from "../lib/format.js";
 import { readOnlyReason } from "../lib/permissions.js";
 import { clusterName, session } from "../lib/session.js";
 import { callout, definitionList, prose } from "../ui/components.js";
@@ -46,7 +47,7 @@ export function setLocation(title, path) {
 /** @param {"connected" | "disconnected"} state */
 export function setConnection(state) {
   disconnectedSince = state === "connected" ? null : (disconnectedSince ?? new Date());
-  const time = disconnectedSince?.toLocaleTimeString("en-GB");
+  const time = disconnectedSince && formatClock(disconnectedSince.getTime());
   const text = `The node has not responded since ${time}, so the data below may be out of date. Reconnecting…`;
   render(elementById("connection-alert"), time && callout("danger", text));
   document.body.classList.toggle("is-disconnected", state === "disconnected");

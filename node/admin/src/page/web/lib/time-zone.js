@@ -9,6 +9,39 @@ const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)?[T ]*(\d\d?(?::\d\d){1,2}(?:[.,]\d+)?|(?<
 /** @type {Map<string, Intl.DateTimeFormat>} */
 const formatters = new Map();
 
+export const TIME_ZONE_STORAGE_KEY = "highwater/records/tz";
+
+/** The zone of all views in this tab. An empty string means the browser's. */
+let selectedZone = storedTimeZone();
+
+function storedTimeZone() {
+  try {
+    const name = localStorage.getItem(TIME_ZONE_STORAGE_KEY) ?? "";
+    return isTimeZone(name) ? name : "";
+  } catch {
+    // The user has disabled local storage.
+    return "";
+  }
+}
+
+export function selectedTimeZone() {
+  return selectedZone;
+}
+
+/** @param {string} name */
+export function selectTimeZone(name) {
+  selectedZone = name;
+}
+
+/** The zone of every typed and displayed time. */
+export function currentTimeZone() {
+  return selectedZone || browserTimeZone();
+}
+
+export function timeHint() {
+  return `For example 1h ago, 19:30 or 2026-11-22 19:30. The time zone is ${currentTimeZone()} unless you add one.`;
+}
+
 export function browserTimeZone() {
   return new Intl.DateTimeFormat().resolvedOptions().timeZone;
 }
