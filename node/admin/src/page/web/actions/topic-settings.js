@@ -5,7 +5,7 @@
 
 import { h } from "../lib/dom.js";
 import { navigate, topicUrl } from "../lib/links.js";
-import { formatSetting, isOverride, loadSettings } from "../lib/topic-settings.js";
+import { formatSetting, isOverride, loadSettings, parseSettingValue } from "../lib/topic-settings.js";
 import { openAction } from "../ui/action.js";
 import { commandOn } from "../ui/command.js";
 import { controlOf, input, searchBox } from "../ui/form.js";
@@ -15,7 +15,9 @@ export async function editSettings(topic) {
   const editors = (await loadSettings(topic)).map(settingEditor);
   const changes = () => {
     const edited = editors.filter(({ control, initial }) => control.value.trim() !== initial);
-    return edited.map(({ control }) => /** @type {const} */ ([control.name, control.value.trim() || null]));
+    return edited.map(({ control: { name, value } }) => {
+      return /** @type {const} */ ([name, parseSettingValue(name, value.trim()) || null]);
+    });
   };
   const flags = () => changes().flatMap(([name, value]) => (value ? ["--config", `${name}=${value}`] : ["--unset", name]));
   const applyFilter = (/** @type {Event} */ event) => {
@@ -32,7 +34,7 @@ export async function editSettings(topic) {
     fields: [
       searchBox("Filter settings", { oninput: applyFilter }),
       h("div", { class: "setting-editors" }, editors.map(({ row }) => row)),
-      h("small", null, "Clear a field to restore the inherited value."),
+      h("small", null, "Clear a field to restore the inherited value. Units: ms, s, min, h, d, and B, KiB, MiB, GiB, TiB."),
     ],
     request: () => (changes().length === 0 ? null : { topic, settings: changes() }),
     command: () => commandOn("topic alter", [topic], flags()),

@@ -7,6 +7,7 @@ import { getJson } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { formatCount } from "../lib/format.js";
 import { navigate, topicUrl } from "../lib/links.js";
+import { parseSettingValue } from "../lib/topic-settings.js";
 import { actionButton, openAction } from "../ui/action.js";
 import { commandOn } from "../ui/command.js";
 import { field, input, nonEmptyLines } from "../ui/form.js";
@@ -59,7 +60,7 @@ function createTopic() {
   const flags = () => [
     ...numberFlag(partitions),
     ...numberFlag(replicas),
-    ...nonEmptyLines(settings).flatMap((line) => ["--config", line.replace(/\s*=\s*/, "=")]),
+    ...nonEmptyLines(settings).flatMap((line) => ["--config", parseSetting(line).join("=")]),
   ];
   openAction({
     title: "Create a topic",
@@ -134,7 +135,8 @@ function deleteTopic(topic) {
 function parseSetting(line) {
   const separator = line.indexOf("=");
   if (separator < 1) throw new Error(`${line}: expected NAME=VALUE, for example retention.ms=3600000`);
-  return [line.slice(0, separator).trim(), line.slice(separator + 1).trim()];
+  const name = line.slice(0, separator).trim();
+  return [name, parseSettingValue(name, line.slice(separator + 1).trim())];
 }
 
 /** @param {HTMLInputElement} control */
