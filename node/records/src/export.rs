@@ -4,14 +4,20 @@ use crate::codec::{DecodedRecord, RecordPart};
 use crate::reader::TransactionState;
 use crate::record::{HeaderJson, RecordJson, base64};
 use highwater_client::ConsumedRecord;
+use highwater_core::replica::Isolation;
 use highwater_input::datetime;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::io::Write;
 
-/// The first line of CSV. Without the byte-order mark, Excel does not take the file for UTF-8.
-pub const CSV_HEAD: &str =
-    "\u{feff}topic,partition,offset,time,key,value,headers,key_format,value_format\r\n";
+/// Returns the first line of CSV. Without the byte-order mark, Excel does not take the file for UTF-8.
+pub fn csv_head(isolation: Isolation) -> String {
+    let transaction = match isolation {
+        Isolation::ReadCommitted => "",
+        Isolation::ReadUncommitted => ",transaction",
+    };
+    format!("\u{feff}topic,partition,offset,time,key,value,headers,key_format,value_format{transaction}\r\n")
+}
 
 /// Writes a record of a dump: its stored bytes, their decoding, and the state of its transaction.
 pub fn write_json(
@@ -32,8 +38,13 @@ pub fn write_json(
     serde_json::to_writer(out, &Annotated { record: RecordJson::new(record), decoded, transaction })
 }
 
-/// Returns a record as a line of CSV.
-pub fn csv_line(record: &ConsumedRecord, decoded: &DecodedRecord) -> serde_json::Result<String> {
+/// Returns a record as a line of CSV. A file that can contain uncommitted records has a column that marks them.
+pub fn csv_line(
+    record: &ConsumedRecord,
+    decoded: &DecodedRecord,
+    isolation: Isolation,
+    transaction: Option<TransactionState>,
+) -> serde_json::Result<String> {
     let (key, key_format) = display_text(record.key.as_deref(), decoded.text(RecordPart::Key));
     let (value, value_format) = display_text(record.value.as_deref(), decoded.text(RecordPart::Value));
     let headers = serde_json::to_string(&record.headers.iter().map(HeaderJson).collect::<Vec<_>>())?;
@@ -41,7 +52,16 @@ pub fn csv_line(record: &ConsumedRecord, decoded: &DecodedRecord) -> serde_json:
     let partition = record.lane.partition;
     let offset = record.offset;
     let time = datetime::format(record.timestamp);
-    Ok(format!("{topic},{partition},{offset},{time},{key},{value},{headers},{key_format},{value_format}\r\n"))
+    let state = match (isolation, transaction) {
+        (Isolation::ReadCommitted, _) => "",
+        (Isolation::ReadUncommitted, None) => ",",
+        (Isolation::ReadUncommitted, Some(TransactionState::Open)) => ",open",
+        (Isolation::ReadUncommitted, Some(TransactionState::Aborted)) => ",aborted",
+        (Isolation::ReadUncommitted, Some(TransactionState::Unknown)) => ",unknown",
+    };
+    Ok(format!(
+        "{topic},{partition},{offset},{time},{key},{value},{headers},{key_format},{value_format}{state}\r\n"
+    ))
 }
 
 /// A key or value as text, and what kind of text that is.

@@ -1,6 +1,7 @@
 //! All hits of a search as a file, with whole keys and values.
 
 use super::{AbortReason, RunningSearch};
+use highwater_core::replica::Isolation;
 use highwater_records::export;
 use highwater_records::reader::ScanEvent;
 use serde::Deserialize;
@@ -26,16 +27,25 @@ impl Format {
 
 /// Writes the export, and fails if records are missing. An HTTP/1.0 proxy hides an aborted response, so the file also
 /// reports the failure in an unterminated last line.
-pub(super) async fn write(mut running: RunningSearch, format: Format) -> Result<(), AbortReason> {
-    let outcome = write_hits(&mut running, format).await;
+pub(super) async fn write(
+    mut running: RunningSearch,
+    format: Format,
+    isolation: Isolation,
+) -> Result<(), AbortReason> {
+    let outcome = write_hits(&mut running, format, isolation).await;
     if let Err(reason @ (AbortReason::Gap(_) | AbortReason::Failed(_) | AbortReason::Json(_))) = &outcome {
         running.write(format!("The export is incomplete. {reason}").into()).await?;
     }
     outcome
 }
 
-async fn write_hits(running: &mut RunningSearch, format: Format) -> Result<(), AbortReason> {
-    let mut buffer = if format == Format::Csv { export::CSV_HEAD.into() } else { Vec::new() };
+async fn write_hits(
+    running: &mut RunningSearch,
+    format: Format,
+    isolation: Isolation,
+) -> Result<(), AbortReason> {
+    let mut buffer =
+        if format == Format::Csv { export::csv_head(isolation).into_bytes() } else { Vec::new() };
     loop {
         if !buffer.is_empty() {
             running.write(std::mem::take(&mut buffer)).await?;
@@ -49,7 +59,9 @@ async fn write_hits(running: &mut RunningSearch, format: Format) -> Result<(), A
         for (record, state) in chunk.records.iter().zip(states) {
             let decoded = running.previewer.decoder.decode(record).await;
             match format {
-                Format::Csv => buffer.extend_from_slice(export::csv_line(record, &decoded)?.as_bytes()),
+                Format::Csv => {
+                    buffer.extend_from_slice(export::csv_line(record, &decoded, isolation, state)?.as_bytes())
+                }
                 Format::Jsonl => {
                     export::write_json(&mut buffer, record, &decoded, state)?;
                     buffer.push(b'\n');

@@ -151,7 +151,7 @@ async fn prepare(
     let running = RunningSearch { search, reader, previewer, response: sender.clone() };
     let responding = async move {
         match export {
-            Some(format) => export::write(running, format).await,
+            Some(format) => export::write(running, format, isolation).await,
             None => listing.write(running).await,
         }
     };

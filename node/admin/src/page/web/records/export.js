@@ -63,7 +63,7 @@ export function openExportDialog(query) {
     "form",
     { id: "export", class: "stack", onsubmit },
     h("p", null, `Exports all ${isSearch(query) ? "hits" : "records"} in ${describeRange(query)}, not only this page.`),
-    field("Format", format, "JSON Lines preserves all bytes and marks uncommitted records. CSV is for spreadsheets."),
+    field("Format", format, "JSON Lines preserves all bytes. CSV is for spreadsheets. Both mark uncommitted records."),
     checkbox("Leave out aborted and open transactions", { name: "committed", checked: Boolean(query.committed) }),
     status,
     dialogFooter(closeButton("Close"), submit),
