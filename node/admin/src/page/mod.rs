@@ -98,7 +98,8 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listen_address: Socke
         .route("/api/send-edited", post(send_edited))
         .route("/api/redrive", post(redrive))
         .merge(actions::routes())
-        .merge(search::routes());
+        .merge(search::routes())
+        .route_layer(middleware::from_fn(records::reject_unknown_parameters));
     let guard = Guard::new(settings.password, listen_address).with_forwarded_port(settings.forwarded_port);
     let logins = Logins::of(&admin, &guard);
     let pages = routes.with_state(admin).merge(logins.clone().map(Logins::routes).unwrap_or_default());
@@ -129,6 +130,8 @@ struct RecordPosition {
     topic: String,
     partition: i32,
     offset: i64,
+    /// If set, the request fails once another topic has taken the name.
+    topic_id: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -277,9 +280,7 @@ async fn record(
     Query(position): Query<RecordPosition>,
     Query(codec): Query<CodecOptions>,
 ) -> Response {
-    respond(
-        records::describe_record(&viewer, &position.topic, position.partition, position.offset, codec).await,
-    )
+    respond(records::describe_record(&viewer, &position, codec).await)
 }
 
 /// Dead letters, the newest first.
@@ -332,7 +333,7 @@ async fn send(
 }
 
 async fn send_again(WriteAccess(viewer): WriteAccess, Query(position): Query<RecordPosition>) -> Response {
-    respond(produce::resend(&viewer, &position.topic, position.partition, position.offset).await)
+    respond(produce::resend(&viewer, &position).await)
 }
 
 async fn send_edited(

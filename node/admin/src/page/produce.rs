@@ -1,6 +1,7 @@
 //! Produces one record: either a new one, encoded with its topic's schemas, or a copy of an existing one.
 
-use super::records;
+use super::RecordPosition;
+use super::records::{self, PlacementCheck};
 use super::viewer::Viewer;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
@@ -28,6 +29,8 @@ const UNCOMPRESSED_BYTES_MAX: usize = 512 << 10;
 pub(super) struct SendRequest {
     topic: String,
     partition: Option<i32>,
+    #[serde(default)]
+    placement_check: PlacementCheck,
     key: Option<String>,
     value: Option<String>,
     headers: Option<Headers>,
@@ -66,7 +69,7 @@ pub(super) struct Receipt {
     #[serde(skip_serializing_if = "Option::is_none")]
     key_schema: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    notes: Vec<String>,
+    pub(super) notes: Vec<String>,
 }
 
 /// Sends a new record.
@@ -105,22 +108,25 @@ pub(super) async fn send(viewer: &Viewer, request: SendRequest) -> Result<Receip
             headers: headers.into_iter().map(header).collect(),
         })
         .map_err(CliError::usage)?;
+    notes
+        .extend(request.placement_check.run(viewer, &topic, request.partition, record.key.as_deref()).await?);
     let receipt = produce(viewer, &request.topic, request.partition, record).await?;
     let [key_schema, schema] = [encoders.key, encoders.value].map(|encoder| Some(encoder?.name));
     Ok(Receipt { schema, key_schema, notes, ..receipt })
 }
 
 /// Appends a record to its partition once more. Its bytes never leave the cluster, and only its time is new.
-pub(super) async fn resend(
-    viewer: &Viewer,
-    topic: &str,
-    partition: i32,
-    offset: i64,
-) -> Result<Receipt, CliError> {
+pub(super) async fn resend(viewer: &Viewer, position: &RecordPosition) -> Result<Receipt, CliError> {
+    let topic = &position.topic;
     authorize_copy(viewer, topic, "/api/send-again")?;
-    let ConsumedRecord { key, value, headers, .. } =
-        records::read_record(viewer, topic, partition, offset).await?;
-    produce(viewer, topic, Some(partition), NewRecord { timestamp: Clock::wall(), key, value, headers }).await
+    let ConsumedRecord { key, value, headers, .. } = records::read_record(viewer, position).await?;
+    produce(
+        viewer,
+        topic,
+        Some(position.partition),
+        NewRecord { timestamp: Clock::wall(), key, value, headers },
+    )
+    .await
 }
 
 /// Checks that the user may both read and write `topic`, and audits a denial under `route`.

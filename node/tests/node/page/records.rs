@@ -124,6 +124,50 @@ fn an_edit_keeps_the_schema_id_and_all_unedited_bytes() {
 }
 
 #[test]
+fn a_key_does_not_silently_miss_its_partition() {
+    let node = Node::with_partitions(2);
+    let checked = json!({ "topic": "t", "key": "k", "placement_check": "refuse" });
+    let hashed = node.post("records", &checked)["partition"].as_i64().unwrap();
+    assert_eq!(node.post("records", &checked)["partition"], hashed);
+    node.load([json!({ "partition": 1 - hashed, "key": "k", "value": "v" })]);
+    assert!(node.post("records", &checked)["error"].to_string().contains("Choose a partition"));
+    assert!(
+        node.post("records", &json!({ "topic": "t", "key": "k" }))["notes"].to_string().contains("murmur2")
+    );
+    let route = format!("send-edited?topic=t&partition={}&offset=0", 1 - hashed);
+    assert_eq!(node.post(&route, &json!({ "value": null }))["partition"], 1 - hashed);
+}
+
+#[test]
+fn a_record_of_a_recreated_topic_is_not_resent() {
+    let node = Node::with_partitions(1);
+    node.load([json!({ "value": "old" })]);
+    let record: Value = node.get("record?topic=t&partition=0&offset=0").parse().unwrap();
+    let route =
+        format!("send-edited?topic=t&partition=0&offset=0&topic_id={}", record["topic_id"].as_str().unwrap());
+    assert_eq!(node.post(&route, &json!({}))["offset"], 1);
+    node.broker.run("topic delete t").ok();
+    node.broker.run("topic create t --partitions 1").ok();
+    node.load([json!({ "value": "new" })]);
+    assert!(node.post(&route, &json!({}))["error"].to_string().contains("created again"));
+}
+
+#[test]
+fn a_mistaken_query_is_explained() {
+    let node = Node::with_partitions(1);
+    node.load([json!({ "value": "a" })]);
+    for route in ["records", "record", "letters", "search"] {
+        assert!(
+            node.get(&format!("{route}?topic=t&contains=x")).contains("`contains` is unknown"),
+            "{route}"
+        );
+    }
+    assert_eq!(values(&list(&node, "_=1")), "a");
+    assert!(node.search("from=1798779536000")["notes"].to_string().contains("a time is @"));
+    assert!(node.search("from=1&until=0")["notes"].to_string().contains("range is empty"));
+}
+
+#[test]
 fn an_unreachable_leader_leaves_out_only_its_partitions() {
     // The paused node must remain the leader of its partition.
     let cluster = DevCluster::start(&["--set", "broker.session.timeout.ms=300000"]);

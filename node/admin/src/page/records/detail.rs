@@ -1,9 +1,11 @@
 //! Reads a single record.
 
 use super::{OpenQuery, PAGE_OPTIONS, RecordQuery, preview};
+use crate::page::RecordPosition;
 use crate::page::viewer::Viewer;
 use highwater_client::ConsumedRecord;
 use highwater_core::batch::{BatchHeader, Codec};
+use highwater_core::security::Operation;
 use highwater_operations::CliError;
 use highwater_records::codec::CodecOptions;
 use highwater_records::reader::ScanEvent;
@@ -35,13 +37,10 @@ impl From<BatchHeader> for BatchSummary {
 /// Returns the JSON of one record with its entire key and value, its size, its batch and its transaction state.
 pub(in crate::page) async fn describe_record(
     viewer: &Viewer,
-    topic: &str,
-    partition: i32,
-    offset: i64,
+    position: &RecordPosition,
     codec: CodecOptions,
 ) -> Result<Value, CliError> {
-    let open = RecordQuery::in_partition(topic, partition).open(viewer, PAGE_OPTIONS).await?;
-    let record = read_at(&open, offset).await?;
+    let (open, record) = open_and_read(viewer, position).await?;
     let batch = open.reader.batch_header(&record.lane, record.offset).await.map(BatchSummary::from);
     let mut json = serde_json::to_value(RecordJson::new(&record)).unwrap_or_default();
     preview::add_decoded(&mut json, &viewer.schemas()?.decoder(codec).decode(&record).await, usize::MAX);
@@ -52,6 +51,7 @@ pub(in crate::page) async fn describe_record(
         json["transaction"] = json!(state);
     }
     json["size"] = preview::record_size(&record).into();
+    json["topic_id"] = json!(open.topic_id);
     json["batch"] = json!(batch);
     Ok(json)
 }
@@ -59,11 +59,28 @@ pub(in crate::page) async fn describe_record(
 /// Reads the record at exactly this offset.
 pub(in crate::page) async fn read_record(
     viewer: &Viewer,
-    topic: &str,
-    partition: i32,
-    offset: i64,
+    position: &RecordPosition,
 ) -> Result<ConsumedRecord, CliError> {
-    read_at(&RecordQuery::in_partition(topic, partition).open(viewer, PAGE_OPTIONS).await?, offset).await
+    open_and_read(viewer, position).await.map(|(_, record)| record)
+}
+
+async fn open_and_read(
+    viewer: &Viewer,
+    position: &RecordPosition,
+) -> Result<(OpenQuery, ConsumedRecord), CliError> {
+    let open =
+        RecordQuery::in_partition(&position.topic, position.partition).open(viewer, PAGE_OPTIONS).await?;
+    let record = read_at(&open, position.offset).await;
+    // The check follows the read, because the topic can also be replaced during it.
+    if let Some(expected) = &position.topic_id
+        && viewer.require_topic(Operation::Read, &position.topic).await?.id.to_string() != *expected
+    {
+        return Err(CliError::not_found(format!(
+            "topic {} was deleted and created again, so this record no longer exists; reload the records",
+            position.topic
+        )));
+    }
+    Ok((open, record?))
 }
 
 /// `open` must select a single partition.

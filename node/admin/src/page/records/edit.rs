@@ -1,6 +1,6 @@
 //! Produces an edited copy of a record. The node reads the original, so the unedited parts keep their exact bytes.
 
-use super::read_record;
+use super::{PlacementCheck, read_record};
 use crate::page::RecordPosition;
 use crate::page::produce::{self, Receipt};
 use crate::page::viewer::Viewer;
@@ -20,6 +20,8 @@ use serde::Deserialize;
 pub(in crate::page) struct EditRequest {
     /// By default, the copy goes to the original's partition, unless its key differs.
     target_partition: Option<i32>,
+    #[serde(default)]
+    placement_check: PlacementCheck,
     #[serde(default)]
     key: PartEdit,
     #[serde(default)]
@@ -63,7 +65,7 @@ pub(in crate::page) async fn send_edited(
     produce::authorize_copy(viewer, &position.topic, "/api/send-edited")?;
     let topic = viewer.require_topic(Operation::Write, &position.topic).await?;
     super::check_partition(&topic, request.target_partition)?;
-    let original = read_record(viewer, &position.topic, position.partition, position.offset).await?;
+    let original = read_record(viewer, position).await?;
     let decoder =
         viewer.schemas()?.decoder(CodecOptions { avro_json: request.avro_json, ..CodecOptions::default() });
     let key = request.key.apply(&original, RecordPart::Key, &decoder).await?;
@@ -74,8 +76,11 @@ pub(in crate::page) async fn send_edited(
     };
     // The original's producer may use another partitioner, and equal keys must stay in one partition.
     let partition = request.target_partition.or((key == original.key).then_some(position.partition));
+    let note = request.placement_check.run(viewer, &topic, partition, key.as_deref()).await?;
     let record = NewRecord { timestamp: Clock::wall(), key, value, headers };
-    produce::produce(viewer, &position.topic, partition, record).await
+    let mut receipt = produce::produce(viewer, &position.topic, partition, record).await?;
+    receipt.notes.extend(note);
+    Ok(receipt)
 }
 
 impl From<Option<FormattedText>> for PartEdit {

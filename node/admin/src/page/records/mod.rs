@@ -3,12 +3,16 @@
 mod detail;
 mod edit;
 mod live;
+mod parameters;
+mod placement;
 mod preview;
 mod query;
 
 pub(super) use detail::{describe_record, read_record};
 pub(super) use edit::{EditRequest, send_edited};
 pub(super) use live::LiveRecords;
+pub(super) use parameters::reject_unknown_parameters;
+pub(super) use placement::PlacementCheck;
 pub(super) use preview::{Previewer, preview};
 pub(super) use query::{OpenQuery, RecordQuery, check_partition};
 

@@ -26,7 +26,7 @@ const RECORDS_DEFAULT: usize = 50;
 const RECORDS_MAX: usize = 500;
 const COLUMNS_MAX: usize = 16;
 
-/// The query parameters that select records.
+/// The query parameters that select records. `parameters.rs` lists their names for each route.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(in crate::page) struct RecordQuery {
@@ -61,9 +61,12 @@ pub(in crate::page) struct OpenQuery {
     pub(in crate::page) reader: RecordReader,
     pub(in crate::page) decoder: Decoder,
     pub(in crate::page) selector: Selector,
+    pub(super) topic_id: String,
+    /// The selected partitions that have no leader, or whose leader does not respond.
+    pub(super) omitted: Vec<Lane>,
     /// The selected partitions whose leader responds.
     pub(super) partitions: Vec<Lane>,
-    /// A message that names the other selected partitions, if there are any.
+    /// A message that names the omitted partitions, if there are any.
     pub(in crate::page) offline: Option<String>,
     pub(super) start: Option<LogPosition>,
     pub(super) end: EndPosition,
@@ -130,6 +133,7 @@ impl RecordQuery {
         if self.committed {
             options.isolation = Isolation::ReadCommitted;
         }
+        let topic_id = topic.id.to_string();
         let reader = RecordReader::new(viewer.client()?, &[topic], options);
         let unreachable = reader.unreachable_partitions(&partitions).await;
         partitions.retain(|name| !unreachable.contains(name));
@@ -137,6 +141,8 @@ impl RecordQuery {
             reader,
             selector: Selector::new(self.filter.clone(), times, Some(decoder.clone())),
             decoder,
+            topic_id,
+            omitted: leaderless.iter().chain(unreachable.iter()).cloned().collect(),
             partitions,
             offline: describe_omitted(&leaderless, &Vec::from_iter(unreachable)),
             start: if self.at.is_some() { Some(LogPosition::Earliest) } else { start },
@@ -175,6 +181,14 @@ impl OpenQuery {
         matches!(self.end, EndPosition::Time(_)) && !matches!(self.start, Some(LogPosition::BeforeEnd(_)))
     }
 
+    fn is_inverted(&self) -> bool {
+        match (self.start, self.end) {
+            (Some(LogPosition::Offset(start)), EndPosition::Offset(end)) => start >= end,
+            (Some(LogPosition::Time(start)), EndPosition::Time(end)) => start >= end,
+            _ => false,
+        }
+    }
+
     /// Resolves all offsets at which a record can match.
     pub(in crate::page) async fn resolve_all(&self) -> Result<ResolvedRange, CliError> {
         self.resolve(if self.can_match_beyond_end() { EndPosition::Latest } else { self.end }).await
@@ -183,6 +197,11 @@ impl OpenQuery {
     pub(super) async fn resolve(&self, end: EndPosition) -> Result<ResolvedRange, CliError> {
         let mut range =
             self.reader.resolve(&self.partitions, self.start.unwrap_or(LogPosition::Earliest), end).await?;
+        if self.is_inverted() {
+            range.notes.push(
+                "The range is empty, because `from` is not before `until`, which is exclusive.".to_owned(),
+            );
+        }
         let unstable = offset_count(&range.unstable);
         if unstable > 0 {
             range

@@ -15,6 +15,8 @@ const LINE_INTERVAL: Duration = Duration::from_millis(400);
 pub(super) struct Listing {
     shortlist: Shortlist,
     line: Line,
+    /// The notes on the range. They explain the result, so they go into the last line, which is all that scripts read.
+    range_notes: Vec<String>,
     has_gaps: bool,
 }
 
@@ -57,9 +59,9 @@ impl Listing {
             progress: Progress::default(),
             displayed: Vec::new(),
             records: Vec::new(),
-            notes,
+            notes: Vec::new(),
         };
-        Self { shortlist, line, has_gaps }
+        Self { shortlist, line, range_notes: notes, has_gaps }
     }
 
     /// Runs the search. Writes a line at the start, at regular intervals, and at the end.
@@ -83,6 +85,7 @@ impl Listing {
                 }
             }
         };
+        self.line.notes.append(&mut self.range_notes);
         self.line.notes.extend(running.search.selector.undecoded_note());
         self.write_line(&mut running).await
     }

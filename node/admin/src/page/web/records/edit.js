@@ -149,11 +149,12 @@ export function openEditDialog(record, codec, listener) {
   const send = () => {
     const body = JSON.stringify({
       target_partition: target.value ? target.valueAsNumber : undefined,
+      placement_check: "refuse",
       avro_json: codec.avro_json || undefined,
       ...Object.fromEntries(changed().map(([name, editor]) => [name, editor.content()])),
     });
     const init = { method: "POST", headers: { "Content-Type": "application/json" }, body };
-    return getJson("send-edited", { topic, partition, offset: String(offset) }, init);
+    return getJson("send-edited", { topic, topic_id: record.topic_id, partition, offset: String(offset) }, init);
   };
   const state = transaction === "aborted" ? "This record's transaction was aborted." : "This record may be uncommitted.";
   const fields = [

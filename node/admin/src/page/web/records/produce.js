@@ -78,7 +78,7 @@ export function openProduceDialog(query, listener) {
   const key = input("key", { placeholder: "null" });
   const value = h("textarea", { name: "value", rows: 6, spellcheck: "false" });
   const headers = h("textarea", { name: "headers", rows: 2, spellcheck: "false", placeholder: "NAME=VALUE, one per line" });
-  const partition = input("partition", { type: "number", min: 0, placeholder: "By key" });
+  const partition = input("partition", { type: "number", min: 0, placeholder: "By key (murmur2)" });
   const keyEncoding = new EncodingFields(query, "key");
   const valueEncoding = new EncodingFields(query, "value");
   const commandLine = () => {
@@ -96,6 +96,7 @@ export function openProduceDialog(query, listener) {
   const send = () =>
     postJson("records", {
       topic,
+      placement_check: "refuse",
       usual_schemas: true,
       partition: partition.value ? partition.valueAsNumber : null,
       key: key.value || null,

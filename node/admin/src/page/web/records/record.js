@@ -28,6 +28,7 @@ import { getJson } from "../lib/api.js";
  * @typedef {object} Metadata
  * @property {number | bigint} offset
  * @property {number | bigint} timestamp
+ * @property {string} [topic_id] absent in a list
  * @property {number} size
  * @property {KeyValue[]} headers
  * @property {"open" | "aborted" | "unknown"} [transaction]
