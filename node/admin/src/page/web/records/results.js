@@ -168,11 +168,13 @@ async function follow(query, signal, report) {
   const onUpdate = (/** @type {{ records: KafkaRecord[], skipped: number, notes: string[] }} */ update) => {
     live.received += update.records.length + update.skipped;
     live.skipped += update.skipped;
-    // A recreated topic repeats its offsets.
+    // The rows of a deleted topic would open its successor's records.
+    if (update.notes.includes(`Topic ${query.topic} was deleted and created again.`)) records = [];
+    // A truncated log repeats its offsets.
     const added = new Set(update.records.map(recordId));
     const retained = records.filter((record) => !added.has(recordId(record)));
     records = [...update.records].reverse().concat(retained).slice(0, LIVE_ROWS_MAX);
-    notes = [...new Set([...notes, ...update.notes])].slice(-LIVE_NOTES_MAX);
+    notes = [...notes.filter((note) => !update.notes.includes(note)), ...update.notes].slice(-LIVE_NOTES_MAX);
     report({ state: "live", records, notes, live });
   };
   const onError = (/** @type {Error} */ error) => {
