@@ -12,6 +12,7 @@ import { field, input, select } from "../ui/form.js";
 import { errorCallout } from "../ui/states.js";
 
 const METHODS = [["user", "Username and password"], ["token", "OAuth token"], ["admin", "Admin password"]];
+const SESSION_ENDED = "Your session has ended: it expired, your credentials changed, or the node restarted. Log in again.";
 const CERTIFICATES_ONLY = "This cluster's users log in with certificates. Install yours in the browser, and reload.";
 
 /** All tabs share the cookie, so each must discard the previous user's data. */
@@ -32,7 +33,8 @@ export function loginView(onIdentity) {
   };
   options.then(adoptIdentity, () => {});
   const header = pageHeader({ title: "Log in", description: "Your ACLs decide what you can view and change." });
-  return h("section", { class: "card stack login-card" }, header, loginForm(options));
+  const notice = session.may_log_out && callout("warning", SESSION_ENDED);
+  return h("section", { class: "card stack login-card" }, header, notice, loginForm(options));
 }
 
 /** The current user and the button that logs in or out. */
@@ -74,6 +76,7 @@ function loginForm(supportedMethods) {
   };
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
+    if (outcome.ariaBusy) return;
     outcome.ariaBusy = "true";
     const credentials =
       method.value === "token" ? { token: secret.value.trim() } : { user: user.value.trim(), password: secret.value };

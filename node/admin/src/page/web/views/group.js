@@ -68,12 +68,14 @@ function groupStats(group) {
 
 /** @param {any} group */
 function lagCharts({ history }) {
-  return h(
+  const charts = h(
     "div",
     { class: "charts" },
     chart("Lag", history, [{ name: "Records", column: HISTORY_COLUMNS.records }], formatCompact),
     chart("Time lag", history, [{ name: "Oldest record", column: HISTORY_COLUMNS.seconds }], formatDuration),
   );
+  const note = "Lag is sampled only while the web UI is open. For a complete history, use the Prometheus metrics.";
+  return h("div", { class: "stack" }, charts, h("small", { class: "muted" }, note));
 }
 
 /** @param {any} group */
