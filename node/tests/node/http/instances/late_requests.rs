@@ -49,7 +49,7 @@ fn numbered_polls_repeat_a_lost_response_and_never_commit_it() {
         // The client never sees this response.
         assert_eq!(reader.poll("timeout=20000&poll=2&received=1"), [1, 2]);
         for delayed_commit in ["offsets?received=1", "offsets"] {
-            reader.tell(delayed_commit, &json!({}));
+            reader.post(delayed_commit, &json!({})).ok();
             assert_eq!(reader.committed(0), Some(1));
         }
         assert_eq!(reader.poll("timeout=20000&max_bytes=1&poll=4&received=1"), [1]);
@@ -58,7 +58,7 @@ fn numbered_polls_repeat_a_lost_response_and_never_commit_it() {
             assert_eq!(reader.get(delayed_poll).refusal(), (409, 40903));
         }
         assert_eq!(reader.get("records?poll=5").status, 400);
-        reader.tell("offsets?received=4", &json!({}));
+        reader.post("offsets?received=4", &json!({})).ok();
         assert_eq!(reader.committed(0), Some(2));
         assert_eq!(reader.poll("timeout=20000&poll=5&received=4"), [2]);
         reader.delete();
