@@ -7,9 +7,9 @@ use super::{is_production, sources};
 type DiscouragedPattern = (&'static str, fn(&str) -> bool, usize);
 
 const DISCOURAGED_PATTERNS: [DiscouragedPattern; 4] = [
-    ("write one assignment for each variable", assigns_a_tuple, 754),
-    ("write `if` where a condition is meant", |line| line.contains(".filter(|_| "), 205),
-    ("give the error a type", |line| line.contains("-> Result<") && line.contains(", String>"), 337),
+    ("write one assignment for each variable", assigns_a_tuple, 753),
+    ("write `if` where a condition is meant", |line| line.contains(".filter(|_| "), 204),
+    ("give the error a type", |line| line.contains("-> Result<") && line.contains(", String>"), 325),
     ("write \"at most N\"", has_vague_quantity, 25),
 ];
 
