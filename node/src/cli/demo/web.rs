@@ -31,8 +31,7 @@ const LEADERS_INTERVAL: Duration = Duration::from_millis(400);
 const LEADERS_MAX: Duration = Duration::from_secs(2);
 
 /// As for the web UI, but the page also reads a stream from the nodes, whose ports may change when they restart.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; \
- img-src 'self' data:; \
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self' data:; \
                       connect-src 'self' http://127.0.0.1:*; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Everything that the page shows and acts on.
