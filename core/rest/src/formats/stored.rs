@@ -222,7 +222,7 @@ fn write_lossless(
         }
         None => match str::from_utf8(bytes) {
             Ok(text) if text.bytes().filter(is_control).count() <= CONTROL_CHARACTERS_MAX => {
-                write_string(out, text)
+                write_string(out, text);
             }
             _ => write_marked_base64(out, name, bytes),
         },

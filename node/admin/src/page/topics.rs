@@ -163,7 +163,7 @@ impl View for Topics {
             Sort::Name | Sort::State | Sort::LagSeconds => {}
             Sort::Partitions => topics.sort_by_key(|topic| Reverse(topic.partition_count())),
             Sort::Records => {
-                topics.sort_by_cached_key(|topic| Reverse(start_offsets.records(topic.id, stats(topic))))
+                topics.sort_by_cached_key(|topic| Reverse(start_offsets.records(topic.id, stats(topic))));
             }
             Sort::Rate => {
                 topics.sort_by(|a, b| stats(b).records_per_second.total_cmp(&stats(a).records_per_second));

@@ -41,15 +41,15 @@ impl Capability {
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
     #[error("that port has no TLS. Enable TLS for it in the node's file, and restart the node")]
-    NoTls,
+    TlsDisabled,
     #[error(
         "that port started without SASL of its own. Configure SASL for it in the node's file, and restart the node"
     )]
-    NoSasl,
+    SaslDisabled,
     #[error("PLAIN has no users there. Set {0} first, or in the same request")]
     NoPlainUsers(String),
     #[error("that port started without OAUTHBEARER. Enable it in the node's file, and restart the node")]
-    NoOAuth,
+    OAuthDisabled,
     #[error("it must list one or more of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER")]
     NoMechanism,
 }
@@ -122,10 +122,10 @@ fn find_obstacle(image: &MetadataImage, broker: BrokerId, setting: &str, value: 
         || name == MECHANISMS
         || (name == "ssl.client.auth" && value.trim() == "required");
     if must_take_effect && name.starts_with("ssl.") && lacks(Capability::Tls) {
-        return Some(Obstacle::NoTls);
+        return Some(Obstacle::TlsDisabled);
     }
     if must_take_effect && name.starts_with("sasl.") && lacks(Capability::Sasl) {
-        return Some(Obstacle::NoSasl);
+        return Some(Obstacle::SaslDisabled);
     }
     if name != MECHANISMS {
         return None;
@@ -143,7 +143,7 @@ fn find_obstacle(image: &MetadataImage, broker: BrokerId, setting: &str, value: 
     } else if mechanisms.contains(&Mechanism::Plain) && !has_users {
         Some(Obstacle::NoPlainUsers(plain.override_name(JAAS_CONFIG)))
     } else if mechanisms.contains(&Mechanism::OAuthBearer) && lacks(Capability::OAuth) {
-        Some(Obstacle::NoOAuth)
+        Some(Obstacle::OAuthDisabled)
     } else {
         None
     }

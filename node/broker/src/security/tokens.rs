@@ -52,7 +52,7 @@ impl NodeSecurity {
             match verify(validator) {
                 Ok(accepted) => return accepted,
                 Err(TokenRejection::UnknownKey { awaited_version, .. }) => {
-                    reloading.push((validator, awaited_version))
+                    reloading.push((validator, awaited_version));
                 }
                 Err(rejection) => rejections.push(rejection),
             }

@@ -14,7 +14,10 @@ use std::time::Duration;
 const TOPIC: TopicId = TopicId([1; 16]);
 const PARTITION: TopicPartition = TopicPartition { topic_id: TOPIC, partition: PartitionIndex(0) };
 
-pub(crate) const PROOFS: &[(fn(), &[Guard])] = &[
+/// A test, and the guards without which it fails.
+type Proof = (fn(), &'static [Guard]);
+
+pub(crate) const PROOFS: &[Proof] = &[
     (a_successor_rejects_the_old_incarnation, &[Guard::InstanceIncarnation]),
     (an_unconfirmed_response_is_not_committed, &[Guard::InstanceResponseDelivered]),
     (overlapping_requests_acknowledge_nothing_and_do_not_starve, &[Guard::InstanceRequestOrder]),

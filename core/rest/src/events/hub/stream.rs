@@ -193,7 +193,7 @@ impl HubStream {
             match self.requirement(position, partition, &context.pages) {
                 ReadRequirement::Confirm(_) => unreachable!("`requirement` applies confirmations"),
                 ReadRequirement::Nothing(preceding) => {
-                    self.join_head(&mut partitions[index.0 as usize], preceding)
+                    self.join_head(&mut partitions[index.0 as usize], preceding);
                 }
                 ReadRequirement::Head(cause) => {
                     partitions[index.0 as usize].waiters.insert(self.id.serial);

@@ -60,7 +60,8 @@ async fn write_hits(
             let decoded = running.previewer.decoder.decode(record).await;
             match format {
                 Format::Csv => {
-                    buffer.extend_from_slice(export::csv_line(record, &decoded, isolation, state)?.as_bytes())
+                    buffer
+                        .extend_from_slice(export::csv_line(record, &decoded, isolation, state)?.as_bytes());
                 }
                 Format::Jsonl => {
                     export::write_json(&mut buffer, record, &decoded, state)?;

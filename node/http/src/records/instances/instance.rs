@@ -107,7 +107,7 @@ impl Instance {
                 Err(_) if self.registration.is_lost() => PeerReply::Absent.send_detached(reply, Bytes::new()),
                 Err(error) => PeerReply::from(error).send_detached(reply, Bytes::new()),
                 Ok(InstanceCommand::Poll(limits)) => {
-                    Box::pin(self.poll(limits, request.received_at, reply)).await
+                    Box::pin(self.poll(limits, request.received_at, reply)).await;
                 }
                 Ok(command) => match self.execute(&command).await {
                     Ok(_) if matches!(command, InstanceCommand::Delete) => {
