@@ -20,6 +20,10 @@ pub struct SchemaChoice {
     pub version: Option<i32>,
     /// The schema text. It is registered if the subject does not contain it yet.
     pub text: Option<String>,
+    /// The full name of the Protobuf message type.
+    pub message: Option<String>,
+    /// Whether any of the data came in a `_text` field.
+    pub has_exact_text: bool,
 }
 
 /// The registered schema with which a request's keys or values were encoded.
@@ -91,6 +95,7 @@ impl SchemaChoice {
         if !self.needs_record_name() {
             return Ok(self.subject.clone().unwrap_or_else(|| part.subject(topic)));
         }
+        let record_name = self.message.clone().or(record_name);
         let Some(name) = record_name.filter(|name| (1..=SUBJECT_BYTES_MAX).contains(&name.len())) else {
             return Err(unusable_schema(
                 part,

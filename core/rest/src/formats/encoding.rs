@@ -1,6 +1,7 @@
 //! Encodes the JSON keys or values of a produce request with a schema, one record per step.
 
 use super::RecordPart;
+use super::message::message_name;
 use crate::{RestApiError, RestErrorCode};
 use bytes::Bytes;
 use highwater_codec::json::count_values;
@@ -31,6 +32,7 @@ pub type PathFormatter = fn(usize, RecordPart) -> String;
 pub struct PartEncoder {
     schema: Arc<Schema>,
     dialect: JsonDialect,
+    message: Option<String>,
     part: RecordPart,
     format_path: PathFormatter,
     /// The JSON text of each record's key or value. `None` represents null.
@@ -57,6 +59,7 @@ impl PartEncoder {
         Self {
             dialect: JsonDialect::Standard.with_avro_json(avro_json, &schema),
             schema,
+            message: None,
             part,
             format_path,
             encoded: Vec::new(),
@@ -64,6 +67,12 @@ impl PartEncoder {
             texts,
             bytes_max,
         }
+    }
+
+    /// Selects a Protobuf message by its full name. `None` selects the schema's first message.
+    #[must_use]
+    pub fn with_message(self, message: Option<String>) -> Self {
+        Self { message, ..self }
     }
 
     /// Whether all records are encoded.
@@ -90,9 +99,17 @@ impl PartEncoder {
         }
         let json = str::from_utf8(json)
             .map_err(|_| error_for(RestErrorCode::BadRequest, "is not UTF-8".to_owned()))?;
-        let payload = self.dialect.encode(&self.schema, json, None).map_err(|reason| {
+        let payload = self.dialect.encode(&self.schema, json, self.message.as_deref()).map_err(|reason| {
             error_for(RestErrorCode::Conversion, format!("does not fit its schema: {reason}"))
         })?;
+        // The codec also accepts short names, but a subject may have been derived from this one.
+        if let Some(requested) = &self.message
+            && let Some(full_name) = message_name(&self.schema, &payload)
+            && *requested != full_name
+        {
+            let reason = format!("needs the full name of its message: send {full_name}");
+            return Err(error_for(RestErrorCode::Conversion, reason));
+        }
         let start = self.encoded.len();
         if start + payload.len() > self.bytes_max {
             let reason = format!(

@@ -7,6 +7,7 @@
 
 mod choice;
 mod encoding;
+mod message;
 mod mode;
 mod registry;
 mod stored;

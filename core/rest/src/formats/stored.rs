@@ -1,6 +1,7 @@
 //! Renders a stored record as one line of JSON. Rendering never fails: a key or value that does not fit the
 //! requested format is written as Base64, and marked as such.
 
+use super::message::message_name;
 use super::{PartFormat, RecordPart, RenderMode};
 use highwater_codec::json::{
     numbers_survive_javascript, write_base64, write_json, write_number, write_string,
@@ -39,6 +40,8 @@ pub enum DecodedPart {
         id: SchemaId,
         /// The decoded data on one line.
         json: Vec<u8>,
+        /// The full name of the Protobuf message, if the format reports it.
+        message: Option<String>,
         /// Whether the bytes may fit the schema only by coincidence.
         is_guess: bool,
     },
@@ -76,7 +79,12 @@ impl DecodedPart {
                 "With schema {id}, the JSON would have more than {bytes_max} bytes."
             ));
         }
-        Self::Json { id, json, is_guess: false }
+        let message = match format {
+            PartFormat::Codec(DataFormat::Schema) => message_name(schema, payload),
+            PartFormat::AUTO => schema.non_default_message(payload).map(str::to_owned),
+            _ => None,
+        };
+        Self::Json { id, json, message, is_guess: false }
     }
 }
 
@@ -146,7 +154,7 @@ fn write_part(
     start_field(out, name, "");
     let Some(bytes) = bytes else { return out.extend_from_slice(b"null") };
     match (decoded, format) {
-        (Some(DecodedPart::Json { id, json, is_guess }), _) => {
+        (Some(DecodedPart::Json { id, json, message, is_guess }), _) => {
             out.extend_from_slice(json);
             if format == PartFormat::Codec(DataFormat::Schema) && needs_exact_text(json) {
                 write_exact_text(out, name, json);
@@ -154,6 +162,9 @@ fn write_part(
             // The id also distinguishes a decoded null from a tombstone.
             if format != PartFormat::ConfluentSchema || json == b"null" {
                 write_schema_id(out, name, *id);
+            }
+            if let Some(message) = message {
+                write_text_field(out, name, "_message", message);
             }
             if *is_guess && format == PartFormat::AUTO {
                 write_text_field(out, name, "_guess", "schema");

@@ -2,7 +2,7 @@
 
 use super::reader::JsonReader;
 use super::{ProducedRecord, RECORDS_MAX, RecordDraft, RecordOutcome, too_many_records};
-use crate::formats::{SchemaChoice, SchemaType};
+use crate::formats::{RecordPart, SchemaChoice, SchemaType, schema_missing};
 use crate::{EmbeddedFormat, RestApiError, RestErrorCode};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::time::Timestamp;
@@ -56,15 +56,20 @@ pub fn parse(
                 if drafts.len() == RECORDS_MAX {
                     return Err(too_many_records());
                 }
-                parse_record(reader, format, partition, now).map(|draft| drafts.push(draft))
+                parse_record(reader, format, partition, now, [&mut key, &mut value])
+                    .map(|draft| drafts.push(draft))
             })?,
             "key_schema" => key.text = reader.schema()?,
             "key_schema_id" => key.id = reader.integer()?,
+            "key_message" => key.message = reader.text()?,
+            "value_message" => value.message = reader.text()?,
             "value_schema" => value.text = reader.schema()?,
             "value_schema_id" => value.id = reader.integer()?,
             _ => {
-                let known =
-                    format!("{EXAMPLE}, with key_schema, value_schema, key_schema_id or value_schema_id");
+                let known = format!(
+                    "{EXAMPLE}, with key_schema, value_schema, key_schema_id, value_schema_id, key_message \
+                     or value_message"
+                );
                 return Err(reader.unknown_field(&known));
             }
         }
@@ -73,8 +78,16 @@ pub fn parse(
     if drafts.is_empty() {
         return Err(no_records());
     }
-    let schemas = [key, value].map(|choice| (choice.id.is_some() || choice.text.is_some()).then_some(choice));
+    let schemas = [named_schema(RecordPart::Key, key)?, named_schema(RecordPart::Value, value)?];
     Ok(ProduceBody { drafts, schemas })
+}
+
+/// Returns `choice` if it names a schema. Fails if it names only a message.
+fn named_schema(part: RecordPart, choice: SchemaChoice) -> Result<Option<SchemaChoice>, RestApiError> {
+    if choice.id.is_some() || choice.text.is_some() {
+        return Ok(Some(choice));
+    }
+    if choice.message.is_some() { Err(schema_missing(part)) } else { Ok(None) }
 }
 
 fn parse_record(
@@ -82,6 +95,7 @@ fn parse_record(
     format: EmbeddedFormat,
     mut partition: Option<i32>,
     now: Timestamp,
+    [key_schema, value_schema]: [&mut SchemaChoice; 2],
 ) -> Result<RecordDraft, RestApiError> {
     let data = if format == EmbeddedFormat::Binary { JsonReader::base64 } else { JsonReader::data };
     let mut record = super::NewRecord { timestamp: now, ..Default::default() };
@@ -100,6 +114,8 @@ fn parse_record(
         }
         Ok(())
     })?;
+    key_schema.has_exact_text |= key_text.is_some();
+    value_schema.has_exact_text |= value_text.is_some();
     record.key = reader.data_or_text("key", record.key, key_text)?;
     record.value = reader.data_or_text("value", record.value, value_text)?;
     Ok(RecordDraft { partition: partition.map(PartitionIndex), record })

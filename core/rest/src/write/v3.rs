@@ -105,18 +105,20 @@ fn parse_part(reader: &mut JsonReader<'_>, data: &mut Option<Bytes>) -> Result<P
             "subject" => choice.subject = reader.text()?,
             "subject_name_strategy" => choice.strategy = reader.text()?,
             "schema" => choice.text = reader.schema()?,
-            "schema_id" => choice.id = reader.integer()?,
+"message" => choice.message = reader.text()?,
+"schema_id" => choice.id = reader.integer()?,
             "schema_version" => choice.version = reader.integer()?,
             _ => {
-                let known = "type, data, schema, schema_id, schema_version, subject or subject_name_strategy";
+                let known = "type, data, schema, schema_id, schema_version, message, subject or subject_name_strategy";
                 return Err(reader.unknown_field(known));
             }
         }
         Ok(())
     })?;
+    let has_schema_fields = choice != SchemaChoice::default();
+    choice.has_exact_text = data_text.is_some();
     *data = reader.data_or_text("data", data.take(), data_text)?;
 
-    let has_schema_fields = choice != SchemaChoice::default();
     if let Some(name) = name {
         let is_named = |known: &str| name.eq_ignore_ascii_case(known);
         if let Some((plain, format)) = PLAIN_TYPES.into_iter().find(|(known, _)| is_named(known)) {
@@ -164,8 +166,8 @@ fn plain_bytes(name: &str, format: DataFormat, json: Bytes) -> Result<Option<Byt
 /// data use the subject's latest schema; if that schema is unusable, the caller probably forgot the type.
 /// Server errors and errors for data that do not match the schema get no hint.
 pub fn suggest_type(choice: &SchemaChoice, mut error: RestApiError) -> RestApiError {
-    if *choice == SchemaChoice::default() && error.status < 500 && !error.has_code(RestErrorCode::Conversion)
-    {
+    let unspecified = SchemaChoice { has_exact_text: choice.has_exact_text, ..SchemaChoice::default() };
+    if *choice == unspecified && error.status < 500 && !error.has_code(RestErrorCode::Conversion) {
         error.message.push_str(" Data without a schema need the type JSON, STRING or BINARY.");
     }
     error

@@ -67,10 +67,14 @@ impl<'a> Encoder<'a> {
         format_path: PathFormatter,
     ) -> Result<EncodedParts, RestApiError> {
         let (schema, registration) = self.find(part, choice).await?;
+        if data.iter().any(Option::is_some) {
+            choice.check_message(part, &schema, self.avro_json)?;
+        }
         let encoder = encode_on_worker(
             self.registry,
             part,
-            PartEncoder::new(schema, self.avro_json, part, data, format_path),
+            PartEncoder::new(schema, self.avro_json, part, data, format_path)
+                .with_message(choice.message.clone()),
         )
         .await?;
         Ok(EncodedParts { encoder, part, registration })

@@ -109,6 +109,6 @@ fn reject_unused_schema(content_type: Option<&str>) -> Result<(), RestApiError> 
         return Ok(());
     }
     let message = "The body names a schema. Send it as application/vnd.kafka.avro.v2+json, or with protobuf or jsonschema \
-                   in format_path of avro.";
+                   in place of avro.";
     Err(RestApiError::new(RestErrorCode::UnsupportedMediaType, message))
 }

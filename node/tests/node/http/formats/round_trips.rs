@@ -45,6 +45,7 @@ fn assert_round_trip(http: &Http, topic: &str, format: &str, mut part: Value, te
     let original = write(http, topic, json!({"value": part}));
     let record = through_browser(read(http, topic, &format!("from={original}&value_format={format}")));
     part["data_text"] = record["value_text"].clone();
+    part["message"] = record["value_message"].clone();
     if part["data_text"].is_null() {
         part["data"] = record["value"].clone();
     }
@@ -128,4 +129,39 @@ fn a_key_filter_is_encoded_like_a_written_key() {
     for invalid in ["uuid&key=7", "json&key=a", "text&key=%FF", "schema&key=7"] {
         assert_eq!(http.get(&format!("/topics/t/events?key_format={invalid}")).status, 400, "{invalid}");
     }
+}
+
+#[test]
+fn a_copy_keeps_its_protobuf_message() {
+    let (_broker, http) = start();
+    let schema = r#"syntax = "proto3"; package p; message A { int32 n = 1; } message B { int32 n = 2; }"#;
+    for message in ["p.A", "p.B"] {
+        let part = json!({"type": "PROTOBUF", "schema": schema, "message": message});
+        assert_round_trip(&http, "t", "schema", part, r#"{"n":5}"#);
+    }
+    let post = |query: &str, message: Option<&str>| {
+        let records = json!([{"value": {"n": 5}, "partition": 0}]);
+        let body = json!({"value_schema": schema, "value_message": message, "records": records});
+        http.post(&format!("/topics/t{query}"), "application/vnd.kafka.protobuf.v2+json", body.to_string())
+    };
+    assert_eq!(post("?avro_json=readable", None).refusal(), (422, 42207));
+    assert_eq!(post("", Some("B")).refusal(), (422, 42203));
+    for (requested, stored) in [(None, "p.A"), (Some("p.B"), "p.B")] {
+        let offset = post("", requested).ok()["offsets"][0]["offset"].take();
+        assert_eq!(read(&http, "t", &format!("from={offset}&value_format=schema"))["value_message"], stored);
+    }
+}
+
+#[test]
+fn a_copy_keeps_an_older_schema_version_and_an_early_timestamp() {
+    let (_broker, http) = start();
+    for schema in [r#""int""#, r#""long""#] {
+        write(&http, "t", json!({"value": {"type": "AVRO", "schema": schema, "data": 5}}));
+    }
+    let original = read(&http, "t", "from=0&value_format=schema");
+    let value = json!({"schema_id": original["value_schema_id"], "data": original["value"]});
+    write(&http, "t", json!({"value": value, "timestamp": "1970-01-02T00:00:00.001Z"}));
+    let copy = read(&http, "t", "from=2&value_format=schema");
+    assert_eq!(copy["value_schema_id"], original["value_schema_id"]);
+    assert_eq!(copy["timestamp"], 86_400_001);
 }
