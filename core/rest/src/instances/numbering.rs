@@ -38,6 +38,9 @@ impl PollNumbering {
     ) -> Result<ResponseStatus, RestApiError> {
         let received = query.number("received")?;
         let is_received = received == self.current;
+        if matches!(action, InstanceAction::Commit | InstanceAction::Delete | InstanceAction::Unsubscribe) {
+            self.check_received(received.unwrap_or(0))?;
+        }
         if action != InstanceAction::Records {
             return Ok(if is_received { ResponseStatus::Received } else { ResponseStatus::Unknown });
         }
@@ -53,6 +56,19 @@ impl PollNumbering {
         }
         self.current = number;
         Ok(if is_received { ResponseStatus::Received } else { ResponseStatus::Lost })
+    }
+
+    /// Fails if no poll can have had the number `received`. Zero stands for no poll.
+    fn check_received(&self, received: i64) -> Result<(), RestApiError> {
+        let highest = self.highest.unwrap_or(0).max(0);
+        if (0..=highest).contains(&received) {
+            return Ok(());
+        }
+        let message = format!(
+            "Nothing was changed, because this instance has not seen poll={received}. Set received to the number \
+             of the last poll that you have processed, from 0 to {highest}."
+        );
+        Err(RestApiError::new(RestErrorCode::IllegalState, message))
     }
 
     fn advance(&mut self, number: i64) -> Result<(), RestApiError> {

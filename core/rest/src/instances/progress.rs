@@ -9,7 +9,7 @@
 
 use super::numbering::{PollNumbering, ResponseStatus};
 use super::order::{PollDecision, RequestOrder};
-use crate::{InstanceAction, QueryParameters, RestApiError};
+use crate::{InstanceAction, QueryParameters, RestApiError, RestErrorCode};
 use highwater_core::client::consumer::Position;
 use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
@@ -37,6 +37,8 @@ pub struct PartitionProgress {
     /// epoch. `InstanceProgress::with_epoch` uses them to find the leader epoch for a commit.
     epochs: Vec<Position>,
     committed: Option<Offset>,
+    /// The offset that the client last committed explicitly, unless a seek has followed.
+    explicit_commit: Option<Offset>,
     /// The offset at which the last response started, while the instance executes requests that arrived before
     /// that response was sent. Those requests neither commit nor finish the records from this offset on.
     unacknowledged_from: Option<Offset>,
@@ -94,6 +96,7 @@ impl PartitionProgress {
         self.lookup_started_at = None;
         self.unacknowledged_from = None;
         self.replay_from = None;
+        self.explicit_commit = None;
         self.epochs = vec![position];
         self.staged = None;
         self.is_out_of_range = false;
@@ -196,6 +199,28 @@ impl InstanceProgress {
             }
         }
         Ok(())
+    }
+
+    /// Fails if a commit without offsets lacks the parameter `received`, and would therefore leave out the
+    /// records of a numbered poll.
+    pub fn check_implicit_commit(&self, query: &QueryParameters) -> Result<(), RestApiError> {
+        let awaits_receipt = |progress: &PartitionProgress| {
+            progress.replay_from.is_some() && progress.unfinished_end.is_some()
+        };
+        if query.number("received")?.is_some() || !self.partitions.values().any(awaits_receipt) {
+            return Ok(());
+        }
+        let message = "Nothing was committed, because the last poll was numbered. Add ?received=N with the number \
+                       of the last poll that you have processed, or send the offsets in the body.";
+        Err(RestApiError::new(RestErrorCode::BadRequest, message))
+    }
+
+    /// Records a successful commit of an offset that the client has named. Until the next seek, implicit commits
+    /// do not move behind it.
+    pub fn record_explicit_commit(&mut self, partition: TopicPartition, offset: Offset) {
+        if let Some(progress) = self.partition_mut(partition) {
+            progress.explicit_commit = Some(offset);
+        }
     }
 
     /// Decides whether the current poll returns the records that it has staged, given the number of requests
@@ -344,13 +369,18 @@ impl InstanceProgress {
     /// Returns the offset of the next record to deliver, for each partition whose position is known. If nothing
     /// was delivered since the start or the last seek, that is the offset at which reading starts. A commit
     /// request without explicit offsets commits these. They exclude a response that was sent after the current
-    /// request arrived, and that of a numbered poll which the client has not reported as received.
+    /// request arrived, and that of a numbered poll which the client has not reported as received. A
+    /// partition is omitted if its offset would undo an explicit commit.
     pub fn delivered_offsets(&self) -> Vec<(TopicPartition, Offset)> {
         self.partitions
             .iter()
             .filter_map(|(partition, progress)| {
                 let next = progress.replay_from.or(progress.position)?.offset;
-                Some((*partition, progress.unacknowledged_from.map_or(next, |start| start.min(next))))
+                let offset = progress.unacknowledged_from.map_or(next, |start| start.min(next));
+                progress
+                    .explicit_commit
+                    .is_none_or(|explicit| explicit <= offset)
+                    .then_some((*partition, offset))
             })
             .collect()
     }

@@ -152,6 +152,9 @@ impl Instance {
             );
             return Err(RestApiError::new(RestErrorCode::FormatMismatch, message));
         }
+        if matches!(command, InstanceCommand::Commit(None)) {
+            self.progress.check_implicit_commit(&request.query)?;
+        }
         self.progress.apply_poll_numbers(request.action, &request.query)?;
         self.caller = caller;
         Ok(command)
@@ -270,7 +273,10 @@ impl Instance {
                 offsets.insert(at, (self.progress.with_epoch(at, *offset), metadata.clone()));
             }
         }
-        self.commit(offsets).await?;
+        self.commit(offsets.clone()).await?;
+        for (partition, (position, _)) in offsets {
+            self.progress.record_explicit_commit(partition, position.offset);
+        }
         let Some(partition) = outdated else { return Ok(()) };
         let message = format!(
             "The offset for {partition} was not committed: the topic was deleted and created again \

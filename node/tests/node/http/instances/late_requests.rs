@@ -48,8 +48,8 @@ fn numbered_polls_repeat_a_lost_response_and_never_commit_it() {
         assert_eq!(reader.poll("timeout=20000&max_bytes=1&poll=1&received=0"), [0]);
         // The client never sees this response.
         assert_eq!(reader.poll("timeout=20000&poll=2&received=1"), [1, 2]);
-        for delayed_commit in ["offsets?received=1", "offsets"] {
-            reader.post(delayed_commit, &json!({})).ok();
+        for (commit, status) in [("offsets?received=1", 200), ("offsets", 400), ("offsets?received=9", 409)] {
+            assert_eq!(reader.post(commit, &json!({})).status, status, "{commit}");
             assert_eq!(reader.committed(0), Some(1));
         }
         assert_eq!(reader.poll("timeout=20000&max_bytes=1&poll=4&received=1"), [1]);
@@ -64,4 +64,24 @@ fn numbered_polls_repeat_a_lost_response_and_never_commit_it() {
         reader.delete();
         assert_eq!(Instance::create(&http, &json!({})).committed(0), Some(2));
     }
+}
+
+#[test]
+fn an_implicit_commit_moves_behind_an_explicit_one_only_after_a_seek() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 0..3);
+    let offsets = |offset: i64| json!({"offsets": [{"topic": "t", "partition": 0, "offset": offset}]});
+    let reader = Instance::subscriber(&http, &json!({"auto.commit.enable": true}));
+    assert_eq!(reader.poll("timeout=20000&poll=1&received=0"), [0, 1, 2]);
+    reader.tell("offsets", &offsets(2));
+    reader.post("offsets?received=0", &json!({})).ok();
+    assert_eq!(reader.committed(0), Some(3));
+    reader.delete();
+
+    let successor = Instance::subscriber(&http, &json!({}));
+    assert_eq!(successor.committed(0), Some(3));
+    successor.tell("offsets", &offsets(2));
+    successor.tell("positions", &offsets(1));
+    successor.tell("offsets", &json!({}));
+    assert_eq!(successor.committed(0), Some(1));
 }
