@@ -20,7 +20,7 @@ use highwater_core::security::anonymous::HttpApi;
 use highwater_core::security::sasl::KEY_CLAIM;
 use highwater_core::security::{ANONYMOUS, Operation, Resource, quoted};
 use highwater_rest::write::RecordDraft;
-use highwater_rest::{QueryParameters, RestApiError, RestErrorCode, Route, key};
+use highwater_rest::{MetadataRoute, QueryParameters, RestApiError, RestErrorCode, Route, key};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -63,8 +63,14 @@ pub(crate) async fn authenticate(
     };
     let caller = Caller::new(gateway, login, client.host);
     caller.check_anonymous_access()?;
-    let supports_bound_tokens =
-        matches!(route, Route::Produce { .. } | Route::ProduceV3 { .. } | Route::Events { .. });
+    // The path of a version 3 write contains the cluster id.
+    let supports_bound_tokens = matches!(
+        route,
+        Route::Produce { .. }
+            | Route::ProduceV3 { .. }
+            | Route::Events { .. }
+            | Route::Metadata(MetadataRoute::Clusters)
+    );
     if !supports_bound_tokens {
         caller.require_unbound("use this route")?;
     }
@@ -293,7 +299,8 @@ impl Caller {
     fn deny_bound_token(&self, bound_key: &str, action: &'static str) -> RestApiError {
         self.0.node.security().report_bound_token(self.principal(), self.host(), action);
         let message = format!(
-            "This token can only write and follow the key {}. To {action}, use a token without the claim {KEY_CLAIM}.",
+            "This token can only write and follow the key {}. To {action}, use credentials that are not bound to \
+             a key. If this port accepts only tokens with the claim {KEY_CLAIM}, ask the cluster's operator.",
             quoted(bound_key)
         );
         RestApiError::new(RestErrorCode::Forbidden, message)

@@ -114,6 +114,7 @@ fn a_bound_token_writes_and_follows_its_key_alone() {
     ] {
         assert_eq!(rider.get(path).status, 403, "{path}");
     }
+    assert!(rider.get("/v3/clusters").ok()["data"][0]["cluster_id"].is_string());
     assert_eq!(instance(&rider, "team").unwrap_err().status, 403);
     assert_eq!(post(&rider, "new", &json!([{ "key": "r7", "value": 1 }])).status, 404);
 
