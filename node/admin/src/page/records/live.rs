@@ -72,7 +72,7 @@ impl LiveRecords {
         if live.request.at.is_some() {
             live.resume(&mut ranges);
         }
-        live.follow(&ranges);
+        live.follow(&ranges)?;
         Ok(live)
     }
 
@@ -92,11 +92,13 @@ impl LiveRecords {
         }
     }
 
-    fn follow(&mut self, ranges: &OffsetRanges) {
+    fn follow(&mut self, ranges: &OffsetRanges) -> Result<(), CliError> {
         self.cursor = self.cursor.moved_to(ranges, |range| range.start.min(range.end));
-        let stream = self.query.reader.follow(ranges);
+        // A broker responds in order, so a waiting fetch would delay every other request on a shared connection.
+        let stream = self.query.reader.clone().with_client(self.viewer.new_client()?).follow(ranges);
         self.stream =
             Some(if self.request.partition.is_none() { stream.with_new_partitions() } else { stream });
+        Ok(())
     }
 
     /// Replaces the stream if it has failed, or if other partitions are available now.
@@ -115,8 +117,7 @@ impl LiveRecords {
         self.notes.extend(query.offline.clone());
         self.query = query;
         self.resume(&mut ranges);
-        self.follow(&ranges);
-        Ok(())
+        self.follow(&ranges)
     }
 
     /// Reports the omitted partitions that are among `ranges` again. Those without a position start at their end.
