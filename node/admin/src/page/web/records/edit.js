@@ -8,9 +8,11 @@ import { getJson } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { commandText, wordsOn } from "../ui/command.js";
 import { callout } from "../ui/components.js";
+import { showToast } from "../ui/dialog.js";
 import { field, input, select } from "../ui/form.js";
 import { icon } from "../ui/icon.js";
 import { button, iconButton } from "./controls.js";
+import { areBytesEqual, bytesToText, textToBytes } from "./convert.js";
 import { FORMATS, displayText, storedBytes, storedText, toHex } from "./record.js";
 import { openSendDialog } from "./send-dialog.js";
 
@@ -19,6 +21,8 @@ import { openSendDialog } from "./send-dialog.js";
 /** @typedef {import("./record.js").Part} Part */
 
 const ROWS_MAX = 16;
+/** The formats whose text spells out bytes. The text of any other format is a value. */
+const BYTE_FORMATS = ["hex", "base64"];
 
 /**
  * Chooses a representation that converts back to the stored bytes. `restore` undoes what only served the editing.
@@ -56,6 +60,9 @@ class PartEditor {
   constructor(record, part, label) {
     this.original = editableForm(record, part);
     const { format, text } = this.original;
+    this.storedBytes = storedBytes(record, part);
+    /** The format of the text area's content, which stays while Null is selected. */
+    this.textFormat = format;
     const name = label.toLowerCase().replace(" ", "-");
     const rows = Math.min(Math.max(text.split("\n").length, Math.ceil(text.length / 80)), ROWS_MAX);
     this.text = h("textarea", { name, rows, spellcheck: "false", "aria-label": label, disabled: format === "null" });
@@ -66,7 +73,45 @@ class PartEditor {
     if (schema?.type) choices.unshift(["schema", `Same schema (${schema.type}, id ${schema.id ?? schema.guid})`]);
     this.format = select(`${name}-format`, choices, format);
     this.format.ariaLabel = `${label} format`;
-    this.format.addEventListener("input", () => (this.text.disabled = this.format.value === "null"));
+    this.format.addEventListener("input", () => this.changeFormat());
+  }
+
+  /** Converts the text to the selected format, or selects the previous format again if that is impossible. */
+  changeFormat() {
+    const target = this.format.value;
+    this.text.disabled = target === "null";
+    if (target === "null") return;
+    const converted = this.convertText(target);
+    if (converted === null) {
+      showToast(`This cannot be converted to ${this.format.selectedOptions[0].text}. Clear the field to replace it.`);
+      this.format.value = this.textFormat;
+      return;
+    }
+    this.text.value = converted;
+    this.textFormat = target;
+  }
+
+  /**
+   * Preserves the bytes if either format spells them out, and otherwise the value, as from Integer to Long.
+   * @param {string} target
+   */
+  convertText(target) {
+    const { original, textFormat: source } = this;
+    const text = this.text.value;
+    if (text === "" || source === target || ![source, target].some((format) => BYTE_FORMATS.includes(format))) return text;
+    const isOriginal = source === original.format && text === original.text;
+    // Only the node can encode with a schema.
+    if (source === "schema" && !isOriginal) return null;
+    const bytes = isOriginal ? this.storedBytes : textToBytes(source, this.restoredText());
+    // Text that is invalid in the previous format was typed for the new one.
+    if (bytes === null) return text;
+    if (target === original.format && areBytesEqual(bytes, this.storedBytes)) return original.text;
+    return bytesToText(target, bytes);
+  }
+
+  restoredText() {
+    const restore = this.textFormat === this.original.format ? this.original.restore : undefined;
+    return restore?.(this.text.value) ?? this.text.value;
   }
 
   isChanged() {
@@ -77,8 +122,7 @@ class PartEditor {
   content() {
     const format = this.format.value;
     if (format === "null") return null;
-    const restore = format === this.original.format ? this.original.restore : undefined;
-    return { format, text: restore?.(this.text.value) ?? this.text.value };
+    return { format, text: this.restoredText() };
   }
 
   section() {

@@ -69,13 +69,13 @@ export function recordId({ partition, offset }) {
 
 /**
  * Fetches a record with its entire key and value. A list contains only their first 8 KiB.
- * @param {Position} position
+ * @param {Position & { topic_id?: string }} position
  * @param {Codec} codec
  * @param {AbortSignal} [signal]
  * @returns {Promise<KafkaRecord>}
  */
-export function fetchRecord({ topic, partition, offset }, codec, signal) {
-  return getJson("record", { topic, partition, offset: String(offset), ...codec }, { signal });
+export function fetchRecord({ topic, topic_id, partition, offset }, codec, signal) {
+  return getJson("record", { topic, topic_id, partition, offset: String(offset), ...codec }, { signal });
 }
 
 /**
@@ -86,6 +86,11 @@ export function fetchRecord({ topic, partition, offset }, codec, signal) {
 export function storedBytes(record, part) {
   const base64 = record[`${part}_base64`];
   if (base64 === undefined) return new TextEncoder().encode(record[part] ?? "");
+  return fromBase64(base64);
+}
+
+/** @param {string} base64 */
+export function fromBase64(base64) {
   return Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
 }
 
