@@ -34,7 +34,7 @@ export function parseSettingValue(name, text) {
   const units = UNITS[name.split(".").at(-1) ?? ""];
   if (!units || text === "") return text;
   const [number] = text.split(" ");
-  if (formatSetting(name, number) === text) return number;
+  if (number !== text && formatSetting(name, number) === text) return number;
   const lowercase = text.toLowerCase();
   if (lowercase.replace(QUANTITY, "") !== "") return text;
   const amounts = [...lowercase.matchAll(QUANTITY)].map(([, amount, unit]) => Number(amount) * units[unit]);
