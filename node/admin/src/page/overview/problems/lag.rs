@@ -27,7 +27,12 @@ pub(super) fn group(group: &LaggingGroup) -> Option<Problem> {
     let is_growing_beyond =
         |limit| group.is_growing && group.lag_seconds.is_none_or(|seconds| seconds > limit);
     let problem = if !group.has_members && is_growing_beyond(MEMBERLESS_LAG_SECONDS_MAX) {
-        problem(Warning, "has no members, and its lag is growing")
+        let state = if group.growth_records.is_some_and(i64::is_positive) {
+            "has no members, and its lag is growing"
+        } else {
+            "has no members, and recent records are unread"
+        };
+        problem(Warning, state)
             .with_remedy("Start its consumers, or delete the group if it is no longer used.")
     } else if is_growing_beyond(GROWING_LAG_SECONDS_MAX) {
         problem(Warning, "is falling behind")
