@@ -91,6 +91,10 @@ impl FromStr for Conditions {
 }
 
 impl Conditions {
+    pub(super) fn paths(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|condition| condition.path.as_str())
+    }
+
     /// Whether all conditions hold. A condition fails if the document is not JSON or lacks the field.
     pub(super) fn hold_for(&self, document: &[u8]) -> bool {
         let Ok(document) = std::str::from_utf8(document) else { return false };
@@ -172,6 +176,16 @@ pub fn field_text(document: &str, path: &str, bytes_max: usize) -> Option<String
     let document = document.trim_start_matches('\u{feff}').trim_ascii();
     Step { accepts: &append, path: &dotted(path.trim()), depth: 0 }.holds_for(document);
     Some(text.into_inner()).filter(|text| !text.is_empty())
+}
+
+/// Whether a condition on the dotted `path` has a value to test in the document.
+pub(super) fn has_field(document: &[u8], path: &str) -> bool {
+    let Ok(document) = std::str::from_utf8(document) else { return false };
+    let document = document.trim_start_matches('\u{feff}').trim_ascii();
+    // Avoid parsing a document that lacks one of the names, unless an escape could hide it.
+    let may_have_field = document.contains('\\')
+        || path.split('.').all(|name| name.parse::<usize>().is_ok() || document.contains(name));
+    may_have_field && Step { accepts: &|_| true, path, depth: 0 }.holds_for(document)
 }
 
 fn split_operand(text: &str) -> Option<(&str, &str)> {

@@ -70,7 +70,7 @@ impl Filter {
             let mut headers = record.headers.iter();
             headers.any(|header| pattern.is_in(&header.key) || has(pattern, header.value.as_ref(), None))
         };
-        let document = decoded.typed_value.map(str::as_bytes).or(record.value.as_deref()).unwrap_or_default();
+        let document = decoded.document(record);
         (self.key_hex.is_none() || self.key_hex == record.key)
             && given(&self.key).is_none_or(in_key)
             && given(&self.header).is_none_or(in_headers)
@@ -86,6 +86,13 @@ struct DecodedText<'a> {
     value: Option<&'a str>,
     /// The value for conditions, with the markers of [`highwater_schema::typed_json`].
     typed_value: Option<&'a str>,
+}
+
+impl<'a> DecodedText<'a> {
+    /// Returns the JSON that conditions test.
+    fn document(self, record: &'a ConsumedRecord) -> &'a [u8] {
+        self.typed_value.map(str::as_bytes).or(record.value.as_deref()).unwrap_or_default()
+    }
 }
 
 /// Treats an empty text as absent, because a form also submits its empty fields.

@@ -1,9 +1,11 @@
 //! Applies a filter and a time range to records, and counts the records that it could not evaluate.
 
+use super::field::{Conditions, has_field};
 use super::{DecodedText, Filter, given};
 use crate::codec::{Decoded, Decoder, RecordPart};
 use highwater_client::ConsumedRecord;
 use highwater_core::share::parse_origin;
+use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_input::position::{EndPosition, LogPosition};
 use std::sync::Arc;
@@ -38,6 +40,8 @@ pub struct Selector {
     decoder: Option<Decoder>,
     /// Restricts the records to the dead letters of this group, or of all groups if the name is empty.
     dead_letter_group: Option<String>,
+    /// The paths of the conditions that no record has had so far.
+    missing_fields: Vec<String>,
     examined: u64,
     undecoded: u64,
     first_decode_error: Option<Arc<str>>,
@@ -46,7 +50,9 @@ pub struct Selector {
 impl Selector {
     pub fn new(filter: Filter, times: TimeRange, decoder: Option<Decoder>) -> Self {
         let decoder = if filter.needs_decoding() { decoder } else { None };
-        Self { filter, times, decoder, ..Self::default() }
+        let paths: SortedSet<_> =
+            filter.fields.iter().flat_map(Conditions::paths).map(str::to_owned).collect();
+        Self { filter, times, decoder, missing_fields: paths.into_iter().collect(), ..Self::default() }
     }
 
     /// Selects only the dead letters of `group`, or of all groups if the name is empty.
@@ -71,6 +77,15 @@ impl Selector {
         Some(format!("{count} of the keys and values could be searched only as bytes: {error}."))
     }
 
+    /// Names the fields of conditions that no examined record has, because they are probably misspelled.
+    pub fn missing_fields_note(&self) -> Option<String> {
+        (self.examined > self.undecoded && !self.missing_fields.is_empty()).then(|| {
+format!(
+                "No scanned record has a value in the field {}. Use the names that a record's value displays.",
+self.missing_fields.join(" or "))
+})
+    }
+
     pub async fn matches(&mut self, record: &ConsumedRecord) -> bool {
         if !self.times.contains(record.timestamp) {
             return false;
@@ -83,10 +98,14 @@ impl Selector {
             return false;
         }
         let Some(decoder) = self.decoder.as_ref().filter(|decoder| decoder.is_needed_for(record)) else {
-            return self.filter.matches(record, DecodedText::default());
+            let text = DecodedText::default();
+            self.missing_fields.retain(|path| !has_field(text.document(record), path));
+            return self.filter.matches(record, text);
         };
         // Boxing keeps this future small for the records that need no decoding.
-        Box::pin(matches_decoded(&self.filter, decoder, record)).await.unwrap_or_else(|error| {
+        let matched =
+            Box::pin(matches_decoded(&self.filter, decoder, record, &mut self.missing_fields)).await;
+        matched.unwrap_or_else(|error| {
             self.undecoded += 1;
             self.first_decode_error.get_or_insert(error);
             false
@@ -99,6 +118,7 @@ async fn matches_decoded(
     filter: &Filter,
     decoder: &Decoder,
     record: &ConsumedRecord,
+    missing_fields: &mut Vec<String>,
 ) -> Result<bool, Arc<str>> {
     let key = if filter.searches_key() { decoder.decode_part(record, RecordPart::Key).await } else { None };
     let value =
@@ -109,6 +129,7 @@ async fn matches_decoded(
         value: value.as_ref().and_then(Decoded::text),
         typed_value: typed_value.as_ref().and_then(|decoded| decoded.json.as_deref().ok()),
     };
+    missing_fields.retain(|path| !has_field(text.document(record), path));
     // A guessed schema must not hide a match in the stored bytes.
     let has_guess = key.iter().chain(&value).any(Decoded::is_guess);
     let stored = DecodedText { key: None, value: None, ..text };

@@ -87,6 +87,7 @@ impl Listing {
         };
         self.line.notes.append(&mut self.range_notes);
         self.line.notes.extend(running.search.selector.undecoded_note());
+        self.line.notes.extend(running.search.selector.missing_fields_note());
         self.write_line(&mut running).await
     }
 
