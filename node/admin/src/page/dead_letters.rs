@@ -1,6 +1,7 @@
 //! Lists dead letters with their failure reason and redrive status, and redrives them if the user is authorized.
 //! Corresponds to `highwater dlq show` and `highwater dlq redrive`.
 
+use super::advice::for_web;
 use super::cluster::Snapshot;
 use super::live::View;
 use super::records::{self, Paging, RecordQuery, preview};
@@ -42,6 +43,8 @@ pub(super) struct DeadLetterView {
 
 #[derive(Serialize)]
 pub(super) struct DeadLetterList {
+    /// `None` if the topic does not exist.
+    topic_id: Option<String>,
     #[serde(rename = "letters")]
     dead_letters: Vec<DeadLetterRow>,
     #[serde(flatten)]
@@ -90,7 +93,11 @@ impl DeadLetterView {
         // Sort by the time of dead-lettering, which can differ from the order of the records' timestamps.
         dead_letters.sort_by_key(|dead_letter| dead_letter.story.given_up_ms);
         dead_letters.reverse();
-        Ok(DeadLetterList { dead_letters, paging: paging.with_gaps(&page) })
+        Ok(DeadLetterList {
+            topic_id: Some(open.topic_id.clone()),
+            dead_letters,
+            paging: paging.with_gaps(&page),
+        })
     }
 }
 
@@ -125,6 +132,7 @@ impl View for DeadLetterView {
                         self.query.topic
                     );
                     return Ok(DeadLetterList {
+                        topic_id: None,
                         dead_letters: Vec::new(),
                         paging: Paging { notes: vec![note], ..Paging::default() },
                     });
@@ -148,8 +156,11 @@ impl View for DeadLetterView {
 
 /// Selects the dead letters to redrive.
 #[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct RedriveRequest {
     topic: String,
+    /// If set, the request fails once another topic has taken the name.
+    topic_id: Option<String>,
     /// Limits the redrive to this group, unless it is empty.
     #[serde(default)]
     group: String,
@@ -166,6 +177,7 @@ pub(super) async fn redrive(viewer: &Viewer, request: RedriveRequest) -> Result<
     if request.all != request.dead_letters.is_empty() {
         return Err(CliError::usage("select either specific dead-letter records or all of them"));
     }
+    records::check_topic_id(viewer, &request.topic, request.topic_id.as_deref()).await?;
     let client = viewer.client()?;
     // A separate task completes the redrive even if the browser disconnects.
     let task = tokio::spawn(contain_task("a redrive", async move {
@@ -175,7 +187,7 @@ pub(super) async fn redrive(viewer: &Viewer, request: RedriveRequest) -> Result<
             request.dead_letters,
         );
         let outcome = redrive.run(&client, None).await;
-        outcome.map(|summary| serde_json::json!({ "told": summary.text(&redrive), "sum": summary }))
+        outcome.map(|summary| serde_json::json!({ "told": for_web(&summary.text(&redrive)), "sum": summary }))
     }));
     task.await.map_err(|_| CliError::new("the redrive has failed; the node's log has the cause"))?
 }

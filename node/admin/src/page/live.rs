@@ -110,7 +110,7 @@ pub fn json(document: &impl Serialize) -> Response {
 /// The status reveals no more than the message does. Handlers check permissions before they look a resource up,
 /// so an unauthorized user gets 403 whether or not the resource exists.
 pub(super) fn cli_error_response(fallback: StatusCode, error: &CliError) -> Response {
-    error_response(status_of(error, fallback), &error.to_string())
+    error_response(status_of(error, fallback), &super::advice::for_web(&error.to_string()))
 }
 
 fn status_of(error: &CliError, fallback: StatusCode) -> StatusCode {

@@ -6,6 +6,7 @@
 
 mod account;
 mod actions;
+mod advice;
 mod assets;
 mod auth;
 mod cluster;
@@ -46,6 +47,7 @@ pub(super) use viewer::{ClientEndpoint, Viewer};
 
 use crate::Admin;
 use auth::{AdmittedUser, AuthState, ReadAccess, WriteAccess};
+use axum::body::Bytes;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -318,21 +320,25 @@ async fn redrive(
     respond(dead_letters::redrive(&viewer, request).await)
 }
 
-async fn send(
-    WriteAccess(viewer): WriteAccess,
-    Query(misplaced): Query<CodecOptions>,
-    Json(request): Json<produce::SendRequest>,
-) -> Response {
-    if misplaced != CodecOptions::default() {
-        return error_response(
-            StatusCode::BAD_REQUEST,
-            "put key_format, value_format and avro_json into the request's body",
-        );
-    }
+async fn send(WriteAccess(viewer): WriteAccess, Json(request): Json<produce::SendRequest>) -> Response {
     respond(produce::send(&viewer, request).await)
 }
 
-async fn send_again(WriteAccess(viewer): WriteAccess, Query(position): Query<RecordPosition>) -> Response {
+/// The optional body of a route that takes only query parameters.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NoFields {}
+
+async fn send_again(
+    WriteAccess(viewer): WriteAccess,
+    Query(position): Query<RecordPosition>,
+    body: Bytes,
+) -> Response {
+    if !body.is_empty()
+        && let Err(rejection) = Json::<Option<NoFields>>::from_bytes(&body)
+    {
+        return error_response(rejection.status(), &rejection.body_text());
+    }
     respond(produce::resend(&viewer, &position).await)
 }
 

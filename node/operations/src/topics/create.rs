@@ -40,7 +40,7 @@ pub struct CreatedTopic {
     #[serde(skip_serializing_if = "Option::is_none")]
     partitions: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    replication_factor: Option<i16>,
+    pub replication_factor: Option<i16>,
 }
 
 const UNKNOWN_OUTCOME: &str = "may or may not have been created (see `highwater topic list`)";

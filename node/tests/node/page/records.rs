@@ -184,3 +184,55 @@ fn an_unreachable_leader_leaves_out_only_its_partitions() {
         assert!(lines.contains(expected), "{expected}: {lines}");
     }
 }
+
+fn assert_error(response: &Value, expected: &str) {
+    assert!(response["error"].as_str().is_some_and(|error| error.contains(expected)), "{response}");
+}
+
+#[test]
+fn changing_routes_reject_unknown_input() {
+    let node = Node::with_partitions(1);
+    node.load([json!({ "value": "a" })]);
+    for (route, mut body) in [
+        ("records?", json!({ "topic": "t", "value": "b", "value_format": "text" })),
+        ("send-again?topic=t&partition=0&offset=0", json!({})),
+        ("send-edited?topic=t&partition=0&offset=0", json!({})),
+        ("redrive?", json!({ "topic": "t", "all": true })),
+        ("actions/empty-topic?", json!({ "topic": "t", "execute": true, "confirm": "t" })),
+    ] {
+        assert_error(&node.post(&format!("{route}&dry_run=true"), &body), "`dry_run` is unknown");
+        body["dry_run"] = true.into();
+        assert_error(&node.post(route, &body), "unknown field `dry_run`");
+    }
+    assert_eq!(values(&list(&node, "")), "a");
+}
+
+#[test]
+fn redrive_and_export_reject_another_topic_id() {
+    let node = Node::with_partitions(1);
+    node.load([json!({ "value": "a" })]);
+    let export =
+        |id: &str| node.get(&format!("search?topic=t&export=jsonl&topic_id={id}")).parse::<Value>().unwrap();
+    let record: Value = node.get("record?topic=t&partition=0&offset=0").parse().unwrap();
+    assert_eq!(export(record["topic_id"].as_str().unwrap())["value"], "a");
+    assert_error(&export("former"), "created again");
+    let redrive = json!({ "topic": "t", "topic_id": "former", "letters": [[0, 0]] });
+    assert_error(&node.post("redrive", &redrive), "created again");
+}
+
+#[test]
+fn likely_mistakes_are_explained() {
+    let node = Node::with_partitions(1);
+    node.load([json!({ "value": r#"{"big_n":1}"# }), json!({ "value": "{}" })]);
+    for response in [list(&node, "where=bigN%3D1"), node.search("where=bigN%3D1")] {
+        assert!(response["notes"].to_string().contains("the field bigN"), "{response}");
+    }
+    assert_eq!(node.search("where=big_n%3D2")["notes"], json!([]));
+    for (route, topic) in [("actions/alter-topic", "t"), ("actions/create-topic", "new")] {
+        let preview =
+            node.post(route, &json!({ "topic": topic, "settings": [["min.insync.replicas", "2"]] }));
+        assert!(preview["warnings"].to_string().contains("replication factor of 1"), "{preview}");
+    }
+    let reset = json!({ "group": "g", "to": "to-earliest" });
+    assert_error(&node.post("actions/reset-offsets", &reset), "choose a topic");
+}

@@ -50,6 +50,10 @@ impl ResetOffsets {
 }
 
 impl Action for ResetOffsets {
+    fn authorize_preview(&self, viewer: &Viewer) -> Result<(), CliError> {
+        viewer.require(Operation::Read, Resource::group(&self.group))
+    }
+
     fn precondition(&self) -> Option<Precondition<'_>> {
         Some(Precondition::Group(&self.group))
     }
@@ -156,6 +160,10 @@ pub(super) struct Delete {
 }
 
 impl Action for Delete {
+    fn authorize_preview(&self, viewer: &Viewer) -> Result<(), CliError> {
+        viewer.require(Operation::Delete, Resource::group(&self.group))
+    }
+
     fn precondition(&self) -> Option<Precondition<'_>> {
         Some(Precondition::Group(&self.group))
     }

@@ -46,6 +46,11 @@ trait Action {
         None
     }
 
+    /// Checks the permissions that the brokers would check only when the action is executed.
+    fn authorize_preview(&self, _viewer: &Viewer) -> Result<(), CliError> {
+        Ok(())
+    }
+
     /// Executes the action, or previews its outcome.
     fn run(
         self,
@@ -55,6 +60,7 @@ trait Action {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct ActionRequest<A> {
     #[serde(flatten)]
     options: ActionOptions,
@@ -65,6 +71,9 @@ struct ActionRequest<A> {
 impl<A: Action> ActionRequest<A> {
     async fn run(self, viewer: &Viewer) -> Result<Outcome, CliError> {
         let Self { options, action } = self;
+        if !options.execute {
+            action.authorize_preview(viewer)?;
+        }
         let fingerprint = match action.precondition() {
             Some(precondition) => {
                 precondition.check(&client(viewer)?, options.fingerprint.as_deref()).await?
@@ -122,19 +131,19 @@ async fn handle_action<A: Action>(
     request: Result<Json<ActionRequest<A>>, JsonRejection>,
 ) -> Response {
     match request {
-        Ok(Json(request)) => action_response(request.run(&viewer).await),
+        Ok(Json(request)) => respond(request.run(&viewer).await),
         Err(rejection) => super::error_response(rejection.status(), &rejection.body_text()),
     }
 }
 
 async fn users(ReadAccess(viewer): ReadAccess) -> Response {
     let users = async { access::users(&client(&viewer)?).await }.await;
-    action_response(users.map(|users| json!({ "users": Vec::from_iter(users.into_iter().map(User::of)) })))
+    respond(users.map(|users| json!({ "users": Vec::from_iter(users.into_iter().map(User::of)) })))
 }
 
 async fn acls(ReadAccess(viewer): ReadAccess) -> Response {
     let rules = async { access::rules(&client(&viewer)?).await }.await;
-    action_response(rules.map(|rules| json!({ "rules": Vec::from_iter(rules.iter().map(access::document)) })))
+    respond(rules.map(|rules| json!({ "rules": Vec::from_iter(rules.iter().map(access::document)) })))
 }
 
 fn client(viewer: &Viewer) -> Result<Client, CliError> {
@@ -144,12 +153,4 @@ fn client(viewer: &Viewer) -> Result<Client, CliError> {
 /// Converts a command's failures to an error. Commands continue after one name fails, but an action has only one name.
 fn into_result<T>((output, failures): (T, Vec<CliError>)) -> Result<T, CliError> {
     CliError::combine(failures).map(|()| output)
-}
-
-/// Builds the response. Strips advice about command-line flags from an error, because a form has none.
-fn action_response(result: Result<impl Serialize, CliError>) -> Response {
-    respond(result.map_err(|error| {
-        let text = error.to_string();
-        error.with_message(Vec::from_iter(text.lines().filter(|line| !line.starts_with("  --"))).join("\n"))
-    }))
 }

@@ -1,9 +1,10 @@
 //! `highwater topic create`, `alter`, `trim` and `delete` in the web UI.
 
-use super::{Action, ActionOptions, Outcome, Precondition, action_response, client, into_result};
-use crate::page::{NameQuery, ReadAccess, Viewer};
+use super::{Action, ActionOptions, Outcome, Precondition, client, into_result};
+use crate::page::{NameQuery, ReadAccess, Viewer, respond};
 use axum::extract::Query;
 use axum::response::Response;
+use highwater_core::security::{Operation, Resource};
 use highwater_operations::CliError;
 use highwater_operations::configs::{TOPIC, alter_one, set, unset};
 use highwater_operations::groups::lag::duration;
@@ -36,7 +37,16 @@ impl Action for Create {
             dry_run: !options.execute,
         };
         let created = into_result(create(&client(viewer)?, &request).await?)?;
-        Ok(Outcome::new(created.iter().map(|topic| topic.line(request.dry_run)).collect()))
+        let replicas = created.first().and_then(|topic| usize::try_from(topic.replication_factor?).ok());
+        let warnings = request
+            .configs
+            .iter()
+            .filter_map(|(name, value)| min_isr_warning(name, value, replicas?))
+            .collect();
+        Ok(Outcome {
+            warnings,
+            ..Outcome::new(created.iter().map(|topic| topic.line(request.dry_run)).collect())
+        })
     }
 }
 
@@ -44,7 +54,7 @@ impl Action for Create {
 pub(super) async fn settings(ReadAccess(viewer): ReadAccess, Query(topic): Query<NameQuery>) -> Response {
     let settings = async { describe(&client(&viewer)?, &topic.name).await }.await;
     let row = |Setting { name, value, source, inherited, documentation }| json!({ "name": name, "value": value, "source": source, "inherited": inherited, "documentation": documentation });
-    action_response(settings.map(|all| json!({ "settings": Vec::from_iter(all.into_iter().map(row)) })))
+    respond(settings.map(|all| json!({ "settings": Vec::from_iter(all.into_iter().map(row)) })))
 }
 
 #[derive(Deserialize)]
@@ -64,12 +74,14 @@ impl Action for Alter {
         // ACLs may allow a user to change the settings but not to read them.
         let current = describe(&cluster, &self.topic).await.unwrap_or_default();
         let mut outcome = Outcome::default();
+        let replicas = replication_factor(viewer, &self.topic);
         let mut changes = Vec::new();
         for (name, value) in &self.settings {
             let known = current.iter().find(|setting| setting.name == *name);
             let old = known.and_then(|setting| setting.value.as_deref());
             let new = value.as_deref().or_else(|| known?.inherited.as_deref());
             outcome.losses.extend(loss(name, old, new));
+            outcome.warnings.extend(new.and_then(|value| min_isr_warning(name, value, replicas?)));
             let verb = if options.execute { "now has" } else { "would have" };
             outcome.text += &format!("topic {} {verb} {name}={}\n", self.topic, new.unwrap_or("(inherited)"));
             changes.push(value.as_ref().map_or_else(|| unset(name), |value| set(name, value)));
@@ -81,6 +93,26 @@ impl Action for Alter {
         alter_one(&cluster, (TOPIC, &self.topic), changes, !options.execute).await?;
         Ok(outcome)
     }
+}
+
+/// Returns the lowest replica count of a topic's partitions, if the user may see it.
+fn replication_factor(viewer: &Viewer, topic: &str) -> Option<usize> {
+    if !viewer.can_describe_topic(topic) {
+        return None;
+    }
+    let image = viewer.node().ok()?.image();
+    image.topic(topic)?.partitions.values().map(|state| state.replicas.len()).min()
+}
+
+/// Warns if a setting requires more in-sync replicas than the topic has replicas.
+fn min_isr_warning(name: &str, value: &str, replicas: usize) -> Option<String> {
+    let required: usize = value.trim().parse().ok()?;
+    (name == "min.insync.replicas" && required > replicas).then(|| {
+        format!(
+            "`{name}={required}` exceeds the replication factor of {replicas}, so the topic can never have that many \
+             in-sync replicas; lower the setting, or add replicas"
+        )
+    })
 }
 
 /// Describes the records that the brokers may delete after a setting changes. Assumes the worst for an unknown value.
@@ -143,6 +175,10 @@ pub(super) struct Empty {
 }
 
 impl Action for Empty {
+    fn authorize_preview(&self, viewer: &Viewer) -> Result<(), CliError> {
+        viewer.require(Operation::Delete, Resource::topic(&self.topic))
+    }
+
     fn precondition(&self) -> Option<Precondition<'_>> {
         Some(Precondition::Topic(&self.topic))
     }
@@ -171,6 +207,13 @@ pub(super) struct Delete {
 }
 
 impl Action for Delete {
+    fn authorize_preview(&self, viewer: &Viewer) -> Result<(), CliError> {
+        if viewer.allows(Operation::Delete, Resource::CLUSTER) {
+            return Ok(());
+        }
+        viewer.require(Operation::Delete, Resource::topic(&self.topic))
+    }
+
     fn precondition(&self) -> Option<Precondition<'_>> {
         Some(Precondition::Topic(&self.topic))
     }

@@ -72,15 +72,24 @@ async fn open_and_read(
         RecordQuery::in_partition(&position.topic, position.partition).open(viewer, PAGE_OPTIONS).await?;
     let record = read_at(&open, position.offset).await;
     // The check follows the read, because the topic can also be replaced during it.
-    if let Some(expected) = &position.topic_id
-        && viewer.require_topic(Operation::Read, &position.topic).await?.id.to_string() != *expected
+    check_topic_id(viewer, &position.topic, position.topic_id.as_deref()).await?;
+    Ok((open, record?))
+}
+
+/// Fails if the client has named a topic id, and another topic has taken the name since.
+pub(in crate::page) async fn check_topic_id(
+    viewer: &Viewer,
+    topic: &str,
+    expected: Option<&str>,
+) -> Result<(), CliError> {
+    if let Some(expected) = expected
+        && viewer.require_topic(Operation::Read, topic).await?.id.to_string() != expected
     {
         return Err(CliError::not_found(format!(
-            "topic {} was deleted and created again, so this record no longer exists; reload the records",
-            position.topic
+            "topic {topic} was deleted and created again, so its former records no longer exist; reload the records"
         )));
     }
-    Ok((open, record?))
+    Ok(())
 }
 
 /// `open` must select a single partition.

@@ -8,7 +8,7 @@ mod placement;
 mod preview;
 mod query;
 
-pub(super) use detail::{describe_record, read_record};
+pub(super) use detail::{check_topic_id, describe_record, read_record};
 pub(super) use edit::{EditRequest, send_edited};
 pub(super) use live::LiveRecords;
 pub(super) use parameters::reject_unknown_parameters;
@@ -122,6 +122,7 @@ pub(super) async fn select_page(
         ));
     }
     notes.extend(open.selector.undecoded_note());
+    notes.extend(open.selector.missing_fields_note());
     // The cursors keep the entries of partitions that are offline now.
     let starts = |ranges| cursor.moved_to(ranges, |range| range.start).to_text();
     let ends = |ranges| cursor.moved_to(ranges, |range| range.end).to_text();

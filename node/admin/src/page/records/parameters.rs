@@ -1,4 +1,5 @@
-//! Rejects unknown query parameters on the record routes, where a misspelled filter would select every record.
+//! Rejects unknown query parameters on the record routes, where a misspelled filter would select every record, and
+//! on all routes that change something, where an ignored `dry_run` would do more than the client has asked.
 
 use crate::page::live::error_response;
 use axum::extract::{Query, Request};
@@ -23,8 +24,9 @@ pub(in crate::page) async fn reject_unknown_parameters(
         && let Some((name, _)) =
             parameters.iter().find(|(name, _)| !known.contains(&name.as_str()) && !is_cache_buster(name))
     {
-        let message =
-            format!("the query parameter `{name}` is unknown; this route takes {}", known.join(", "));
+        let accepted =
+            if known.is_empty() { "its fields in the request's body".to_owned() } else { known.join(", ") };
+        let message = format!("the query parameter `{name}` is unknown; this route takes {accepted}");
         return error_response(StatusCode::BAD_REQUEST, &message);
     }
     next.run(request).await
@@ -34,9 +36,10 @@ fn known_parameters(method: &Method, path: &str) -> Option<Vec<&'static str>> {
     let groups: &[&[&str]] = match path {
         "/api/records" if *method != Method::POST => &[RANGE, PAGING, FILTER, CODEC],
         "/api/letters" => &[RANGE, PAGING, FILTER, CODEC, &["group"]],
-        "/api/search" => &[RANGE, FILTER, CODEC, &["after", "export", "uncommitted"]],
+        "/api/search" => &[RANGE, FILTER, CODEC, &["after", "export", "uncommitted", "topic_id"]],
         "/api/record" => &[POSITION, CODEC],
         "/api/send-again" | "/api/send-edited" => &[POSITION],
+        _ if !method.is_safe() => &[],
         _ => return None,
     };
     Some(groups.concat())

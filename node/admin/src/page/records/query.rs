@@ -61,7 +61,7 @@ pub(in crate::page) struct OpenQuery {
     pub(in crate::page) reader: RecordReader,
     pub(in crate::page) decoder: Decoder,
     pub(in crate::page) selector: Selector,
-    pub(super) topic_id: String,
+    pub(in crate::page) topic_id: String,
     /// The selected partitions that have no leader, or whose leader does not respond.
     pub(super) omitted: Vec<Lane>,
     /// The selected partitions whose leader responds.

@@ -4,7 +4,7 @@ mod export;
 mod hits;
 mod thread;
 
-use super::records::{OpenQuery, Previewer, RecordQuery};
+use super::records::{OpenQuery, Previewer, RecordQuery, check_topic_id};
 use super::viewer::Viewer;
 use super::{ReadAccess, live, respond, schemas};
 use crate::Admin;
@@ -58,6 +58,8 @@ struct SearchOptions {
     uncommitted: bool,
     /// `timestamp:partition:offset` of the previous page's last hit.
     after: Option<String>,
+    /// If set, the request fails once another topic has taken the name.
+    topic_id: Option<String>,
 }
 
 impl SearchOptions {
@@ -133,6 +135,7 @@ async fn prepare(
         Isolation::ReadUncommitted
     };
     let open = query.open(viewer, ReaderOptions { isolation, ..SEARCH_OPTIONS }).await?;
+    check_topic_id(viewer, &query.topic, options.topic_id.as_deref()).await?;
     let range = open.resolve_all().await?;
     let order = if export.is_some() { Order::OldestFirst } else { open.order() };
     let previewer = open.previewer();

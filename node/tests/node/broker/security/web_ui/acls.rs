@@ -231,7 +231,7 @@ impl Comparison {
     /// The UI has to make each change. The protocol only has to get past the ACLs.
     async fn changes(&mut self) {
         let (ada, name) = (self.ada.clone(), || SPARE.to_owned());
-        let fields = json!({ "topic": SPARE, "group": SPARE, "confirm": SPARE, "partitions": 2, "settings": [["retention.ms", "-1"]] });
+        let fields = json!({ "topic": SPARE, "confirm": SPARE });
         let topics = vec![CreatableTopic {
             name: name(),
             num_partitions: 1,
@@ -248,11 +248,16 @@ impl Comparison {
         let resources =
             vec![AlterConfigsResource { resource_type: 2, resource_name: name(), configs: Vec::new() }];
         let tried = ask(&ada, AlterConfigsRequest { resources, validate_only: true }).await;
-        self.acted("alter-topic", passes(tried.responses[0].error_code), fields.clone());
+        let change = json!({ "topic": SPARE, "confirm": SPARE, "settings": [["retention.ms", "-1"]] });
+        self.acted("alter-topic", passes(tried.responses[0].error_code), change);
         let topics = vec![CreatePartitionsTopic { name: name(), count: 2, assignments: None }];
         let tried =
             ask(&ada, CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: true }).await;
-        self.acted("add-partitions", passes(tried.results[0].error_code), fields.clone());
+        self.acted(
+            "add-partitions",
+            passes(tried.results[0].error_code),
+            json!({ "topic": SPARE, "partitions": 2 }),
+        );
         self.root.append(SPARE, 0, &[b"doomed"]).await.unwrap();
         let topics =
             vec![DeleteRecordsTopic { name: name(), partitions: vec![DeleteRecordsPartition::default()] }];
@@ -263,7 +268,7 @@ impl Comparison {
             fields.clone(),
         );
 
-        let (status, answer) = self.tab.act("delete-group", fields.clone());
+        let (status, answer) = self.tab.act("delete-group", json!({ "group": SPARE, "confirm": SPARE }));
         let found =
             ask(&ada, FindCoordinatorRequest { coordinator_keys: vec![name()], ..Default::default() }).await;
         let tried = ask(&ada, DeleteGroupsRequest { groups_names: vec![name()] }).await;
@@ -349,8 +354,8 @@ async fn a_missing_resource_is_404_only_for_a_user_who_may_describe_it() {
         let (status, body) = ada.get(&missing);
         assert_eq!((status, body.to_string()), (403, denial.to_string().replace("a1", "missing")));
     }
-    for route in ["record", "records"] {
-        let (status, body) = root.get(&format!("{route}?topic=a1&partition=9&offset=0"));
+    for route in ["record?offset=0&", "records?"] {
+        let (status, body) = root.get(&format!("{route}topic=a1&partition=9"));
         assert_eq!(status, 404, "{route}: {body}");
         has(body["error"].as_str().unwrap(), &["there is no partition 9 in topic a1"]);
     }
