@@ -6,13 +6,18 @@
 import { postJson } from "../lib/api.js";
 import { h, render } from "../lib/dom.js";
 import { formatCount } from "../lib/format.js";
-import { actionButton, changeFailure } from "../ui/action.js";
+import { actionButton, awaitChange, changeFailure } from "../ui/action.js";
 import { commandOn } from "../ui/command.js";
 import { callout } from "../ui/components.js";
-import { closeButton, dialogFooter, openDialog, showToast } from "../ui/dialog.js";
+import { closeButton, dialogFooter, openDialog, openMessage, showToast } from "../ui/dialog.js";
 import { errorCallout } from "../ui/states.js";
 
-/** @typedef {{ topic: string, group: string }} Queue an empty `group` selects the dead letters of all groups */
+/**
+ * @typedef {object} Queue
+ * @property {string} topic
+ * @property {string} group empty for the dead letters of all groups
+ * @property {string | null} [topicId] the id of the topic whose records the view displays
+ */
 
 /**
  * @param {Queue} queue
@@ -48,16 +53,22 @@ export function redriveCommand({ topic, group }, positions) {
  */
 function confirmRedrive(queue, scope, outcome) {
   if (outcome.ariaBusy) throw new Error("A redrive is still running. Wait for its result.");
+  // The view can update while the dialog is open.
+  const body = requestBody(queue, scope);
+  const report = (/** @type {HTMLElement} */ result) => {
+    if (outcome.isConnected) render(outcome, result);
+    else openMessage(`Redrive from ${queue.topic}`, result);
+  };
   const onclick = async () => {
     if (!dialog.open) return;
     dialog.close();
     outcome.ariaBusy = "true";
     render(outcome, callout("info", "Redriving…"));
     try {
-      const { told: report } = await postJson("redrive", requestBody(queue, scope));
-      render(outcome, callout("success", report.trim()));
+      const { told: summary, sum } = await awaitChange(postJson("redrive", body));
+      report(callout(sum.failed?.length > 0 ? "warning" : "success", summary.trim()));
     } catch (error) {
-      render(outcome, errorCallout(changeFailure(error)));
+      report(errorCallout(changeFailure(error)));
     }
     outcome.ariaBusy = null;
   };
@@ -77,8 +88,8 @@ function confirmRedrive(queue, scope, outcome) {
  * @param {Queue} queue
  * @param {string[] | "all"} scope
  */
-function requestBody({ topic, group }, scope) {
+function requestBody({ topic, group, topicId }, scope) {
   const pairs = scope === "all" ? [] : scope.map((position) => `[${position.replace(":", ",")}]`);
   const queue = `"topic":${JSON.stringify(topic)},"group":${JSON.stringify(group)}`;
-  return `{${queue},"all":${scope === "all"},"letters":[${pairs}]}`;
+  return `{${queue},"topic_id":${JSON.stringify(topicId ?? null)},"all":${scope === "all"},"letters":[${pairs}]}`;
 }

@@ -63,9 +63,9 @@ export async function openRecordDialog(preview) {
  * @param {KafkaRecord} record
  * @param {import("./record.js").Codec} codec
  */
-export function copyRecordButton({ topic, partition, offset }, codec) {
+export function copyRecordButton({ topic, topic_id, partition, offset }, codec) {
   return copyButton("Copy record", async () => {
-    const range = { topic, partition, from: `${offset}`, until: `${BigInt(offset) + 1n}` };
+    const range = { topic, topic_id, partition, from: `${offset}`, until: `${BigInt(offset) + 1n}` };
     const response = await request("search", { ...range, ...codec, export: "jsonl", uncommitted: true });
     const line = await response.text();
     if (!line.endsWith("\n")) throw new Error(`${topic}-${partition} no longer has a record at offset ${offset}.`);

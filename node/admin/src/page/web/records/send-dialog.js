@@ -3,12 +3,11 @@
  * @module
  */
 
-import { ApiError } from "../lib/api.js";
 import { h, render } from "../lib/dom.js";
-import { actionButton } from "../ui/action.js";
+import { actionButton, awaitChange, isOutcomeUnknown } from "../ui/action.js";
 import { commandBlock } from "../ui/command.js";
 import { callout } from "../ui/components.js";
-import { closeButton, dialogFooter, openDialog, openMessage } from "../ui/dialog.js";
+import { closeButton, dialogFooter, openDialog, openMessage, showToast } from "../ui/dialog.js";
 import { errorCallout } from "../ui/states.js";
 import { button } from "./controls.js";
 
@@ -61,11 +60,12 @@ export function openSendDialog({ title, fields, commandLine, send, listener }) {
     updateCommand();
     render(status, callout("info", "Waiting for the acknowledgement…"));
     try {
-      const receipt = await send();
+      const receipt = await awaitChange(send());
       const link = button("Show record", () => showRecord(receipt), { class: "small" });
       const repeat = button("Send again", sendRecord, { class: "small" });
       const notes = (receipt.notes ?? []).map((note) => callout("warning", note));
       render(status, callout("success", describeReceipt(receipt), " ", link, " ", repeat), notes);
+      if (!dialog.open) reportLateReceipt(title, receipt);
       if (isEdited) submit.ariaDisabled = null;
       listener.onProduced();
     } catch (error) {
@@ -87,8 +87,20 @@ export function openSendDialog({ title, fields, commandLine, send, listener }) {
   };
   const props = { id: "send", class: "stack", onsubmit, oninput };
   const dialog = openDialog(title, h("form", props, fields, command, status, dialogFooter(closeButton("Close"), submit)));
+  dialog.addEventListener("close", () => isSending && showToast("The record is still being sent"));
   updateCommand();
   return updateCommand;
+}
+
+/**
+ * Reports a success after its dialog has closed. Warnings stay until the user dismisses them.
+ * @param {string} title
+ * @param {Receipt} receipt
+ */
+function reportLateReceipt(title, receipt) {
+  const text = describeReceipt(receipt);
+  if (receipt.notes) openMessage(title, callout("success", text), receipt.notes.map((note) => callout("warning", note)));
+  else showToast(text);
 }
 
 /** @param {Receipt} receipt */
@@ -100,8 +112,6 @@ function describeReceipt({ partition, offset, schema, key_schema }) {
 
 /** @param {unknown} error */
 function sendFailure(error) {
-  // The network or a proxy can fail after the node has received the request.
-  const isProxyError = error instanceof ApiError && (error.status === 502 || error.status === 504);
-  const isOutcomeUnknown = isProxyError || error instanceof TypeError;
-  return errorCallout(isOutcomeUnknown ? "The node did not respond, so the record may or may not have been sent." : error);
+  const unknown = "The node did not respond, so the record may or may not have been sent.";
+  return errorCallout(isOutcomeUnknown(error) ? unknown : error);
 }

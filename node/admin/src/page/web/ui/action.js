@@ -3,7 +3,7 @@
  * @module
  */
 
-import { postJson } from "../lib/api.js";
+import { ApiError, postJson } from "../lib/api.js";
 import { escapeInvisible, h, render } from "../lib/dom.js";
 import { formatNumber } from "../lib/format.js";
 import { denialReason } from "../lib/permissions.js";
@@ -76,11 +76,35 @@ export function openAction(action) {
 }
 
 /**
- * Explains why a change failed. `fetch` throws a `TypeError` if no response arrives, which leaves the outcome unknown.
+ * Waits for a request that changes something. Until it ends, the browser asks before it leaves the page, which would
+ * abort the request and hide its outcome.
+ * @template T
+ * @param {Promise<T>} response
+ */
+export async function awaitChange(response) {
+  const confirmLeaving = (/** @type {Event} */ event) => event.preventDefault();
+  window.addEventListener("beforeunload", confirmLeaving);
+  try {
+    return await response;
+  } finally {
+    window.removeEventListener("beforeunload", confirmLeaving);
+  }
+}
+
+/**
+ * Whether the network or a proxy has failed, which can happen after the node has received the request.
+ * @param {unknown} error
+ */
+export function isOutcomeUnknown(error) {
+  return error instanceof TypeError || (error instanceof ApiError && (error.status === 502 || error.status === 504));
+}
+
+/**
+ * Explains why a change failed.
  * @param {unknown} error
  */
 export function changeFailure(error) {
-  return error instanceof TypeError ? "The node did not respond, so this may or may not have happened." : error;
+  return isOutcomeUnknown(error) ? "The node did not respond, so this may or may not have happened." : error;
 }
 
 /** The dialog of an action. It submits only the request whose preview it displays. */
@@ -108,6 +132,7 @@ class ActionDialog {
     };
     const content = [this.fields, this.preview, this.confirmField, this.command, dialogFooter(this.cancel, this.submit)];
     this.dialog = openDialog(action.title, h("form", { onsubmit }, content));
+    this.dialog.addEventListener("cancel", () => this.fields.disabled && showToast("The change is still in progress"));
   }
 
   updateControls() {
@@ -159,7 +184,7 @@ class ActionDialog {
     const confirm = isDestructive ? this.action.confirmName : null;
     this.setPhase("submitting");
     try {
-      const outcome = await postJson(`actions/${this.action.route}`, { ...request, execute: true, confirm });
+      const outcome = await awaitChange(postJson(`actions/${this.action.route}`, { ...request, execute: true, confirm }));
       showToast(outcome.text);
       if (this.dialog.open) await this.action.onSuccess?.();
       this.dialog.close();

@@ -67,12 +67,15 @@ class DeadLetterView {
   load(change) {
     this.query = { ...this.query, at: undefined, ...change };
     const onUpdate = (/** @type {any} */ response) => {
+      if (response.topic_id !== this.queue.topicId) this.selected.clear();
+      this.queue.topicId = response.topic_id;
       this.response = response;
       this.error = null;
       this.setSelection(this.selectable().filter((position) => this.selected.has(position)));
     };
+    const { topic, group } = this.queue;
     this.unsubscribe();
-    this.unsubscribe = subscribe("letters", { ...this.queue, ...this.query, count: LETTERS_MAX }, onUpdate, (error) => {
+    this.unsubscribe = subscribe("letters", { topic, group, ...this.query, count: LETTERS_MAX }, onUpdate, (error) => {
       this.error = error;
       this.refresh();
     });
@@ -97,7 +100,7 @@ class DeadLetterView {
       columns: [this.selectionColumn(), ...COLUMNS],
       rows: this.response?.letters ?? [],
       rowKey: positionOf,
-      onRowClick: (letter) => openRecordDialog(letter.record),
+      onRowClick: (letter) => openRecordDialog({ ...letter.record, topic_id: this.queue.topicId }),
       pageSize: Infinity,
       toolbar: this.toolbar(),
       footer: this.footer(),
