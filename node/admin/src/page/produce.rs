@@ -26,7 +26,6 @@ const UNCOMPRESSED_BYTES_MAX: usize = 512 << 10;
 
 /// A record to send. The fields for schemas are named as the flags of `highwater produce`.
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct SendRequest {
     topic: String,
     partition: Option<i32>,
@@ -48,6 +47,8 @@ pub(super) struct SendRequest {
     key_message: Option<String>,
     #[serde(flatten)]
     codec: CodecOptions,
+    #[serde(flatten)]
+    unknown: serde_json::Map<String, serde_json::Value>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -76,9 +77,18 @@ pub(super) async fn send(viewer: &Viewer, request: SendRequest) -> Result<Receip
     viewer
         .require(Operation::Write, Resource::topic(&request.topic))
         .inspect_err(|error| viewer.audit_denial("/api/records", error))?;
+    if request.value.is_none()
+        && let Some(name) = request.unknown.keys().next()
+    {
+        return Err(CliError::usage(format!(
+            "the field {name} is unknown, and without \"value\" the record would be a tombstone. \
+             `highwater produce --from-json` loads the lines of an export"
+        )));
+    }
     let topic = viewer.require_topic(Operation::Write, &request.topic).await?;
     records::check_partition(&topic, request.partition)?;
-    let mut notes = Vec::new();
+    let mut notes: Vec<_> =
+        request.unknown.keys().map(|name| format!("The unknown field {name} was ignored.")).collect();
     let encoders = Encoders {
         key: encoder(viewer, &request, RecordPart::Key, &mut notes).await?,
         value: encoder(viewer, &request, RecordPart::Value, &mut notes).await?,

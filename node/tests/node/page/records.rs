@@ -194,7 +194,6 @@ fn changing_routes_reject_unknown_input() {
     let node = Node::with_partitions(1);
     node.load([json!({ "value": "a" })]);
     for (route, mut body) in [
-        ("records?", json!({ "topic": "t", "value": "b", "value_format": "text" })),
         ("send-again?topic=t&partition=0&offset=0", json!({})),
         ("send-edited?topic=t&partition=0&offset=0", json!({})),
         ("redrive?", json!({ "topic": "t", "all": true })),

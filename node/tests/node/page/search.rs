@@ -259,12 +259,7 @@ fn a_record_is_sent_in_its_topics_schema_or_again_as_it_is() {
     assert_eq!(again["offset"], 1);
     assert_eq!(stored(again), binary);
 
-    assert!(
-        send(json!({ "key": "k", "vaule": "x" }))["error"]
-            .as_str()
-            .unwrap()
-            .contains("unknown field `vaule`")
-    );
+    assert!(send(json!({ "key": "k", "vaule": "x" }))["error"].as_str().unwrap().contains("tombstone"));
     let order =
         stored(send(json!({ "value": r#"{"item":"a","tip":1}"#, "headers": [["z", "1"], ["a", "2"]] })));
     assert_eq!(order["value"], "\0\0\0\0\u{1}\u{2}a\u{2}");
