@@ -698,6 +698,20 @@ tests:
               summary: A certificate of n1 expires within 30 days.
               runbook_url: docs/health.md#a-certificate-expires
 
+  - name: CredentialsNotReloading
+    interval: 1m
+    input_series:
+      - { series: 'highwater_credential_reload_errors{job="highwater",instance="n1"}', values: 0 1 0 1x10 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: HighwaterCredentialsNotReloading, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: HighwaterCredentialsNotReloading
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, instance: n1 }
+            exp_annotations:
+              summary: n1 cannot reload its OAuth keys or certificates.
+              runbook_url: docs/health.md#keys-or-certificates-do-not-reload
+
   - name: CertificateExpiryImminent
     interval: 1m
     input_series:

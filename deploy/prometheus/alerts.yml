@@ -192,6 +192,15 @@ groups:
           summary: "A certificate of {{ $labels.instance }} expires within 7 days, or has expired."
           runbook_url: docs/health.md#a-certificate-expires
 
+      - alert: HighwaterCredentialsNotReloading
+        expr: highwater_credential_reload_errors > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload its OAuth keys or certificates."
+          runbook_url: docs/health.md#keys-or-certificates-do-not-reload
+
   - name: highwater-disks
     rules:
       - alert: HighwaterDiskAlmostFull

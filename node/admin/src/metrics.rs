@@ -23,6 +23,7 @@ use highwater_core::metadata::{BrokerState, leader_imbalance};
 use highwater_core::share::ShareStats;
 use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::{CloseReason, Server};
+use highwater_platform::NodeCredentials;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeMetric, MetricEncoder, NoLabelSet,
@@ -81,7 +82,7 @@ impl Collector for Metrics {
                 writer.latencies(node)?;
                 writer.disk_faults(node)?;
                 writer.connections(server)?;
-                writer.security(node, server, viewer.keys.expiry())?;
+                writer.security(node, server, &viewer.keys)?;
                 writer.http(node)?;
                 writer.healing(node)?;
                 writer.peers(node)?;
@@ -170,7 +171,12 @@ impl MetricsWriter<'_> {
         )
     }
 
-    fn security(&mut self, node: &Node, server: &Server<NodeService>, expiry: Option<i64>) -> fmt::Result {
+    fn security(
+        &mut self,
+        node: &Node,
+        server: &Server<NodeService>,
+        credentials: &NodeCredentials,
+    ) -> fmt::Result {
         let counters = node.counters();
         self.counter(
             "highwater_tls_handshakes_failed",
@@ -187,8 +193,13 @@ impl MetricsWriter<'_> {
             "Operations that ACLs refused",
             counters.access_denials.load(Relaxed),
         )?;
+        self.gauge(
+            "highwater_credential_reload_errors",
+            "TLS configurations and OAuth key sets that the node cannot reload",
+            as_gauge(credentials.reload_errors()),
+        )?;
         let help = "End of the node's first certificate to expire, in seconds since 1970";
-
+        let expiry = credentials.expiry();
         expiry.map_or(Ok(()), |expiry| self.gauge("highwater_certificate_expiry_time_seconds", help, expiry))
     }
 

@@ -17,6 +17,7 @@ use highwater_security::{JwksValidator, MaybeTlsStream, NodeTrustPolicy, Reloada
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -81,6 +82,7 @@ pub struct NodeCredentials {
     pub http: Option<Arc<ListenerTls>>,
     oauth_validators: Vec<(String, Arc<JwksValidator>)>,
     setting_usage: SettingUsage,
+    reload_errors: AtomicUsize,
 }
 
 impl NodeCredentials {
@@ -172,6 +174,11 @@ impl NodeCredentials {
             .min()
     }
 
+    /// Returns the number of TLS configurations and OAuth key sets whose latest reload has failed.
+    pub fn reload_errors(&self) -> usize {
+        self.reload_errors.load(Ordering::Relaxed)
+    }
+
     /// Passes the OAuth keys to `node`, and gives peer authentication access to the node's metadata. If there
     /// are any certificates or OAuth keys, also starts a thread that reloads them when they change, for as long
     /// as the node runs.
@@ -236,6 +243,7 @@ impl NodeCredentials {
         for error in errors.iter().filter(|error| !previous_errors.contains(error)) {
             tracing::error!("{error}");
         }
+        self.reload_errors.store(errors.len(), Ordering::Relaxed);
         errors
     }
 

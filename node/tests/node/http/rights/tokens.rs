@@ -329,6 +329,7 @@ fn a_node_without_keys_starts_but_its_http_port_is_not_ready() {
     let broker = token_only_node(&keys).start();
     broker.says("broker users with a token");
     assert_eq!(["/readyz", "/readyz/http"].map(|path| broker.page(path).0), [200, 503]);
+    assert!(broker.page("/metrics").1.contains("\nhighwater_credential_reload_errors 1\n"));
 }
 
 #[test]
