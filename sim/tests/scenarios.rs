@@ -21,7 +21,7 @@ const KNOWN_FAILURE_SEEDS_MAX: u64 = 10;
 
 fn guard(name: &str) -> Guard {
     let found = Guard::ALL.iter().find(|guard| guard.name() == name);
-    *found.unwrap_or_else(|| panic!("{name} is not a guard in core/src/guard.rs"))
+    *found.unwrap_or_else(|| panic!("{name} is not a guard in core/src/guard/names.rs"))
 }
 
 fn is_detected_without(scenario: &Scenario, guard: Guard) -> bool {

@@ -407,7 +407,7 @@ impl Scenario {
         found
             .copied()
             .map(Some)
-            .ok_or_else(|| ScenarioError(format!("{name} is no guard of core/src/guard.rs")))
+            .ok_or_else(|| ScenarioError(format!("{name} is no guard of core/src/guard/names.rs")))
     }
 
     fn validate(&self) -> Result<(), ScenarioError> {

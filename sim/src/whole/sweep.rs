@@ -93,7 +93,7 @@ fn disabled_guards_from_env() -> Vec<Guard> {
     let Ok(names) = std::env::var("HIGHWATER_OFF") else { return Vec::new() };
     let guard_by_name = |name: &str| {
         let guard = Guard::ALL.iter().find(|guard| guard.name() == name);
-        *guard.unwrap_or_else(|| panic!("{name} is not a guard in core/src/guard.rs"))
+        *guard.unwrap_or_else(|| panic!("{name} is not a guard in core/src/guard/names.rs"))
     };
     names.split(',').map(guard_by_name).collect()
 }

@@ -20,7 +20,7 @@ const SEEDS_MAX: u64 = 300;
 
 fn guard(name: &str) -> Guard {
     let found = Guard::ALL.iter().find(|guard| guard.name() == name);
-    *found.unwrap_or_else(|| panic!("{name} is not a guard in core/src/guard.rs"))
+    *found.unwrap_or_else(|| panic!("{name} is not a guard in core/src/guard/names.rs"))
 }
 
 /// Returns a plan for three nodes with faults from `profile` for `seconds`, and without an operator that
