@@ -8,7 +8,6 @@ use crate::port::{self, AccessPolicy, BoxFuture, ConnectionContext, Port, Servic
 use bytes::Bytes;
 use highwater_broker::schemas::{SchemaCall, SchemaRegistryService};
 use highwater_broker::security::HttpClient;
-use highwater_core::security::ANONYMOUS;
 use highwater_net_tcp::Listen;
 use highwater_registry::{
     BODY_BYTES_MAX, RegistryApiError, RegistryErrorCode, RegistryRequest, RegistryResponse,
@@ -146,10 +145,8 @@ impl RegistryPort {
     ) -> Result<Arc<str>, RegistryApiError> {
         let access = &self.policy.access;
         // No token grants a part of the registry, so ignoring one exposes nothing that the operator has restricted.
-        if !access.needs_login && client.certificate_user.is_none() {
-            return Ok(ANONYMOUS.into());
-        }
-        let credentials = accepted_credentials(access, headers)?;
+        let is_anonymous = !access.needs_login && client.certificate_user.is_none();
+        let credentials = if is_anonymous { None } else { accepted_credentials(access, headers)? };
         let (schemas, access, client) = (schemas.clone(), access.clone(), client.clone());
         let login = runtime.spawn(async move { schemas.authenticate(&access, &client, credentials).await });
         Ok(login.await.map_err(|_| node_down_error())??.principal)

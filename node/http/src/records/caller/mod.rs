@@ -50,15 +50,15 @@ pub(crate) async fn authenticate(
     query: &QueryParameters,
 ) -> Result<Caller, RestApiError> {
     require_current_security(gateway)?;
-    let is_anonymous =
-        !gateway.access.needs_login && credentials.is_none() && client.certificate_user.is_none();
+    // With TLS, a dynamic setting can require certificates later, so even an anonymous login must be revocable.
+    let is_permanently_anonymous = !gateway.access.needs_login && !gateway.has_tls && credentials.is_none();
     let login = match query.bytes(URL_TOKEN) {
         Some(_) if credentials.is_some() => {
             let message = format!("Send either the header Authorization or {URL_TOKEN}, not both.");
             return Err(RestApiError::new(RestErrorCode::BadRequest, message));
         }
         Some(token) => log_in_by_url(gateway, client, token).await?,
-        None if is_anonymous => HttpLogin::permanent(ANONYMOUS.into()),
+        None if is_permanently_anonymous => HttpLogin::permanent(ANONYMOUS.into()),
         None => log_in(gateway, client, credentials).await?,
     };
     let caller = Caller::new(gateway, login, client.host);

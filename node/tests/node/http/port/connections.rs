@@ -127,20 +127,48 @@ async fn a_certificate_writes_and_streams_over_tls() {
         let mut stream = SecureDial::of_properties(&settings).unwrap().dial("127.0.0.1", port).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
         stream.flush().await.unwrap();
-        let mut heard = Vec::new();
-        let listening = async {
-            while !heard.ends_with(wanted.as_bytes()) {
-                heard.push(stream.read_u8().await.ok()?);
-            }
-            Some(())
-        };
-        let outcome = tokio::time::timeout(Duration::from_secs(60), listening).await;
-        assert_eq!(outcome, Ok(Some(())), "{}", String::from_utf8_lossy(&heard));
+        read_until(&mut stream, wanted).await;
     };
     expect("admin", PING, "Www-Authenticate: Basic").await;
     expect("client-billing", &(post_head(RECORD.len(), "") + RECORD), "\"offset\":0").await;
     expect("client-billing", "GET /topics/t/events?from=earliest HTTP/1.1\r\nHost: h\r\n\r\n", "\"value\":1")
         .await;
+}
+
+#[tokio::test]
+async fn requiring_certificates_ends_anonymous_streams() {
+    let dir = tempfile::tempdir().unwrap();
+    assert!(program().args(["secure", "init", "."]).current_dir(&dir).output().unwrap().status.success());
+    let broker = serve()
+        .set("highwater.http.tls=true")
+        .set("highwater.http.stream.heartbeat.ms=200")
+        .set("ssl.keystore.type=PEM")
+        .set(&format!("ssl.keystore.location={}", dir.path().join("node-1.pem").display()))
+        .set("ssl.truststore.type=PEM")
+        .set(&format!("ssl.truststore.location={}", dir.path().join("ca.pem").display()))
+        .start();
+    broker.command("topic create t --partitions 1");
+    let port = broker.told("http").unwrap().strip_prefix("https://127.0.0.1:").unwrap().parse().unwrap();
+    let settings = std::fs::read_to_string(dir.path().join("admin.properties")).unwrap();
+    let mut stream = SecureDial::of_properties(&settings).unwrap().dial("127.0.0.1", port).await.unwrap();
+    stream.write_all(b"GET /topics/t/events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+    stream.flush().await.unwrap();
+    read_until(&mut stream, "200 OK").await;
+
+    broker.command("config set --broker 1 listener.name.http.ssl.client.auth=required");
+    read_until(&mut stream, "authentication settings have changed").await;
+}
+
+async fn read_until(stream: &mut (impl AsyncReadExt + Unpin), expected: &str) {
+    let mut received = Vec::new();
+    let reading = async {
+        while !received.ends_with(expected.as_bytes()) {
+            received.push(stream.read_u8().await.ok()?);
+        }
+        Some(())
+    };
+    let outcome = tokio::time::timeout(Duration::from_secs(60), reading).await;
+    assert_eq!(outcome, Ok(Some(())), "{}", String::from_utf8_lossy(&received));
 }
 
 #[test]
