@@ -4,7 +4,7 @@ use super::lookup::{SchemaLookup, TopicSchema};
 use super::{Registry, worker_failure};
 use crate::records::Gateway;
 use crate::records::caller::Caller;
-use highwater_codec::{Frame, subject};
+use highwater_codec::Frame;
 use highwater_rest::formats::{
     DecodedPart, DecodedRecord, PartFormat, RecordPart, RegistryFailure, RenderMode, StoredRecord,
 };
@@ -66,9 +66,9 @@ async fn decode(
 ) -> Result<Option<DecodedPart>, RestApiError> {
     let Some(frame) = record.frame(part, render_mode) else { return Ok(None) };
     real_tokio::task::coop::consume_budget().await;
-    let origin_topic = subject::origin_topic(record.headers);
-    let topic = origin_topic.as_deref().unwrap_or(record.topic);
-    let lookup = SchemaLookup { registry, id: frame.id, topic, part };
+    // A dead letter's headers name its original topic, but any producer can write them. They must not choose the
+    // schema by which a bound token's key is checked.
+    let lookup = SchemaLookup { registry, id: frame.id, topic: record.topic, part };
     let decoded = match lookup.resolve().await {
         Ok(schema) => decode_frame(registry, schema, frame, part, render_mode).await,
         Err(failure) => Err(failure),
