@@ -105,11 +105,12 @@ fn parse_part(reader: &mut JsonReader<'_>, data: &mut Option<Bytes>) -> Result<P
             "subject" => choice.subject = reader.text()?,
             "subject_name_strategy" => choice.strategy = reader.text()?,
             "schema" => choice.text = reader.schema()?,
-"message" => choice.message = reader.text()?,
-"schema_id" => choice.id = reader.integer()?,
+            "message" => choice.message = reader.text()?,
+            "schema_id" => choice.id = reader.integer()?,
             "schema_version" => choice.version = reader.integer()?,
             _ => {
-                let known = "type, data, schema, schema_id, schema_version, message, subject or subject_name_strategy";
+                let known = "type, data, schema, schema_id, schema_version, message, subject or \
+                             subject_name_strategy";
                 return Err(reader.unknown_field(known));
             }
         }

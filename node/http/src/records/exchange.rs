@@ -114,7 +114,7 @@ fn check_capacity(gateway: &Gateway) -> Result<(), RestApiError> {
     let requests_max = (gateway.connections_max - gateway.connections_max.div_ceil(32)).max(1);
     if gateway.port.requests_in_flight() >= requests_max {
         let message = format!(
-            "This node has {requests_max} requests and streams under way. Try again later or at another node, or raise its \
+            "This node has {requests_max} requests and streams in flight. Try again later or at another node, or raise its \
              limit of open files (ulimit -n)."
         );
         return Err(RestApiError::new(RestErrorCode::Unavailable, message));

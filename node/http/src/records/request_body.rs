@@ -36,7 +36,7 @@ pub(super) struct BodyMemory {
 impl BodyMemory {
     pub(super) fn new(request_bytes_max: usize) -> Self {
         let bytes_max = MEMORY_BYTES_MIN.max(4 * request_bytes_max);
-        Self { budget: Budget::half_per_user("bytes of requests under way", bytes_max), bytes_max }
+        Self { budget: Budget::half_per_user("bytes of requests in flight", bytes_max), bytes_max }
     }
 
     /// Grows `share` to `size` bytes. As many bytes must remain free, so that stalled large bodies never block small ones.
