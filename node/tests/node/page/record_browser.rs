@@ -82,6 +82,25 @@ fn a_browser_sends_finds_copies_and_exports_a_record() {
     assert_eq!(browser.value("window.harmed ?? null"), Value::Null);
 }
 
+#[test]
+fn the_live_view_resumes_after_a_reconnection() {
+    let Some(browser) = &mut Browser::start() else { return };
+    let node = Node::with_partitions(1);
+    node.load([json!({ "value": "listed" })]);
+    browser.open(&format!("http://{}/#/topic/t?live=true", node.admin));
+    browser.wait_for_count("tr.record", 1);
+    node.load([json!({ "value": "before" })]);
+    browser.wait_for_count("tr.record", 2);
+
+    // A new subscription replaces the shared connection.
+    browser.value(
+        "void import('/page/lib/api.js').then((api) => api.subscribe('overview', {}, () => { window.resumed = true; }))",
+    );
+    browser.until("window.resumed === true");
+    node.load([json!({ "value": "after" })]);
+    browser.wait_for_count("tr.record", 3);
+}
+
 /// Appends a million orders to four partitions. Encoding them all would dominate the test, so one batch repeats.
 async fn append_a_million_orders(node: &Node) {
     let client = Client::connect(node.broker.address.parse().unwrap()).await;

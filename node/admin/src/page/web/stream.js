@@ -104,16 +104,26 @@ function setState(next) {
 }
 
 /**
+ * Returns a view's path and query, in which its latest cursor replaces the initial one.
+ * @param {string} name
+ */
+function resumeUrl(name) {
+  const cursor = views.get(name)?.cursor;
+  if (!cursor) return name;
+  const [path, query] = name.split("?");
+  const params = new URLSearchParams(query);
+  params.set("at", cursor);
+  return `${path}?${params}`;
+}
+
+/**
  * Publishes the events of the views until the connection ends.
  * @param {string[]} names
  * @param {AbortSignal} signal
  */
 async function receive(names, signal) {
   const url = new URL("../api/live", import.meta.url);
-  for (const name of names) {
-    const cursor = views.get(name)?.cursor;
-    url.searchParams.append("follow", cursor ? `${name}&at=${cursor}` : name);
-  }
+  for (const name of names) url.searchParams.append("follow", resumeUrl(name));
   reconnectAfter(IDLE_TIMEOUT_MS);
   const response = await fetch(url, { signal, headers: { Accept: "text/event-stream", "Highwater-Page": "1" } });
   if (GATEWAY_ERRORS.includes(response.status)) return;
