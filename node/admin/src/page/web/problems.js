@@ -14,6 +14,7 @@ import { icon } from "./ui/icon.js";
  * @property {keyof typeof SEVERITIES} severity
  * @property {string} kind
  * @property {string} title
+ * @property {number} count the number of problems that this entry represents
  * @property {string[]} details
  * @property {string | null} remedy
  * @property {{ view: string, name?: string | number }} link
@@ -57,7 +58,8 @@ export function problemList(problems) {
  * @param {Problem[]} problems
  */
 function verdict(problems) {
-  const count = (/** @type {string} */ severity) => problems.filter((problem) => problem.severity === severity).length;
+  const count = (/** @type {string} */ severity) =>
+    problems.filter((problem) => problem.severity === severity).reduce((sum, problem) => sum + problem.count, 0);
   const total = count("critical") + count("warning");
   const title = `${formatCount(total, "problem")} ${total === 1 ? "needs" : "need"} attention`;
   if (count("critical") > 0) return /** @type {const} */ ({ tone: "danger", symbol: "circle-alert", title });

@@ -105,11 +105,13 @@ pub(super) struct Problem {
     /// Commands are in backticks.
     remedy: Option<String>,
     link: Link,
+    /// The number of problems that this entry represents.
+    count: usize,
 }
 
 impl Problem {
     fn new(severity: Severity, kind: Kind, link: Link, title: impl Into<String>) -> Self {
-        Self { severity, kind, title: title.into(), details: Vec::new(), remedy: None, link }
+        Self { severity, kind, title: title.into(), details: Vec::new(), remedy: None, link, count: 1 }
     }
 
     fn with_detail(mut self, detail: impl Into<String>) -> Self {
@@ -191,12 +193,9 @@ fn rank(mut problems: Vec<Problem>) -> Vec<Problem> {
             Link::Group(_) | Link::Groups => Link::Groups,
             Link::Mirrors => Link::Mirrors,
         };
-        ranked.push(Problem::new(
-            first.severity,
-            first.kind,
-            link,
-            format!("{} more problems of this kind", omitted.len()),
-        ));
+        let count = omitted.len();
+        let title = format!("{count} more problems of this kind");
+        ranked.push(Problem { count, ..Problem::new(first.severity, first.kind, link, title) });
     }
     ranked
 }

@@ -139,6 +139,7 @@ fn many_similar_problems_are_counted() {
         find(&Observations { groups: Source::Available(&groups), ..healthy(&HealthSummary::default()) });
     assert_eq!(problems.len(), SIMILAR_PROBLEMS_MAX + 1);
     assert_eq!(problems[SIMILAR_PROBLEMS_MAX].title, "95 more problems of this kind");
+    assert_eq!(problems.iter().map(|problem| problem.count).sum::<usize>(), 100);
 }
 
 #[test]
