@@ -36,11 +36,11 @@ export function openDeadLetters(container, topic, params) {
 }
 
 class DeadLetterView {
-  /** @type {{ letters: any[], notes: string[], next?: string } | null} */
+  /** @type {{ letters: any[], notes: string[], next?: string, previous?: string } | null} */
   response = null;
   /** @type {unknown} */
   error = null;
-  /** @type {{ from?: string, text?: string, at?: string }} */
+  /** @type {{ from?: string, text?: string, at?: string, before?: string }} */
   query = {};
   /**
    * The selected records, as `PARTITION:OFFSET`.
@@ -65,10 +65,12 @@ class DeadLetterView {
 
   /** @param {DeadLetterView["query"]} change */
   load(change) {
-    this.query = { ...this.query, at: undefined, ...change };
+    this.query = { ...this.query, at: undefined, before: undefined, ...change };
     const onUpdate = (/** @type {any} */ response) => {
       if (response.topic_id !== this.queue.topicId) this.selected.clear();
       this.queue.topicId = response.topic_id;
+      // The node sorts each page newest first, in either direction.
+      if (this.query.from === "earliest") response.letters.reverse();
       this.response = response;
       this.error = null;
       this.setSelection(this.selectable().filter((position) => this.selected.has(position)));
@@ -128,12 +130,13 @@ class DeadLetterView {
 
   footer() {
     if (!this.response) return null;
-    const { letters, next } = this.response;
+    const { letters, next, previous } = this.response;
+    const nextPage = (next && { at: next }) || (previous && { before: previous });
     const pager = h(
       "div",
       { class: "pager" },
-      this.query.at && h("button", { class: "small", onclick: () => this.load({}) }, "First page"),
-      next && h("button", { class: "small", onclick: () => this.load({ at: next }) }, "Next page"),
+      (this.query.at || this.query.before) && h("button", { class: "small", onclick: () => this.load({}) }, "First page"),
+      nextPage && h("button", { class: "small", onclick: () => this.load(nextPage) }, "Next page"),
     );
     return [`${formatCount(letters.length, "dead letter")}, ${letters.length - this.selectable().length} redriven`, pager];
   }
