@@ -37,8 +37,11 @@ pub(super) struct LaggingGroups {
     #[serde(rename = "more_late_groups")]
     truncated_count: usize,
     /// The number of lagging groups that have no members and whose lag does not grow.
-    #[serde(rename = "left_groups")]
+    #[serde(rename = "idle_groups")]
     idle_count: usize,
+    /// The number of lagging groups that have no members, whether or not their lag grows.
+    #[serde(rename = "left_groups")]
+    memberless_count: usize,
     /// False while the groups cannot be listed. An empty list means nothing then.
     #[serde(rename = "has_groups_look")]
     pub(super) is_current: bool,
@@ -144,7 +147,15 @@ impl LaggingGroups {
             urgency.then(seconds(b).total_cmp(&seconds(a))).then(b.lag.cmp(&a.lag))
         });
         let idle_count = idle.iter().filter(|group| group.lag.is_some()).count();
-        Self { groups: lagging, truncated_count: 0, idle_count, is_current: groups.refresh_error.is_none() }
+        let memberless_count =
+            groups.groups.iter().filter(|group| !has_members(group) && group.lag > Some(0)).count();
+        Self {
+            groups: lagging,
+            truncated_count: 0,
+            idle_count,
+            memberless_count,
+            is_current: groups.refresh_error.is_none(),
+        }
     }
 
     /// Keeps only as many groups as the Overview displays.
@@ -186,7 +197,9 @@ mod tests {
         assert!(LaggingGroups::of(&groups, |_| false).groups.is_empty());
         assert_eq!(names(&LaggingGroups::of(&groups, |topic| topic == "orders")), ["crashed"]);
         groups.groups[0].lag = Some(11);
-        assert_eq!(names(&LaggingGroups::of(&groups, |_| false)), ["crashed"]);
+        let lagging = LaggingGroups::of(&groups, |_| false);
+        assert_eq!(names(&lagging), ["crashed"]);
+        assert_eq!((lagging.idle_count, lagging.memberless_count), (0, 1));
     }
 
     #[test]

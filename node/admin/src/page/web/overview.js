@@ -55,7 +55,7 @@ import { dataTable } from "./ui/table.js";
  * @property {import("./chart.js").Point[]} history
  * @property {LaggingGroup[]} late_groups
  * @property {number} more_late_groups
- * @property {number} left_groups the number of lagging groups without members whose lag does not grow
+ * @property {number} idle_groups the number of lagging groups without members whose lag does not grow
  * @property {boolean} has_groups_look whether the groups could be listed
  */
 
@@ -189,7 +189,7 @@ function diskUsage({ disk_total_bytes: total, disk_available_bytes: free }) {
 }
 
 /** @param {Overview} overview */
-function lagTable({ late_groups: groups, more_late_groups: more, left_groups: idle, has_groups_look: isCurrent }) {
+function lagTable({ late_groups: groups, more_late_groups: more, idle_groups: idle, has_groups_look: isCurrent }) {
   const notes = [
     !isCurrent && h("span", null, "The current lag is unknown, because the brokers have not listed their groups."),
     isCurrent && groups.length === 0 && h("span", null, "No active group has lag."),
