@@ -1,5 +1,6 @@
 //! Serves a view as one JSON document, or as a stream of server-sent events if the client accepts them.
 
+use super::advice::for_web;
 use super::assets::secured;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -63,7 +64,8 @@ pub async fn serve_view(headers: &HeaderMap, mut view: impl View) -> Response {
                     format!("event: look\ndata: {}\n\n", to_json(&update).replace(['\r', '\n'], " "))
                 }
                 Err(error) => {
-                    problem_event(status_of(&error, StatusCode::SERVICE_UNAVAILABLE), &error.to_string())
+                    let status = status_of(&error, StatusCode::SERVICE_UNAVAILABLE);
+                    problem_event(status, &for_web(&error.to_string()))
                 }
             };
             if event != last_sent && events.send(event.clone()).await.is_err() {
@@ -110,7 +112,7 @@ pub fn json(document: &impl Serialize) -> Response {
 /// The status reveals no more than the message does. Handlers check permissions before they look a resource up,
 /// so an unauthorized user gets 403 whether or not the resource exists.
 pub(super) fn cli_error_response(fallback: StatusCode, error: &CliError) -> Response {
-    error_response(status_of(error, fallback), &super::advice::for_web(&error.to_string()))
+    error_response(status_of(error, fallback), &for_web(&error.to_string()))
 }
 
 fn status_of(error: &CliError, fallback: StatusCode) -> StatusCode {
