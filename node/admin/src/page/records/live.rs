@@ -48,6 +48,8 @@ pub(in crate::page) struct LiveRecords {
 pub(in crate::page) struct LiveUpdate {
     /// The cursor after these records. It must be the first field, where the browser finds it without parsing.
     at: String,
+    /// Changes if the topic is deleted and created again.
+    topic_id: String,
     records: Vec<Value>,
     /// The number of records that have arrived too, but are not included.
     skipped: usize,
@@ -192,7 +194,7 @@ impl View for LiveRecords {
             let records = self.query.previewer().previews(&self.query.reader, records).await;
             drop(newest);
             sleep(UPDATE_INTERVAL).await;
-            return Ok(LiveUpdate { at, records, skipped, notes });
+            return Ok(LiveUpdate { at, topic_id: self.query.topic_id.clone(), records, skipped, notes });
         }
     }
 }

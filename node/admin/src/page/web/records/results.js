@@ -24,6 +24,7 @@ import { recordId, storedBytes, storedText } from "./record.js";
  * @property {unknown} [error]
  */
 
+/** @typedef {{ topic_id: string, records: KafkaRecord[], skipped: number, notes: string[] }} LiveUpdate */
 /** @typedef {(results: Results) => void} OnResults */
 
 const LIVE_ROWS_MAX = 200;
@@ -165,11 +166,11 @@ async function follow(query, signal, report) {
   signal.throwIfAborted();
   let { records, notes } = page;
   const live = { received: 0, skipped: 0 };
-  const onUpdate = (/** @type {{ records: KafkaRecord[], skipped: number, notes: string[] }} */ update) => {
+  const onUpdate = (/** @type {LiveUpdate} */ update) => {
     live.received += update.records.length + update.skipped;
     live.skipped += update.skipped;
     // The rows of a deleted topic would open its successor's records.
-    if (update.notes.includes(`Topic ${query.topic} was deleted and created again.`)) records = [];
+    records = records.filter((record) => record.topic_id === update.topic_id);
     // A truncated log repeats its offsets.
     const added = new Set(update.records.map(recordId));
     const retained = records.filter((record) => !added.has(recordId(record)));
