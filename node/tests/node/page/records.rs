@@ -131,9 +131,11 @@ fn a_key_does_not_silently_miss_its_partition() {
     assert_eq!(node.post("records", &checked)["partition"], hashed);
     node.load([json!({ "partition": 1 - hashed, "key": "k", "value": "v" })]);
     assert!(node.post("records", &checked)["error"].to_string().contains("Choose a partition"));
-    assert!(
-        node.post("records", &json!({ "topic": "t", "key": "k" }))["notes"].to_string().contains("murmur2")
-    );
+    let warned = node.post("records", &json!({ "topic": "t", "key": "k", "placement_check": "warn" }));
+    assert!(warned["notes"].to_string().contains("murmur2"));
+    let unchecked = node.post("records", &json!({ "topic": "t", "key": "k" }));
+    assert_eq!(unchecked["partition"], hashed);
+    assert!(!unchecked["notes"].to_string().contains("murmur2"));
     let route = format!("send-edited?topic=t&partition={}&offset=0", 1 - hashed);
     assert_eq!(node.post(&route, &json!({ "value": null }))["partition"], 1 - hashed);
 }

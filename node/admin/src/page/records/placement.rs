@@ -19,7 +19,9 @@ const SAMPLE_RECORDS: usize = 200;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(in crate::page) enum PlacementCheck {
+    /// Sends the record without reading the topic.
     #[default]
+    Skip,
     Warn,
     Refuse,
 }
@@ -41,13 +43,14 @@ impl PlacementCheck {
         partition: Option<i32>,
         key: Option<&[u8]>,
     ) -> Result<Option<String>, CliError> {
+        let Some(time_limit) = self.time_limit() else { return Ok(None) };
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let (None, Some(key), 2..) = (partition, key, count) else { return Ok(None) };
         if !viewer.allows(Operation::Read, Resource::topic(&topic.name)) {
             let note = "The key was placed by murmur2. Comparing that with the topic's records needs the Read permission.";
             return Ok((self == Self::Refuse).then(|| note.to_owned()));
         }
-        let reason = match timeout(self.time_limit(), Sample::read(viewer, &topic.name, count, key)).await {
+        let reason = match timeout(time_limit, Sample::read(viewer, &topic.name, count, key)).await {
             Ok(Ok(sample)) if !sample.has_misplaced_keys => return Ok(None),
             Ok(Ok(sample)) => sample.describe_mismatch(),
             Ok(Err(error)) => format!("The placement of this topic's keys could not be checked: {error}."),
@@ -55,6 +58,7 @@ impl PlacementCheck {
         };
         let hashed = partition_for_key(key, count);
         match self {
+            Self::Skip => Ok(None),
             Self::Warn => Ok(Some(format!(
                 "{reason} murmur2 chose partition {hashed}, because the request named none."
             ))),
@@ -64,11 +68,12 @@ impl PlacementCheck {
         }
     }
 
-    /// A check that only warns must not delay the record for long.
-    const fn time_limit(self) -> Duration {
+    /// `None` if no check runs. A check that only warns must not delay the record for long.
+    const fn time_limit(self) -> Option<Duration> {
         match self {
-            Self::Warn => Duration::from_secs(2),
-            Self::Refuse => Duration::from_secs(10),
+            Self::Skip => None,
+            Self::Warn => Some(Duration::from_secs(2)),
+            Self::Refuse => Some(Duration::from_secs(10)),
         }
     }
 }
