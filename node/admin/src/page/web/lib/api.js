@@ -60,10 +60,11 @@ export async function getJson(path, params = {}, init = {}) {
 /**
  * @param {string} path
  * @param {object | string} body a string must already be JSON
+ * @param {Params} [params]
  */
-export function postJson(path, body) {
+export function postJson(path, body, params = {}) {
   const json = typeof body === "string" ? body : JSON.stringify(body);
-  return getJson(path, {}, { method: "POST", headers: { "Content-Type": "application/json" }, body: json });
+  return getJson(path, params, { method: "POST", headers: { "Content-Type": "application/json" }, body: json });
 }
 
 /**

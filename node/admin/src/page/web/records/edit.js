@@ -4,7 +4,7 @@
  */
 
 import { formatJson, isJsonContainer, minifyJson } from "../json.js";
-import { getJson } from "../lib/api.js";
+import { postJson } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { commandText, wordsOn } from "../ui/command.js";
 import { callout } from "../ui/components.js";
@@ -191,14 +191,13 @@ export function openEditDialog(record, codec, listener) {
   const target = input("partition", { type: "number", min: 0, placeholder: `${partition}, or by key if the key changes` });
   const changed = () => Object.entries(editors).filter(([, editor]) => editor.isChanged());
   const send = () => {
-    const body = JSON.stringify({
+    const body = {
       target_partition: target.value ? target.valueAsNumber : undefined,
       placement_check: "refuse",
       avro_json: codec.avro_json || undefined,
       ...Object.fromEntries(changed().map(([name, editor]) => [name, editor.content()])),
-    });
-    const init = { method: "POST", headers: { "Content-Type": "application/json" }, body };
-    return getJson("send-edited", { topic, topic_id: record.topic_id, partition, offset: String(offset) }, init);
+    };
+    return postJson("send-edited", body, { topic, topic_id: record.topic_id, partition, offset: String(offset) });
   };
   const state = transaction === "aborted" ? "This record's transaction was aborted." : "This record may be uncommitted.";
   const fields = [
