@@ -149,13 +149,14 @@ function nodeTable({ nodes, controller, stale_seconds: staleSeconds }) {
 }
 
 /**
+ * @template Row
  * @param {string} title
- * @param {(node: ClusterNode) => number | null} value
+ * @param {(row: Row) => number | null} value
  * @param {(value: number | null) => string} format
- * @returns {import("./ui/table.js").Column<ClusterNode>}
+ * @returns {import("./ui/table.js").Column<Row>}
  */
 function numberColumn(title, value, format) {
-  return { title, kind: "number", optional: true, cell: (node) => format(value(node)) };
+  return { title, kind: "number", optional: true, value, cell: (row) => format(value(row)) };
 }
 
 /** @param {number | null} rate */
@@ -204,10 +205,10 @@ function lagTable({ late_groups: groups, more_late_groups: more, idle_groups: id
     pageSize: Infinity,
     footer: notes.length > 0 && h("div", { class: "lag-notes" }, notes),
     columns: [
-      { title: "Group", kind: "name", cell: (group) => groupLink(group.group) },
+      { title: "Group", kind: "name", value: (group) => group.group, cell: (group) => groupLink(group.group) },
       { title: "Status", cell: trendBadge },
-      { title: "Lag", kind: "number", cell: (group) => formatOrUnknown(group.lag) },
-      { title: "Time lag", kind: "number", optional: true, cell: (group) => formatDuration(group.lag_seconds) },
+      { title: "Lag", kind: "number", value: (group) => group.lag, cell: (group) => formatOrUnknown(group.lag) },
+      numberColumn("Time lag", (group) => group.lag_seconds, formatDuration),
     ],
   });
 }
