@@ -11,6 +11,8 @@ use std::collections::VecDeque;
 const WINDOW_MS: i64 = 60_000;
 /// Minimum interval between samples.
 const SAMPLE_INTERVAL_MS: i64 = 5_000;
+/// A lag that has not grown counts as steady only after it has been sampled for this long.
+const MEASUREMENT_MS_MIN: i64 = 30_000;
 /// Growth below this threshold counts as normal fluctuation.
 const NOISE_SECONDS: f64 = 1.0;
 /// Maximum number of groups to display.
@@ -57,6 +59,9 @@ pub(super) struct LaggingGroup {
     pub(super) lag: Option<i64>,
     pub(super) lag_seconds: Option<f64>,
     pub(super) is_growing: bool,
+    /// Whether sampling has started too recently to rule out growth.
+    #[serde(skip)]
+    pub(super) is_measuring: bool,
     /// The growth of the lag in the last minute, or since sampling started.
     #[serde(rename = "more_records")]
     pub(super) growth_records: Option<i64>,
@@ -95,6 +100,8 @@ impl Trends {
 
     fn describe(&self, group: &ListedGroup, has_recent_records: impl Fn(&str) -> bool) -> LaggingGroup {
         let before = self.0.get(&group.group).and_then(VecDeque::front);
+        let latest = self.0.get(&group.group).and_then(VecDeque::back);
+        let sampled_ms = before.zip(latest).map_or(0, |(before, latest)| latest.timestamp - before.timestamp);
         let growth_records = before.zip(group.lag).map(|(before, records)| records - before.records);
         // Sampling starts only when a view opens. Until it shows a change, new records that no member reads are
         // the evidence of growth.
@@ -110,6 +117,7 @@ impl Trends {
             lag: group.lag,
             lag_seconds: group.lag.and(group.lag_seconds),
             is_growing,
+            is_measuring: sampled_ms < MEASUREMENT_MS_MIN,
             growth_records,
             growth_seconds: before
                 .and_then(|before| before.seconds)

@@ -26,6 +26,9 @@ pub(super) fn group(group: &LaggingGroup) -> Option<Problem> {
     };
     let is_growing_beyond =
         |limit| group.is_growing && group.lag_seconds.is_none_or(|seconds| seconds > limit);
+    let depends_on_growth = group
+        .lag_seconds
+        .is_none_or(|seconds| seconds > GROWING_LAG_SECONDS_MAX && seconds <= STEADY_LAG_SECONDS_MAX);
     let problem = if !group.has_members && is_growing_beyond(MEMBERLESS_LAG_SECONDS_MAX) {
         let state = if group.growth_records.is_some_and(i64::is_positive) {
             "has no members, and its lag is growing"
@@ -36,6 +39,8 @@ pub(super) fn group(group: &LaggingGroup) -> Option<Problem> {
             .with_remedy("Start its consumers, or delete the group if it is no longer used.")
     } else if is_growing_beyond(GROWING_LAG_SECONDS_MAX) {
         problem(Warning, "is falling behind")
+    } else if group.is_measuring && depends_on_growth {
+        problem(Unknown, "is behind; measuring whether its lag grows")
     } else if group.lag_seconds? <= STEADY_LAG_SECONDS_MAX {
         return None;
     } else if group.growth_records.is_some_and(i64::is_negative) {

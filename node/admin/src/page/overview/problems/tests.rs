@@ -123,6 +123,9 @@ fn lag_between_commits_is_no_problem() {
     let severity = |group| lag::group(&group).map(|problem| problem.severity);
     let active = |seconds| LaggingGroup { has_members: true, lag_seconds: Some(seconds), ..crashed_group() };
     assert_eq!(severity(LaggingGroup { lag_seconds: Some(5.0), ..crashed_group() }), None);
+    let measuring = |seconds| LaggingGroup { is_growing: false, is_measuring: true, ..active(seconds) };
+    assert_eq!(severity(measuring(60.0)), None);
+    assert_eq!(severity(measuring(90.0)), Some(Severity::Unknown));
     assert_eq!(severity(active(60.0)), None);
     assert_eq!(severity(active(90.0)), Some(Severity::Warning));
     assert_eq!(severity(LaggingGroup { is_growing: false, ..active(700.0) }), Some(Severity::Warning));
