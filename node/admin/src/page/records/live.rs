@@ -42,14 +42,16 @@ pub(in crate::page) struct LiveRecords {
     notes: Vec<String>,
     /// The number of records that have arrived since the last update.
     arrived: usize,
+    /// Whether the topic was deleted and created again since the last update.
+    is_recreated: bool,
 }
 
 #[derive(Serialize)]
 pub(in crate::page) struct LiveUpdate {
     /// The cursor after these records. It must be the first field, where the browser finds it without parsing.
     at: String,
-    /// Changes if the topic is deleted and created again.
-    topic_id: String,
+    /// Whether the earlier updates belong to a deleted topic of the same name.
+    is_recreated: bool,
     records: Vec<Value>,
     /// The number of records that have arrived too, but are not included.
     skipped: usize,
@@ -70,6 +72,7 @@ impl LiveRecords {
             stream: None,
             next_check: Instant::now() + CHECK_INTERVAL,
             arrived: 0,
+            is_recreated: false,
         };
         if live.request.at.is_some() {
             live.resume(&mut ranges);
@@ -114,6 +117,7 @@ impl LiveRecords {
             self.include_recovered(&ranges);
         } else {
             self.cursor = Cursor::default();
+            self.is_recreated = true;
             self.notes.push(format!("Topic {} was deleted and created again.", self.request.topic));
         }
         self.notes.extend(query.offline.clone());
@@ -194,7 +198,8 @@ impl View for LiveRecords {
             let records = self.query.previewer().previews(&self.query.reader, records).await;
             drop(newest);
             sleep(UPDATE_INTERVAL).await;
-            return Ok(LiveUpdate { at, topic_id: self.query.topic_id.clone(), records, skipped, notes });
+            let is_recreated = std::mem::take(&mut self.is_recreated);
+            return Ok(LiveUpdate { at, is_recreated, records, skipped, notes });
         }
     }
 }

@@ -24,7 +24,7 @@ import { recordId, storedBytes, storedText } from "./record.js";
  * @property {unknown} [error]
  */
 
-/** @typedef {{ topic_id: string, records: KafkaRecord[], skipped: number, notes: string[] }} LiveUpdate */
+/** @typedef {{ is_recreated: boolean, records: KafkaRecord[], skipped: number, notes: string[] }} LiveUpdate */
 /** @typedef {(results: Results) => void} OnResults */
 
 const LIVE_ROWS_MAX = 200;
@@ -170,7 +170,7 @@ async function follow(query, signal, report) {
     live.received += update.records.length + update.skipped;
     live.skipped += update.skipped;
     // The rows of a deleted topic would open its successor's records.
-    records = records.filter((record) => record.topic_id === update.topic_id);
+    if (update.is_recreated) records = [];
     // A truncated log repeats its offsets.
     const added = new Set(update.records.map(recordId));
     const retained = records.filter((record) => !added.has(recordId(record)));
