@@ -80,10 +80,12 @@ impl Selector {
     /// Names the fields of conditions that no examined record has, because they are probably misspelled.
     pub fn missing_fields_note(&self) -> Option<String> {
         (self.examined > self.undecoded && !self.missing_fields.is_empty()).then(|| {
-format!(
-                "No scanned record has a value in the field {}. Use the names that a record's value displays.",
-self.missing_fields.join(" or "))
-})
+            format!(
+                "No scanned record has a value in the field {}. Use the names that a \
+                 record's value displays.",
+                self.missing_fields.join(" or ")
+            )
+        })
     }
 
     pub async fn matches(&mut self, record: &ConsumedRecord) -> bool {
