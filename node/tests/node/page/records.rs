@@ -28,6 +28,17 @@ fn resend(node: &Node, offset: i64, edits: &Value) -> Value {
 }
 
 #[test]
+fn a_relative_start_filters_every_page() {
+    let node = Node::with_partitions(1);
+    let now = Clock::wall().0;
+    let ages_in_minutes = [("a", 1), ("b", 1), ("x", 120), ("c", 1)];
+    node.load(ages_in_minutes.map(|(value, age)| json!({ "timestamp": now - age * 60_000, "value": value })));
+    let first = list(&node, "from=1h%20ago&count=1");
+    let rest = list(&node, &format!("from=1h%20ago&at={}", first["next"].as_str().unwrap()));
+    assert_eq!([values(&first), values(&rest)], ["a", "bc"]);
+}
+
+#[test]
 fn lists_and_searches_page_in_both_directions() {
     let node = Node::with_partitions(2);
     let start = Clock::wall().0 - 60_000;

@@ -124,8 +124,9 @@ pub(super) async fn select_page(
     notes.extend(open.selector.undecoded_note());
     notes.extend(open.selector.missing_fields_note());
     // The cursors keep the entries of partitions that are offline now.
-    let starts = |ranges| cursor.moved_to(ranges, |range| range.start).to_text();
-    let ends = |ranges| cursor.moved_to(ranges, |range| range.end).to_text();
+    let starts =
+        |ranges| cursor.moved_to(ranges, |range| range.start).to_text() + open.cursor_suffix.as_str();
+    let ends = |ranges| cursor.moved_to(ranges, |range| range.end).to_text() + open.cursor_suffix.as_str();
     let has_more = offset_count(&page.remaining) > 0;
     let has_skipped = offset_count(&offsets) < offset_count(&all_offsets);
     let mut paging =

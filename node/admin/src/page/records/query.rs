@@ -69,6 +69,8 @@ pub(in crate::page) struct OpenQuery {
     /// A message that names the omitted partitions, if there are any.
     pub(in crate::page) offline: Option<String>,
     pub(super) start: Option<LogPosition>,
+    /// `@MILLISECONDS` if the start is a relative time, and otherwise empty. A list appends it to its cursors.
+    pub(super) cursor_suffix: String,
     pub(super) end: EndPosition,
     pub(super) jump: Option<LogPosition>,
     order: Option<Order>,
@@ -119,15 +121,12 @@ impl RecordQuery {
         if partitions.is_empty() {
             return Err(CliError::new(describe_leaderless(&leaderless)));
         }
-        let start = non_blank(&self.from).map(position::parse_start).transpose().map_err(CliError::usage)?;
+        let start = self.start()?;
         let end = non_blank(&self.until)
             .map(position::parse_end)
             .transpose()
             .map_err(CliError::usage)?
             .unwrap_or_default();
-        // A relative time advances between two pages, and would then exclude the records after the cursor.
-        let is_start_outdated = self.at.is_some() && datetime::is_relative(&self.from);
-        let start = if is_start_outdated { None } else { start };
         let times = TimeRange::between(start.unwrap_or(LogPosition::Earliest), end);
         let decoder = viewer.schemas()?.decoder(self.codec);
         if self.committed {
@@ -146,11 +145,32 @@ impl RecordQuery {
             partitions,
             offline: describe_omitted(&leaderless, &Vec::from_iter(unreachable)),
             start: if self.at.is_some() { Some(LogPosition::Earliest) } else { start },
+            cursor_suffix: match start {
+                Some(LogPosition::Time(time)) if datetime::is_relative(&self.from) => format!("@{}", time.0),
+                _ => String::new(),
+            },
             end,
             jump: non_blank(&self.jump).map(position::parse_start).transpose().map_err(CliError::usage)?,
             order: self.order,
             columns: self.column_paths()?,
         })
+    }
+
+    /// Parses `from`. A relative time advances between two pages, so later pages take the first page's time from
+    /// their cursor.
+    fn start(&self) -> Result<Option<LogPosition>, CliError> {
+        let mut from = self.from.as_str();
+        if datetime::is_relative(from)
+            && let Some(cursor) = self.at.as_ref().or(self.before.as_ref())
+        {
+            match cursor.find('@') {
+                Some(index) => from = &cursor[index..],
+                // The time has advanced, and would exclude the records after the cursor.
+                None if self.at.is_some() => return Ok(None),
+                None => {}
+            }
+        }
+        non_blank(from).map(position::parse_start).transpose().map_err(CliError::usage)
     }
 
     fn column_paths(&self) -> Result<Vec<String>, CliError> {
@@ -265,7 +285,8 @@ impl Cursor {
     /// Returns an empty cursor for `None`.
     pub(super) fn parse(text: Option<&str>) -> Result<Self, CliError> {
         let Some(text) = text else { return Ok(Self::default()) };
-        let positions = text.split(',').map(|position| {
+        let offsets = text.split_once('@').map_or(text, |(offsets, _start_time)| offsets);
+        let positions = offsets.split(',').map(|position| {
             let (partition, offset) = position.split_once(':')?;
             Some((PartitionIndex(partition.parse().ok()?), offset.parse::<i64>().ok()?.max(0)))
         });
