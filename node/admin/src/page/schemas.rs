@@ -161,7 +161,7 @@ pub(super) struct SchemaIdQuery {
     /// Its id or GUID.
     id: String,
     /// The subject that serializers use for that part of the topic's records.
-    #[serde(rename = "usual")]
+    #[serde(rename = "usual", default)]
     default_subject: String,
 }
 
