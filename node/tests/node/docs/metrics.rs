@@ -31,7 +31,10 @@ const SUBJECTS: Subjects = &[
         "highwater_active highwater_brokers highwater_leaderless highwater_unclean highwater_reassigned \
          highwater_preferred highwater_quorum highwater_metadata",
     ),
-    ("Security", "highwater_tls highwater_logins highwater_access highwater_certificate"),
+    (
+        "Security",
+        "highwater_tls highwater_logins highwater_access highwater_certificate highwater_credential",
+    ),
     ("Health", "highwater_critical highwater_node_findings highwater_healing"),
     ("Consumer groups", "highwater_group"),
     ("Transactions", "highwater_open_transactions highwater_oldest_open"),
