@@ -27,7 +27,8 @@ async fn a_client_that_does_not_read_delays_nobody_and_misses_nothing() {
     // More than the sockets hold.
     const RECORDS: u8 = 10;
     let text = |n| char::from(b'a' + n).to_string().repeat(900_000);
-    let node = Node::start(1, &[]).await;
+    // The test client's timestamps are old, so the first retention check would delete the records of a slow run.
+    let node = Node::start(1, &["log.retention.ms=-1"]).await;
     let mut stalled = node.follow("");
     let mut reading = node.follow("");
     for n in 0..RECORDS {
