@@ -1,6 +1,7 @@
 //! The HTTP port fails closed, whatever the other listeners and brokers are.
 
 use super::*;
+use crate::launcher::program;
 use crate::ports::lasting_addresses;
 
 const OWN_USERS: &str = "listener.name.http.plain.sasl.jaas.config=M required user_app=app-pw;";
@@ -54,10 +55,7 @@ fn an_inapplicable_dynamic_setting_is_refused() {
         ("http.ssl.client.auth=required", "has no TLS"),
     ] {
         let words = format!("config set --broker 1 listener.name.{setting} -b {}", broker.address());
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"))
-            .args(words.split(' '))
-            .output()
-            .unwrap();
+        let output = program().args(words.split(' ')).output().unwrap();
         assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
     }
 }
