@@ -67,6 +67,21 @@ fn numbered_polls_repeat_a_lost_response_and_never_commit_it() {
 }
 
 #[test]
+fn a_successor_repeats_the_unacknowledged_records_of_a_numbered_poll_from_latest() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 0..1);
+    let settings = json!({"auto.offset.reset": "latest", "auto.commit.enable": false});
+    let reader = Instance::subscriber(&http, &settings);
+    assert!(reader.poll("timeout=100").is_empty());
+    assert_eq!(reader.committed(0), None, "a plain poll commits nothing");
+    write(&http, "t", 0, 1..3);
+    assert_eq!(reader.poll("timeout=20000&poll=1&received=0"), [1, 2]);
+    reader.delete();
+
+    assert_eq!(Instance::subscriber(&http, &settings).read(2), [1, 2]);
+}
+
+#[test]
 fn an_implicit_commit_moves_behind_an_explicit_one_only_after_a_seek() {
     let (_broker, http) = start(&serve());
     write(&http, "t", 0, 0..3);
