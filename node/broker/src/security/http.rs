@@ -269,10 +269,7 @@ impl NodeSecurity {
                 let account = self.check_password(pool, &image, &offered, user, password).await;
                 let login = |account: AuthenticatedAccount| {
                     let method = LoginMethod::for_password(&account);
-                    let account = match access.port {
-                        ADMIN_LISTENER => self.web_ui_account(&image, listeners, user),
-                        _ => account,
-                    };
+                    let account = self.http_account(&image, listeners, user);
                     let account_status = Some(self.register_account(account));
                     (HttpLogin { account_status, ..HttpLogin::for_user(user) }, method)
                 };

@@ -142,7 +142,7 @@ impl NodeSecurity {
                 options.contains_key(&format!("user_{user}"))
             }
             AuthenticatedAccount::HttpAdmission(admission) => self.still_admits(image, admission),
-            AuthenticatedAccount::WebUi { user, listeners, password_digest } => {
+            AuthenticatedAccount::HttpPassword { user, listeners, password_digest } => {
                 self.password_digest(image, listeners, user) == *password_digest
             }
         }
@@ -153,12 +153,12 @@ impl NodeSecurity {
         jaas::options(entry.unwrap_or_default()).unwrap_or_default()
     }
 
-    /// Returns the account of a login to the web UI. `image` must be the one against which the password was checked,
+    /// Returns the account of an HTTP client. `image` must be the one against which the password was checked,
     /// so that a concurrent change of the password revokes the login.
-    fn web_ui_account(&self, image: &MetadataImage, listeners: &[&str], user: &str) -> AuthenticatedAccount {
+    fn http_account(&self, image: &MetadataImage, listeners: &[&str], user: &str) -> AuthenticatedAccount {
         let listeners = Vec::from_iter(listeners.iter().copied().map(Arc::from));
         let password_digest = self.password_digest(image, &listeners, user);
-        AuthenticatedAccount::WebUi { user: user.to_owned(), listeners, password_digest }
+        AuthenticatedAccount::HttpPassword { user: user.to_owned(), listeners, password_digest }
     }
 
     /// Hashes all SCRAM credentials of `user`, and its PLAIN passwords at `listeners`.

@@ -24,9 +24,9 @@ pub(super) enum AuthenticatedAccount {
     Token {
         id: String,
     },
-    /// A login to the web UI, which is the exception: it ends when any password of the user changes. The login form
-    /// hides the mechanism, so an administrator cannot know which of the passwords a browser has used.
-    WebUi {
+    /// A password sent over HTTP, which is the exception: its login ends when any password of the user changes. HTTP
+    /// names no mechanism, so an administrator cannot know which of the passwords a client has used.
+    HttpPassword {
         user: String,
         listeners: Vec<Arc<str>>,
         password_digest: Vec<u8>,

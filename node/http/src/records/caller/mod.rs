@@ -216,7 +216,7 @@ impl Caller {
         } else if login.is_token_based() {
             "The token has expired. Connect again with a new one."
         } else {
-            "The user was removed. Connect again as another one."
+            "The user was removed, or its password has changed. Connect again with current credentials."
         };
         Err(RestApiError::new(RestErrorCode::Unauthenticated, message))
     }

@@ -314,6 +314,17 @@ fn removing_a_mechanism_ends_only_its_streams() {
     assert_eq!(next_value(&mut by_password), Ok(1.into()));
 }
 
+#[test]
+fn a_password_change_ends_only_the_streams_of_its_user() {
+    let (broker, _keys) = start(serve().set("sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512"));
+    let mut stream = http(&broker, "root").events("/topics/t/events?from=earliest");
+    as_root(&broker, "user add ada");
+    post(&http(&broker, "root"), "t", &json!([{ "value": 1 }])).ok();
+    assert_eq!(next_value(&mut stream), Ok(1.into()));
+    as_root(&broker, "user add root");
+    assert_eq!(next_value(&mut stream), Err(401));
+}
+
 /// A node whose HTTP port accepts only tokens, and whose Kafka listener is open.
 fn token_only_node(keys: &NamedTempFile) -> Serve {
     Serve::ephemeral()
