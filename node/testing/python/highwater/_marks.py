@@ -6,9 +6,9 @@ import json
 from dataclasses import dataclass, field
 from typing import Any
 
-from highwater._control import HighwaterError, RefusedError, ask
+from highwater._control import HighwaterError, RefusedError, call
 
-_PATIENCE_SECONDS = 10
+_TIMEOUT_SECONDS = 10
 
 
 @dataclass
@@ -58,16 +58,16 @@ class Marks:
 
     def _begin_at(self, url: str) -> None:
         if self._test is not None:
-            self._tell(url, self._test, "begin-test")
+            self._notify(url, self._test, "begin-test")
 
     def _end_at(self, url: str) -> None:
         if self._test is not None:
-            answer = self._tell(url, self._test, "end-test", failed=self._test.has_failed)
-            self._test.warnings += [f"This fault never fired: {trouble}" for trouble in answer.get("unmet", [])]
+            response = self._notify(url, self._test, "end-test", failed=self._test.has_failed)
+            self._test.warnings += [f"This fault never fired: {fault}" for fault in response.get("unmet", [])]
 
-    def _tell(self, url: str, test: Test, command: str, **fields: object) -> dict[str, Any]:
+    def _notify(self, url: str, test: Test, command: str, **fields: object) -> dict[str, Any]:
         try:
-            return dict(json.loads(ask(url, command, {"test": test.name, **fields}, _PATIENCE_SECONDS)))
+            return dict(json.loads(call(url, command, {"test": test.name, **fields}, _TIMEOUT_SECONDS)))
         except RefusedError:
             # An older program knows no marks.
             self.forget(url)

@@ -1,4 +1,4 @@
-"""Takes the place of `testcontainers.kafka`: the same calls start a Highwater cluster, without Docker."""
+"""Replaces `testcontainers.kafka`: the same calls start a Highwater cluster, without Docker."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ if TYPE_CHECKING:
 __all__ = ["KafkaContainer", "RedpandaContainer", "wait_for_logs"]
 
 # These variables connect the broker to its container, to other nodes or to Java. A test cluster needs none of them.
-_WIRING = re.compile(
+_IGNORED_VARIABLES = re.compile(
     r"KAFKA_(CFG_)?(LISTENER.*|ADVERTISED_.*|INTER_BROKER_.*|CONTROLLER_.*|ZOOKEEPER_.*|CONFLUENT_.*|PROCESS_ROLES"
     r"|(BROKER|NODE|CLUSTER|KRAFT_CLUSTER)_ID|ENABLE_KRAFT|LOG_DIRS?|JMX_.*|(TOOLS_)?LOG4J_.*|(.*_)?OPTS)"
 )
-_SECURITY = re.compile(r"KAFKA_(.*_)?(SASL|SSL)_.*")
-_USE_OWN_SECURITY = "use with_tls() or with_login(user, password), and give clients cluster.client_settings"
+_SECURITY_VARIABLES = re.compile(r"KAFKA_(.*_)?(SASL|SSL)_.*")
+_USE_OWN_SECURITY = "use with_tls() or with_credentials(user, password), and give clients cluster.client_settings"
 
 _NO_NETWORK = "the cluster listens on 127.0.0.1, where containers cannot reach it"
 _NO_FILES = "there is no container, and the cluster reads no files; use with_env for its settings"
 _USE_OWN_WAIT = "import wait_for_logs from highwater.kafka"
-_WHY_NOT = {
+_UNSUPPORTED_REASONS = {
     "with_network": _NO_NETWORK,
     "with_volume_mapping": _NO_FILES,
     "with_env_file": _NO_FILES,
@@ -34,11 +34,11 @@ _WHY_NOT = {
     "copy_from_container": _NO_FILES,
     "create_file": _NO_FILES,
     "with_command": "there is no container; use with_env for the cluster's settings",
-    "with_cluster_id": "a test cluster draws its own id, which an admin client can read",
+    "with_cluster_id": "a test cluster generates its own id, which an admin client can read",
     "exec": "there is no container; use cluster.create_topic or an admin client",
     "get_logs": "a test cluster writes no log; see cluster.timeline(), and " + _USE_OWN_WAIT,
-    "get_wrapped_container": "there is no container; use cluster.kill, restart, cut or heal, and " + _USE_OWN_WAIT,
-    "get_docker_client": "there is no container; cluster.kill, restart, cut and heal break the broker",
+    "get_wrapped_container": "there is no container; use cluster.kill, restart, isolate or heal, and " + _USE_OWN_WAIT,
+    "get_docker_client": "there is no container; cluster.kill, restart, isolate and heal break the broker",
 }
 
 
@@ -63,12 +63,12 @@ class KafkaContainer:
         self.env: dict[str, object] = dict(env) if isinstance(env, Mapping) else {}
         self._host_port: int | None = None
         self._has_tls = False
-        self._login: tuple[str, str] | None = None
+        self._credentials: tuple[str, str] | None = None
         self._cluster: Cluster | None = None
 
     @property
     def cluster(self) -> Cluster:
-        """The cluster behind it, which has the faults and the timeline."""
+        """The underlying cluster, which injects faults and records the timeline."""
         if self._cluster is None:
             raise HighwaterError(f"the {type(self).__name__} does not run: call start() first")
         return self._cluster
@@ -80,7 +80,7 @@ class KafkaContainer:
     def start(self, timeout: float = 30) -> Self:
         if self._cluster is None:
             self._cluster = Cluster(
-                settings=_settings(self.env), port=self._host_port, tls=self._has_tls, login=self._login
+                settings=_settings(self.env), port=self._host_port, tls=self._has_tls, credentials=self._credentials
             )
         return self
 
@@ -98,7 +98,7 @@ class KafkaContainer:
         self.stop()
 
     def get_bootstrap_server(self) -> str:
-        """One address, as callers expect, also where `highwater test --nodes` makes the cluster larger."""
+        """Returns the first node's address. Callers expect a single address, even if the cluster has more nodes."""
         return self.cluster.bootstrap.split(",")[0]
 
     def get_container_host_ip(self) -> str:
@@ -127,21 +127,23 @@ class KafkaContainer:
         self._has_tls = True
         return self
 
-    def with_login(self, user: str, password: str) -> Self:
+    def with_credentials(self, user: str, password: str) -> Self:
         """Not in Testcontainers. Clients need `cluster.client_settings`."""
-        self._login = (user, password)
+        self._credentials = (user, password)
         return self
 
-    def _unchanged(self, *_: object, **__: object) -> Self:
-        """Concerns only Docker, or asks for what a test cluster has anyway."""
+    with_login = with_credentials
+
+    def _ignore(self, *_: object, **__: object) -> Self:
+        """Accepts an option that applies only to Docker, or that is always on in a test cluster."""
         return self
 
-    with_kraft = with_name = with_exposed_ports = with_network_aliases = with_kwargs = _unchanged
-    with_tmpfs_mount = maybe_emulate_amd64 = waiting_for = _unchanged
+    with_kraft = with_name = with_exposed_ports = with_network_aliases = with_kwargs = _ignore
+    with_tmpfs_mount = maybe_emulate_amd64 = waiting_for = _ignore
 
     def __getattr__(self, name: str) -> NoReturn:
-        if name in _WHY_NOT:
-            raise _UnsupportedError(f"{name} cannot work: {_WHY_NOT[name]}")
+        if name in _UNSUPPORTED_REASONS:
+            raise _UnsupportedError(f"{name} cannot work: {_UNSUPPORTED_REASONS[name]}")
         raise AttributeError(f"Highwater's {type(self).__name__} has no attribute {name!r}")
 
     def _check_port(self, port: int | str) -> None:
@@ -150,7 +152,7 @@ class KafkaContainer:
 
 
 class RedpandaContainer(KafkaContainer):
-    """The same with the address of the schema registry, as Testcontainers' class for Redpanda has it."""
+    """Replaces Testcontainers' Redpanda class, which also exposes a schema registry and a REST proxy."""
 
     redpanda_port = 9092
     schema_registry_port = 8081
@@ -185,13 +187,13 @@ class _UnsupportedError(HighwaterError, AttributeError):
 
 
 def _settings(env: Mapping[str, object]) -> dict[str, object]:
-    """Reads variables as the images of Apache and Confluent do."""
+    """Converts environment variables to broker settings, as the Apache and Confluent images do."""
     settings = {}
     for variable, value in env.items():
         has_secure_listener = variable.endswith("_PROTOCOL_MAP") and re.search(":(SASL|SSL)", str(value))
-        if has_secure_listener or _SECURITY.fullmatch(variable):
+        if has_secure_listener or _SECURITY_VARIABLES.fullmatch(variable):
             raise HighwaterError(f"{variable} cannot work: {_USE_OWN_SECURITY}")
-        if variable.startswith("KAFKA_") and not _WIRING.fullmatch(variable):
+        if variable.startswith("KAFKA_") and not _IGNORED_VARIABLES.fullmatch(variable):
             name = variable.removeprefix("KAFKA_").removeprefix("CFG_").lower()
             settings[name.replace("_", ".").replace("...", "-").replace("..", "_")] = value
     return settings

@@ -53,15 +53,15 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, None]:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, None]:
-    yield from _ending_new_services(request.addfinalizer)
+    yield from _adopt_new_services(request.addfinalizer)
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
-    yield from _ending_new_services(item.addfinalizer)
+    yield from _adopt_new_services(item.addfinalizer)
 
 
-def _ending_new_services(add_finalizer: Callable[[Callable[[], None]], None]) -> Generator[None, Any, None]:
+def _adopt_new_services(add_finalizer: Callable[[Callable[[], None]], None]) -> Generator[None, Any, None]:
     """A service ends with the fixture or test that has started it, also if its cluster lives longer."""
     known = list(RUNNING)
     yield

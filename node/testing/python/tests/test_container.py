@@ -1,4 +1,4 @@
-"""The class that takes the place of Testcontainers' one."""
+"""The replacements for Testcontainers' classes."""
 
 import socket
 import sys
@@ -26,12 +26,12 @@ def test_variables_become_settings_and_those_of_docker_are_left_out() -> None:
         socket.create_connection(address)
 
 
-def test_what_cannot_work_says_why() -> None:
+def test_unsupported_calls_give_a_reason() -> None:
     with pytest.raises(HighwaterError, match="call start"):
         KafkaContainer().get_bootstrap_server()
     with pytest.raises(HighwaterError, match="containers cannot reach it"):
         KafkaContainer().with_network(object())
-    with pytest.raises(HighwaterError, match="with_login"):
+    with pytest.raises(HighwaterError, match="with_credentials"):
         KafkaContainer().with_env("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "PLAINTEXT:SASL_PLAINTEXT").start()
     with pytest.raises(HighwaterError, match=r"num\.partitons"):
         KafkaContainer().with_env("KAFKA_NUM_PARTITONS", "4").start()

@@ -1,4 +1,4 @@
-"""The fixture as its users meet it, with librdkafka."""
+"""The `kafka` fixture, with librdkafka."""
 
 import os
 import subprocess
@@ -37,12 +37,12 @@ def test_each_test_has_its_own_broker(kafka: Cluster, number: int) -> None:
 @pytest.mark.highwater(nodes=3)
 def test_another_node_takes_over(kafka: Cluster) -> None:
     kafka.create_topic("orders")
-    for offset, (harm, mend) in enumerate([(kafka.kill, kafka.restart), (kafka.cut, kafka.heal)]):
+    for offset, (disrupt, repair) in enumerate([(kafka.kill, kafka.restart), (kafka.isolate, kafka.heal)]):
         old = kafka.leader("orders")
-        harm(old)
+        disrupt(old)
         assert kafka.leader("orders") != old
-        mend(old)
-        kafka.lose_answer("Produce", topic="orders")
+        repair(old)
+        kafka.lose_response("Produce", topic="orders")
         assert send(kafka, "pizza") == offset
 
 
@@ -78,7 +78,7 @@ def test_a_failure_in_a_with_block_leaves_a_timeline(tmp_path: Path, monkeypatch
     assert list(tmp_path.glob("highwater-test/*.html"))
 
 
-def test_mistakes_are_named(kafka: Cluster) -> None:
+def test_invalid_arguments_are_reported(kafka: Cluster) -> None:
     with pytest.raises(HighwaterError, match="no node 2"):
         kafka.kill(2)
     with pytest.raises(HighwaterError, match="OffsetCommit"):

@@ -1,4 +1,4 @@
-"""What the plugin tells clusters of tests, and what it tells the user in return."""
+"""The test marks that the plugin sends, and the warnings that it reports."""
 
 import json
 import threading
@@ -22,19 +22,19 @@ def test_breaks_late(broken): pass
 
 
 class Runner(HTTPServer):
-    """Stands where `highwater test` does, and keeps what it hears."""
+    """A mock of the control API that records the requests it receives."""
 
     status = 200
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
-        self.heard: list[tuple[object, ...]] = []
+        self.received: list[tuple[object, ...]] = []
 
 
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         fields = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        self.server.heard.append((self.path, fields["test"].split("::")[1], fields.get("failed")))
+        self.server.received.append((self.path, fields["test"].split("::")[1], fields.get("failed")))
         self.send_response(self.server.status)
         self.end_headers()
         self.wfile.write(b"{}")
@@ -52,21 +52,21 @@ def runner(monkeypatch: pytest.MonkeyPatch) -> Iterator[Runner]:
 def test_tests_without_our_fixture_are_marked(pytester: pytest.Pytester, runner: Runner) -> None:
     pytester.makepyfile(SUITE)
     pytester.runpytest_subprocess().assert_outcomes(passed=2, failed=1, errors=1)
-    assert runner.heard == [
+    assert runner.received == [
         mark
         for test, has_failed in [("test_passes", False), ("test_fails", True), ("test_breaks_late", True)]
         for mark in [("/begin-test", test, None), ("/end-test", test, has_failed)]
     ]
 
 
-def test_an_older_program_is_asked_once(pytester: pytest.Pytester, runner: Runner) -> None:
+def test_an_older_program_gets_one_request(pytester: pytest.Pytester, runner: Runner) -> None:
     runner.status = 400
     pytester.makepyfile(SUITE)
     pytester.runpytest_subprocess().assert_outcomes(passed=2, failed=1, errors=1, warnings=0)
-    assert len(runner.heard) == 1
+    assert len(runner.received) == 1
 
 
-def test_a_trouble_that_never_fires_is_a_warning_of_its_test(pytester: pytest.Pytester) -> None:
+def test_a_fault_that_never_fires_is_a_warning_of_its_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         test_unmet="""
         import pytest
@@ -77,8 +77,8 @@ def test_a_trouble_that_never_fires_is_a_warning_of_its_test(pytester: pytest.Py
             with Cluster() as cluster:
                 yield cluster
 
-        def test_own(kafka): kafka.lose_answer("Produce", topic="odrers")
-        def test_shared(shared): shared.lose_answer("Produce", topic="tpis")
+        def test_own(kafka): kafka.lose_response("Produce", topic="odrers")
+        def test_shared(shared): shared.lose_response("Produce", topic="tpis")
         def test_innocent(shared): pass
         """
     )

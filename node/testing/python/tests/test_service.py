@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from highwater import Cluster, HighwaterError
 
-# It leaves a child whose parent is gone, and notes both processes.
-LINGERS = "(sleep 600 & echo $! >>pids); echo $$ >>pids; "
+# Spawns an orphan process, and records its pid and that of the shell.
+SPAWN_ORPHAN = "(sleep 600 & echo $! >>pids); echo $$ >>pids; "
 WRITER = """
 import os
 from confluent_kafka import Producer
@@ -20,28 +20,28 @@ for value in ["one", "two", "three"]:
 """
 
 
-def until(holds: Callable[[], bool]) -> None:
+def wait_until(condition: Callable[[], bool]) -> None:
     deadline = time.monotonic() + 60
-    while not holds():
+    while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.01)
 
 
-def until_all_have_ended(pids: Path, count: int) -> None:
+def wait_for_exits(pids: Path, count: int) -> None:
     assert len(pids.read_text().split()) == count
-    until(lambda: not any(Path(f"/proc/{pid}/exe").exists() for pid in pids.read_text().split()))
+    wait_until(lambda: not any(Path(f"/proc/{pid}/exe").exists() for pid in pids.read_text().split()))
 
 
-def test_a_trouble_kills_the_service_with_its_children(kafka: Cluster, tmp_path: Path) -> None:
+def test_a_fault_kills_the_service_with_its_children(kafka: Cluster, tmp_path: Path) -> None:
     kafka.create_topic("orders")
-    kafka.trouble("Produce", "kill-service", nth=2)
+    kafka.fault("Produce", "kill-service", nth=2)
     (tmp_path / "writer.py").write_text(WRITER)
-    service = kafka.service(f"{LINGERS} {sys.executable} writer.py", {"OWN_ADDRESS": "{host}:{port}"}, tmp_path)
+    service = kafka.service(f"{SPAWN_ORPHAN} {sys.executable} writer.py", {"OWN_ADDRESS": "{host}:{port}"}, tmp_path)
     service.wait()
     assert service.starts == 2
     values = [record["value"] for record in kafka.timeline()["records"]]
     assert values == ["one", "one", "two", "three"]
-    until_all_have_ended(tmp_path / "pids", 4)
+    wait_for_exits(tmp_path / "pids", 4)
 
 
 def test_a_service_that_fails_starts_again(kafka: Cluster, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
@@ -66,7 +66,7 @@ def test_a_service_ends_with_the_test_or_fixture_that_started_it(pytester: pytes
         from highwater import Cluster
 
         def start(cluster, more):
-            cluster.service("{LINGERS}" + more + "touch started; sleep 600")
+            cluster.service("{SPAWN_ORPHAN}" + more + "touch started; sleep 600")
             while not os.path.exists("started"): time.sleep(0.01)
             os.remove("started")
             return open("pids").read().split()[-1]
@@ -84,4 +84,4 @@ def test_a_service_ends_with_the_test_or_fixture_that_started_it(pytester: pytes
         """
     )
     assert pytester.runpytest_subprocess().ret == (0 if end == "pass" else -9)
-    until_all_have_ended(pytester.path / "pids", 4)
+    wait_for_exits(pytester.path / "pids", 4)

@@ -6,7 +6,7 @@ import time
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-PATIENCE_SECONDS = 25
+TIMEOUT_SECONDS = 25
 
 cluster = {"bootstrap.servers": os.environ["KAFKA_BROKERS"], "client.id": "check"}
 unbilled = {str(number).encode() for number in range(6)}
@@ -18,7 +18,7 @@ producer.flush()
 
 consumer = Consumer({**cluster, "group.id": "check", "enable.auto.commit": False})
 consumer.assign([TopicPartition("invoices", 0, 0)])
-deadline = time.monotonic() + PATIENCE_SECONDS
+deadline = time.monotonic() + TIMEOUT_SECONDS
 while unbilled and time.monotonic() < deadline:
     unbilled -= {invoice.key() for invoice in consumer.consume(timeout=0.1)}
 consumer.close()

@@ -1,4 +1,4 @@
-"""A service that makes a shipment of each order. MISTAKE=1 puts the mistake in."""
+"""A service that makes a shipment of each order. MISTAKE=1 enables the bug."""
 
 import os
 
@@ -23,13 +23,13 @@ def handle(consumer: Consumer, producer: Producer, order: Message) -> None:
 
 
 def run(bootstrap: str, orders: int) -> None:
-    """Works off so many orders. After any error the service starts again, as it would under a supervisor."""
-    both = {"bootstrap.servers": bootstrap, "client.id": "shipper"}
+    """Processes this many orders. After any error the service starts again, as it would under a supervisor."""
+    common = {"bootstrap.servers": bootstrap, "client.id": "shipper"}
     group = {"group.id": "shipping", "auto.offset.reset": "earliest", "enable.auto.commit": False}
-    quick = {"fetch.wait.max.ms": 100, "enable.partition.eof": True}
+    low_latency = {"fetch.wait.max.ms": 100, "enable.partition.eof": True}
     while True:
-        producer = Producer(both)
-        consumer = Consumer({**both, **group, **quick})
+        producer = Producer(common)
+        consumer = Consumer({**common, **group, **low_latency})
         consumer.subscribe(["orders"])
         try:
             while (order := consumer.poll()) is not None and order.offset() != orders:

@@ -35,7 +35,7 @@ public final class Cluster implements AutoCloseable {
         this.marks = Marks.open(control);
     }
 
-    /** Takes flags of {@code highwater test}, such as {@code --nodes=3}. */
+    /** Starts a cluster with flags of {@code highwater test}, such as {@code --nodes=3}. */
     public static Cluster start(String... flags) {
         try {
             List<String> command = new ArrayList<>(List.of(Program.path(), "test", "--serve"));
@@ -53,7 +53,7 @@ public final class Cluster implements AutoCloseable {
 
     /** For a client: {@code bootstrap.servers}, and what TLS and authentication need. The caller may change the map. */
     public Map<String, Object> clientSettings() {
-        Map<String, Object> settings = new HashMap<>(Json.texts(ready.get("java")));
+        Map<String, Object> settings = new HashMap<>(Json.strings(ready.get("java")));
         settings.put("bootstrap.servers", bootstrap);
         return settings;
     }
@@ -68,8 +68,8 @@ public final class Cluster implements AutoCloseable {
         return (String) ready.get("rest_proxy");
     }
 
-    /** The address of the web UI, if the cluster was started with {@code --page}. */
-    public Optional<String> page() {
+    /** The address of the web UI, if the cluster was started with {@code --web-ui}. */
+    public Optional<String> webUi() {
         return Optional.ofNullable((String) ready.get("page"));
     }
 
@@ -78,18 +78,18 @@ public final class Cluster implements AutoCloseable {
         createTopic(name, partitions, Map.of());
     }
 
-    /** The same with settings of the topic, such as {@code retention.ms}. */
+    /** Creates a topic with settings, such as {@code retention.ms}. */
     public void createTopic(String name, int partitions, Map<String, String> settings) {
         control.post("create-topic", Map.of("name", name, "partitions", partitions, "settings", settings));
     }
 
-    /** The node that leads a partition. During an election it waits for the winner. */
+    /** Returns the node that leads a partition. During an election it waits for the winner. */
     public int leader(String topic, int partition) {
-        String answer = control.post("leader", Map.of("topic", topic, "partition", partition));
-        return ((Number) Json.read(answer).get("node")).intValue();
+        String response = control.post("leader", Map.of("topic", topic, "partition", partition));
+        return ((Number) Json.read(response).get("node")).intValue();
     }
 
-    /** Ends a node as {@code kill -9} does. It keeps its data and its port. */
+    /** Kills a node as {@code kill -9} does. It keeps its data and its port. */
     public void kill(int node) {
         control.post("kill", Map.of("node", node));
     }
@@ -99,28 +99,28 @@ public final class Cluster implements AutoCloseable {
         control.post("restart", Map.of("node", node));
     }
 
-    /** Cuts a node off from clients and other nodes. Its connections stay open and silent. */
-    public void cut(int node) {
+    /** Isolates a node from clients and other nodes. Its connections stay open and silent. */
+    public void isolate(int node) {
         control.post("cut", Map.of("node", node));
     }
 
-    /** Ends a cut. */
+    /** Reconnects an isolated node. */
     public void heal(int node) {
         control.post("heal", Map.of("node", node));
     }
 
     /** Refuses the next requests of a kind, such as "OffsetCommit". */
     public void failNext(String request, int times) {
-        trouble(request, "refuse", Map.of("times", times));
+        fault(request, "refuse", Map.of("times", times));
     }
 
-    /** Carries out the next request of a kind, and breaks its connection before the answer. */
-    public void loseAnswer(String request) {
-        trouble(request, "lose-answer", Map.of());
+    /** Executes the next request of a kind, and closes its connection instead of responding. */
+    public void loseResponse(String request) {
+        fault(request, "lose-answer", Map.of());
     }
 
     /** Injects any fault. Fields: nth, times, client, group, topic, partition, ms, error. */
-    public void trouble(String request, String effect, Map<String, ?> fields) {
+    public void fault(String request, String effect, Map<String, ?> fields) {
         Map<String, Object> all = new HashMap<>(fields);
         all.putAll(Map.of("request", request, "effect", effect));
         control.post("trouble", all);
@@ -131,7 +131,7 @@ public final class Cluster implements AutoCloseable {
         control.post("spare", Map.of("requests", requests));
     }
 
-    /** From now on, they hit only these requests, and those of other calls of this method. */
+    /** Restricts the faults of seeds and replay files to these requests. Repeated calls add requests. */
     public void only(String requests) {
         control.post("only", Map.of("requests", requests));
     }
@@ -141,7 +141,7 @@ public final class Cluster implements AutoCloseable {
         control.post("expire-member", Map.of("group", group, "member", member));
     }
 
-    /** Skips time on the brokers. Members of groups do not expire by it. */
+    /** Skips time on the brokers. Group members do not expire. */
     public void advance(Duration time) {
         control.post("advance", Map.of("ms", time.toMillis()));
     }
@@ -154,22 +154,42 @@ public final class Cluster implements AutoCloseable {
         return service(List.of(command), Map.of());
     }
 
-    /** The same with more variables, whose values may have {bootstrap}, {host} and {port}. */
+    /** Runs the service with additional variables, whose values may contain {bootstrap}, {host} and {port}. */
     public Service service(List<String> command, Map<String, String> env) {
-        Service service = new Service(control, command, Json.texts(ready.get("variables")), env);
+        Service service = new Service(control, command, Json.strings(ready.get("variables")), env);
         services.add(service);
         Optional.ofNullable(Scope.current()).ifPresent(scope -> scope.services.add(service));
         return service;
     }
 
-    /** What has happened so far, as JSON. */
+    /** Returns the timeline so far, as JSON. */
     public String timeline() {
         return control.get("timeline");
     }
 
-    /** The same as one HTML page. */
+    /** Returns the timeline as a self-contained HTML page. */
     public String timelineHtml() {
         return control.get("timeline.html");
+    }
+
+    /** Alias of {@link #webUi}. */
+    public Optional<String> page() {
+        return webUi();
+    }
+
+    /** Alias of {@link #isolate}. */
+    public void cut(int node) {
+        isolate(node);
+    }
+
+    /** Alias of {@link #loseResponse}. */
+    public void loseAnswer(String request) {
+        loseResponse(request);
+    }
+
+    /** Alias of {@link #fault}. */
+    public void trouble(String request, String effect, Map<String, ?> fields) {
+        fault(request, effect, fields);
     }
 
     /** Saves the timeline of a test that has failed, and returns what to print. */

@@ -10,9 +10,12 @@ import java.net.Proxy;
 import java.net.URI;
 import java.util.Map;
 
-/** The admin port of a test cluster. A refusal is an IllegalStateException, and silence an UncheckedIOException. */
+/**
+ * A client of a cluster's control API. It throws IllegalStateException if the cluster rejects a request, and
+ * UncheckedIOException if the cluster does not respond.
+ */
 final class Control {
-    private static final int PATIENCE_MS = 90_000;
+    private static final int TIMEOUT_MS = 90_000;
 
     private final String url;
 
@@ -21,34 +24,35 @@ final class Control {
     }
 
     String get(String command) {
-        return send(command, null, PATIENCE_MS);
+        return send(command, null, TIMEOUT_MS);
     }
 
     String post(String command, Map<String, ?> fields) {
-        return post(command, fields, PATIENCE_MS);
+        return post(command, fields, TIMEOUT_MS);
     }
 
-    String post(String command, Map<String, ?> fields, int patienceMs) {
-        return send(command, Json.write(fields), patienceMs);
+    String post(String command, Map<String, ?> fields, int timeoutMs) {
+        return send(command, Json.write(fields), timeoutMs);
     }
 
-    private String send(String command, String body, int patienceMs) {
+    private String send(String command, String body, int timeoutMs) {
         try {
             var connection = (HttpURLConnection) URI.create(url + "/" + command).toURL().openConnection(Proxy.NO_PROXY);
-            connection.setConnectTimeout(patienceMs);
-            connection.setReadTimeout(patienceMs);
+            connection.setConnectTimeout(timeoutMs);
+            connection.setReadTimeout(timeoutMs);
             if (body != null) {
                 connection.setDoOutput(true);
                 connection.getOutputStream().write(body.getBytes(UTF_8));
             }
             int status = connection.getResponseCode();
             if (status != HttpURLConnection.HTTP_OK) {
-                InputStream why = connection.getErrorStream();
-                throw new IllegalStateException(why == null ? command + ": status " + status : text(why).strip());
+                InputStream reason = connection.getErrorStream();
+                String message = reason == null ? command + ": status " + status : text(reason).strip();
+                throw new IllegalStateException(message);
             }
             return text(connection.getInputStream());
         } catch (IOException error) {
-            throw new UncheckedIOException(command + ": the cluster does not answer", error);
+            throw new UncheckedIOException(command + ": the cluster does not respond", error);
         }
     }
 

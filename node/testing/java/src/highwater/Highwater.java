@@ -16,7 +16,7 @@ import org.junit.jupiter.api.extension.ExtendWith;
 @Inherited
 @ExtendWith(HighwaterExtension.class)
 public @interface Highwater {
-    /** How many nodes the cluster has. By default one, or as the replay file says. */
+    /** How many nodes the cluster has. By default one, or the number in the replay file. */
     int nodes() default 0;
 
     /** Settings of the brokers, each as {@code name=value}. */
@@ -25,12 +25,18 @@ public @interface Highwater {
     /** The path of a replay file. */
     String replay() default "";
 
-    /** Whether clients must speak TLS. {@link Cluster#clientSettings} has what they need. */
+    /** Whether clients must use TLS. {@link Cluster#clientSettings} has what they need. */
     boolean tls() default false;
 
     /** {@code user:password}, if clients must authenticate. {@link Cluster#clientSettings} has what they need. */
+    String credentials() default "";
+
+    /** Whether the cluster has the web UI, at {@link Cluster#webUi}. */
+    boolean webUi() default false;
+
+    /** Alias of {@link #credentials}. */
     String login() default "";
 
-    /** Whether the cluster has the web UI, at {@link Cluster#page}. */
+    /** Alias of {@link #webUi}. */
     boolean page() default false;
 }

@@ -65,10 +65,11 @@ public final class HighwaterExtension implements ParameterResolver, AfterEachCal
         if (options.tls()) {
             flags.add("--tls");
         }
-        if (!options.login().isEmpty()) {
-            flags.add("--login=" + options.login());
+        String credentials = options.credentials().isEmpty() ? options.login() : options.credentials();
+        if (!credentials.isEmpty()) {
+            flags.add("--login=" + credentials);
         }
-        if (options.page()) {
+        if (options.webUi() || options.page()) {
             flags.add("--page");
         }
         for (String setting : options.settings()) {

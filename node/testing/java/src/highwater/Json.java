@@ -7,10 +7,10 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 
-/** Writes requests and reads the program's answers. A library could clash with the version that the service has. */
+/** Writes requests and reads the program's responses. A library could clash with the version that the service has. */
 final class Json {
     private final String text;
-    private int at;
+    private int position;
 
     private Json(String text) {
         this.text = text;
@@ -32,17 +32,17 @@ final class Json {
         return new Json(text).object();
     }
 
-    /** The texts in an object that was read; none if it was missing. */
-    static Map<String, String> texts(Object object) {
-        Map<String, String> texts = new LinkedHashMap<>();
+    /** Converts a parsed object to a map of strings. Null becomes an empty map. */
+    static Map<String, String> strings(Object object) {
+        Map<String, String> strings = new LinkedHashMap<>();
         if (object != null) {
-            ((Map<?, ?>) object).forEach((name, value) -> texts.put((String) name, (String) value));
+            ((Map<?, ?>) object).forEach((name, value) -> strings.put((String) name, (String) value));
         }
-        return texts;
+        return strings;
     }
 
     private Object value() {
-        switch (text.charAt(at)) {
+        switch (text.charAt(position)) {
             case '{':
                 return object();
             case '[':
@@ -50,7 +50,7 @@ final class Json {
             case '"':
                 return string();
             default:
-                return word();
+                return literal();
         }
     }
 
@@ -80,42 +80,42 @@ final class Json {
         StringBuilder string = new StringBuilder();
         expect('"');
         while (!skip('"')) {
-            string.append(skip('\\') ? escaped() : text.charAt(at++));
+            string.append(skip('\\') ? escaped() : text.charAt(position++));
         }
         return string.toString();
     }
 
     private char escaped() {
         if (skip('u')) {
-            at += 4;
-            return (char) Integer.parseInt(text.substring(at - 4, at), 16);
+            position += 4;
+            return (char) Integer.parseInt(text.substring(position - 4, position), 16);
         }
-        return "\"\\/\b\f\n\r\t".charAt("\"\\/bfnrt".indexOf(text.charAt(at++)));
+        return "\"\\/\b\f\n\r\t".charAt("\"\\/bfnrt".indexOf(text.charAt(position++)));
     }
 
-    private Object word() {
-        int start = at;
-        while (",]}".indexOf(text.charAt(at)) < 0) {
-            at++;
+    private Object literal() {
+        int start = position;
+        while (",]}".indexOf(text.charAt(position)) < 0) {
+            position++;
         }
-        String word = text.substring(start, at);
-        if (word.equals("true") || word.equals("false")) {
-            return Boolean.valueOf(word);
+        String literal = text.substring(start, position);
+        if (literal.equals("true") || literal.equals("false")) {
+            return Boolean.valueOf(literal);
         }
-        return word.equals("null") ? null : Long.valueOf(word);
+        return literal.equals("null") ? null : Long.valueOf(literal);
     }
 
-    private boolean skip(char wanted) {
-        boolean isThere = text.charAt(at) == wanted;
-        if (isThere) {
-            at++;
+    private boolean skip(char expected) {
+        boolean matches = text.charAt(position) == expected;
+        if (matches) {
+            position++;
         }
-        return isThere;
+        return matches;
     }
 
-    private void expect(char wanted) {
-        if (!skip(wanted)) {
-            throw new IllegalStateException("The program's answer is not the JSON that was expected: " + text);
+    private void expect(char expected) {
+        if (!skip(expected)) {
+            throw new IllegalStateException("The program's response is not valid JSON: " + text);
         }
     }
 }

@@ -7,16 +7,16 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
-/** Tells one cluster where tests begin and end. No method throws: a mark never fails a test. */
+/** Notifies one cluster when tests begin and end. No method throws: a mark never fails a test. */
 final class Marks {
-    private static final int PATIENCE_MS = 10_000;
+    private static final int TIMEOUT_MS = 10_000;
     /** The clusters of this process, and that of {@code highwater test}. */
     private static final Set<Marks> ALL = ConcurrentHashMap.newKeySet();
 
     private final Control control;
     /** The test that has started the cluster, or null. */
     private final Scope owner;
-    private final Set<Scope> begun = ConcurrentHashMap.newKeySet();
+    private final Set<Scope> runningTests = ConcurrentHashMap.newKeySet();
 
     static {
         String url = System.getenv("HIGHWATER_TEST_URL");
@@ -30,7 +30,7 @@ final class Marks {
         this.owner = owner;
     }
 
-    /** For a cluster that has just started. If a test runs, the cluster hears of it at once. */
+    /** Registers a new cluster, and marks the running test on it, if there is one. */
     static Marks open(Control control) {
         Scope scope = Scope.current();
         Marks marks = new Marks(control, scope != null && scope.test != null ? scope : null);
@@ -43,7 +43,7 @@ final class Marks {
 
     static void beginEverywhere(Scope test) {
         for (Marks marks : ALL) {
-            // Tests may run side by side, each with a cluster of its own.
+            // Tests may run in parallel, each with a cluster of its own.
             boolean belongsToAnotherTest = marks.owner != null && !marks.owner.hasEnded;
             if (!belongsToAnotherTest) {
                 marks.begin(test);
@@ -55,38 +55,38 @@ final class Marks {
         ALL.forEach(marks -> marks.end(test));
     }
 
-    /** A cluster that ends before its test does still has to name the faults that never fired. */
+    /** Ends the running tests on a cluster that is about to close, to collect the faults that never fired. */
     void close() {
-        begun.forEach(this::end);
+        runningTests.forEach(this::end);
         ALL.remove(this);
     }
 
     private void begin(Scope test) {
-        begun.add(test);
-        tell("begin-test", test, Map.of());
+        runningTests.add(test);
+        send("begin-test", test, Map.of());
     }
 
     private void end(Scope test) {
-        if (!begun.remove(test)) {
+        if (!runningTests.remove(test)) {
             return;
         }
-        Map<String, Object> answer = tell("end-test", test, Map.of("failed", test.hasFailed));
-        for (Object trouble : (List<?>) answer.getOrDefault("unmet", List.of())) {
-            warn(test, "This fault never fired: " + trouble);
+        Map<String, Object> response = send("end-test", test, Map.of("failed", test.hasFailed));
+        for (Object fault : (List<?>) response.getOrDefault("unmet", List.of())) {
+            warn(test, "This fault never fired: " + fault);
         }
     }
 
-    private Map<String, Object> tell(String command, Scope test, Map<String, ?> more) {
+    private Map<String, Object> send(String command, Scope test, Map<String, ?> more) {
         Map<String, Object> fields = new HashMap<>(more);
         fields.put("test", test.test);
         try {
-            return ALL.contains(this) ? Json.read(control.post(command, fields, PATIENCE_MS)) : Map.of();
-        } catch (UncheckedIOException silence) {
+            return ALL.contains(this) ? Json.read(control.post(command, fields, TIMEOUT_MS)) : Map.of();
+        } catch (UncheckedIOException error) {
             if (ALL.remove(this)) {
-                warn(test, "A cluster is no longer told where tests begin and end: " + silence.getCause());
+                warn(test, "A cluster no longer receives test marks: " + error.getCause());
             }
         } catch (IllegalStateException refusal) {
-            // An older program knows no marks.
+            // Older releases do not support marks.
             ALL.remove(this);
         }
         return Map.of();

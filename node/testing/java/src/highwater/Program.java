@@ -14,27 +14,27 @@ final class Program {
     private Program() {}
 
     static synchronized String path() throws IOException {
-        String named = System.getenv("HIGHWATER_BIN");
-        if (named != null && !named.isEmpty()) {
-            return named;
+        String configured = System.getenv("HIGHWATER_BIN");
+        if (configured != null && !configured.isEmpty()) {
+            return configured;
         }
         String machine = System.getProperty("os.arch").replace("amd64", "x86_64");
-        URL carried = Program.class.getResource("program-" + System.getProperty("os.name") + "-" + machine);
-        return carried == null || !carried.getProtocol().equals("jar") ? "highwater" : unpack(carried).toString();
+        URL bundled = Program.class.getResource("program-" + System.getProperty("os.name") + "-" + machine);
+        return bundled == null || !bundled.getProtocol().equals("jar") ? "highwater" : unpack(bundled).toString();
     }
 
-    /** Into Maven's build directory: there a killed test leaves nothing that {@code mvn clean} does not remove. */
-    private static Path unpack(URL carried) throws IOException {
-        long checksum = ((JarURLConnection) carried.openConnection()).getJarEntry().getCrc();
+    /** Extracts the binary into Maven's build directory, so that {@code mvn clean} removes it after a killed test. */
+    private static Path unpack(URL bundled) throws IOException {
+        long checksum = ((JarURLConnection) bundled.openConnection()).getJarEntry().getCrc();
         Path program = Path.of("target", "highwater-" + Long.toHexString(checksum), "highwater").toAbsolutePath();
         if (!Files.isExecutable(program)) {
             // Several JVMs may do this at once.
-            Path draft = Files.createTempFile(Files.createDirectories(program.getParent()), "draft", "");
-            try (InputStream bytes = carried.openStream()) {
-                Files.copy(bytes, draft, StandardCopyOption.REPLACE_EXISTING);
+            Path temporary = Files.createTempFile(Files.createDirectories(program.getParent()), "temporary", "");
+            try (InputStream bytes = bundled.openStream()) {
+                Files.copy(bytes, temporary, StandardCopyOption.REPLACE_EXISTING);
             }
-            Files.setPosixFilePermissions(draft, PosixFilePermissions.fromString("rwxr-xr-x"));
-            Files.move(draft, program, StandardCopyOption.ATOMIC_MOVE);
+            Files.setPosixFilePermissions(temporary, PosixFilePermissions.fromString("rwxr-xr-x"));
+            Files.move(temporary, program, StandardCopyOption.ATOMIC_MOVE);
         }
         return program;
     }

@@ -24,12 +24,12 @@ public final class Service implements AutoCloseable {
     private static final long RESTART_PAUSE_MS = 500;
     private static final long GRACE_MS = 2000;
     /** A shell gives these exit codes if it cannot run or find a program. Another start would not help. */
-    private static final List<Integer> CANNOT_START = List.of(126, 127);
+    private static final List<Integer> CANNOT_START_CODES = List.of(126, 127);
     /**
-     * Leaves a watchdog in the process group, and becomes the service. The watchdog kills the group when its input
-     * ends, which it also does after {@code kill -9} of the test.
+     * Forks a watchdog in the process group, then execs the service. The watchdog kills the group when its input
+     * ends, which also happens after {@code kill -9} of the test.
      */
-    private static final String WATCHED = "exec 3<&0 </dev/null\n"
+    private static final String WATCHDOG_SCRIPT = "exec 3<&0 </dev/null\n"
             + "( (trap '' TERM; read _ <&3; kill -9 0) >/dev/null 2>&1 & )\n"
             + "exec \"$@\" 3<&-";
 
@@ -38,11 +38,11 @@ public final class Service implements AutoCloseable {
     private final Map<String, Object> id;
     private final String bootstrap;
     private final ProcessBuilder builder;
-    private final CompletableFuture<Void> mustStop = new CompletableFuture<>();
-    /** Null if the work is done, and otherwise why it is not. */
+    private final CompletableFuture<Void> stopRequested = new CompletableFuture<>();
+    /** Completes with null after exit code 0, and otherwise with the reason for the failure. */
     private final CompletableFuture<String> end = new CompletableFuture<>();
-    /** The cluster's order to kill the service. It holds a future that the supervisor completes after the death. */
-    private volatile CompletableFuture<CompletableFuture<Void>> mustDie = new CompletableFuture<>();
+    /** Completes when the cluster requests a kill. The supervisor completes the inner future after the kill. */
+    private volatile CompletableFuture<CompletableFuture<Void>> killRequested = new CompletableFuture<>();
 
     private volatile int starts;
 
@@ -50,22 +50,22 @@ public final class Service implements AutoCloseable {
         this.control = control;
         this.name = "service `" + String.join(" ", command) + "`";
         // setsid gives the service its own process group, which Java cannot do.
-        List<String> words = new ArrayList<>(List.of("setsid", "/bin/sh", "-c", WATCHED, "service"));
-        words.addAll(command);
-        this.builder = new ProcessBuilder(words).redirectErrorStream(true);
+        List<String> arguments = new ArrayList<>(List.of("setsid", "/bin/sh", "-c", WATCHDOG_SCRIPT, "service"));
+        arguments.addAll(command);
+        this.builder = new ProcessBuilder(arguments).redirectErrorStream(true);
         checkProgram(command, env.getOrDefault("PATH", builder.environment().getOrDefault("PATH", "")));
-        Map<String, Object> answer = Json.read(control.post("service", Map.of()));
-        this.id = Map.of("id", answer.get("id"));
-        this.bootstrap = (String) answer.get("bootstrap");
+        Map<String, Object> response = Json.read(control.post("service", Map.of()));
+        this.id = Map.of("id", response.get("id"));
+        this.bootstrap = (String) response.get("bootstrap");
         builder.environment().putAll(inherited);
         BOOTSTRAP_VARIABLES.forEach(variable -> builder.environment().put(variable, bootstrap));
-        env.forEach((variable, template) -> builder.environment().put(variable, filled(template)));
+        env.forEach((variable, template) -> builder.environment().put(variable, expandTemplate(template)));
         Process first = start();
         inBackground(() -> supervise(first));
-        inBackground(this::listen);
+        inBackground(this::pollKillRequests);
     }
 
-    /** The addresses by which the cluster knows the service's requests. Other clients must not use them. */
+    /** The addresses by which the cluster identifies the service's requests. Other clients must not use them. */
     public String bootstrap() {
         return bootstrap;
     }
@@ -80,7 +80,7 @@ public final class Service implements AutoCloseable {
         String failure;
         try {
             failure = end.get(timeout.toMillis(), MILLISECONDS);
-        } catch (TimeoutException | ExecutionException late) {
+        } catch (TimeoutException | ExecutionException error) {
             failure = "has not exited with code 0 within " + timeout.toMillis() + " ms";
         }
         if (failure != null) {
@@ -91,7 +91,7 @@ public final class Service implements AutoCloseable {
     /** Ends the service and its children: with SIGTERM, and after two seconds with SIGKILL. */
     @Override
     public void close() {
-        mustStop.complete(null);
+        stopRequested.complete(null);
         end.join();
     }
 
@@ -99,8 +99,8 @@ public final class Service implements AutoCloseable {
         try {
             Process process = builder.start();
             starts++;
-            // Not inherited: Maven's test runner speaks to its JVM over the standard output.
-            inBackground(() -> show(process.getInputStream()));
+            // Not inherited: Maven's test runner communicates with its JVM over the standard output.
+            inBackground(() -> forwardOutput(process.getInputStream()));
             return process;
         } catch (IOException error) {
             throw new UncheckedIOException("The " + name + " cannot be started", error);
@@ -112,78 +112,78 @@ public final class Service implements AutoCloseable {
         String failure = "was stopped";
         try {
             Process process = first;
-            while (awaitEnd(process)) {
+            while (awaitExit(process)) {
                 process = start();
             }
-            if (!mustStop.isDone()) {
+            if (!stopRequested.isDone()) {
                 failure = process.exitValue() == 0 ? null : "cannot be started (exit code " + process.exitValue() + ")";
             }
         } catch (UncheckedIOException error) {
             failure = "cannot be started: " + error.getCause().getMessage();
         } finally {
-            if (mustStop.complete(null) && failure != null) {
-                say(failure);
+            if (stopRequested.complete(null) && failure != null) {
+                log(failure);
             }
-            tell("service-end");
+            notifyCluster("service-end");
             end.complete(failure);
         }
     }
 
-    /** Waits until this life of the service is over. Returns whether it gets another one. */
-    private boolean awaitEnd(Process process) {
-        CompletableFuture.anyOf(mustStop, mustDie, process.onExit()).join();
-        if (mustStop.isDone()) {
-            List<ProcessHandle> family = family(process);
-            family.forEach(ProcessHandle::destroy);
+    /** Waits until the process exits or must be stopped. Returns whether to restart it. */
+    private boolean awaitExit(Process process) {
+        CompletableFuture.anyOf(stopRequested, killRequested, process.onExit()).join();
+        if (stopRequested.isDone()) {
+            List<ProcessHandle> processTree = processTree(process);
+            processTree.forEach(ProcessHandle::destroy);
             process.onExit().completeOnTimeout(process, GRACE_MS, MILLISECONDS).join();
-            family.forEach(ProcessHandle::destroyForcibly);
+            processTree.forEach(ProcessHandle::destroyForcibly);
             kill(process);
             return false;
         }
         kill(process);
-        if (mustDie.isDone()) {
-            CompletableFuture<Void> hasDied = mustDie.join();
-            mustDie = new CompletableFuture<>();
-            say("was killed by a fault, and starts again");
-            tell("service-died");
-            hasDied.complete(null);
+        if (killRequested.isDone()) {
+            CompletableFuture<Void> killCompleted = killRequested.join();
+            killRequested = new CompletableFuture<>();
+            log("was killed by a fault, and starts again");
+            notifyCluster("service-died");
+            killCompleted.complete(null);
             return true;
         }
         int code = process.exitValue();
-        if (code == 0 || CANNOT_START.contains(code)) {
+        if (code == 0 || CANNOT_START_CODES.contains(code)) {
             return false;
         }
-        say("exited with code " + code + ", and starts again in " + RESTART_PAUSE_MS + " ms");
-        tell("service-died");
-        mustStop.copy().completeOnTimeout(null, RESTART_PAUSE_MS, MILLISECONDS).join();
-        return !mustStop.isDone();
+        log("exited with code " + code + ", and starts again in " + RESTART_PAUSE_MS + " ms");
+        notifyCluster("service-died");
+        stopRequested.copy().completeOnTimeout(null, RESTART_PAUSE_MS, MILLISECONDS).join();
+        return !stopRequested.isDone();
     }
 
-    /** Passes the cluster's orders on to the supervisor. */
-    private void listen() {
+    /** Forwards the cluster's kill requests to the supervisor thread. */
+    private void pollKillRequests() {
         try {
-            while (!mustStop.isDone()) {
+            while (!stopRequested.isDone()) {
                 if (Boolean.TRUE.equals(Json.read(control.post("service-wait", id)).get("kill"))) {
-                    CompletableFuture<Void> hasDied = new CompletableFuture<>();
-                    mustDie.complete(hasDied);
-                    // The cluster would repeat its order until it hears of the death.
-                    CompletableFuture.anyOf(hasDied, mustStop).join();
+                    CompletableFuture<Void> killCompleted = new CompletableFuture<>();
+                    killRequested.complete(killCompleted);
+                    // The cluster repeats the kill request until it receives `service-died`.
+                    CompletableFuture.anyOf(killCompleted, stopRequested).join();
                 }
             }
         } catch (IllegalStateException | UncheckedIOException error) {
-            if (!mustStop.isDone()) {
-                say("can no longer be killed by faults: " + error.getMessage());
+            if (!stopRequested.isDone()) {
+                log("can no longer be killed by faults: " + error.getMessage());
             }
         }
     }
 
     /** Closing the input makes the watchdog kill those children that have lost their parent. */
     private static void kill(Process process) {
-        family(process).forEach(ProcessHandle::destroyForcibly);
+        processTree(process).forEach(ProcessHandle::destroyForcibly);
         process.destroyForcibly().onExit().join();
     }
 
-    private static List<ProcessHandle> family(Process process) {
+    private static List<ProcessHandle> processTree(Process process) {
         if (!process.isAlive()) {
             return List.of();
         }
@@ -195,15 +195,15 @@ public final class Service implements AutoCloseable {
             throw new IllegalArgumentException("The command of the service is empty");
         }
         String program = command.get(0);
-        Stream<File> places = program.contains("/")
+        Stream<File> candidates = program.contains("/")
                 ? Stream.of(new File(program))
                 : Stream.of(path.split(":")).map(directory -> new File(directory, program));
-        if (places.noneMatch(File::canExecute)) {
+        if (candidates.noneMatch(File::canExecute)) {
             throw new IllegalArgumentException("The service cannot be started: there is no program " + program);
         }
     }
 
-    private String filled(String template) {
+    private String expandTemplate(String template) {
         String first = bootstrap.split(",")[0];
         int colon = first.lastIndexOf(':');
         return template.replace("{bootstrap}", bootstrap)
@@ -211,19 +211,19 @@ public final class Service implements AutoCloseable {
                 .replace("{port}", first.substring(colon + 1));
     }
 
-    private void tell(String command) {
+    private void notifyCluster(String command) {
         try {
             control.post(command, id);
         } catch (IllegalStateException | UncheckedIOException error) {
-            say("has lost its cluster: " + error.getMessage());
+            log("has lost its cluster: " + error.getMessage());
         }
     }
 
-    private void say(String what) {
-        System.err.println("highwater: the " + name + " " + what);
+    private void log(String message) {
+        System.err.println("highwater: the " + name + " " + message);
     }
 
-    private static void show(InputStream output) {
+    private static void forwardOutput(InputStream output) {
         try (output) {
             output.transferTo(System.err);
         } catch (IOException closed) {

@@ -7,8 +7,8 @@ import org.junit.platform.launcher.TestExecutionListener;
 import org.junit.platform.launcher.TestIdentifier;
 
 /**
- * Tells clusters where each test begins and ends, and ends the services that it has started. JUnit finds this class by
- * itself; tests do not use it.
+ * Notifies clusters when each test begins and ends, and stops the services that the test started. JUnit loads this
+ * listener automatically; tests do not use it.
  */
 public final class TestMarks implements TestExecutionListener {
     @Override
@@ -35,7 +35,7 @@ public final class TestMarks implements TestExecutionListener {
         }
     }
 
-    /** The same in every run, unlike a display name with arguments: {@code OrdersTest.ships#2}. */
+    /** Returns a name that is stable across runs, unlike a display name with arguments: {@code OrdersTest.ships#2}. */
     private static String name(TestIdentifier test) {
         Object source = test.getSource().orElse(null);
         if (!(source instanceof MethodSource)) {

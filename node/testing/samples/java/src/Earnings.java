@@ -17,7 +17,7 @@ import org.apache.kafka.common.errors.RebalanceInProgressException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** A service that adds up the tips of each partition. MISTAKE=1 puts the mistake in. */
+/** A service that adds up the tips of each partition. MISTAKE=1 enables the bug. */
 final class Earnings implements ConsumerRebalanceListener, AutoCloseable {
     private final Map<TopicPartition, Long> totals = new HashMap<>();
     private final KafkaConsumer<String, String> consumer;

@@ -26,31 +26,31 @@ class ClusterTest {
 
     @Test
     @Highwater(nodes = 3)
-    void aWriteSurvivesTroubles(Cluster kafka) throws Exception {
+    void aWriteSurvivesFaults(Cluster kafka) throws Exception {
         kafka.createTopic("orders", 1);
         int leader = kafka.leader("orders", 0);
         kafka.kill(leader);
         assertNotEquals(leader, kafka.leader("orders", 0));
         kafka.restart(leader);
-        kafka.cut(leader);
+        kafka.isolate(leader);
         kafka.heal(leader);
         kafka.advance(Duration.ofHours(1));
         kafka.failNext("Produce", 2);
-        kafka.loseAnswer("Produce");
+        kafka.loseResponse("Produce");
         assertEquals(0, send(kafka));
         assertTrue(kafka.timeline().contains("its answer is lost"));
         assertTrue(kafka.timelineHtml().contains("NOT_ENOUGH_REPLICAS"));
     }
 
     @Test
-    @Highwater(tls = true, login = "ada:a \"b\" \\c", page = true)
-    void theClientSettingsOpenAClosedCluster(Cluster kafka) throws Exception {
+    @Highwater(tls = true, credentials = "ada:a \"b\" \\c", webUi = true)
+    void theClientSettingsConnectToASecuredCluster(Cluster kafka) throws Exception {
         kafka.createTopic("orders", 1);
-        kafka.loseAnswer("Produce");
+        kafka.loseResponse("Produce");
         assertEquals("SASL_SSL", kafka.clientSettings().get("security.protocol"));
         assertEquals(0, send(kafka));
         assertTrue(kafka.timeline().contains("its answer is lost"));
-        assertTrue(kafka.page().orElseThrow().startsWith("http://127.0.0.1:"));
+        assertTrue(kafka.webUi().orElseThrow().startsWith("http://127.0.0.1:"));
     }
 
     @Test
@@ -66,7 +66,7 @@ class ClusterTest {
     }
 
     @Test
-    void aMistakeIsNamed(Cluster kafka) {
+    void anInvalidArgumentIsReported(Cluster kafka) {
         var error = assertThrows(IllegalStateException.class, () -> kafka.expireMember("billing", "\"ä\""));
         assertTrue(error.getMessage().contains("has no member \"ä\""), error.getMessage());
     }

@@ -42,22 +42,22 @@ class ContainerTest {
     }
 
     @Test
-    void whatCannotWorkSaysWhy() {
-        assertSays("there is no container", () -> KAFKA.execInContainer("ls"));
-        assertSays("there is no container", KAFKA::getLogs);
-        assertSays("port 2181", () -> KAFKA.getMappedPort(2181));
-        assertSays("call start", fresh()::getBootstrapServers);
-        assertSays("containers cannot reach it", fresh().withNetwork(Network.SHARED)::start);
-        assertSays("--login", fresh().withEnv("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN")::start);
+    void unsupportedCallsGiveAReason() {
+        assertFailsWith("there is no container", () -> KAFKA.execInContainer("ls"));
+        assertFailsWith("there is no container", KAFKA::getLogs);
+        assertFailsWith("port 2181", () -> KAFKA.getMappedPort(2181));
+        assertFailsWith("call start", fresh()::getBootstrapServers);
+        assertFailsWith("containers cannot reach it", fresh().withNetwork(Network.SHARED)::start);
+        assertFailsWith("--credentials", fresh().withEnv("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN")::start);
     }
 
     private static KafkaContainer fresh() {
         return new KafkaContainer("apache/kafka");
     }
 
-    private static void assertSays(String words, Executable call) {
+    private static void assertFailsWith(String expected, Executable call) {
         String message = assertThrows(RuntimeException.class, call).getMessage();
-        assertTrue(message.contains(words), message);
+        assertTrue(message.contains(expected), message);
     }
 
     private static int partitions(String bootstrap) {

@@ -26,13 +26,13 @@ import org.junit.jupiter.api.io.TempDir;
 @Highwater
 @Timeout(120)
 class ServiceTest {
-    /** It leaves a child whose parent is gone, and notes both processes. */
-    private static final String LINGERS = "(sleep 600 & echo $! >>$DIR/pids); echo $$ >>$DIR/pids; ";
+    /** Spawns an orphan process, and records its pid and that of the shell. */
+    private static final String SPAWN_ORPHAN = "(sleep 600 & echo $! >>$DIR/pids); echo $$ >>$DIR/pids; ";
 
     @TempDir
     static Path dir;
 
-    /** The service that a trouble kills. */
+    /** The service that a fault kills. */
     public static void main(String[] arguments) throws Exception {
         try (var shop = new KafkaProducer<String, String>(Earnings.settings(System.getenv("OWN_ADDRESS"), "shop"))) {
             shop.send(new ProducerRecord<>("orders", "pizza")).get();
@@ -56,17 +56,17 @@ class ServiceTest {
     }
 
     @Test
-    void aTroubleKillsTheService(Cluster kafka) throws Exception {
-        kafka.trouble("Produce", "kill-service", Map.of());
-        Service service = shell(kafka, LINGERS + "$JAVA ServiceTest");
+    void aFaultKillsTheService(Cluster kafka) throws Exception {
+        kafka.fault("Produce", "kill-service", Map.of());
+        Service service = shell(kafka, SPAWN_ORPHAN + "$JAVA ServiceTest");
         service.await(Duration.ofSeconds(60));
         assertEquals(2, service.starts());
-        assertTrue(kafka.timelineHtml().contains("ServiceTest.aTroubleKillsTheService"));
+        assertTrue(kafka.timelineHtml().contains("ServiceTest.aFaultKillsTheService"));
     }
 
     @Test
     void aServiceThatFailsStartsAgainAndEndsWithItsTest(Cluster kafka) throws Exception {
-        Service service = shell(kafka, LINGERS + "mkdir $DIR/seen && exit 3; touch $DIR/again; sleep 600");
+        Service service = shell(kafka, SPAWN_ORPHAN + "mkdir $DIR/seen && exit 3; touch $DIR/again; sleep 600");
         while (!Files.exists(dir.resolve("again"))) {
             Thread.sleep(10);
         }
@@ -81,18 +81,18 @@ class ServiceTest {
     }
 
     @Test
-    void aTroubleThatNeverFiresIsAWarning() {
-        PrintStream usual = System.err;
-        var said = new ByteArrayOutputStream();
-        System.setErr(new PrintStream(said, true, UTF_8));
+    void aFaultThatNeverFiresIsAWarning() {
+        PrintStream original = System.err;
+        var output = new ByteArrayOutputStream();
+        System.setErr(new PrintStream(output, true, UTF_8));
         try (Cluster kafka = Cluster.start()) {
-            kafka.trouble("Produce", "lose-answer", Map.of("topic", "odrers"));
-            assertFalse(said.toString(UTF_8).contains("odrers"));
+            kafka.fault("Produce", "lose-answer", Map.of("topic", "odrers"));
+            assertFalse(output.toString(UTF_8).contains("odrers"));
         } finally {
-            System.setErr(usual);
+            System.setErr(original);
         }
-        String warning = "(?s).*ServiceTest.aTroubleThatNeverFiresIsAWarning: This fault never fired: [^\n]*odrers.*";
-        assertTrue(said.toString(UTF_8).matches(warning), said.toString(UTF_8));
+        String warning = "(?s).*ServiceTest.aFaultThatNeverFiresIsAWarning: This fault never fired: [^\n]*odrers.*";
+        assertTrue(output.toString(UTF_8).matches(warning), output.toString(UTF_8));
     }
 
     private static Service shell(Cluster kafka, String script) {

@@ -3,7 +3,7 @@ package highwater.kafka;
 import com.github.dockerjava.api.DockerClient;
 import com.github.dockerjava.api.command.CreateContainerCmd;
 import highwater.Cluster;
-import highwater.internal.StandIn;
+import highwater.internal.ContainerDelegate;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Optional;
@@ -19,12 +19,12 @@ import org.testcontainers.lifecycle.TestLifecycleAware;
 import org.testcontainers.utility.DockerImageName;
 import org.testcontainers.utility.MountableFile;
 
-/** Takes the place of {@code org.testcontainers.kafka.KafkaContainer}: a test cluster, without Docker. */
+/** Replaces {@code org.testcontainers.kafka.KafkaContainer}: a test cluster, without Docker. */
 public class KafkaContainer extends org.testcontainers.kafka.KafkaContainer implements TestLifecycleAware {
     /** The base class refuses other images. */
     private static final DockerImageName IMAGE = DockerImageName.parse("apache/kafka");
 
-    private final StandIn standIn = new StandIn(this);
+    private final ContainerDelegate delegate = new ContainerDelegate(this);
     private final String image;
 
     public KafkaContainer(String image) {
@@ -36,35 +36,35 @@ public class KafkaContainer extends org.testcontainers.kafka.KafkaContainer impl
         this.image = image.asCanonicalNameString();
     }
 
-    /** The cluster behind it, which has the faults and the timeline. */
+    /** Returns the underlying cluster, which injects faults and records the timeline. */
     public Cluster getCluster() {
-        return standIn.cluster();
+        return delegate.cluster();
     }
 
     /** Adds flags of {@code highwater test}, such as {@code --nodes=3} or {@code --tls}. */
     public KafkaContainer withFlags(String... flags) {
-        standIn.addFlags(flags);
+        delegate.addFlags(flags);
         return this;
     }
 
     @Override
     public void start() {
-        standIn.start();
+        delegate.start();
     }
 
     @Override
     public void stop() {
-        standIn.stop();
+        delegate.stop();
     }
 
     @Override
     public boolean isRunning() {
-        return standIn.isRunning();
+        return delegate.isRunning();
     }
 
     @Override
     public boolean isCreated() {
-        return standIn.isRunning();
+        return delegate.isRunning();
     }
 
     @Override
@@ -74,7 +74,7 @@ public class KafkaContainer extends org.testcontainers.kafka.KafkaContainer impl
 
     @Override
     public Integer getMappedPort(int port) {
-        return standIn.mappedPort(port);
+        return delegate.mappedPort(port);
     }
 
     @Override
@@ -84,40 +84,40 @@ public class KafkaContainer extends org.testcontainers.kafka.KafkaContainer impl
 
     @Override
     public DockerClient getDockerClient() {
-        throw StandIn.noDocker();
+        throw ContainerDelegate.noDocker();
     }
 
     @Override
     public void beforeTest(TestDescription test) {
-        // TestMarks tells the cluster of every test.
+        // TestMarks already notifies the cluster of every test.
     }
 
     @Override
     public void afterTest(TestDescription test, Optional<Throwable> failure) {
-        standIn.afterTest(test, failure);
+        delegate.afterTest(test, failure);
     }
 
     @Override
     public KafkaContainer withCopyFileToContainer(MountableFile file, String path) {
-        throw StandIn.noFiles();
+        throw ContainerDelegate.noFiles();
     }
 
     @Override
     public KafkaContainer withCopyToContainer(Transferable file, String path) {
-        throw StandIn.noFiles();
+        throw ContainerDelegate.noFiles();
     }
 
     @Override
     public KafkaContainer withListener(String listener) {
-        throw StandIn.noListener();
+        throw ContainerDelegate.noListener();
     }
 
     @Override
     public KafkaContainer withListener(String listener, Supplier<String> advertised) {
-        throw StandIn.noListener();
+        throw ContainerDelegate.noListener();
     }
 
-    // The rest only returns this class, so that a chain of calls can be assigned to it.
+    // These overrides only narrow the return type, so that a chain of calls can be assigned to this class.
 
     @Override
     public KafkaContainer withEnv(String key, String value) {

@@ -18,26 +18,26 @@ import org.testcontainers.lifecycle.TestDescription;
  * without notice.
  *
  * <p>Each container extends the class of Testcontainers that it replaces, because Spring Boot looks for those classes.
- * So they cannot share a base class, and hand their work to this one.
+ * So they cannot share a base class, and delegate to this class instead.
  */
-public final class StandIn {
+public final class ContainerDelegate {
     /** These variables connect the broker to its container, to other nodes or to Java. A test cluster needs none. */
-    private static final Pattern WIRING = Pattern.compile("KAFKA_(CFG_)?(LISTENER.*|ADVERTISED_.*|INTER_BROKER_.*"
-            + "|CONTROLLER_.*|ZOOKEEPER_.*|CONFLUENT_.*|PROCESS_ROLES|(BROKER|NODE|CLUSTER|KRAFT_CLUSTER)_ID"
-            + "|ENABLE_KRAFT|LOG_DIRS?|JMX_.*|(TOOLS_)?LOG4J_.*|(.*_)?OPTS)");
+    private static final Pattern IGNORED_VARIABLES = Pattern.compile("KAFKA_(CFG_)?(LISTENER.*|ADVERTISED_.*"
+            + "|INTER_BROKER_.*|CONTROLLER_.*|ZOOKEEPER_.*|CONFLUENT_.*|PROCESS_ROLES"
+            + "|(BROKER|NODE|CLUSTER|KRAFT_CLUSTER)_ID|ENABLE_KRAFT|LOG_DIRS?|JMX_.*|(TOOLS_)?LOG4J_.*|(.*_)?OPTS)");
 
-    private static final Pattern SECURITY = Pattern.compile("KAFKA_(.*_)?(SASL|SSL)_.*");
+    private static final Pattern SECURITY_VARIABLES = Pattern.compile("KAFKA_(.*_)?(SASL|SSL)_.*");
     private static final Pattern SECURE_LISTENER = Pattern.compile(":(SASL|SSL)");
     private static final Set<Integer> KAFKA_PORTS = Set.of(9092, 9093);
     private static final String NO_NETWORK = "the cluster listens on 127.0.0.1, where containers cannot reach it";
 
     private final GenericContainer<?> container;
-    /** What Testcontainers sets by itself, for one node. {@code highwater test --nodes} may want more. */
+    /** Testcontainers' default variables. They are ignored, because they assume a single node. */
     private final Map<String, String> defaults;
     private final List<String> flags = new ArrayList<>();
     private Cluster cluster;
 
-    public StandIn(GenericContainer<?> container) {
+    public ContainerDelegate(GenericContainer<?> container) {
         this.container = container;
         this.defaults = new HashMap<>(container.getEnvMap());
     }
@@ -51,7 +51,7 @@ public final class StandIn {
             return;
         }
         if (container.getNetwork() != null) {
-            throw cannotWork("withNetwork", NO_NETWORK);
+            throw unsupported("withNetwork", NO_NETWORK);
         }
         if (!container.getBinds().isEmpty()) {
             throw noFiles();
@@ -92,7 +92,7 @@ public final class StandIn {
         return cluster;
     }
 
-    /** That of the first node, also where {@code highwater test --nodes} makes the cluster larger. */
+    /** Returns the first node's port, even if the cluster has more nodes. */
     public int mappedPort(int port) {
         checkPort(port);
         String first = cluster().bootstrap().split(",")[0];
@@ -106,30 +106,30 @@ public final class StandIn {
     }
 
     public static UnsupportedOperationException noDocker() {
-        return cannotWork(
+        return unsupported(
                 "A call to Docker", "there is no container. getCluster() has topics, faults and the timeline");
     }
 
     public static UnsupportedOperationException noFiles() {
-        return cannotWork("A file in the container", "there is no container. Use withEnv for the cluster's settings");
+        return unsupported("A file in the container", "there is no container. Use withEnv for the cluster's settings");
     }
 
     public static UnsupportedOperationException noListener() {
-        return cannotWork("withListener", NO_NETWORK);
+        return unsupported("withListener", NO_NETWORK);
     }
 
     public static UnsupportedOperationException noClusterId() {
-        return cannotWork("withClusterId", "a test cluster draws its own id, which an admin client can read");
+        return unsupported("withClusterId", "a test cluster generates its own id, which an admin client can read");
     }
 
-    /** Reads a variable as the images of Apache and Confluent do. */
+    /** Converts a variable to the name of a broker setting, as the Apache and Confluent images do. */
     private static Optional<String> setting(String variable, String value) {
         boolean hasSecureListener = variable.endsWith("_PROTOCOL_MAP") && SECURE_LISTENER.matcher(value).find();
-        if (hasSecureListener || SECURITY.matcher(variable).matches()) {
-            throw cannotWork(variable, "use withFlags(\"--tls\", \"--login=USER:PASSWORD\"), and give clients "
+        if (hasSecureListener || SECURITY_VARIABLES.matcher(variable).matches()) {
+            throw unsupported(variable, "use withFlags(\"--tls\", \"--credentials=USER:PASSWORD\"), and give clients "
                     + "getCluster().clientSettings()");
         }
-        if (!variable.startsWith("KAFKA_") || WIRING.matcher(variable).matches()) {
+        if (!variable.startsWith("KAFKA_") || IGNORED_VARIABLES.matcher(variable).matches()) {
             return Optional.empty();
         }
         String name = variable.replaceFirst("KAFKA_(CFG_)?", "").toLowerCase(Locale.ROOT);
@@ -142,7 +142,7 @@ public final class StandIn {
         }
     }
 
-    private static UnsupportedOperationException cannotWork(String what, String why) {
-        return new UnsupportedOperationException(what + " cannot work with Highwater: " + why);
+    private static UnsupportedOperationException unsupported(String feature, String reason) {
+        return new UnsupportedOperationException(feature + " cannot work with Highwater: " + reason);
     }
 }
