@@ -9,14 +9,14 @@ definitions! {
     "errors.deadletterqueue.auto.create.topics.enable", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether the broker creates the dead-letter topic of a share group when it is needed.";
     "errors.deadletterqueue.topic.name.prefix", String, Some("dlq."), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "How the names of dead-letter topics begin. Empty allows any name.";
+        "Required prefix of the names of dead-letter topics. Empty allows any name.";
     "group.consumer.assignment.interval.ms", Int, Some("1000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of partitions in a KIP-848 consumer group. \
          Groups override it with consumer.assignment.interval.ms.";
     "group.consumer.assignors", List, Some("uniform,range"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Ways to spread partitions over the members of a KIP-848 consumer group; the first one applies \
-         if the members name none.";
+        "Assignors that distribute partitions over the members of a KIP-848 consumer group; the first \
+         one applies if the members name none.";
     "group.consumer.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds between two heartbeats of a member of a KIP-848 consumer group. Groups override \
          it with consumer.heartbeat.interval.ms.";
@@ -46,7 +46,7 @@ definitions! {
         "Lowest value that a group may have for consumer.session.timeout.ms.";
     "group.consumer.regex.refresh.interval.ms", Int, Some("600000"),
         ValidValues::AtLeast(10000), Medium, ReadOnly, Accepted,
-        "Milliseconds between two checks for new topics that fit the patterns of a KIP-848 consumer \
+        "Milliseconds between two checks for new topics that match the patterns of a KIP-848 consumer \
          group.";
     "group.consumer.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member. \
@@ -64,9 +64,9 @@ definitions! {
         "Group protocols that Kafka's coordinator offers to clients. Here the features \
          group.version, share.version and streams.version decide.";
     "group.coordinator.threads", Int, Some("4"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
-        "Threads with which Kafka's group coordinator answers requests.";
+        "Threads with which Kafka's group coordinator handles requests.";
     "group.initial.rebalance.delay.ms", Int, Some("3000"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Milliseconds for which a new consumer group waits for more members before it shares out \
+        "Milliseconds for which a new consumer group waits for more members before it assigns \
          partitions. 0 makes tests faster; in production the wait avoids extra rebalances.";
     "group.max.session.timeout.ms", Int, Some("1800000"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Longest session.timeout.ms that a consumer may ask for, in milliseconds.";
@@ -79,10 +79,10 @@ definitions! {
         "Milliseconds that pass between two new assignments of partitions in a share group. Groups \
          override it with share.assignment.interval.ms.";
     "group.share.assignors", List, Some("simple"), ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Ways to spread partitions over the members of a share group.";
+        "Assignors that distribute partitions over the members of a share group.";
     "group.share.delivery.count.limit", Int, Some("5"), ValidValues::Between(2, 10), Medium, ReadOnly, Implemented,
-        "Number of times that a share group hands out a record before it gives up on it. Groups \
-         override it with share.delivery.count.limit.";
+        "Maximum number of delivery attempts for a record in a share group. Groups override it with \
+         share.delivery.count.limit.";
     "group.share.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds between two heartbeats of a member of a share group. Groups override it with \
          share.heartbeat.interval.ms.";
@@ -132,13 +132,14 @@ definitions! {
         "Java class that stores the state of share groups.";
     "group.share.record.lock.duration.ms", Int, Some("30000"),
         ValidValues::Between(1000, 3600000), Medium, ReadOnly, Implemented,
-        "Milliseconds that a member of a share group has for a record before another one gets it. \
-         Groups override it with share.record.lock.duration.ms.";
+        "Milliseconds for which a member of a share group holds the lock on a record. After that, the \
+         record can be redelivered. Groups override it with share.record.lock.duration.ms.";
     "group.share.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a share group removes a member. Groups override \
          it with share.session.timeout.ms.";
     "group.streams.acceptable.recovery.lag", Long, Some("10000"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Records that a copy of a task's state may lack when the task moves to it.";
+        "Maximum lag, in records, at which a member's copy of a task's state counts as caught up, so \
+         that the task can move to that member.";
     "group.streams.assignment.interval.ms", Int, Some("1000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of tasks in a streams group. Groups \
@@ -176,21 +177,22 @@ definitions! {
     "group.streams.min.task.offset.interval.ms", Int, Some("15000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "The lowest streams.task.offset.interval.ms that a group may set.";
     "group.streams.num.standby.replicas", Int, Some("0"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Further members of a streams group that keep a copy of each task's state. Groups override it \
-         with streams.num.standby.replicas.";
+        "Number of standby replicas: additional members of a streams group that keep a copy of each \
+         task's state. Groups override it with streams.num.standby.replicas.";
     "group.streams.num.warmup.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Tasks of a streams group that are copied ahead of a move at one time; 0 moves them at once.";
+        "Maximum number of warm-up replicas in a streams group. They copy a task's state before the \
+         task moves; with 0, tasks move immediately.";
     "group.streams.rack.aware.assignment.tags", List, Some(""), ValidValues::Any, Low, ReadOnly, Accepted,
         "Client tags by which Kafka spreads standby tasks. This broker uses client.rack.";
     "group.streams.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a streams group removes a member. Groups \
          override it with streams.session.timeout.ms.";
     "group.streams.task.offset.interval.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Milliseconds between two reports of how far a member's copies of tasks are.";
+        "Milliseconds between two reports of a member's task offsets.";
     "group.streams.topology.description.plugin.class", Class, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Java class that stores the topology descriptions of streams groups in Kafka.";
     "offset.metadata.max.bytes", Int, Some("4096"), ValidValues::Any, High, ReadOnly, Implemented,
-        "Length of the note that a client may store with a committed offset, in characters.";
+        "Maximum length of the metadata that a client may store with a committed offset, in characters.";
     "offsets.commit.timeout.ms", Int, Some("5000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds for which a commit of offsets waits for the replicas of __consumer_offsets \
          before the client gets an error.";
@@ -200,13 +202,13 @@ definitions! {
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds between two checks for committed offsets that have expired.";
     "offsets.retention.minutes", Int, Some("10080"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Minutes for which committed offsets outlive the last member of their group. Raise it if \
-         consumers may be switched off for longer: without offsets they start like a new group.";
+        "Minutes for which committed offsets are retained after the last member has left their group. \
+         Raise it if consumers may be offline for longer: without offsets they start like a new group.";
     "offsets.topic.compression.codec", Int, Some("0"), ValidValues::Any, High, ReadOnly, Accepted,
         "Codec in which Kafka stores committed offsets, as a number.";
     "offsets.topic.num.partitions", Int, Some("50"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Partitions of the topic __consumer_offsets. The broker creates that topic for the first \
-         consumer group, so set it before.";
+         consumer group, so set this beforehand.";
     "offsets.topic.replication.factor", Short, Some("3"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Replicas of the topic __consumer_offsets, which the broker creates for the first consumer \
          group. A smaller cluster gets one on each broker.";
@@ -231,11 +233,11 @@ definitions! {
         "Codec in which Kafka stores the state of share groups, as a number.";
     "share.coordinator.state.topic.min.isr", Short, Some("2"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Replicas of the topic __share_group_state that must be in sync for share groups to make \
-         progress. A smaller cluster needs no more than it has.";
+         progress. In a smaller cluster it is capped at the number of replicas.";
     "share.coordinator.state.topic.num.partitions", Int, Some("50"),
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Partitions of the topic __share_group_state, which keeps what share groups have read. The broker \
-         creates it for the first share group, so set it before.";
+        "Partitions of the topic __share_group_state, which stores the progress of share groups. The \
+         broker creates it for the first share group, so set this beforehand.";
     "share.coordinator.state.topic.prune.interval.ms", Int, Some("300000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds between two removals of outdated state of share groups.";
@@ -248,7 +250,7 @@ definitions! {
         "Bytes of a segment of the topic __share_group_state. Smaller ones are compacted sooner, so that \
          another broker can take over share groups faster.";
     "share.coordinator.threads", Int, Some("1"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Threads with which Kafka's share coordinator answers requests.";
+        "Threads with which Kafka's share coordinator handles requests.";
     "share.coordinator.write.timeout.ms", Int, Some("5000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds for which a member of a share group waits for the replicas of __share_group_state \
          before it gets an error.";

@@ -10,8 +10,8 @@ definitions! {
         ValidValues::Any, Medium, ClusterWide, Accepted,
         "Whether a new replica in Kafka skips the records that tiered storage has.";
     "remote.fetch.max.wait.ms", Int, Some("500"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds for which a consumer's fetch may wait for the object store. The read goes on after \
-         that, and serves the next fetch.";
+        "Milliseconds for which a consumer's fetch may wait for the object store. The read continues \
+         after that, and serves the next fetch.";
     "remote.list.offsets.request.timeout.ms", Long, Some("30000"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds for which a search for an offset may wait for the object store.";
@@ -29,7 +29,7 @@ definitions! {
         "Bytes per second that a node uploads to the object store.";
     "remote.log.manager.copy.quota.window.num", Int, Some("11"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Time windows over which Kafka measures its copying to tiered storage.";
+        "Number of time windows over which Kafka measures its copying to tiered storage.";
     "remote.log.manager.copy.quota.window.size.seconds", Int, Some("1"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Seconds in one of the windows of remote.log.manager.copy.quota.window.num.";
@@ -41,7 +41,7 @@ definitions! {
         "Bytes per second that a node reads from the object store for consumers.";
     "remote.log.manager.fetch.quota.window.num", Int, Some("11"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Time windows over which Kafka measures its reading from tiered storage.";
+        "Number of time windows over which Kafka measures its reading from tiered storage.";
     "remote.log.manager.fetch.quota.window.size.seconds", Int, Some("1"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Seconds in one of the windows of remote.log.manager.fetch.quota.window.num.";
@@ -52,25 +52,26 @@ definitions! {
         "Milliseconds between two checks of what a partition has to upload or to delete.";
     "remote.log.manager.task.retry.backoff.max.ms", Long, Some("30000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Milliseconds to which the pause between failed requests to the object store grows.";
+        "Maximum backoff between failed requests to the object store, in milliseconds.";
     "remote.log.manager.task.retry.backoff.ms", Long, Some("500"),
         ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Milliseconds of the first pause after a failed request to the object store.";
+        "Initial backoff in milliseconds after a failed request to the object store.";
     "remote.log.manager.task.retry.jitter", Double, Some("0.2"),
         ValidValues::Fraction(0.5), Low, ReadOnly, Accepted,
-        "Share by which the pause after a failed attempt at tiered storage varies at random.";
+        "Fraction by which the pause after a failed attempt at tiered storage varies at random.";
     "remote.log.manager.thread.pool.size", Int, Some("2"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Older name of remote.log.manager.follower.thread.pool.size.";
     "remote.log.metadata.custom.metadata.max.bytes", Int, Some("128"),
         ValidValues::AtLeast(0), Low, ReadOnly, Accepted,
-        "Bytes of its own that a plug-in for tiered storage may add to the description of a segment.";
+        "Bytes of custom metadata that a plug-in for tiered storage may add to the description of a \
+         segment.";
     "remote.log.metadata.manager.class.name", String, None, ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
         "Java class that keeps the list of segments in tiered storage.";
     "remote.log.metadata.manager.class.path", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Where Kafka finds the class in remote.log.metadata.manager.class.name.";
     "remote.log.metadata.manager.impl.prefix", String, Some("rlmm.config."),
         ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
-        "Start of the names of settings for the class in remote.log.metadata.manager.class.name.";
+        "Prefix of the names of settings for the class in remote.log.metadata.manager.class.name.";
     "remote.log.metadata.manager.listener.name", String, None, ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
         "Listener at which the class in remote.log.metadata.manager.class.name connects to its own \
          broker.";
@@ -84,7 +85,7 @@ definitions! {
         "Where Kafka finds the class in remote.log.storage.manager.class.name.";
     "remote.log.storage.manager.impl.prefix", String, Some("rsm.config."),
         ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
-        "Start of the names of settings for the class in remote.log.storage.manager.class.name.";
+        "Prefix of the names of settings for the class in remote.log.storage.manager.class.name.";
     "remote.log.storage.system.enable", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether the node refuses to start without an object store. It need not be set: \
          highwater.tiering.url turns tiered storage on.";

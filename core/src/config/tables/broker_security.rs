@@ -13,11 +13,11 @@ definitions! {
         "StandardAuthorizer, with or without its Java package, turns ACLs on. Set it on every node, \
          controllers included.";
     "connection.failed.authentication.delay.ms", Int, Some("100"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Milliseconds after which a failed authentication is answered. They double while an address keeps failing \
-         as one user, up to 16 times as many.";
+        "Milliseconds by which the response to a failed authentication is delayed. The delay doubles \
+         with repeated failures of the same address and user, up to 16 times this value.";
     "connections.max.reauth.ms", Long, Some("0"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Milliseconds after which a client must authenticate again; 0 is never. A changed password counts for \
-         open connections only then.";
+        "Milliseconds after which a client must authenticate again; 0 is never. A password change \
+         affects open connections only when they reauthenticate.";
     "delegation.token.expiry.check.interval.ms", Long, Some("3600000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds between two checks for expired delegation tokens.";
@@ -41,12 +41,13 @@ definitions! {
         "Users whose OAuth tokens must have the claim highwater_key, separated by semicolons, or * for all \
          users. Every port of the node refuses their other tokens. Set it on all brokers.";
     "highwater.peer.login", String, None, ValidValues::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
-        "Authentication between nodes, with username and password of sasl.jaas.config. A running cluster goes \
-         from 'none' over 'accepted' and 'preferred' to 'required'. If it is not set, Kafka's settings \
-         for controllers and between brokers decide.";
+        "Authentication between nodes, with username and password of sasl.jaas.config. To enable it in \
+         a running cluster, step through 'none', 'accepted', 'preferred' and 'required'. If it is not \
+         set, it follows the security protocol of Kafka's controller and inter-broker listeners.";
     "highwater.peer.tls", String, None, ValidValues::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
-        "TLS between nodes. A running cluster goes from 'none' over 'accepted' and 'preferred' to \
-         'required'. If it is not set, Kafka's settings for controllers and between brokers decide.";
+        "TLS between nodes. To enable it in a running cluster, step through 'none', 'accepted', \
+         'preferred' and 'required'. If it is not set, it follows the security protocol of Kafka's \
+         controller and inter-broker listeners.";
     "highwater.sasl.first.users", Password, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "SCRAM users that the active controller adds if the cluster has never had one, as \
          SCRAM-SHA-512=[name=NAME,password=PASSWORD], separated by semicolons.";
@@ -62,23 +63,23 @@ definitions! {
     "sasl.client.callback.handler.class", Class, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Java class that supplies credentials when a broker authenticates to another by SASL.";
     "sasl.enabled.mechanisms", List, Some("GSSAPI"), ValidValues::Any, Medium, PerBroker, Implemented,
-        "Mechanisms by which clients authenticate: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. A SASL \
-         listener needs this setting, because there is no GSSAPI here.";
+        "Mechanisms by which clients authenticate: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. A \
+         SASL listener needs this setting, because the default, GSSAPI, is not supported.";
     "sasl.jaas.config", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
-        "One JAAS entry. Its options user_NAME=PASSWORD are the users of PLAIN. With username and \
-         password a node authenticates to the others.";
+        "One JAAS entry. Its options user_NAME=PASSWORD are the users of PLAIN. A node uses the options \
+         username and password to authenticate to other nodes.";
     "sasl.kerberos.kinit.cmd", String, Some("/usr/bin/kinit"), ValidValues::Any, Medium, PerBroker, Accepted,
         "Path of the kinit program for Kerberos.";
     "sasl.kerberos.min.time.before.relogin", Long, Some("60000"), ValidValues::Any, Medium, PerBroker, Accepted,
         "Milliseconds that Kafka lets pass between two Kerberos logins.";
     "sasl.kerberos.principal.to.local.rules", List, Some("DEFAULT"), ValidValues::Any, Medium, PerBroker, Accepted,
-        "Rules that shorten Kerberos principals to user names; the first that fits wins.";
+        "Rules that shorten Kerberos principals to user names; the first matching rule applies.";
     "sasl.kerberos.service.name", String, None, ValidValues::Any, Medium, PerBroker, Accepted,
         "Service name of the brokers in Kerberos.";
     "sasl.kerberos.ticket.renew.jitter", Double, Some("0.05"), ValidValues::Any, Medium, PerBroker, Accepted,
-        "Share by which the time of a Kerberos renewal varies at random.";
+        "Fraction by which the time of a Kerberos renewal varies at random.";
     "sasl.kerberos.ticket.renew.window.factor", Double, Some("0.8"), ValidValues::Any, Medium, PerBroker, Accepted,
-        "Share of a Kerberos ticket's life after which Kafka renews it.";
+        "Fraction of a Kerberos ticket's lifetime after which Kafka renews it.";
     "sasl.login.callback.handler.class", Class, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Java class that supplies credentials when a broker starts its own SASL login.";
     "sasl.login.class", Class, None, ValidValues::Any, Medium, ReadOnly, Accepted,
@@ -86,24 +87,25 @@ definitions! {
     "sasl.login.connect.timeout.ms", Int, None, ValidValues::Any, Low, ReadOnly, Accepted,
         "Milliseconds for which Kafka waits for a connection to the OAuth provider.";
     "sasl.login.read.timeout.ms", Int, None, ValidValues::Any, Low, ReadOnly, Accepted,
-        "Milliseconds for which Kafka waits for an answer of the OAuth provider.";
+        "Milliseconds for which Kafka waits for a response from the OAuth provider.";
     "sasl.login.refresh.buffer.seconds", Short, Some("300"), ValidValues::Any, Medium, PerBroker, Accepted,
         "Seconds before the end of an OAuth token at which Kafka renews it at the latest.";
     "sasl.login.refresh.min.period.seconds", Short, Some("60"), ValidValues::Any, Medium, PerBroker, Accepted,
         "Seconds that Kafka lets pass between two renewals of an OAuth token.";
     "sasl.login.refresh.window.factor", Double, Some("0.8"), ValidValues::Any, Medium, PerBroker, Accepted,
-        "Share of an OAuth token's life after which Kafka renews it.";
+        "Fraction of an OAuth token's lifetime after which Kafka renews it.";
     "sasl.login.refresh.window.jitter", Double, Some("0.05"), ValidValues::Any, Medium, PerBroker, Accepted,
-        "Share of an OAuth token's life by which its renewal varies at random.";
+        "Fraction of an OAuth token's lifetime by which its renewal varies at random.";
     "sasl.login.retry.backoff.max.ms", Long, Some("10000"), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Milliseconds to which the pause between failed logins at the OAuth provider grows.";
+        "Maximum backoff between failed logins at the OAuth provider, in milliseconds.";
     "sasl.login.retry.backoff.ms", Long, Some("100"), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Milliseconds of the first pause after a failed login at the OAuth provider.";
+        "Initial backoff in milliseconds after a failed login at the OAuth provider.";
     "sasl.mechanism.controller.protocol", String, Some("GSSAPI"), ValidValues::Any, High, ReadOnly, Implemented,
         "SASL mechanism whose JAAS entry has the nodes' username and password, if the listener of \
          controllers has SASL.";
     "sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), ValidValues::Any, Medium, PerBroker, Implemented,
-        "The same for the listener between brokers. Nodes read it when they start.";
+        "SASL mechanism whose JAAS entry has the nodes' username and password, if the inter-broker \
+         listener has SASL. Nodes read it when they start.";
     "sasl.oauthbearer.allow.unverified.audience", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether OAuth tokens for any audience are accepted if sasl.oauthbearer.expected.audience is not set.";
     "sasl.oauthbearer.allow.unverified.issuer", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
@@ -111,33 +113,33 @@ definitions! {
          Without this confirmation, the node warns and reports a health finding.";
     "sasl.oauthbearer.assertion.algorithm", String, Some("RS256"),
         ValidValues::OneOfIgnoringCase(&["ES256", "RS256"]), Medium, ReadOnly, Accepted,
-        "Algorithm that signs the assertion that Kafka shows to the OAuth provider.";
+        "Algorithm that signs the assertion that Kafka presents to the OAuth provider.";
     "sasl.oauthbearer.assertion.claim.aud", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Audience (aud) in the assertion that Kafka shows to the OAuth provider.";
+        "Audience (aud) in the assertion that Kafka presents to the OAuth provider.";
     "sasl.oauthbearer.assertion.claim.exp.seconds", Int, Some("300"),
         ValidValues::Between(0, 86400), Low, ReadOnly, Accepted,
-        "Seconds after which the assertion that Kafka shows to the OAuth provider expires.";
+        "Seconds after which the assertion that Kafka presents to the OAuth provider expires.";
     "sasl.oauthbearer.assertion.claim.iss", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Issuer (iss) in the assertion that Kafka shows to the OAuth provider.";
+        "Issuer (iss) in the assertion that Kafka presents to the OAuth provider.";
     "sasl.oauthbearer.assertion.claim.jti.include", Boolean, Some("false"),
         ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Whether the assertion that Kafka shows to the OAuth provider has an id of its own (jti).";
+        "Whether the assertion that Kafka presents to the OAuth provider has an id of its own (jti).";
     "sasl.oauthbearer.assertion.claim.nbf.seconds", Int, Some("60"),
         ValidValues::Between(0, 3600), Low, ReadOnly, Accepted,
-        "Seconds by which the assertion that Kafka shows to the OAuth provider is dated back, for \
+        "Seconds by which the assertion that Kafka presents to the OAuth provider is dated back, for \
          clocks that differ.";
     "sasl.oauthbearer.assertion.claim.sub", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Subject (sub) in the assertion that Kafka shows to the OAuth provider.";
+        "Subject (sub) in the assertion that Kafka presents to the OAuth provider.";
     "sasl.oauthbearer.assertion.file", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "File with a finished assertion for the OAuth provider, instead of one that Kafka signs.";
     "sasl.oauthbearer.assertion.private.key.file", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
-        "PEM file with the private key that signs the assertion that Kafka shows to the OAuth \
+        "PEM file with the private key that signs the assertion that Kafka presents to the OAuth \
          provider.";
     "sasl.oauthbearer.assertion.private.key.passphrase", Password, None,
         ValidValues::Any, Medium, ReadOnly, Accepted,
         "Password of the file in sasl.oauthbearer.assertion.private.key.file.";
     "sasl.oauthbearer.assertion.template.file", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
-        "JSON file with further headers and claims for the assertion that Kafka shows to the OAuth \
+        "JSON file with further headers and claims for the assertion that Kafka presents to the OAuth \
          provider.";
     "sasl.oauthbearer.client.credentials.client.id", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Client id with which a broker asks for an OAuth token.";
@@ -147,17 +149,18 @@ definitions! {
     "sasl.oauthbearer.clock.skew.seconds", Int, Some("30"), ValidValues::Any, Low, ReadOnly, Implemented,
         "Seconds by which the clocks of the broker and the OAuth provider may differ.";
     "sasl.oauthbearer.expected.audience", List, Some(""), ValidValues::Any, High, ReadOnly, Implemented,
-        "Audiences of which a client's OAuth token must name one. Without any, a token must name none.";
+        "Accepted audiences: a client's OAuth token must name one of them. If the list is empty, a \
+         token must have no audience.";
     "sasl.oauthbearer.expected.issuer", String, None, ValidValues::Any, High, ReadOnly, Implemented,
         "Issuer that a client's OAuth token must name. If it is not set, any issuer passes.";
     "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Some("3600000"), ValidValues::Any, Low, ReadOnly, Implemented,
         "Milliseconds between two downloads of the keys that check OAuth tokens.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Long, Some("10000"),
         ValidValues::Any, Low, ReadOnly, Accepted,
-        "Milliseconds to which the pause between failed downloads of the keys that check OAuth tokens \
-         grows.";
+        "Maximum backoff between failed downloads of the keys that verify OAuth tokens, in \
+         milliseconds.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Long, Some("100"), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Milliseconds of the first pause after a failed download of the keys that check OAuth tokens.";
+        "Initial backoff in milliseconds after a failed download of the keys that check OAuth tokens.";
     "sasl.oauthbearer.jwks.endpoint.url", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "URL of the keys that check OAuth tokens: https, http or file.";
     "sasl.oauthbearer.jwt.retriever.class", Class, None, ValidValues::Any, Medium, ReadOnly, Accepted,
@@ -188,14 +191,14 @@ definitions! {
         "Whether a running Kafka broker accepts a new certificate that lacks some of the old one's \
          host names.";
     "ssl.cipher.suites", List, Some(""), ValidValues::Any, Medium, PerBroker, Implemented,
-        "Cipher suites for TLS, the preferred one first. Empty allows all that there are: AES-GCM and \
+        "Cipher suites for TLS, the preferred one first. Empty allows all supported suites: AES-GCM and \
          ChaCha20 with ECDHE.";
     "ssl.client.auth", String, Some("none"),
         ValidValues::OneOf(&["required", "requested", "none"]), Medium, PerBroker, Implemented,
-        "Whether clients must show a TLS certificate: 'required', 'requested' or 'none'. As in Kafka, a \
-         SASL_SSL listener takes it only with its own prefix.";
+        "Whether clients must present a TLS certificate: 'required', 'requested' or 'none'. As in \
+         Kafka, a SASL_SSL listener uses this setting only if it has the listener's prefix.";
     "ssl.enabled.protocols", List, Some("TLSv1.2,TLSv1.3"), ValidValues::Any, Medium, PerBroker, Implemented,
-        "TLS versions that are accepted. There are TLSv1.2 and TLSv1.3.";
+        "TLS versions that are accepted. TLSv1.2 and TLSv1.3 are supported.";
     "ssl.endpoint.identification.algorithm", String, Some("https"), ValidValues::Any, Low, PerBroker, Implemented,
         "How a broker checks the host name in another's certificate; empty turns the check off.";
     "ssl.engine.factory.class", Class, None, ValidValues::Any, Low, PerBroker, Refused,
@@ -214,10 +217,11 @@ definitions! {
     "ssl.keystore.password", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
         "Password of the file in ssl.keystore.location.";
     "ssl.keystore.type", String, Some("JKS"), ValidValues::Any, Medium, PerBroker, Implemented,
-        "Format of the file in ssl.keystore.location: JKS, PKCS12 or PEM. The content of the file decides \
-         among these.";
+        "Format of the file in ssl.keystore.location: JKS, PKCS12 or PEM. The node detects the actual \
+         format from the file's content.";
     "ssl.principal.mapping.rules", String, Some("DEFAULT"), ValidValues::Any, Low, ReadOnly, Implemented,
-        "Rules that shorten the names in client certificates (mTLS) to user names; the first that fits wins.";
+        "Rules that shorten the names in client certificates (mTLS) to user names; the first matching \
+         rule applies.";
     "ssl.protocol", String, Some("TLSv1.3"), ValidValues::Any, Medium, PerBroker, Accepted,
         "TLS version with which Kafka sets up its connections.";
     "ssl.provider", String, None, ValidValues::Any, Medium, PerBroker, Accepted,
@@ -233,8 +237,8 @@ definitions! {
     "ssl.truststore.password", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
         "Password of the file in ssl.truststore.location.";
     "ssl.truststore.type", String, Some("JKS"), ValidValues::Any, Medium, PerBroker, Implemented,
-        "Format of the file in ssl.truststore.location: JKS, PKCS12 or PEM. The content of the file \
-         decides among these.";
+        "Format of the file in ssl.truststore.location: JKS, PKCS12 or PEM. The node detects the actual \
+         format from the file's content.";
     "super.users", String, Some(""), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Principals to whom no ACL applies, separated by semicolons: User:admin;User:CN=ops,O=Example.";
 }

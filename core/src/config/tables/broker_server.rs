@@ -8,12 +8,13 @@ definitions! {
     SERVER:
 
     "advertised.listeners", List, None, ValidValues::Any, High, ReadOnly, Implemented,
-        "Addresses that clients are told to connect to, as NAME://HOST:PORT. Set it if they cannot \
-         reach those in listeners, as from outside a container or a private network.";
+        "Addresses that the broker advertises to clients, as NAME://HOST:PORT. Set it if they cannot \
+         reach the addresses that the broker listens on, for example from outside a container or a \
+         private network.";
     "alter.config.policy.class.name", Class, None, ValidValues::Any, Low, ReadOnly, Refused,
         "Java class that approves changes of settings in Kafka. This broker runs no Java plug-ins.";
     "auto.create.topics.enable", Boolean, Some("true"), ValidValues::Any, High, ReadOnly, Implemented,
-        "Whether the broker creates a topic that a client asks for and that does not exist. Turn it \
+        "Whether the broker automatically creates a missing topic when a client requests it. Turn it \
          off if misspelt names must not become topics.";
     "background.threads", Int, Some("10"), ValidValues::AtLeast(1), High, ClusterWide, Accepted,
         "Threads for Kafka's background work.";
@@ -29,7 +30,7 @@ definitions! {
     "delete.topic.enable", Boolean, Some("true"), ValidValues::Any, High, ReadOnly, Implemented,
         "Whether clients can delete topics.";
     "fetch.max.bytes", Int, Some("57671680"), ValidValues::AtLeast(1024), Medium, ReadOnly, Implemented,
-        "Bytes of records that one answer to a consumer may hold, however many it asks for. A single \
+        "Maximum bytes of records in one fetch response, even if the consumer requests more. A single \
          larger batch is still sent.";
     "fetch.purgatory.purge.interval.requests", Int, Some("1000"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Number of fetches after which Kafka clears its list of waiting ones.";
@@ -38,19 +39,20 @@ definitions! {
          /readyz) over HTTP, or none. If it is not set, only this machine can connect: at port 9697 \
          for a broker on port 9092, at 9698 for one on 9093 and so on, else at a free port.";
     "highwater.admin.password", Password, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Password that shows everything in the web UI; any user name will do. Without one, other machines need \
-         the login of a user. Metrics and health need none.";
+        "Password that gives access to all pages of the web UI, with any user name. If it is not set, \
+         access from other machines requires a user's login. Metrics and health checks need no \
+         password.";
     "highwater.admin.schema.registry.config", String, None, ValidValues::Any, Low, ReadOnly, Implemented,
         "File with the credentials and the trust store for the web UI's schema registry, as in a client.properties: \
          basic.auth.user.info, bearer.auth.token, schema.registry.ssl.truststore.location.";
     "highwater.admin.schema.registry.url", Password, None, ValidValues::Any, Low, ReadOnly, Implemented,
-        "Address of a schema registry whose schemas the web UI shows and decodes records with, in the \
-         place of the cluster's own. It may hold USER:PASSWORD@ before the host.";
+        "Address of a schema registry that the web UI uses instead of the cluster's own, to show \
+         schemas and decode records. It may hold USER:PASSWORD@ before the host.";
     "highwater.admin.write", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether the web UI can send records and change topics, groups and schemas without a user's login. For \
          users who log in, their ACLs decide.";
     "highwater.busy.poll.us", Long, Some("100"), ValidValues::Between(0, 1000), Medium, ReadOnly, Implemented,
-        "Microseconds for which a processor core stays awake for a client that sends one small request \
+        "Microseconds for which a processor core busy-polls for a client that sends one small request \
          after another. It makes such clients faster and uses at most half of the cores; 0 turns it \
          off.";
     "highwater.cluster.color", String, None,
@@ -89,18 +91,18 @@ definitions! {
     "highwater.http.stream.heartbeat.ms", Int, Some("15000"), ValidValues::AtLeast(10), Low, ReadOnly, Implemented,
         "Milliseconds between two heartbeats of an idle event stream. Keep it below the idle timeout of proxies.";
     "highwater.peer.advertised.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "HOST:PORT that other nodes are told to connect to. If it is not set, they are told the one in \
+        "HOST:PORT that this node advertises to other nodes. The default is the address in \
          highwater.peer.listener.";
     "highwater.peer.listener", String, Some("127.0.0.1:0"), ValidValues::Any, High, ReadOnly, Implemented,
-        "HOST:PORT at which other nodes of the cluster connect; port 0 takes a free one. Whoever reaches \
-         it can act as a node, unless highwater.peer.tls is required.";
+        "HOST:PORT at which other nodes of the cluster connect; port 0 takes a free one. Anyone who can \
+         reach it can act as a node, unless highwater.peer.tls is required.";
     "highwater.schemas.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "HOST:PORT at which the node serves the schema registry over HTTP, by habit at port 8081. If it \
+        "HOST:PORT at which the node serves the schema registry over HTTP, usually at port 8081. If it \
          is not set, or none, the node has no such port, and commands can only read schemas through it.";
     "highwater.time.slice.us", Long, Some("100"), ValidValues::Between(0, 100_000), Low, ReadOnly, Implemented,
-        "Time slice in microseconds that the threads for requests ask of Linux 6.12 and later. With a \
-         short one they wake sooner on a busy machine, and get no more CPU time. The kernel gives at \
-         least 100; 0 keeps its default.";
+        "Scheduler time slice of the request threads in microseconds, on Linux 6.12 and later. A short \
+         slice wakes them sooner on a busy machine, without increasing their share of CPU time. The \
+         kernel gives at least 100; 0 keeps its default.";
     "kafka.metrics.polling.interval.secs", Int, Some("10"), ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Seconds between two readings of metrics by the plug-ins in kafka.metrics.reporters.";
     "kafka.metrics.reporters", List, Some(""), ValidValues::Any, Low, ReadOnly, Accepted,
@@ -108,8 +110,8 @@ definitions! {
          highwater.admin.listener.";
     "listener.security.protocol.map", String, Some("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"),
         ValidValues::Any, Low, ReadOnly, Implemented,
-        "Protocol of each listener, as NAME:PROTOCOL. There are PLAINTEXT, SSL, SASL_PLAINTEXT and \
-         SASL_SSL.";
+        "Protocol of each listener, as NAME:PROTOCOL. The protocols are PLAINTEXT, SSL, SASL_PLAINTEXT \
+         and SASL_SSL.";
     "listeners", List, Some("PLAINTEXT://127.0.0.1:9092"), ValidValues::Any, High, ReadOnly, Implemented,
         "Addresses at which the broker listens, as NAME://HOST:PORT, separated by commas. Without a \
          host it listens at every address of the machine.";
@@ -127,16 +129,16 @@ definitions! {
          refused.";
     "max.incremental.fetch.session.cache.slots", Int, Some("1000"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Fetch sessions that the broker remembers. A consumer without one names all its partitions in \
-         every request, so raise it if there are more consumers; 0 turns sessions off.";
+        "Maximum number of fetch sessions that the broker caches. A consumer without one names all its \
+         partitions in every request, so raise it if there are more consumers; 0 turns sessions off.";
     "max.request.partition.size.limit", Int, Some("2000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Partitions that one answer to DescribeTopicPartitions may list. Clients ask again for the \
+        "Maximum number of partitions in one DescribeTopicPartitions response. Clients page through the \
          rest.";
     "metric.reporters", List, Some(""), ValidValues::Any, Low, ClusterWide, Accepted,
         "Java plug-ins that pass on Kafka's metrics. For this broker's metrics see \
          highwater.admin.listener.";
     "metrics.num.samples", Int, Some("2"), ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
-        "Time windows over which Kafka averages its metrics.";
+        "Number of time windows over which Kafka averages its metrics.";
     "metrics.recording.level", String, Some("INFO"), ValidValues::Any, Low, ReadOnly, Accepted,
         "How much detail Kafka's metrics have: INFO, DEBUG or TRACE.";
     "metrics.sample.window.ms", Long, Some("30000"), ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
@@ -145,25 +147,25 @@ definitions! {
         "Threads with which Kafka carries out requests. This broker uses as many as there are \
          processor cores.";
     "num.network.threads", Int, Some("3"), ValidValues::AtLeast(1), High, ClusterWide, Accepted,
-        "Threads with which each of Kafka's listeners reads requests and sends answers. This broker \
-         uses as many as there are processor cores, for everything.";
+        "Threads with which each of Kafka's listeners reads requests and sends responses. This broker \
+         uses as many as there are processor cores, foreverything.";
     "num.partitions", Int, Some("1"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Partitions of a new topic if its creator names no number.";
+        "Default number of partitions of new topics.";
     "producer.purgatory.purge.interval.requests", Int, Some("1000"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Number of produce requests after which Kafka clears its list of waiting ones.";
     "queued.max.request.bytes", Long, Some("268435456"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Bytes of requests that can wait in memory at once; beyond them the broker reads no more until \
-         it has answered some. -1 sets no limit.";
+        "Maximum bytes of requests queued in memory. At the limit, the broker stops reading until it \
+         has completed some requests. -1 sets no limit.";
     "queued.max.requests", Int, Some("500"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
-        "Number of waiting requests at which Kafka stops to read more.";
+        "Number of waiting requests at which Kafka stops reading requests.";
     "quota.window.num", Int, Some("11"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Time windows over which the broker measures what clients use of their quotas. With more of \
-         them a short burst is held back less.";
+        "Number of time windows over which the broker measures the quota usage of clients. With more \
+         windows, a short burst is throttled less.";
     "quota.window.size.seconds", Int, Some("1"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Seconds in one time window of client quotas.";
     "request.timeout.ms", Int, Some("30000"), ValidValues::Any, High, ReadOnly, Implemented,
-        "Milliseconds for which the broker tries to pass a client's request on to the controller \
-         before the client gets an error.";
+        "Milliseconds for which the broker tries to forward a client's request to the controller before \
+         the client gets an error.";
     "server.max.startup.time.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Accepted,
         "Milliseconds that the start of a Kafka broker may take.";

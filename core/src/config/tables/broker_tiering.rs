@@ -11,7 +11,7 @@ definitions! {
         "Id of the access key for S3, or the name of the storage account for Azure. Without keys in the \
          settings, the node looks for them in its environment.";
     "highwater.tiering.backup", Boolean, Some("false"), ValidValues::Any, High, ClusterWide, Implemented,
-        "Whether every topic is saved in the object store, also those that stay whole on the disk.";
+        "Whether every topic is backed up to the object store, including topics that are not tiered.";
     "highwater.tiering.block.bytes", Int, Some("1048576"),
         ValidValues::Between(1, 268_435_456), Low, ClusterWide, Implemented,
         "Bytes of a chunk that one request reads from the object store. Larger blocks need fewer \
@@ -21,8 +21,8 @@ definitions! {
          operating system.";
     "highwater.tiering.delete.delay.ms", Long, Some("86400000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds for which the object store keeps what the cluster no longer needs. A restore can \
-         go back this far, and bring back a topic that was deleted within this time.";
+        "Milliseconds for which the object store retains objects that the cluster no longer needs. A \
+         restore can go back this far, and bring back a topic that was deleted within this time.";
     "highwater.tiering.endpoint", String, None, ValidValues::Any, High, ClusterWide, Implemented,
         "URL of the object store's server, such as https://minio.example.com:9000. Leave it out for \
          the stores of Amazon, Google and Azure.";
@@ -37,8 +37,8 @@ definitions! {
          bucket's own encryption applies.";
     "highwater.tiering.metadata.interval.ms", Long, Some("60000"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds between two backups of the cluster's metadata in the object store, while they \
-         change.";
+        "Milliseconds between two backups of the cluster's metadata in the object store, if it has \
+         changed.";
     "highwater.tiering.page.entries", Int, Some("128"),
         ValidValues::Between(2, 4096), Low, ClusterWide, Implemented,
         "Entries in one page of a partition's manifest, which lists its chunks.";
@@ -54,19 +54,19 @@ definitions! {
          http://USER:PASSWORD@HOST:PORT.";
     "highwater.tiering.read.memory.bytes", Long, Some("67108864"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Bytes of memory for all that a node reads from the object store, however many clients read.";
+        "Bytes of memory for all of a node's reads from the object store, however many clients read.";
     "highwater.tiering.region", String, None, ValidValues::Any, High, ClusterWide, Implemented,
-        "Region of the bucket in S3. If it is not set, the variable AWS_REGION counts, and else \
+        "Region of the bucket in S3. If it is not set, the node uses the variable AWS_REGION, or else \
          us-east-1.";
     "highwater.tiering.request.timeout.ms", Long, Some("30000"),
         ValidValues::AtLeast(1), Low, ClusterWide, Implemented,
         "Milliseconds after which a node gives up a request to the object store, and tries again. A \
-         request gets one more second for every 64 KiB that it carries.";
+         request gets one more second forevery 64 KiB that it carries.";
     "highwater.tiering.secret.access.key", Password, None, ValidValues::Any, High, ClusterWide, Implemented,
         "Secret of the access key for S3, or the key of the storage account for Azure.";
     "highwater.tiering.stop.timeout.ms", Long, Some("5000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds for which a node that stops in order, or the deletion of a topic, waits for \
-         the backup to become current. A deletion waits 5 seconds at most.";
+        "Milliseconds for which a graceful shutdown, or the deletion of a topic, waits for the backup \
+         to become current. A deletion waits 5 seconds at most.";
     "highwater.tiering.storage.class", String, None, ValidValues::Any, Low, ClusterWide, Implemented,
         "Storage class of new chunks, such as STANDARD_IA; at Azure their access tier. Archive classes \
          are refused, because their objects cannot be read at once.";
@@ -86,7 +86,7 @@ definitions! {
     "rsm.config.storage.aws.secret.access.key", Password, None, ValidValues::Any, Low, ReadOnly, Implemented,
         "Aiven's name for highwater.tiering.secret.access.key.";
     "rsm.config.storage.s3.bucket.name", String, None, ValidValues::Any, Low, ReadOnly, Implemented,
-        "Aiven's name for the bucket of highwater.tiering.url. It counts only with \
+        "Aiven's name for the bucket of highwater.tiering.url. It applies only with \
          remote.log.storage.system.enable=true.";
     "rsm.config.storage.s3.endpoint.url", String, None, ValidValues::Any, Low, ReadOnly, Implemented,
         "Aiven's name for highwater.tiering.endpoint.";

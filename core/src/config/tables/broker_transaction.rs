@@ -8,7 +8,7 @@ definitions! {
 
     "add.partitions.to.txn.retry.backoff.max.ms", Int, Some("100"),
         ValidValues::AtLeast(0), High, ReadOnly, Accepted,
-        "Milliseconds for which a Kafka broker goes on trying to add a partition to a transaction.";
+        "Milliseconds for which a Kafka broker keeps trying to add a partition to a transaction.";
     "add.partitions.to.txn.retry.backoff.ms", Int, Some("20"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Milliseconds between two tries of a Kafka broker to add a partition to a transaction.";
     "highwater.transaction.aborted.per.read.max", Int, Some("500"), ValidValues::Between(1, 10_000), Low, ReadOnly, Implemented,
@@ -18,8 +18,8 @@ definitions! {
         "The last epoch that a transactional producer gets before it is given a new producer id. Lower \
          it only to test that change.";
     "highwater.transaction.large.partitions.min", Int, Some("16"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Once a transaction has this many partitions, further ones wait a few milliseconds for each other \
-         and join it with one record.";
+        "Once a transaction has this many partitions, further additions are batched for a few \
+         milliseconds and written as one record.";
     "transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds between two of Kafka's checks for transactions that took too long. Highwater \
@@ -32,19 +32,19 @@ definitions! {
          include. Highwater always does.";
     "transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Milliseconds between two checks for transactional ids that nobody uses; see \
+        "Milliseconds between two checks for unused transactional ids; see \
          transactional.id.expiration.ms.";
     "transaction.state.log.load.buffer.size", Int, Some("5242880"),
         ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Bytes that Kafka reads at a time when it loads the state of transactions.";
     "transaction.state.log.min.isr", Int, Some("2"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Replicas of the topic __transaction_state that must be in sync for transactions to begin and \
-         end. Where it has fewer replicas, all of them are enough.";
+         end. It is capped at the topic's number of replicas.";
     "transaction.state.log.num.partitions", Int, Some("50"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Partitions of the topic __transaction_state. The broker creates that topic for the first \
          transactional producer.";
     "transaction.state.log.replication.factor", Short, Some("3"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Replicas of each partition of the topic __transaction_state, as far as there are brokers.";
+        "Replicas of each partition of the topic __transaction_state, capped at the number of brokers.";
     "transaction.state.log.segment.bytes", Int, Some("104857600"),
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Bytes of a segment of the topic __transaction_state.";
@@ -52,5 +52,5 @@ definitions! {
         "Whether Kafka leaves the end of a transaction to a coordinator outside of it (two-phase \
          commit).";
     "transactional.id.expiration.ms", Int, Some("604800000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Milliseconds after which the cluster forgets a transactional id that nobody uses.";
+        "Milliseconds after which the cluster expires an unused transactional id.";
 }

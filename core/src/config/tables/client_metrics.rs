@@ -13,6 +13,6 @@ definitions! {
         "Clients that the subscription is for, as PARAMETER=PATTERN with a regular expression, for \
          example client_id=rider-.*. Empty is all of them.";
     "metrics", List, Some(""), ValidValues::Any, Medium, ClusterWide, Accepted,
-        "Names of the metrics that clients send, or how they begin, separated by commas. '*' is all of \
+        "Names of the metrics that clients send, or their prefixes, separated by commas. '*' is all of \
          them.";
 }

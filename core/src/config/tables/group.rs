@@ -14,27 +14,27 @@ definitions! {
     "consumer.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member.";
     "errors.deadletterqueue.copy.record.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether a dead-letter record of a share group holds the original record, with its key, headers and \
-         time. Otherwise it only says which record it was.";
+        "Whether a dead-letter record of a share group holds the original record, with its key, headers \
+         and time. Otherwise it only identifies that record.";
     "errors.deadletterqueue.topic.name", String, Some(""), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Topic for the records that a share group gives up on. Empty drops them.";
     "highwater.deadletterqueue.rate.max", Int, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Dead-letter records per minute and partition at which a share group pauses that partition, so \
          that a broken database does not send a whole topic to the dead-letter queue. 0 never pauses.";
     "highwater.retry.delay.factor", Double, Some("2.0"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "By how much each pause between two deliveries of a record grows to the next, from 1 on.";
+        "Factor by which a record's retry delay grows with each delivery attempt; at least 1.";
     "highwater.retry.delay.max.ms", Long, Some("3600000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds of the longest pause between two deliveries of a record.";
+        "Maximum delay between two delivery attempts of a record, in milliseconds.";
     "highwater.retry.delay.ms", Long, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds for which a record pauses after its first delivery failed, while others flow past \
-         it. 0 hands it out again at once.";
+        "Milliseconds before a record is redelivered after its first failed delivery. Other records are \
+         delivered during the delay. 0 redelivers immediately.";
     "share.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
         "Milliseconds that pass between two new assignments of partitions in a share group.";
     "share.auto.offset.reset", String, Some("latest"), ValidValues::OffsetReset, Medium, ClusterWide, Implemented,
         "Where a new share group begins to read: 'earliest', 'latest', or 'by_duration:' and how long \
          ago, as in by_duration:PT1H.";
     "share.delivery.count.limit", Int, Some("5"), ValidValues::AtLeast(2), Medium, ClusterWide, Implemented,
-        "Number of times that a share group hands out a record before it gives up on it.";
+        "Maximum number of delivery attempts for a record in a share group.";
     "share.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds between two heartbeats of a member of a share group.";
     "share.isolation.level", String, Some("read_uncommitted"),
@@ -43,13 +43,15 @@ definitions! {
     "share.partition.max.record.locks", Int, Some("2000"), ValidValues::AtLeast(100), Medium, ClusterWide, Implemented,
         "Records of one partition that the members of a share group can be working on at once.";
     "share.record.lock.duration.ms", Int, Some("30000"), ValidValues::AtLeast(1000), Medium, ClusterWide, Implemented,
-        "Milliseconds that a member of a share group has for a record before another one gets it.";
+        "Milliseconds for which a member of a share group holds the lock on a record. After that, the \
+         record can be redelivered.";
     "share.renew.acknowledge.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether a member of a share group can ask for more time with a record.";
+        "Whether a member of a share group can renew its lock on a record.";
     "share.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a share group removes a member.";
     "streams.acceptable.recovery.lag", Long, Some("10000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Records that a copy of a task's state may lack when the task moves to it.";
+        "Maximum lag, in records, at which a member's copy of a task's state counts as caught up, so \
+         that the task can move to that member.";
     "streams.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of tasks in a streams group.";
     "streams.assignor.name", String, None, ValidValues::Any, Medium, ClusterWide, Accepted,
@@ -59,13 +61,15 @@ definitions! {
     "streams.initial.rebalance.delay.ms", Int, Some("3000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which a new streams group waits for more members before it assigns tasks.";
     "streams.num.standby.replicas", Int, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Further members of a streams group that keep a copy of each task's state.";
+        "Number of standby replicas: additional members of a streams group that keep a copy of each \
+         task's state.";
     "streams.num.warmup.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Tasks of a streams group that are copied ahead of a move at one time; 0 moves them at once.";
+        "Maximum number of warm-up replicas in a streams group. They copy a task's state before the \
+         task moves; with 0, tasks move immediately.";
     "streams.rack.aware.assignment.tags", List, Some(""), ValidValues::Any, Low, ClusterWide, Accepted,
         "Client tags by which Kafka spreads standby tasks. This broker uses client.rack.";
     "streams.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a streams group removes a member.";
     "streams.task.offset.interval.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds between two reports of how far a member's copies of tasks are.";
+        "Milliseconds between two reports of a member's task offsets.";
 }
