@@ -76,7 +76,8 @@ impl Collector for Metrics {
                 writer.build()?;
                 writer.process(process)?;
                 let Some(Running { node, server, viewer }) = self.stage.running() else { return Ok(()) };
-                let help = "Age of the figures that wait for the disk, such as those of partitions; above 120 they are left out";
+                let help = "Age of the metrics that a slow disk can delay, such as those of partitions; above 120 \
+                    they are left out";
                 writer.gauge("highwater_metrics_age_seconds", help, partitions_age.as_secs_f64())?;
                 writer.requests(node)?;
                 writer.latencies(node)?;
@@ -198,7 +199,7 @@ impl MetricsWriter<'_> {
             "TLS configurations and OAuth key sets that the node cannot reload",
             as_gauge(credentials.reload_errors()),
         )?;
-        let help = "End of the node's first certificate to expire, in seconds since 1970";
+        let help = "Earliest expiry time among the node's certificates, in seconds since 1970";
         let expiry = credentials.expiry();
         expiry.map_or(Ok(()), |expiry| self.gauge("highwater_certificate_expiry_time_seconds", help, expiry))
     }
@@ -262,7 +263,7 @@ impl MetricsWriter<'_> {
         self.counters("highwater_peer_frames", "Messages between nodes", "direction", frames)?;
         let not_sent = [("refused", snapshot.frames_not_sent), ("lost", snapshot.frames_lost)];
         let help =
-            "Messages to other nodes that found no room in the queue, or were lost with their connection";
+            "Messages to other nodes that were refused by a full queue, or were lost with their connection";
         self.counters("highwater_peer_frames_not_sent", help, "why", not_sent)?;
         self.counter("highwater_peer_received_bytes", "Bytes read from other nodes", snapshot.bytes_in)?;
         self.counter("highwater_peer_sent_bytes", "Bytes written to other nodes", snapshot.bytes_out)
@@ -281,15 +282,15 @@ impl MetricsWriter<'_> {
 
     /// Writes the results of the integrity checks of stored records.
     fn integrity(&mut self, integrity: &IntegrityStats) -> fmt::Result {
-        let help = "Damaged places found in logs when they were read";
+        let help = "Damaged ranges found in logs when they were read";
         self.counter("highwater_log_damages", help, integrity.damaged_ranges.load(Relaxed))?;
         let help = "Partitions with records that cannot be read here and that no other replica in sync has";
         self.gauge("highwater_lost_records_partitions", help, as_gauge(integrity.lost_ranges().len()))?;
-        let help = "Bytes of finished segments that were read again to find damage";
+        let help = "Bytes of finished segments that were scrubbed (reread to find damage)";
         self.counter("highwater_scrubbed_bytes", help, integrity.scrubbed_bytes.load(Relaxed))?;
         // The timestamp is absent until a pass has completed.
         let Some(at) = integrity.last_scrub_pass() else { return Ok(()) };
-        let help = "When all finished segments had last been read again, in seconds since 1970";
+        let help = "When the last scrub of all finished segments completed, in seconds since 1970";
         self.gauge("highwater_scrub_last_pass_timestamp_seconds", help, at.0 / 1000)
     }
 
@@ -434,7 +435,7 @@ impl MetricsWriter<'_> {
             Some((group.clone(), records))
         });
         let named = highest(records.collect()).0;
-        let help = "Records that a group would still get; its coordinator shows it";
+        let help = "Records that a group has yet to consume; its coordinator reports it";
         self.gauges("highwater_group_lag_records", help, "group", named.iter().cloned())?;
         let help = "Age of the oldest record that a group has not committed, 0 if there is none; its coordinator shows it";
         let mut metric =
@@ -453,7 +454,7 @@ impl MetricsWriter<'_> {
         let counts: [(&str, &str, Getter<usize>); 3] = [
             (
                 "highwater_share_group_in_flight_records",
-                "Records of this broker's partitions that members of a share group have",
+                "Records of this broker's partitions that members of a share group have acquired",
                 |stats| stats.acquired,
             ),
             (
@@ -474,12 +475,12 @@ impl MetricsWriter<'_> {
         let times: [(&str, &str, Getter<Option<Duration>>); 2] = [
             (
                 "highwater_share_group_in_flight_seconds_max",
-                "How long a member of a share group has had one of these records, 0 if there is none",
+                "Age of the oldest record lock of a share group on this broker, 0 if there is none",
                 |stats| stats.oldest_lock_age,
             ),
             (
                 "highwater_share_group_paused_seconds",
-                "How long a share group still pauses because it gave up too many records, 0 if it does not",
+                "Remaining pause of a share group that has dead-lettered too many records, 0 if it is not paused",
                 |stats| stats.pause_remaining,
             ),
         ];

@@ -21,7 +21,7 @@ impl MetricsWriter<'_> {
         self.by_mirror_topic("highwater_mirror_lag_records", help, &mirrors, |topic| topic.lag.records)?;
         let help = "Offsets that the source deleted before they were copied";
         self.by_mirror_topic("highwater_mirror_missed_offsets", help, &mirrors, |topic| Some(topic.missed))?;
-        let help = "Offsets at the source after those at which a topic was promoted or failed over";
+        let help = "Offsets that the source has gained since a topic was promoted or failed over";
         self.by_mirror_topic("highwater_mirror_source_grown_offsets", help, &mirrors, |topic| {
             Some(topic.source_grown)
         })
@@ -41,7 +41,7 @@ impl MetricsWriter<'_> {
         let help = "When topics, settings and the offsets of groups were last copied, in seconds since 1970";
         let synced = mirrors.iter().filter_map(|mirror| Some((&mirror.name, mirror.synced_at_ms? / 1000)));
         self.gauges("highwater_mirror_last_sync_timestamp_seconds", help, "mirror", synced)?;
-        let help = "Things that cannot come along, which `highwater mirror status` names";
+        let help = "Items that cannot be copied; `highwater mirror status` lists them";
         let notes = mirrors.iter().map(|mirror| (&mirror.name, mirror.notes.len()));
         self.gauges("highwater_mirror_notes", help, "mirror", notes)
     }
@@ -69,14 +69,14 @@ impl MetricsWriter<'_> {
             }
         }
         self.by_mirror("highwater_mirror_partitions", "Partitions of mirror topics", "state", partitions)?;
-        let help = "Findings of the last comparison with the source that would hold a promotion up";
+        let help = "Findings of the last comparison with the source that would block a promotion";
         self.by_mirror("highwater_mirror_findings", help, "verdict", findings)?;
         let help = "Groups whose offsets follow the source, and groups that have moved here";
         self.by_mirror("highwater_mirror_groups", help, "state", groups)
     }
 
     fn mirror_lag_seconds(&mut self, mirrors: &[MirrorView]) -> fmt::Result {
-        let help = "Time since the copy last had everything, or since it began";
+        let help = "Time since the copy was last caught up, or since it began";
         let name = "highwater_mirror_lag_seconds";
         let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for mirror in mirrors {

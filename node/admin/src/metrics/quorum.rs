@@ -39,12 +39,13 @@ impl MetricsWriter<'_> {
             let help = "Voters of the metadata quorum; only the leader of the quorum shows it";
             self.gauge("highwater_quorum_voters", help, as_gauge(voters.len()))?;
             let help =
-                "Voters that the leader of the quorum has heard within 2 seconds, and that are caught up";
+                "Voters that have contacted the quorum's leader within 2 seconds, and that are caught up";
             self.gauge("highwater_quorum_voters_caught_up", help, as_gauge(voters.len() - missing.len()))?;
         }
         // By default every node may be a controller, so only the voter set shows whether this node should vote.
         if voters.contains(&node.id()) {
-            let help = "Whether this node has its vote, 0 if the voter of its id had another disk; absent if no voter has its id";
+            let help = "Whether this node can vote: 0 if it is listed as a voter with another disk, absent if it is \
+                not listed";
             self.gauge("highwater_quorum_has_vote", help, i64::from(!missing.contains(&node.id())))?;
         }
         Ok(())

@@ -31,7 +31,7 @@ impl MetricsWriter<'_> {
         let requests = StoreOperation::ALL.map(|operation| (operation.name(), counters.requests(operation)));
         self.counters("highwater_store_requests", "Requests to the object store", "operation", requests)?;
         let errors = StoreOperation::ALL.map(|operation| (operation.name(), counters.errors(operation)));
-        let help = "Requests that the object store refused or did not answer";
+        let help = "Requests that the object store refused, or that got no response";
         self.counters("highwater_store_errors", help, "operation", errors)?;
         let help = "Whether this node's requests to the object store fail at present, or it reports another fault of the store";
         self.gauge("highwater_store_failing", help, i64::from(bucket.is_failing()))?;
@@ -115,8 +115,7 @@ impl MetricsWriter<'_> {
     fn backups(&mut self, node: &Node) -> fmt::Result {
         let status = node.shell().bucket.backup_status();
         let lag = status.stale_since.map_or(0.0, |since| node.clock().mono().since(since).as_secs_f64());
-        let help =
-            "How long the metadata have had changes that no backup has, 0 if the last backup is current";
+        let help = "Age of the oldest metadata change that is not backed up, 0 if the last backup is current";
         self.gauge("highwater_store_backup_lag_seconds", help, lag)?;
         let Some(at) = status.written_at else { return Ok(()) };
         let help = "When this controller last wrote a backup of the metadata, in seconds since 1970";
