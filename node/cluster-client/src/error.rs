@@ -246,10 +246,8 @@ pub fn error_text(error: &ClientError) -> String {
 /// Returns a remedy for the user, or an empty string if the error needs none.
 pub fn advice(error: &ClientError) -> &'static str {
     match error {
-        ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _) => {
-            "\n  `highwater topic list` shows what there is"
-        }
-        ClientError::Kafka(ErrorCode::TopicAlreadyExists, _) => "\n  --if-not-exists makes this no error",
+        ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _) => "\n  `highwater topic list` lists them",
+        ClientError::Kafka(ErrorCode::TopicAlreadyExists, _) => "\n  --if-not-exists ignores this error",
         ClientError::Kafka(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId, _) => {
             "\n  stop the group's consumers first; `highwater group describe GROUP` shows them"
         }
@@ -257,9 +255,9 @@ pub fn advice(error: &ClientError) -> &'static str {
         ClientError::Kafka(ErrorCode::GroupIdNotFound, Some(why)) if why.contains("is not a share group") => {
             "\n  a group keeps its type, so give the share group a new name; docs/queues.md shows how to copy the offsets"
         }
-        ClientError::Kafka(ErrorCode::GroupIdNotFound, _) => "\n  `highwater group list` shows what there is",
+        ClientError::Kafka(ErrorCode::GroupIdNotFound, _) => "\n  `highwater group list` lists them",
         ClientError::Kafka(ErrorCode::TransactionalIdNotFound, _) => {
-            "\n  `highwater txn list --all` shows what there is"
+            "\n  `highwater txn list --all` lists them"
         }
         ClientError::WrongAddress { .. } => {
             "\n  start the broker with --advertise HOST:PORT (advertised.listeners), an address that clients reach"
@@ -292,7 +290,7 @@ pub fn send_error_text(error: &SendError) -> String {
                 FailureCause::Abandoned => "a record before it was lost".to_owned(),
             };
             // Warn the user, because a retry could duplicate the record.
-            if error.may_be_appended { format!("{why}; it may have been stored all the same") } else { why }
+            if error.may_be_appended { format!("{why}; it may still have been stored") } else { why }
         }
     }
 }

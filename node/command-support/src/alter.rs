@@ -14,7 +14,7 @@ pub struct ChangeArgs {
     /// Change a setting; may be repeated
     #[arg(short, long = "config", value_name = "NAME=VALUE", value_parser = parse_setting)]
     configs: Vec<(String, String)>,
-    /// Take the broker's value of a setting again; may be repeated
+    /// Reset a setting to the broker's value; may be repeated
     #[arg(short, long = "unset", value_name = "NAME")]
     unset: Vec<String>,
     /// Whether the cluster only validates the changes.

@@ -16,7 +16,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 /// Flags for a cluster with TLS or SASL.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClientSettingsArgs {
-    /// Connect as this client.properties says; --config FILE does the same
+    /// Read connection settings from this client.properties; --config FILE does the same
     #[arg(long, value_name = "FILE", env = "HIGHWATER_COMMAND_CONFIG")]
     command_config: Option<PathBuf>,
     /// Change one setting of that file, such as security.protocol=SSL; may be repeated

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 /// Flags of every command that talks to a broker.
 #[derive(Clone, Debug, Args)]
 pub struct ConnectArgs {
-    /// Ask these brokers first; separate several by commas [default: 127.0.0.1:9092]
+    /// Connect to these brokers first; separate several by commas [default: 127.0.0.1:9092]
     #[arg(short = 'b', long, value_name = "HOST:PORT", env = "HIGHWATER_BOOTSTRAP")]
     bootstrap: Option<String>,
     #[command(flatten)]
@@ -99,7 +99,7 @@ impl ConnectArgs {
                     Ok(()) => Ok(()),
                     Err(error) => Err(error.with_nearest_topic(&cluster).await),
                 },
-                () = report_waits(&cluster) => unreachable!("it goes on for ever"),
+                () = report_waits(&cluster) => unreachable!("the reporting loop never returns"),
             }
         })
     }
@@ -140,7 +140,7 @@ async fn reach_within(
         let reached = tokio::select! {
             biased;
             reached = cluster.refresh(Some(&[])) => reached,
-            () = report_waits(&cluster) => unreachable!("it goes on for ever"),
+            () = report_waits(&cluster) => unreachable!("the reporting loop never returns"),
         };
         match reached {
             Ok(_) => return Ok(cluster),

@@ -78,7 +78,7 @@ pub async fn alter_one(
 /// Returns a hint on how to list the valid settings, if `code` reports an invalid one.
 pub fn advice(kind: &str, code: ErrorCode) -> String {
     match code {
-        ErrorCode::InvalidConfig => format!("\n  `highwater config explain --{kind}s` shows what there is"),
+        ErrorCode::InvalidConfig => format!("\n  `highwater config explain --{kind}s` lists them"),
         _ => String::new(),
     }
 }

@@ -24,7 +24,7 @@ pub(super) enum ConfigCommand {
     Get(running::GetArgs),
     /// Change settings of running brokers, of a topic or of a group
     Set(running::SetArgs),
-    /// Take changes back
+    /// Remove overrides of settings
     Unset(running::UnsetArgs),
 }
 
@@ -32,7 +32,7 @@ pub(super) enum ConfigCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater config explain --config server.properties
-      shows every setting of a broker that is started with this file, and who gets in at which port
+      shows every setting of a broker that is started with this file, and who can access each port
   highwater config explain --changed --config server.properties
       shows only the settings that the file, a variable or a flag changes
   highwater config explain retention

@@ -35,7 +35,7 @@ const OPEN_FILES_MAX: usize = 8;
   highwater format --cluster-id $ID --config server.properties
       takes the voters from controller.quorum.voters, as Kafka's own tool does
   highwater format --cluster-id $ID --node-id 4 --data-dir /data --no-initial-controllers
-      makes a node that joins a running cluster: `highwater serve --initial-controllers` names that
+      makes a node that joins a running cluster: `highwater serve --initial-controllers` selects the cluster
 
 Afterwards `highwater serve --data-dir /data` needs neither --node-id nor --initial-controllers. It listens for the other \
 nodes at the address that the list has for it.
@@ -62,7 +62,7 @@ pub(super) struct FormatArgs {
     /// The id of the node [default: 1]
     #[arg(long, value_name = "N")]
     node_id: Option<i32>,
-    /// Let the node vote alone
+    /// Make this node the only voter of a new cluster
     #[arg(long)]
     standalone: bool,
     /// The first voters of a new cluster, or the nodes of one that runs [default: controller.quorum.voters]

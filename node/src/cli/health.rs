@@ -36,14 +36,14 @@ const RESPONSE_BYTES_MAX: u64 = 16 << 20;
   highwater health --strict
       exits with 0 only if the cluster also survives the loss of any one node or rack, and no node reports a problem
 
-The node answers at its admin port: at /readyz, or at /livez, /syncz and /riskz.")]
+The command queries the node's admin port: /readyz, or /livez, /syncz and /riskz.")]
 pub(super) struct HealthArgs {
     /// The same as --config FILE
     #[arg(value_name = "FILE", conflicts_with = "config")]
     config_file: Option<PathBuf>,
     #[command(flatten)]
     settings: SettingsArgs,
-    /// Ask only whether the process answers
+    /// Check only that the process responds
     #[arg(long, conflicts_with = "sync")]
     live: bool,
     /// Check that all replicas are in sync, and print the cluster's risks
@@ -52,7 +52,7 @@ pub(super) struct HealthArgs {
     /// Like --sync, but also fail on any risk or finding, or if they are unknown
     #[arg(long, conflicts_with = "live")]
     strict: bool,
-    /// For a hook before a stop: wait up to this long while the node serves clients and another replica or voter is missing
+    /// For a pre-stop hook: wait up to this long while the node serves clients and another replica or voter is missing
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["live", "sync", "strict"])]
     before_stop: Option<u32>,
 }

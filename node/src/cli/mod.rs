@@ -55,14 +55,15 @@ use std::process::ExitCode;
   highwater cluster nodes
   highwater log verify highwater-data
 
-Commands ask the broker at --bootstrap, else at $HIGHWATER_BOOTSTRAP, else at 127.0.0.1:9092. The flag may also stand before the command.
-Without it, if that broker is node 1 of ./highwater-dev, they ask the other nodes, too.
-For TLS and SASL they take Kafka's client.properties by --config, or HIGHWATER_SECURITY_PROTOCOL and its kin.
+Commands connect to the broker at --bootstrap, else at $HIGHWATER_BOOTSTRAP, else at 127.0.0.1:9092. The flag may \
+also come before the command.
+Without it, if that broker is node 1 of ./highwater-dev, they also try the other nodes.
+For TLS and SASL they take Kafka's client.properties by --config, or variables such as HIGHWATER_SECURITY_PROTOCOL.
 Exit codes: 0 success, 1 failure, 2 wrong flags or settings.")]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
-    /// Print JSON: one document, or one per line where output goes on
+    /// Print JSON: one document, or one per line for streaming output
     #[arg(long, global = true)]
     json: bool,
 }
@@ -79,7 +80,7 @@ enum Command {
     Dev(dev::DevArgs),
     /// Run your tests against a fresh cluster, with injected faults that can be replayed
     Test(test::TestArgs),
-    /// See a cluster work, lose nodes and lose nothing
+    /// Watch a cluster survive node failures without losing records
     #[command(subcommand)]
     Demo(demo::DemoCommand),
     /// Kill, stop, start or pause a node of the cluster that `dev` runs
@@ -123,16 +124,16 @@ enum Command {
     /// Show the backups in the object store, or write one now
     #[command(subcommand, alias = "backups")]
     Backup(backup::BackupCommand),
-    /// Bring a cluster or a topic back from an object store
+    /// Restore a cluster or a topic from an object store
     Restore(restore::RestoreArgs),
     /// Print or check the data in a directory
     #[command(subcommand)]
     Log(log::LogCommand),
-    /// Measure how fast a broker is, alone or beside another one
+    /// Measure a broker's throughput and latency, or compare two brokers
     Bench(bench::BenchArgs),
     /// Simulate a cluster whose disks, network and nodes fail
     Sim(sim::SimArgs),
-    /// Ask the node on this machine whether it is ready
+    /// Check whether the node on this machine is ready
     Health(health::HealthArgs),
     /// Explain settings, and change those of running brokers
     #[command(subcommand)]

@@ -43,7 +43,7 @@ pub(crate) struct SettingsArgs {
     /// Tell clients to connect here [default: where the broker listens]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
-    /// Listen for other nodes of the cluster here [default: where they know this node, or at a free port of 127.0.0.1]
+    /// Listen for other nodes of the cluster here [default: this node's known peer address, or a free port of 127.0.0.1]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) peer_listen: Option<String>,
     /// Serve the web UI, /metrics, /livez and /readyz here, or nowhere with `none` [default: 127.0.0.1:9697, or a free port]

@@ -11,7 +11,7 @@ const SIMULATOR: &str = "highwater-sim";
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub(super) struct SimArgs {
-    /// Such as: run [SCENARIO] [--seed N | --seeds A..B] [--jobs J] [--json]; `highwater sim --help` tells all
+    /// Such as: run [SCENARIO] [--seed N | --seeds A..B] [--jobs J] [--json]; `highwater sim --help` has the details
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGS")]
     args: Vec<String>,
 }

@@ -68,7 +68,7 @@ impl Entry {
         self.sent.is_empty()
     }
 
-    /// Begins anew, under another key.
+    /// Empties the entry, so that the writer can reuse it under a new key.
     pub(super) fn clear(&mut self) {
         self.sent.clear();
         self.claimed.clear();
@@ -241,7 +241,7 @@ mod tests {
     fn first_claim_wins_until_released_or_expired() {
         let mut log = Log::new();
         let (mut one, mut two) = (claiming(0..10), claiming(5..15));
-        assert!(!one.clone().withdraw(&log.write("one", &one)), "nobody was before it");
+        assert!(!one.clone().withdraw(&log.write("one", &one)), "there is no earlier claim");
         let conflicts = log.write("two", &two);
         assert_eq!(
             [4, 5, 10].map(|at| conflicts.of(P, at)),
@@ -250,7 +250,7 @@ mod tests {
         assert!(two.withdraw(&conflicts));
         assert_eq!(two.claimed[&P].text(), "10-14");
         log.write("two", &two);
-        assert!(!one.clone().withdraw(&log.write("one", &one)), "a renewal takes nothing from it");
+        assert!(!one.clone().withdraw(&log.write("one", &one)), "a renewal retains all claims");
         one.add(P, 0, 7);
         one.claim(std::iter::empty());
         log.write("one", &one);
@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(
             log.write("four", &claiming(10..11)).of(P, 10),
             ClaimOutcome::Granted,
-            "the others are silent"
+            "the other claims have expired"
         );
     }
 
@@ -283,7 +283,11 @@ mod tests {
         earlier.add(P, 0, 100);
         log.write("b", &earlier);
         log.write("c", &Entry { topic: "others".to_owned(), ..earlier });
-        assert_eq!(log.ledger.sent()[&P].text(), "3-9", "an earlier topic of this name had other letters");
+        assert_eq!(
+            log.ledger.sent()[&P].text(),
+            "3-9",
+            "entries of a deleted topic of this name are ignored"
+        );
         let obsolete = |log: &Log, starts: [i64; 2]| {
             log.ledger.obsolete(&[(P, starts[0]), (PartitionIndex(1), starts[1])].into())
         };
@@ -291,6 +295,6 @@ mod tests {
         assert_eq!(obsolete(&log, [10, 1]), ["a", "b"]);
         log.ledger.apply("b".into(), None, Timestamp(0));
         log.ledger.apply("x".into(), Some(b"{\"topic\":\"dlq\"}"), Timestamp(0));
-        assert_eq!(obsolete(&log, [10, 1]), ["a"], "what is not ours stays");
+        assert_eq!(obsolete(&log, [10, 1]), ["a"], "unrecognized entries are retained");
     }
 }

@@ -82,9 +82,7 @@ impl Memory {
             if self.position() != last_progress.0 {
                 last_progress = (self.position(), Instant::now());
             } else if last_progress.1.elapsed() > READ_TIMEOUT {
-                return Err(CliError::new(format!(
-                    "{UNREADABLE}: nothing comes from topic {REDRIVES_TOPIC}"
-                )));
+                return Err(CliError::new(format!("{UNREADABLE}: timed out reading topic {REDRIVES_TOPIC}")));
             }
         }
         Ok(())
@@ -143,8 +141,8 @@ impl Memory {
     }
 }
 
-const UNREADABLE: &str = "which dead-letter records were sent back cannot be read";
-const UNWRITTEN: &str = "which dead-letter records are sent back cannot be remembered";
+const UNREADABLE: &str = "the redrive history cannot be read";
+const UNWRITTEN: &str = "the redrive history cannot be written";
 
 fn redrives_partition() -> Lane {
     Lane { topic: REDRIVES_TOPIC.into(), partition: PartitionIndex(0) }
@@ -168,7 +166,7 @@ impl EntryWriter {
             while !memory.try_open_consumer().await? {
                 if started_at.elapsed() > READ_TIMEOUT {
                     return Err(CliError::new(format!(
-                        "{UNWRITTEN}: topic {REDRIVES_TOPIC} does not come up"
+                        "{UNWRITTEN}: topic {REDRIVES_TOPIC} did not become available"
                     )));
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;

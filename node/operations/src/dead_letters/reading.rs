@@ -19,7 +19,7 @@ use highwater_records::reader::{GapCause, ReaderOptions, RecordReader, Scan, Sca
 use serde::Serialize;
 use std::sync::Arc;
 
-/// Which letters are meant. All flags must fit.
+/// A filter for dead letters. A dead letter must match all flags.
 #[derive(Debug, Default, Args)]
 pub struct Selection {
     /// Only dead-letter records of this group
@@ -28,7 +28,7 @@ pub struct Selection {
     /// Only records that come from this topic
     #[arg(long, value_name = "TOPIC")]
     from_topic: Option<String>,
-    /// Only the record at this place in the dead-letter topic; may be repeated
+    /// Only the record at this position in the dead-letter topic; may be repeated
     #[arg(long = "at", value_name = "PARTITION:OFFSET", value_parser = parse_position)]
     places: Vec<(i32, i64)>,
     /// Only records given up from this time on, such as 2026-11-22T19:30:00Z or '1h ago'
@@ -108,7 +108,7 @@ impl DeadLetter {
         }
     }
 
-    /// `None` if the record is no dead letter.
+    /// `None` if the record is not a dead letter.
     pub fn read(record: &ConsumedRecord) -> Option<Self> {
         let (from, headers) = parse_origin(&record.headers)?;
         Some(Self { record: record.clone(), from, headers })
@@ -193,7 +193,7 @@ pub(crate) async fn topic_partitions(cluster: &Client, topic: &str) -> Result<Ve
     Ok(found.partitions.keys().map(|index| PartitionName::new(topic, index.0)).collect())
 }
 
-/// A topic of dead letters.
+/// Looks up the metadata of a dead-letter topic.
 pub(crate) async fn topic_of(cluster: &Client, topic: &str) -> Result<Arc<Topic>, CliError> {
     crate::client::named_topic(cluster, topic).await.map_err(|error| match error {
         ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _) => CliError::new(format!(

@@ -27,10 +27,10 @@ const BATCH_SIZE_MAX: usize = 200;
 /// The delay before retrying dead letters that another redrive has claimed.
 const CLAIM_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// What is to go back, and how.
+/// The selection and options of a redrive.
 #[derive(Debug, Args)]
 pub struct Redrive {
-    /// Name of the topic with the dead letters
+    /// Name of the dead-letter topic
     #[arg(value_name = "TOPIC")]
     pub topic: String,
     #[command(flatten)]
@@ -38,13 +38,13 @@ pub struct Redrive {
     /// Also send back dead-letter records that were sent back before
     #[arg(long)]
     all: bool,
-    /// Only say what would be sent back
+    /// Only show what would be sent back
     #[arg(long)]
     dry_run: bool,
     /// Send back at most N records per second
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// Leave records alone that were sent back N times before
+    /// Skip records that have already been redriven N times
     #[arg(long, value_name = "N", default_value_t = REDRIVES_MAX)]
     redrives_max: u32,
 }
@@ -66,7 +66,7 @@ pub struct RedriveSummary {
     pub partitions: SortedMap<String, u64>,
     /// The failures, grouped by source partition and reason.
     pub failed: Vec<Failure>,
-    /// Records of the topic that are no dead letters.
+    /// The number of scanned records that are not dead letters.
     #[serde(skip)]
     pub others: u64,
 }

@@ -1,4 +1,4 @@
-//! Which groups keep dead letters, in which topic, and how many.
+//! Finds the dead-letter topics of groups, and counts their records.
 
 use super::memory;
 use crate::CliError;

@@ -25,12 +25,14 @@ pub async fn commit(
             let name = place.topic.clone();
             topics.push(OffsetCommitRequestTopic { name, topic_id: topic.id, partitions: Vec::new() });
         }
-        topics.last_mut().expect("just put there").partitions.push(OffsetCommitRequestPartition {
-            partition_index: place.partition.0,
-            committed_offset: *offset,
-            committed_metadata: Some(metadata.clone()),
-            ..Default::default()
-        });
+        topics.last_mut().expect("the topic was pushed above").partitions.push(
+            OffsetCommitRequestPartition {
+                partition_index: place.partition.0,
+                committed_offset: *offset,
+                committed_metadata: Some(metadata.clone()),
+                ..Default::default()
+            },
+        );
     }
     let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
     let codes = |response: &OffsetCommitResponse| {

@@ -1,4 +1,4 @@
-//! A group in full: its members, offsets, lag and last rebalances.
+//! Describes a group: its members, offsets, lag and last rebalances.
 
 use super::committed::{self, DEAD};
 use super::describe_share::{self, Sharing};
@@ -19,7 +19,7 @@ use highwater_protocol::messages::{
 use serde::Serialize;
 use std::cmp::Reverse;
 
-/// A group in full.
+/// The full description of a group.
 #[derive(Clone, Debug, Serialize)]
 pub struct Group {
     /// The group's id.
@@ -45,7 +45,7 @@ pub struct Group {
     pub rebalances: Vec<Rebalance>,
     /// Open transactions at which the group stops if it reads committed records only.
     pub held_by: Vec<BlockingTransaction>,
-    /// Only of share groups.
+    /// Present only for share groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<Sharing>,
 }
@@ -107,7 +107,7 @@ pub struct Partition {
     pub member: Option<String>,
     /// The owner in the target assignment, with server-side assignment.
     pub target_member: Option<String>,
-    /// Only of share groups.
+    /// Present only for share groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<Work>,
 }
@@ -138,7 +138,7 @@ pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
         if let Some(group) = share::describe(cluster, name).await? {
             return Ok(Group { rebalances, ..describe_share::describe(cluster, group).await? });
         }
-        let message = format!("there is no group {name}\n  `highwater group list` shows what there is");
+        let message = format!("there is no group {name}\n  `highwater group list` lists them");
         return Err(CliError::not_found(message));
     }
     let targets = owners(&described, |member| &member.target_assignment);

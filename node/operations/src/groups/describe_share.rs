@@ -1,4 +1,4 @@
-//! A share group in full. Its members may read the same partitions.
+//! Describes a share group. Its members may read the same partitions.
 
 use super::describe::{Group, Member, Partition, records_behind};
 use super::lag::Lag;

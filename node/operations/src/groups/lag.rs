@@ -115,7 +115,7 @@ mod tests {
         let sum = Lag::new(3, Some(1500)).and(Lag::new(2, Some(700))).and(Lag::new(0, None));
         assert_eq!(sum, Lag { records: Some(5), seconds: Some(1.5) });
         assert_eq!(sum.and(Lag::UNKNOWN), Lag::UNKNOWN, "one partition has no leader");
-        assert_eq!(sum.and(Lag::new(1, None)).seconds, None, "one broker does not tell");
+        assert_eq!(sum.and(Lag::new(1, None)).seconds, None, "one broker reports no age");
     }
 
     #[test]

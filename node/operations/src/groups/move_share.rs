@@ -28,7 +28,7 @@ pub(super) async fn move_to(
         let partition_index = place.partition.0;
         let partition =
             AlterShareGroupOffsetsRequestPartition { partition_index, start_offset: *start_offset };
-        topics.last_mut().expect("just put there").partitions.push(partition);
+        topics.last_mut().expect("the topic was pushed above").partitions.push(partition);
     }
     let request = AlterShareGroupOffsetsRequest { group_id: group.into(), topics };
     let codes = |response: &AlterShareGroupOffsetsResponse| {

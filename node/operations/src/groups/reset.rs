@@ -17,13 +17,13 @@ use serde::Serialize;
 pub struct Move {
     /// The group's id.
     pub group: String,
-    /// `None` for all that the group has offsets of.
+    /// `None` selects all partitions in which the group has offsets.
     pub topics: Option<Vec<Scope>>,
     /// The target of the reset.
     pub to: Destination,
-    /// Whether a group that is not there yet becomes a share group.
+    /// Whether a group that does not exist is created as a share group.
     pub share: bool,
-    /// False to change nothing.
+    /// False for a dry run.
     pub execute: bool,
 }
 
@@ -117,7 +117,7 @@ pub struct Standing {
     pub kind: Option<Kind>,
     /// Kafka's name of its state.
     pub state: String,
-    /// The group's offset in each partition before the reset.
+    /// The group's current offset in each partition.
     pub offsets: SortedMap<PartitionName, i64>,
 }
 
@@ -155,7 +155,7 @@ async fn current_offsets(
     }
     if status.has_members() {
         return Err(CliError::new(format!(
-            "group {group} is {}: its members would go on where they are\n  stop its consumers first; \
+            "group {group} is {}: its members would ignore the new offsets\n  stop its consumers first; \
              `highwater group describe {group}` shows them",
             status.state
         )));

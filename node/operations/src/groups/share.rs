@@ -22,10 +22,10 @@ use tokio::task::JoinSet;
 /// be finished.
 pub(crate) const SHARE: &str = "share";
 
-/// How far a share group is in a partition.
+/// A share group's progress in a partition.
 #[derive(Clone, Debug)]
 pub struct Progress {
-    /// Everything below is done.
+    /// The start offset. All records below it are finished.
     pub start: i64,
     /// How many records are not done.
     pub lag: Option<i64>,
@@ -56,7 +56,7 @@ pub async fn describe(
     }
 }
 
-/// How far the group is in the partitions that it has read.
+/// Returns the group's progress in the partitions that it has read.
 pub async fn progress(cluster: &Client, group: &str) -> Result<SortedMap<PartitionName, Progress>, CliError> {
     let of_group =
         DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics: None, include_figures: true };

@@ -31,7 +31,7 @@ pub struct MirrorView {
     pub copies_acls: bool,
     /// Whether the target's retention applies instead of the source's.
     pub keeps_longer: bool,
-    /// The most that one broker fetches, if there is a limit.
+    /// The fetch rate limit of each broker, if any.
     pub bytes_per_second_max: Option<u64>,
     /// How often topics, settings and the offsets of groups are copied.
     pub interval_ms: u32,
@@ -104,7 +104,7 @@ pub struct PartitionView {
     /// How far it is behind.
     #[serde(flatten)]
     pub lag: Lag,
-    /// The copy has all that the source had at this time.
+    /// When the copy was last caught up with the source.
     pub current_at_ms: Option<i64>,
     /// How many offsets the source deleted before they were copied.
     pub missed: i64,

@@ -6,5 +6,5 @@ pub mod partitions;
 pub mod settings;
 pub mod trim;
 
-/// How long the cluster may take.
+/// The `timeout_ms` of requests that change topics.
 const TIMEOUT_MS: i32 = 15_000;

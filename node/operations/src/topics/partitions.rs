@@ -1,4 +1,4 @@
-//! A topic's partitions: which there are, and adding more.
+//! Resolves a topic's partitions, and adds partitions.
 
 use super::TIMEOUT_MS;
 use crate::CliError;

@@ -43,17 +43,17 @@ pub struct Trim {
 pub struct TrimmedPartition {
     /// Its index.
     pub partition: i32,
-    /// Its first offset before.
+    /// The log start offset before the trim.
     pub log_start_offset: i64,
-    /// Its first offset afterwards.
+    /// The log start offset after the trim.
     pub new_log_start_offset: i64,
-    /// Where it ends.
+    /// The partition's high watermark.
     pub high_watermark: i64,
     /// How many offsets it loses.
     pub records: u64,
 }
 
-/// Finds what the topic would lose, and with `execute` deletes that.
+/// Plans the trim, and deletes the records if `execute` is set.
 pub async fn trim(cluster: &Client, scope: &Scope, before: Before, execute: bool) -> Result<Trim, CliError> {
     let metadata = cluster.refresh(Some(&[&scope.topic])).await;
     let metadata = metadata.map_err(|error| CliError::of_topic(&scope.topic, &error))?;
@@ -95,7 +95,7 @@ impl Trim {
         let mut partitions = Vec::new();
         for place in &places {
             let (Some(&start), Some(&end)) = (starts.get(place), ends.get(place)) else {
-                return Err(CliError::new(format!("the leader of {place} tells no offsets; try again")));
+                return Err(CliError::new(format!("the leader of {place} reports no offsets; try again")));
             };
             let requested = match before {
                 Before::End => end,
@@ -142,7 +142,7 @@ impl Trim {
                     _
                 )
             );
-            let outcome = if is_refused { "may not be trimmed" } else { "is perhaps trimmed only in part" };
+            let outcome = if is_refused { "may not be trimmed" } else { "may be only partly trimmed" };
             CliError::call(format!("topic {} {outcome}", plan.topic), &error)
         })?;
         self.executed = true;

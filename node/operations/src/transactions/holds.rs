@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// The minimum age at which a transaction is reported as blocking a group. Younger ones are normal.
 const NOTICED_AFTER_SECONDS: f64 = 2.0;
-/// How long a transaction has to stay unknown to all coordinators to count as hanging. They may be moving.
+/// How long a transaction has to stay unknown to all coordinators to count as hanging. A coordinator may be failing over.
 const HANGING_AFTER: Duration = Duration::from_secs(1);
 
 /// An open transaction in one partition.
@@ -27,7 +27,7 @@ pub struct Hold {
     /// The partition.
     #[serde(flatten)]
     pub place: PartitionName,
-    /// Where its records begin.
+    /// The offset of the transaction's first record.
     pub first_offset: i64,
     /// The offsets from there to the high watermark.
     pub held_offsets: i64,

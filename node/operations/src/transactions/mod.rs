@@ -90,7 +90,7 @@ pub async fn listing(cluster: &Client, all: bool) -> Result<Vec<Transaction>, Cl
     Ok(listed)
 }
 
-/// The brokers that coordinate transactions. The leaders of their topic also show that none is missing.
+/// The brokers that coordinate transactions. Fails if a partition of the transaction state topic has no leader.
 async fn coordinators(cluster: &Client) -> Result<SortedSet<BrokerId>, ClientError> {
     match cluster.refresh(Some(&[TRANSACTIONS_TOPIC])).await {
         Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) => return Ok(SortedSet::new()),

@@ -30,7 +30,7 @@ use target::{Layout, Target};
   highwater bench --row produce-1 --row produce-32 --seconds 10 --pid $(pgrep -x highwater)
       two rows, with the CPU time that the broker took
   highwater bench --against 127.0.0.1:9093 --rounds 5
-      the same rows turn about on another broker, and the ratio of the medians
+      alternates between the two brokers, and prints the ratio of the medians
   highwater bench --floor --pid $(pgrep -x highwater)
       each figure also as a multiple of what this machine needs for the same bytes
 
@@ -39,13 +39,13 @@ flight), fetch (reading back what `batches` wrote), latency (from the send of a 
 The rows transactions and read-committed run only if you name them.
 Client and brokers share this machine's CPUs: numbers compare brokers, they are not a broker's limit.")]
 pub struct BenchArgs {
-    /// Only these rows; may be repeated
+    /// Run only these workloads (rows of the report); may be repeated
     #[arg(long = "row", value_enum)]
     rows: Vec<Row>,
     /// How long a row takes in each round
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// How often each row is run; the medians are told
+    /// How often each row is run; the report shows the medians
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Bytes of a record's value
@@ -64,13 +64,13 @@ pub struct BenchArgs {
     /// the partitions of one broker
     #[arg(long)]
     connection_per_partition: bool,
-    /// The rows batches and fetch end after so many MB, if that is before --seconds
+    /// The rows batches and fetch end after this many MB, if that is before --seconds
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 30))]
     megabytes: Option<u64>,
     /// How large batches are compressed
     #[arg(short = 'z', long, value_enum, default_value_t)]
     compression: CodecArg,
-    /// The broker's process, to tell its CPU time; for a cluster those of all nodes, with commas
+    /// The broker's process id, to report its CPU time; for a cluster, those of all nodes, separated by commas
     #[arg(long, value_delimiter = ',')]
     pid: Vec<u32>,
     /// Another Kafka-compatible broker to compare with
@@ -79,8 +79,8 @@ pub struct BenchArgs {
     /// The other broker's process, or those of its cluster
     #[arg(long, value_name = "PID", value_delimiter = ',', requires = "against")]
     against_pid: Vec<u32>,
-    /// Also measure the floor: a bare program that appends the same bytes to files, and sends them from there. It
-    /// speaks TLS if the broker does
+    /// Also measure the floor, a baseline: a minimal program that appends the same bytes to files, and sends them
+    /// from there. It uses TLS if the broker does
     #[arg(long)]
     floor: bool,
     /// Where the floor writes. Choose a directory on the broker's disk; nothing stays there

@@ -50,16 +50,16 @@ const LOOKAHEAD_TIMEOUT: Duration = Duration::from_secs(1);
   highwater consume orders --isolation-level read_committed --json >orders.jsonl
       dumps the topic; `highwater produce --from-json` loads it
 
-If the output fails or its reader leaves, a group gets the records since its last commit again. To take exactly N records, use \
---count N instead of `| head`.
+If writing fails or the pipe closes, the group receives the records after its last commit again. To take exactly N \
+records, use --count N instead of `| head`.
 
 --format takes %t topic, %p partition, %o offset, %T timestamp in ms, %D date and time, %k key, %v or %s value, %h headers, \
 %K length of the key, %S length of the value (-1: null), %R the same as 4 bytes, %% a percent sign, and \\n \\t \\r \\0 \\\\ \\xNN. \
 `--format json` prints a record as JSON.
 
-Keys and values that name a schema of the registry are printed as JSON, and --raw prints their bytes. --json has both. A pipe or a \
-file gets bytes if the format has a length or ends without \\n, and if only a variable or a file names their registry; --decode \
-gives it JSON then, too.")]
+Keys and values that name a schema of the registry are printed as JSON, and --raw prints their bytes. --json has \
+both. For a pipe or a file, records are not decoded if the format contains a length or does not end with \\n, and a \
+registry that only a variable or a settings file names is not used. --decode lifts both restrictions.")]
 pub struct ConsumeArgs {
     /// Names of the topics
     #[arg(required = true, value_name = "TOPIC")]

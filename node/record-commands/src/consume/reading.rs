@@ -156,7 +156,7 @@ impl<'a> Reading<'a> {
             if !self.args.follow && !self.args.skip_lost {
                 let cause = if gap.cause == GapCause::Deleted { "deleted" } else { "lost" };
                 self.gap = Some(CliError::new(format!(
-                    "the output lacks {cause} records\n  --skip-lost makes this no error"
+                    "the output lacks {cause} records\n  --skip-lost ignores this error"
                 )));
             }
         }

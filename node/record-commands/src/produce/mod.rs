@@ -46,12 +46,12 @@ use tokio::sync::{mpsc, watch};
 Lines may end with LF or CR LF. A byte-order mark is left out, and UTF-16 becomes UTF-8. --delimiter and --raw send all bytes \
 as they are.
 
-A record that is sent twice because an answer was lost is stored once, except with --acks 1 and --acks 0.
+A record that is sent twice because a response was lost is stored once, except with --acks 1 and --acks 0.
 
-The command ends with the first record that the topic does not take, for example because a disk is full, and says where to go \
-on. Only records that are too large for the topic are left out, and named.
+The command stops at the first record that the topic rejects, for example because a disk is full, and prints where to \
+resume. Only records that are too large for the topic are skipped and reported.
 
-With --schema or --from-json, blank lines are left out, and the command ends at the first line that does not fit.
+With --schema or --from-json, blank lines are left out, and the command stops at the first invalid line.
 
 --from-json sends the bytes of key and value as they were, with their schema ids. Together with --keep-schemas, a schema or a \
 format it encodes value_decoded or key_decoded instead. It skips the records of aborted transactions.")]
@@ -73,7 +73,7 @@ pub struct ProduceArgs {
     /// Add a header to every record; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
     headers: Vec<Header>,
-    /// Send to this partition [default: by key, else in turn batch by batch]
+    /// Send to this partition [default: by key, else round-robin for each batch]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     /// Send the whole input as one record
@@ -82,7 +82,7 @@ pub struct ProduceArgs {
     /// Read the lines of `consume --json`: each record keeps its key, value, headers, timestamp and partition
     #[arg(long, conflicts_with_all = ["raw", "key", "key_separator", "delimiter", "empty_as_null"])]
     from_json: bool,
-    /// With --from-json, choose the partitions anew, by key
+    /// With --from-json, partition by key instead of keeping each record's partition
     #[arg(long, requires = "from_json", conflicts_with = "partition")]
     repartition: bool,
     /// Leave out the first N lines or records of the input
@@ -127,7 +127,7 @@ enum AcksArg {
     /// The leader
     #[value(name = "1")]
     Leader,
-    /// None: nobody tells whether a record arrived
+    /// None: records are not acknowledged
     #[value(name = "0")]
     None,
 }

@@ -62,7 +62,7 @@ impl Rank {
     }
 }
 
-/// What one partition got.
+/// The records delivered to one partition.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct PartitionTally {
     pub(super) partition: i32,

@@ -41,7 +41,7 @@ pub(super) enum AclCommand {
   highwater acl remove --user ada
   highwater acl remove --user bob --topic orders --permission deny --dry-run")]
     Remove(RemoveArgs),
-    /// Say whether a user may do something, and which rule decides
+    /// Show whether a user may do something, and which rule decides
     #[command(after_help = "Examples:\n  highwater acl explain --user ada --operation read --topic orders")]
     Explain(AclArgs),
 }
@@ -208,7 +208,7 @@ fn remove(
     })?;
     if removed.is_empty() {
         return Err(CliError::new(
-            "no rule names exactly that\n  `highwater acl list` shows what there is; a prefixed rule needs --prefix",
+            "no rule names exactly that\n  `highwater acl list` lists them; a prefixed rule needs --prefix",
         ));
     }
     let done = dry_run.mode().wording("removed", "would remove");

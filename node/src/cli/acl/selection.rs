@@ -28,7 +28,7 @@ pub(in crate::cli) struct Selection {
     /// The cluster itself: its brokers, users and ACLs
     #[arg(long)]
     cluster: bool,
-    /// Take the names as beginnings of names
+    /// Treat the names as prefixes
     #[arg(long, alias = "prefixed")]
     pub(super) prefix: bool,
     /// The client's IP address, or a network such as 10.0.0.0/8 [default: any]

@@ -26,9 +26,9 @@ use highwater_tier::control::{BackupControlReply, BackupControlRequest};
   highwater backup list s3://records/east
       shows the branches that a restore can choose from; it needs no cluster
   highwater backup now
-      uploads all that is committed, and waits until a backup has it
+      uploads all committed records, and waits until a backup includes them
   highwater backup reclaim
-      shows who has the store; with --execute this cluster takes it back")]
+      shows which cluster owns the store; with --execute this cluster takes it back")]
 pub(super) enum BackupCommand {
     /// Show the backups, their age, and what a restore would lose
     Status(status::StatusArgs),

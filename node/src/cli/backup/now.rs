@@ -35,7 +35,7 @@ pub(in crate::cli) struct NowArgs {
     /// Only these topics
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Upload again all that the disks have, also what the store seems to have
+    /// Upload all local data again, even if the store appears to have it
     #[arg(long)]
     anew: bool,
     /// Give up the tiered records of partitions whose manifest the store has lost
@@ -47,7 +47,7 @@ pub(in crate::cli) struct NowArgs {
     /// Only show which topics would be uploaded
     #[arg(long)]
     dry_run: bool,
-    /// Fail after this time; the uploads go on
+    /// Fail after this time; the uploads continue
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_positive_duration)]
     timeout: Duration,
     #[command(flatten)]
@@ -63,7 +63,8 @@ return preview(args, &client, output).await;
         let work = with_progress(|| reason.borrow().clone(), back_up(args, &client, &reason));
         let Ok(done) = tokio::time::timeout(args.timeout, work).await else {
             return Err(CliError::new(format!(
-                "the backup is not complete: {}\n  the uploads go on; the nodes' logs name any faults, and --timeout waits longer",
+                "the backup is not complete: {}\n  the uploads continue; the nodes' logs name any faults, and \
+                 --timeout waits longer",
                 reason.borrow()
             )));
         };

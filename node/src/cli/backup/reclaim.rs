@@ -19,10 +19,10 @@ const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 /// Flags of `highwater backup reclaim`.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct ReclaimArgs {
-    /// Only show who has the store; this is the default
+    /// Only show which cluster owns the store; this is the default
     #[arg(long, conflicts_with_all = ["execute", "force"])]
     dry_run: bool,
-    /// Take the store; without this flag the command only shows who has it
+    /// Take ownership of the store; without this flag the command only shows the owner
     #[arg(long)]
     execute: bool,
     /// Take it although another cluster still renews its lease, or its newest backup has records that this cluster may lack

@@ -37,7 +37,7 @@ pub(in crate::cli) struct StatusArgs {
     /// Fail if a restore would lose more records than this
     #[arg(long, value_name = "N")]
     max_records: Option<u64>,
-    /// Fail if a topic lacks records in the backup, and was last uploaded longer ago than this, such as 20m
+    /// Fail if a topic has records that are not backed up, and its last upload is older than this, such as 20m
     #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
     max_age: Option<Duration>,
     #[command(flatten)]

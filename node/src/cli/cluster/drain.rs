@@ -66,9 +66,9 @@ pub(in crate::cli) struct UndrainArgs {
 #[command(after_help = "Example:
   highwater cluster decommission 4     moves everything away, and hands its vote to another node
   ..stop the node..
-  highwater cluster decommission 4     forgets it
+  highwater cluster decommission 4     unregisters it
 
-May be repeated at any time: what is done already is not done again. `undrain` cancels it.")]
+You can repeat the command at any time: it skips completed steps. `undrain` cancels it.")]
 pub(in crate::cli) struct DecommissionArgs {
     #[command(flatten)]
     node: NodeArg,

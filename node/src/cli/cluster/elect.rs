@@ -56,7 +56,7 @@ pub(in crate::cli) struct ElectArgs {
     /// All partitions
     #[arg(long, group = "which", visible_alias = "all-topic-partitions")]
     all: bool,
-    /// Where nobody leads, take a replica that misses records
+    /// In partitions without a leader, elect an out-of-sync replica; this can lose records
     #[arg(long)]
     unclean: bool,
     /// As Kafka's own tool has it
@@ -74,13 +74,13 @@ pub(in crate::cli) struct ElectArgs {
     connect: ConnectArgs,
 }
 
-/// Who is to lead.
+/// The type of a leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Kind {
     /// The first replica, if it is in sync.
     Preferred = 0,
-    /// Where nobody leads, anybody.
+    /// Any running replica, if the partition has no leader.
     Unclean = 1,
 }
 
@@ -143,13 +143,15 @@ pub(super) fn run(args: &ElectArgs, output: Output) -> Result<(), CliError> {
         let advice = match is_led || is_unclean {
             true => "",
             false => {
-                "\n  `highwater cluster elect TOPIC --unclean` shows what can be done where nobody leads"
+                "\n  `highwater cluster elect TOPIC --unclean` shows what can be done where a partition has no leader"
             }
         };
         return Err(CliError::new(format!("{many} as before{advice}")));
     }
     if !output.is_json() && is_unclean && !done.executed && !done.partitions.is_empty() {
-        note("nobody was elected yet: start a node that had all records if you can, or elect with --execute");
+        note(
+            "no leader was elected yet: start a node that had all records if you can, or elect with --execute",
+        );
         if done.partitions.iter().any(|partition| partition.complete.is_empty()) {
             note(
                 "a former replica may have a copy that this election ignores: start replaced nodes, run `highwater cluster \
@@ -455,7 +457,7 @@ fn human(elections: &Elections) -> String {
         align_right(&mut table, &[1]);
         for election in &elections.partitions {
             let lost = match (election.candidates.as_slice(), election.complete.as_slice()) {
-                ([], _) => "nothing: no replica runs, so nobody can be elected".to_owned(),
+                ([], _) => "nothing: no replica runs, so no leader can be elected".to_owned(),
                 (_, []) => "up to all records: no replica that had them is left".to_owned(),
                 // A running replica that was complete waits only if it may have lost records since.
                 (running, complete) if complete.iter().any(|id| running.contains(id)) => {

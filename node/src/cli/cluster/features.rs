@@ -46,12 +46,12 @@ const LEVEL_DESCRIPTIONS: &[(&str, i16, &str)] = &[
       the level of each feature, and what newer levels would bring
   highwater cluster features upgrade --dry-run
   highwater cluster features upgrade
-      after all nodes run a new release: every feature gets the newest level that all of them know
+      after all nodes run a new release: every feature gets the newest level that all of them support
   highwater cluster features upgrade share.version=1
   highwater cluster features downgrade share.version=0
 
-Nodes of an older release cannot join any more once a level is raised that they do not know. There is no way back from a \
-level of highwater.metadata.version.")]
+After an upgrade, nodes of a release that does not support the new level cannot join. highwater.metadata.version \
+cannot be downgraded.")]
 #[command(mut_arg("dry_run", |arg| arg.requires("change")))]
 pub(in crate::cli) struct FeaturesArgs {
     /// What to do with levels [default: show them]
@@ -62,7 +62,7 @@ pub(in crate::cli) struct FeaturesArgs {
     levels: Vec<(String, i16)>,
     #[command(flatten)]
     dry_run: DryRunArgs,
-    /// Lower a level although what needs it may get lost
+    /// Lower a level even if data that depends on it may be lost
     #[arg(long, requires = "change")]
     r#unsafe: bool,
     #[command(flatten)]
@@ -174,7 +174,7 @@ mod upgrade_type {
 
 /// Queries every broker for its supported and finalized levels.
 async fn features(client: &Client) -> Result<Features, CliError> {
-    let what = "the cluster does not tell its features";
+    let what = "the cluster does not report its features";
     let request = &ApiVersionsRequest {
         client_software_name: "highwater-cli".to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),

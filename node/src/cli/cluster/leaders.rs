@@ -34,9 +34,9 @@ pub(in crate::cli) struct LeadersArgs {
   highwater cluster rebalance-leaders
       after a cluster has grown, or one of its nodes was restarted; no records are copied
   highwater cluster rebalance-leaders --keep-order
-      only what the cluster does by itself a little later: the first replica of each partition leads again
+      only elects each partition's preferred (first) replica, which the cluster also does periodically
 
-Replicas that lead too much lose their place at the head of the list to another one in sync. To spread the replicas \
+If a broker leads too many partitions, other in-sync replicas become their preferred leaders. To spread the replicas \
 themselves, use `highwater cluster reassign`.")]
 pub(in crate::cli) struct RebalanceArgs {
     /// Leave the order of the replicas as it is

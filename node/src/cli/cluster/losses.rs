@@ -10,9 +10,9 @@ use highwater_core::coordinator::schemas::IDS_PER_LOSS;
 pub(super) fn consequence(topic: &str) -> Option<String> {
     let consequence = match topic {
         SCHEMAS_TOPIC => format!(
-            "records whose schemas are lost cannot be decoded. Their ids get no second meaning: new schemas get ids above \
-             {IDS_PER_LOSS}. Right after the election, before producers register anew, import the newest file of `highwater \
-             schema export` with `highwater schema import --from FILE`"
+            "records whose schemas are lost cannot be decoded. Their ids get no second meaning: new schemas get ids \
+             above {IDS_PER_LOSS}. Right after the election, before producers register schemas again, import the \
+             newest file of `highwater schema export` with `highwater schema import --from FILE`"
         ),
         OFFSETS_TOPIC => "groups whose committed offsets are lost begin where auto.offset.reset says. After the election, \
              set their offsets with `highwater group reset-offsets` before their consumers start"

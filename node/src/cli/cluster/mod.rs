@@ -40,49 +40,49 @@ use highwater_operations::CliError;
   highwater cluster nodes
       which nodes exist, which are fenced or drained, and what each leads and holds
   highwater cluster under-replicated --wait 60
-      done as soon as every replica is in sync, a failure after a minute
+      succeeds as soon as every replica is in sync, and fails after a minute
   highwater cluster drain 2
-      before maintenance: node 2 leads nothing any more; undrain gives its partitions back
+      before maintenance: moves all leaderships off node 2; undrain moves them back
   highwater cluster decommission 4
-      its replicas go to the others, and then it is forgotten
+      moves the replicas of node 4 to the other nodes, and then unregisters it
   highwater cluster replace 3
       node 3 came back with an empty disk: waits until it votes again and has its replicas")]
 pub(super) enum ClusterCommand {
-    /// Who is in the cluster
+    /// List the nodes of the cluster
     Nodes(nodes::NodesArgs),
-    /// The quorum that keeps the metadata: who leads, who votes, who lags
+    /// Show the metadata quorum: its leader, its voters and their lag
     Quorum(quorum::QuorumArgs),
-    /// How leaders are spread over the brokers
+    /// Show how leaders are spread over the brokers
     Leaders(leaders::LeadersArgs),
-    /// Partitions that miss replicas or a leader
+    /// List partitions that have out-of-sync replicas or no leader
     UnderReplicated(partitions::UnderReplicatedArgs),
     /// Show how the controller restores lost replicas, and what prevents it
     Healing(healing::HealingArgs),
-    /// Take all leaders from a broker, and let it get no new replicas
+    /// Move all leaderships off a broker, and stop placing new replicas on it
     Drain(drain::DrainArgs),
-    /// End the draining of a broker, and give its partitions back
+    /// Stop draining a broker, and restore its leaderships
     Undrain(drain::UndrainArgs),
-    /// Move everything away from a broker, and forget it once it is stopped
+    /// Move all replicas off a broker, and unregister it once it is stopped
     Decommission(drain::DecommissionArgs),
-    /// Wait until a node with a new disk has its vote and its replicas again
+    /// Wait until a node with a new disk is a voter again and its replicas are in sync
     Replace(voters::ReplaceArgs),
     /// Begin a new quorum on one stopped node, after most voters are lost
     RecoverQuorum(recover_quorum::RecoverQuorumArgs),
     /// List, adopt or delete the logs that brokers have set aside because the metadata lack them
     Strays(strays::StraysArgs),
-    /// Make a node that follows the quorum a voter
+    /// Promote an observer of the metadata quorum to a voter
     AddVoter(voters::AddVoterArgs),
-    /// Take a voter's vote
+    /// Remove a node from the voters of the metadata quorum
     RemoveVoter(voters::RemoveVoterArgs),
     /// Spread the leaders evenly over the brokers that hold the partitions
     RebalanceLeaders(leaders::RebalanceArgs),
     /// Spread the replicas of all topics evenly over the brokers; shows its plan first
     RebalanceReplicas(rebalance::RebalanceReplicasArgs),
-    /// Let the first replicas lead again, or accept a loss where nobody can lead
+    /// Elect preferred leaders, or force an unclean election in partitions without a leader
     Elect(elect::ElectArgs),
     /// Move replicas to other brokers, or follow and cancel such moves
     Reassign(reassign::ReassignArgs),
-    /// Show and change the levels of what all nodes know
+    /// Show and change the cluster's feature levels
     Features(features::FeaturesArgs),
 }
 

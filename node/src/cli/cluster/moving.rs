@@ -259,7 +259,7 @@ pub(super) async fn wait(client: &Client, moves: &[Move]) -> bool {
     };
     let done = until_none_left(client, "partitions moved", WAIT_MAX, left).await;
     if !done {
-        note("the moves go on; `highwater cluster reassign --list` shows them");
+        note("the moves continue; `highwater cluster reassign --list` shows them");
     }
     done
 }

@@ -29,7 +29,7 @@ const HINT_TIMEOUT: Duration = Duration::from_secs(2);
   highwater cluster under-replicated --wait 120 && echo whole
       between the steps of a rolling restart")]
 pub(in crate::cli) struct UnderReplicatedArgs {
-    /// Wait so many seconds for every replica to be in sync; fail if one is not
+    /// Wait up to this many seconds for every replica to be in sync; fail if one is not
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     wait: Option<u64>,
     #[command(flatten)]
@@ -168,7 +168,7 @@ async fn verdict(client: &Client, seen: MetadataSnapshot) -> Result<Verdict, Cli
         ) => None,
         Err(error) => {
             return Ok(Verdict::Unknown(format!(
-                "no controller tells of the quorum ({})",
+                "no controller describes the quorum ({})",
                 error_text(&error)
             )));
         }
@@ -217,8 +217,8 @@ impl PartitionRow {
     }
 }
 
-const LEADERLESS_REMEDY: &str = "where nobody leads, start a node that had all records; if none is left, `highwater cluster \
-    elect --all --unclean` shows what can be done\n";
+const LEADERLESS_REMEDY: &str = "where a partition has no leader, start a node that had all records; if none is left, \
+    `highwater cluster elect --all --unclean` shows what can be done\n";
 
 fn human(found: &UnderReplicated) -> String {
     let short: String = found.below_target.iter().map(|short| format!("{}\n", short.describe())).collect();

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater cluster reassign orders --to 2,3,4
-      spreads replicas and leaders evenly over these three, with as few copies as that takes
+      spreads replicas and leaders evenly over these three, and moves as few replicas as possible
   highwater cluster reassign orders --replication-factor 3
       after a cluster of one node has grown: three replicas each, and every node leads its share
   highwater cluster reassign --internal
@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
   highwater cluster reassign --file plan.json --dry-run
       {\"version\":1,\"partitions\":[{\"topic\":\"orders\",\"partition\":0,\"replicas\":[2,3]}]}, as Kafka's tool takes it
   highwater cluster reassign orders --to 2,3,4 --throttle 20000000
-      what is copied for it comes to 20 MB a second at most, on each broker; lifted when all has moved
+      limits copying to 20 MB per second on each broker, and removes the throttle afterwards
   highwater cluster reassign --list
   highwater cluster reassign orders --cancel")]
 pub(in crate::cli) struct ReassignArgs {
@@ -47,22 +47,22 @@ pub(in crate::cli) struct ReassignArgs {
     /// The brokers that replicas may be on [default: all that are active and not drained]
     #[arg(long, value_name = "NODES", value_delimiter = ',', conflicts_with = "file")]
     to: Vec<i32>,
-    /// So many replicas each [default: as many as there are]
+    /// The number of replicas per partition [default: unchanged]
     #[arg(long, value_name = "N", conflicts_with = "file")]
     replication_factor: Option<usize>,
-    /// Exactly these replicas, in the form of Kafka's own tool
+    /// Read the exact assignment from this file, in the JSON format of kafka-reassign-partitions
     #[arg(long, value_name = "FILE", conflicts_with = "topics")]
     file: Option<PathBuf>,
-    /// Show the moves that are under way
+    /// Show the reassignments in progress
     #[arg(long, conflicts_with_all = ["topics", "file", "to", "replication_factor", "cancel"])]
     list: bool,
-    /// Undo the moves that are under way, and lift their throttle: of these topics, or all
+    /// Cancel the reassignments of these topics (default: all), and remove their throttle
     #[arg(long, conflicts_with_all = ["file", "to", "replication_factor"])]
     cancel: bool,
-    /// The most bytes per second that a broker may give, and take, for these moves
+    /// Limit the bytes per second that each broker sends and receives for these moves
     #[arg(long, value_name = "BYTES", conflicts_with_all = ["list", "cancel"])]
     throttle: Option<u64>,
-    /// Lift the throttle of these topics, or all: the moves that are under way go on at full speed
+    /// Remove the throttle of these topics (default: all), so that their reassignments continue at full speed
     #[arg(long, conflicts_with_all = ["file", "to", "replication_factor", "list", "cancel", "throttle"])]
     unthrottle: bool,
     #[command(flatten)]

@@ -27,14 +27,14 @@ use serde::Serialize;
   highwater cluster rebalance-replicas --execute --throttle 20000000
       moves it, at 20 MB a second at most on each node
 
-Internal topics move, too. Every partition keeps its number of replicas, and racks come apart where they can. Nodes that are \
-drained, full or down keep what they have and get nothing. Replicas of nodes that the cluster has forgotten are made anew on the \
-others. After an interruption, run it again.")]
+Internal topics move, too. Every partition keeps its number of replicas, which are spread across racks where possible. \
+Nodes that are drained, full or down keep their replicas and get no new ones. Replicas of unregistered nodes are \
+recreated on the others. After an interruption, run it again.")]
 #[command(mut_arg("execute", |arg| arg.help("Move the replicas; without it the command shows its plan")))]
 pub(in crate::cli) struct RebalanceReplicasArgs {
     #[command(flatten)]
     execute: ExecuteArgs,
-    /// The most bytes per second that a broker may give, and take, for these moves
+    /// Limit the bytes per second that each broker sends and receives for these moves
     #[arg(long, value_name = "BYTES")]
     throttle: Option<u64>,
     /// Do not wait until everything has moved
@@ -248,7 +248,7 @@ fn remark(ReplicaCounts { id, state, .. }: &ReplicaCounts) -> Option<String> {
             "is down, and is left out: start it, or if it is gone for good, `highwater cluster decommission {id}` moves its \
              replicas"
         ),
-        NodeState::Gone => "is no longer in the cluster: its replicas are made anew on the others".to_owned(),
+        NodeState::Gone => "is no longer in the cluster: its replicas are recreated on the others".to_owned(),
     };
     Some(format!("node {id} {remark}\n"))
 }

@@ -30,13 +30,13 @@ use std::sync::Arc;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater cluster recover-quorum --data-dir /data/highwater
-      on each voter that has survived, after you have stopped it: shows how much it knows, and what may be lost
+      on each voter that has survived, after you have stopped it: shows how recent its metadata is, and what may be lost
   highwater cluster recover-quorum --data-dir /data/highwater --execute
-      on the one that knows most: it becomes the only voter. Start it first, and then the other nodes
+      on the voter with the most recent metadata: it becomes the only voter. Start it first, and then the other nodes
 
-Use it only if most voters are gone for good, or if the only copy of the metadata is damaged. Leave the brokers that do not vote \
-running: the command fetches their metadata if those are newer. The former voters get their \
-votes back when they have caught up, with an empty disk or with their old one.")]
+Use it only if most voters are permanently lost, or if the only copy of the metadata is damaged. Leave the brokers \
+that do not vote running: the command fetches their metadata if those are newer. The former voters get their votes \
+back when they have caught up, with an empty disk or with their old one.")]
 #[command(mut_arg("execute", |arg| arg.help("Accept the loss, and make this node the only voter")))]
 pub(in crate::cli) struct RecoverQuorumArgs {
     /// The data directory of a stopped node
@@ -50,7 +50,8 @@ pub(in crate::cli) struct RecoverQuorumArgs {
     set: Vec<String>,
     #[command(flatten)]
     execute: ExecuteArgs,
-    /// Go on although a program answers at the address of another voter, or a running node has metadata that would be lost or cannot be read
+    /// Continue even if a process responds at the address of another voter, or a running node has metadata that
+    /// would be lost or cannot be read
     #[arg(long, requires = "execute", conflicts_with = "dry_run")]
     force: bool,
 }
@@ -247,7 +248,7 @@ impl Recovery {
         if !self.partitions_waiting.is_empty() {
             losses.push(format!(
                 "The records of these partitions, if no node comes back that was in sync: {}. They stay offline until then; \
-                 `highwater cluster elect --all --unclean` shows what it costs to go on without.",
+                 `highwater cluster elect --all --unclean` shows what would be lost without them.",
                 format_name_list(&self.partitions_waiting)
             ));
         }
@@ -301,9 +302,9 @@ fn human(recovery: &Recovery) -> String {
     if !recovery.other_voters.is_empty() {
         let _ = writeln!(
             out,
-            "Only then start or restart the former voters ({}), with empty or with their old disks, and with --initial-controllers \
-             naming node {node}. Old ones that cannot reach node {node} \
-             would go on as a second cluster. Each gets its vote back when it has caught up. For one that is gone for good, run \
+            "Only then start or restart the former voters ({}), with empty or with their old disks, and with \
+             --initial-controllers naming node {node}. Old ones that cannot reach node {node} would continue as a \
+             second cluster. Each gets its vote back when it has caught up. For one that is gone for good, run \
              `highwater cluster remove-voter NODE`.",
             ids(&recovery.other_voters)
         );

@@ -28,7 +28,7 @@ const SETTING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between polls of a long operation.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-const NO_TOPICS: &str = "the cluster does not tell its topics";
+const NO_TOPICS: &str = "the cluster does not report its topics";
 
 /// One partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -175,7 +175,7 @@ pub(super) struct Brokers {
 /// Fetches the brokers, including fenced ones if the cluster supports that (KIP-1073).
 pub(super) async fn brokers(client: &Client) -> Result<Brokers, CliError> {
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    let what = "the cluster does not tell its brokers";
+    let what = "the cluster does not report its brokers";
     let response = client.send(&request).await.map_err(|error| CliError::call(what, &error))?;
     accept(what, response.error_code, response.error_message)?;
     let mut brokers = response.brokers;

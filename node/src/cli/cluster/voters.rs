@@ -46,14 +46,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   highwater cluster add-voter 4
-      node 4 was started with --initial-controllers naming the others and --peer-listen naming its own place, and
+      node 4 was started with --initial-controllers naming the others and --peer-listen naming its own address, and
       follows the quorum
 
 The cluster keeps three voters by itself. Use this command to have more, or to choose them.")]
 pub(in crate::cli) struct AddVoterArgs {
     #[command(flatten)]
     node: NodeArg,
-    /// Where the others reach it, if the quorum does not know
+    /// The node's peer address, if the quorum does not know it
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<HostPort>,
     #[command(flatten)]
@@ -83,8 +83,8 @@ pub(in crate::cli) struct RemoveVoterArgs {
   rm -r /data/highwater && highwater serve --node-id 3 ..   the disk was lost; the node starts with an empty one
   highwater cluster replace 3
 
-The cluster moves the vote from the lost disk to the new one by itself. The command does it at once, and waits until all \
-replicas of the node are in sync. It may be repeated at any time.")]
+The cluster automatically makes the node a voter again with its new disk. This command does so immediately, and waits \
+until all replicas of the node are in sync. It may be repeated at any time.")]
 pub(in crate::cli) struct ReplaceArgs {
     #[command(flatten)]
     node: NodeArg,

@@ -27,13 +27,13 @@ use serde::Serialize;
 #[derive(Clone, Debug, Args)]
 #[group(multiple = false)]
 struct WhoseArgs {
-    /// Of this broker alone
+    /// Use the settings of this broker only
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
     broker: Option<i32>,
-    /// Of this topic
+    /// Use the settings of this topic
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// Of this group
+    /// Use the settings of this group
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
 }
@@ -44,11 +44,11 @@ struct WhoseArgs {
   highwater config get
       the settings of all brokers that differ from the defaults
   highwater config get retention
-      the settings with this text in their name, whatever they are; a whole name shows that one alone
+      the settings with this text in their name, including defaults; a full name shows only that setting
   highwater config get --broker 2
   highwater config get --topic orders --all
 
-SET FOR says who has set a value. `start` is the file, variable or flag that a broker was started with.")]
+SET FOR shows where a value comes from. `start` is the file, variable or flag that a broker was started with.")]
 pub(in crate::cli) struct GetArgs {
     /// Show the setting of this name, or those with this text in their names
     #[arg(value_name = "TEXT")]
@@ -74,7 +74,7 @@ pub(in crate::cli) struct GetArgs {
 A broker reads some settings only when it starts. Set those in its file, with a variable or with a flag. `highwater config \
 explain` lists all settings.")]
 pub(in crate::cli) struct SetArgs {
-    /// The settings with their new values; NAME VALUE does for one
+    /// The settings with their new values; a single setting can also be written as NAME VALUE
     #[arg(value_name = "NAME=VALUE", required = true)]
     settings: Vec<String>,
     #[command(flatten)]
@@ -92,7 +92,7 @@ pub(in crate::cli) struct SetArgs {
       all brokers take the value that they were started with, or the default
   highwater config unset retention.ms --topic orders")]
 pub(in crate::cli) struct UnsetArgs {
-    /// The settings to take back
+    /// The settings to reset
     #[arg(value_name = "NAME", required = true)]
     settings: Vec<String>,
     #[command(flatten)]
@@ -281,7 +281,7 @@ fn advice(
     match (code, target) {
         (ErrorCode::InvalidConfig, Resource::Topic(_)) => alter::advice("topic", code),
         (ErrorCode::InvalidConfig, Resource::Group(_)) => alter::advice("group", code),
-        (ErrorCode::InvalidConfig, _) => "\n  `highwater config explain` shows what there is".to_owned(),
+        (ErrorCode::InvalidConfig, _) => "\n  `highwater config explain` lists them".to_owned(),
         (ErrorCode::BrokerIdNotRegistered, _) => "\n  `highwater cluster nodes` shows the brokers".to_owned(),
         _ => String::new(),
     }

@@ -50,24 +50,25 @@ pub(super) enum DemoCommand {
   highwater demo riders
       prints the address of the demo's web UI: a map, three nodes to kill, and counters of what was lost
   highwater demo riders --kill-every 10 --for 300
-      kills the nodes in turn for five minutes, then says what became of every record; exit code 1 if any was lost
+      kills the nodes in turn for five minutes, then accounts for every record; exit code 1 if any was lost
 
-The cluster and its data go with the command. Meanwhile any Kafka client can read the topics `riders` and `orders`. One \
-order cannot be read by the kitchen that works on them: `highwater dlq show dlq.kitchen` prints it.")]
+The cluster and its data are removed when the command exits. While it runs, any Kafka client can read the topics \
+`riders` and `orders`. One order is malformed, so the kitchen service rejects it: `highwater dlq show dlq.kitchen` \
+prints it.")]
 pub(super) struct RidersArgs {
     /// How many riders
     #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u16).range(1..=1000))]
     riders: u16,
-    /// Draws another town
+    /// The random seed from which the town is generated
     #[arg(long, default_value_t = 7)]
     seed: u64,
     /// The first node's port for clients [default: 9092, or others if that is taken]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=64_000))]
     port: Option<u16>,
-    /// Kill the next node every so many seconds, and start it again after half of them
+    /// Kill the next node at this interval, and restart it after half the interval
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(2..))]
     kill_every: Option<u64>,
-    /// End after so many seconds
+    /// Exit after this many seconds
     #[arg(long = "for", value_name = "SECONDS", value_parser = highwater_input::datetime::parse_seconds)]
     seconds: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! What a local cluster looks like: which nodes, on which ports, with their data where.
+//! The layout of a local cluster: its nodes, ports and data directories.
 //!
 //! ```text
 //! DIR/dev.json      how the cluster was started, for `dev-node start`
@@ -38,7 +38,7 @@ const HOST: &str = "127.0.0.1";
 pub(in crate::cli) struct Layout {
     /// How many nodes; their ids begin at 1.
     pub(in crate::cli) nodes: u16,
-    /// The first node's port for clients; the others' follow.
+    /// The first node's client port; the other nodes use the next ports.
     pub(in crate::cli) port: u16,
     /// Settings of all nodes.
     pub(in crate::cli) config: Option<PathBuf>,
@@ -76,7 +76,8 @@ impl Layout {
             let known = Self::open(&dir)?;
             if (known.nodes, known.port) != (self.nodes, self.port) {
                 return Err(CliError::usage(format!(
-                    "{} holds a cluster of {} nodes from port {} on: say so, or name another --data-dir",
+                    "{} holds a cluster of {} nodes from port {} on: pass the same --nodes and --port, or name \
+                     another --data-dir",
                     dir.display(),
                     known.nodes,
                     known.port

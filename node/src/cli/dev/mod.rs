@@ -47,19 +47,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
   highwater dev-node kill 2
       while it runs: what happens when node 2 dies?
 
-Topics have three replicas, of which two must have a record before it is acknowledged, unless --config or --set \
-say otherwise. Nodes talk to each other a hundred ports above those for clients. Each node serves the schema \
-registry and records over HTTP; the ready line says where. The web UI may change things, unless highwater.admin.write=false. \
-Ctrl-C stops all in good order, \
-a second one at once. A node that dies stays dead: `highwater dev-node start` starts it again.")]
+Topics have three replicas, of which two must have a record before it is acknowledged, unless --config or --set say \
+otherwise. Each node's peer port is its client port plus 100. Each node serves the schema registry and records over \
+HTTP; the ready line shows the addresses. The web UI may change things, unless highwater.admin.write=false. Ctrl-C \
+shuts all nodes down gracefully; a second Ctrl-C stops them immediately. A node that dies is not restarted \
+automatically: `highwater dev-node start` starts it again.")]
 pub(super) struct DevArgs {
     /// How many nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=20))]
     nodes: u16,
-    /// The first node's port for clients; the others' follow
+    /// The first node's client port; the other nodes use the next ports
     #[arg(long, default_value_t = 9092, value_parser = clap::value_parser!(u16).range(1..=65_400))]
     port: u16,
-    /// Where all nodes have their data
+    /// The directory for the data of all nodes
     #[arg(long, value_name = "DIR", default_value = DATA_DIR)]
     data_dir: PathBuf,
     /// Settings of all nodes under Kafka's names: `.properties`, or `.toml`

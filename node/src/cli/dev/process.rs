@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(node.running(), Some(Pid(me)));
         assert!(node.is_newest(me) && !node.is_newest(me + 1));
         std::fs::write(node.node_dir.join("start"), "1").unwrap();
-        assert_eq!(node.running(), None, "somebody else's by now");
+        assert_eq!(node.running(), None, "the process id has been reused");
     }
 
     #[test]

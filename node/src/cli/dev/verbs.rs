@@ -41,28 +41,28 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
   highwater dev-node kill 2
   highwater dev-node start 2
   highwater dev-node roll
-      restarts every node in turn, each once the one before has caught up: producers and consumers see nothing
+      restarts every node in turn, each once the one before has caught up: clients keep working
 
-All verbs are for the cluster that `highwater dev` made at --data-dir.")]
+All subcommands act on the cluster that `highwater dev` made at --data-dir.")]
 pub(in crate::cli) struct NodeArgs {
     #[command(subcommand)]
     verb: Verb,
-    /// Where the cluster is
+    /// The cluster's data directory
     #[arg(long, global = true, value_name = "DIR", default_value = DATA_DIR)]
     data_dir: PathBuf,
 }
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// SIGKILL: no chance to do anything
+    /// Kill a node immediately (SIGKILL)
     Kill(Node),
-    /// Stop in good order: leaders are handed over first
+    /// Shut a node down gracefully, after it has transferred its leaderships
     Stop(Node),
-    /// Start with the data it had; returns when it serves
+    /// Start a node with its existing data, and wait until it is ready
     Start(Node),
-    /// SIGSTOP: it neither answers nor dies
+    /// Freeze a node (SIGSTOP), so that it stays alive but does not respond
     Pause(Node),
-    /// Let a paused node go on
+    /// Resume a paused node
     Resume(Node),
     /// Print the id of the node that leads a partition
     Leader {
@@ -75,7 +75,7 @@ enum Verb {
     Roll,
     /// Print each node's process and address
     Status,
-    /// Wait until every node serves
+    /// Wait until every node is ready
     Wait,
 }
 

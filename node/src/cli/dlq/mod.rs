@@ -8,10 +8,10 @@ use clap::Subcommand;
 use highwater_command_support::Output;
 use highwater_operations::CliError;
 
-/// What to do with dead letters.
+/// The subcommands of `highwater dlq`.
 #[derive(Debug, Subcommand)]
 #[command(
-    after_help = "A share group keeps the records that it gives up once its settings name a topic for them:
+    after_help = "To keep the records that a share group fails to process, give it a dead-letter topic:
   highwater group alter billing --config errors.deadletterqueue.topic.name=dlq.billing
 
 Examples:
@@ -24,7 +24,7 @@ pub(super) enum DlqCommand {
     /// List the groups with a dead-letter queue, and how many records each has
     #[command(alias = "ls")]
     List(list::ListArgs),
-    /// Print dead-letter records with where they come from, and why they were given up
+    /// Print dead-letter records with their origin and the reason for their failure
     Show(show::ShowArgs),
     /// Redrive dead-letter records: send them back to the partitions that they come from
     Redrive(redrive::RedriveArgs),

@@ -10,13 +10,13 @@ use highwater_operations::dead_letters::redrive::Redrive;
 /// Flags of `highwater dlq redrive`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Records go back to the partition that they come from, with their key, value and headers. Whoever reads that topic gets \
-them again, not only the group that gave them up. They get the time of their sending; the header __dlq.timestamp has \
-the time that they had at first.
+    after_help = "Records go back to the partition that they come from, with their key, value and headers. Every \
+consumer of that topic gets them again, not only the group that gave them up. They get a new timestamp; the header \
+__dlq.timestamp holds the original one.
 
-A dead-letter record goes back once, however many redrives there are; --all sends it again. One that cannot go back, because its \
-topic was deleted, stays and is named, and the others go back. A record that was sent back counts that in the header __dlq.redrives, and \
-stays in the dead-letter queue after --redrives-max times.
+Each dead-letter record is redriven only once, unless you pass --all. If a record's topic was deleted, the command \
+reports the record and continues with the others. The header __dlq.redrives counts a record's redrives; at \
+--redrives-max, the record stays in the dead-letter queue.
 
 Examples:
   highwater dlq redrive dlq.billing --dry-run

@@ -25,7 +25,7 @@ pub(super) enum GroupCommand {
     List(list::ListArgs),
     /// Show the members, offsets, lag and last rebalances of groups
     Describe(describe::DescribeArgs),
-    /// Say what a group waits for, and why it has rebalanced
+    /// Explain what a group is waiting for, and why it has rebalanced
     Explain(explain::ExplainArgs),
     /// Change the settings of a group
     Alter(settings::AlterArgs),
@@ -34,7 +34,7 @@ pub(super) enum GroupCommand {
     Delete(delete::DeleteArgs),
     /// Delete a group's offsets of a topic that it no longer reads
     DeleteOffsets(delete_offsets::DeleteOffsetsArgs),
-    /// Move the offsets of a group; --execute does it, without it the command shows what it would do
+    /// Move the offsets of a group; without --execute, only show the new offsets
     ResetOffsets(reset::ResetArgs),
 }
 

@@ -24,10 +24,10 @@ use highwater_operations::offsets::Scope;
       keeps the present offsets in a file
   highwater group reset-offsets billing --from-file offsets.csv --execute
   highwater group reset-offsets mailers --share --topic orders --to-earliest --execute
-      lets a share group that is not there yet begin with the first record
+      creates a share group that starts at the first record
 
 The group must have no members. An offset outside of the log becomes the nearest offset in the log. A share group gets \
-every record from its new offset on, those that it has done already included.")]
+every record from its new offset on, including those that it has already processed.")]
 #[command(mut_arg("execute", |arg| arg.help("Move the offsets")))]
 pub(in crate::cli) struct ResetArgs {
     /// Name of the group

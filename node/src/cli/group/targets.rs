@@ -8,7 +8,7 @@ use highwater_operations::CliError;
 use highwater_operations::groups::destination::Destination;
 use std::path::PathBuf;
 
-/// Flags that say where to.
+/// The flags that select the target of a reset.
 #[derive(Debug, Args)]
 pub(super) struct TargetArgs {
     /// Move to the first record in the log

@@ -25,17 +25,17 @@ use std::path::PathBuf;
   highwater log dump highwater-data --json | jq 'select(.crc_ok | not)'
   highwater log dump highwater-data/orders-0 --from 1000 --count 5 --records
 
-Nothing is written, so a broker may be running on the data; the end of its newest segments may then look cut.")]
+Nothing is written, so a broker may be running on the data; the end of its newest segments may then appear truncated.")]
 pub(in crate::cli) struct DumpArgs {
     /// A segment file, a partition's directory, or a data directory
     path: PathBuf,
-    /// The records, too
+    /// Also print the records
     #[arg(short, long)]
     records: bool,
     /// Begin with the batch that has this offset
     #[arg(long, value_name = "OFFSET", default_value_t = 0, value_parser = highwater_input::number::parse_integer)]
     from: i64,
-    /// Stop after so many batches
+    /// Stop after this many batches
     #[arg(short = 'n', long, value_name = "N", default_value_t = u64::MAX, hide_default_value = true)]
     count: u64,
 }

@@ -29,14 +29,14 @@ use std::sync::Arc;
   highwater log verify highwater-data/orders-0 --records
   highwater log verify highwater-data --json | jq '.logs[] | select(.findings != [])'
 
-While it runs no broker starts on the data. Exit codes: 0 whole, 1 corrupt, 2 not looked at.")]
+No broker can start on the directory during the check. Exit codes: 0 intact, 1 corrupt, 2 not checked.")]
 pub(in crate::cli) struct VerifyArgs {
     /// A data directory, a partition's directory, or a segment file
     path: PathBuf,
     /// Read every record, too, which decompresses them
     #[arg(short, long)]
     records: bool,
-    /// Look although a broker is running on the data; what it has not flushed yet is not judged
+    /// Verify even if a broker is using the directory; unflushed data is not checked
     #[arg(long)]
     live: bool,
 }
@@ -183,7 +183,7 @@ impl Verify<'_> {
         let metadata = log.path.join(METADATA_FILE);
         let topic_id = std::fs::read(&metadata).ok().and_then(|text| decode_partition_metadata(&text));
         if topic_id.is_none() {
-            let cause = "the file that tells the topic's id is missing or damaged".to_owned();
+            let cause = "the file with the topic's id is missing or damaged".to_owned();
             // The broker syncs that file with a log's first records, and otherwise writes it again after a crash.
             let is_corruption = log.segments.iter().any(|segment| segment.len > 0);
             report.add_finding(is_corruption, &metadata, 0, -1, cause);
@@ -375,7 +375,7 @@ impl Verify<'_> {
             }
         }
         (n != header.record_count)
-            .then(|| format!("the batch has {n} records, but tells of {}", header.record_count))
+            .then(|| format!("the batch has {n} records, but its header claims {}", header.record_count))
     }
 }
 

@@ -18,7 +18,7 @@ use serde::Serialize;
       shows the offsets that the group has here, and those that it would get
   highwater mirror attach old billing --execute
 
-This is for a group that was tried here, and has gone back to the source. Stop its members here first.")]
+Use this for a group that has returned to the source after a trial run on this cluster. Stop its members here first.")]
 pub(in crate::cli) struct AttachArgs {
     /// Name of the mirror
     name: String,

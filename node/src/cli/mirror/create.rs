@@ -34,19 +34,19 @@ pub(in crate::cli) struct CreateArgs {
     source: SourceArgs,
     #[command(flatten)]
     selection: SelectionArgs,
-    /// Keep records that the source deletes, for as long as the retention here says
+    /// Keep records that the source deletes, until this cluster's retention expires them
     #[arg(long)]
     keep_longer: bool,
-    /// Let each node fetch at most so many bytes a second, such as 50MB; 0 is no limit
+    /// Let each node fetch at most this many bytes per second, such as 50MB; 0 is no limit
     #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
     rate: Option<u64>,
-    /// Copy topics, settings and the offsets of groups so often [default: 5s]
+    /// Copy topics, settings and the offsets of groups at this interval [default: 5s]
     #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
     interval: Option<Duration>,
-    /// Copy the schemas of this registry, too, with their ids; none ends that
+    /// Copy the schemas of this registry, too, with their ids; `none` stops copying them
     #[arg(long, value_name = "URL")]
     schemas: Option<String>,
-    /// Wait until the records are here that the source has now
+    /// Wait until the source's current records have been copied
     #[arg(long)]
     wait: bool,
     #[command(flatten)]

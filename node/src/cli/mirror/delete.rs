@@ -29,7 +29,7 @@ const UNKNOWN_HISTORY: &str = "The controller does not say whether it saves the 
   highwater mirror delete old
       after `promote` or `failover`: the topics stay
   highwater mirror delete old --delete-topics --execute
-      gives the copy up
+      abandons the copy
 
 Nothing changes at the source.")]
 pub(in crate::cli) struct DeleteArgs {
@@ -41,7 +41,7 @@ pub(in crate::cli) struct DeleteArgs {
     /// Delete them; without it --delete-topics shows which they are
     #[arg(long, requires = "delete_topics", conflicts_with = "dry_run")]
     execute: bool,
-    /// Delete the mirror although groups still work at the source, whose offsets then no longer follow
+    /// Delete the mirror even if groups still consume at the source; their offsets are then no longer copied
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -197,7 +197,7 @@ fn check_groups(status: &MirrorStatus) -> Result<(), CliError> {
                 status.name
             ));
         }
-        let causes = section("mend this first", &causes);
+        let causes = section("fix this first", &causes);
         format!("these groups may have wrong offsets here: {}{causes}", format_name_list(unsettled_groups))
     } else {
         format!(
@@ -207,7 +207,7 @@ fn check_groups(status: &MirrorStatus) -> Result<(), CliError> {
             status.name
         )
     };
-    Err(CliError::new(format!("nothing is deleted, because {reason}--force deletes the mirror all the same")))
+    Err(CliError::new(format!("nothing is deleted, because {reason}--force deletes the mirror anyway")))
 }
 
 fn human(deleted: &Deleted) -> String {

@@ -24,7 +24,7 @@ use serde::Serialize;
   highwater mirror failover standby
   highwater mirror failover standby orders --json > missing.json
 
-This is for a source that is gone, and cannot be undone. It aborts the transactions that are open in the copy.
+Use this when the source is lost. A failover cannot be undone, and aborts the copy's open transactions.
 Keep its output: a second run knows only where the copies ended. While the source runs, `promote` loses nothing.")]
 pub(in crate::cli) struct FailoverArgs {
     #[command(flatten)]

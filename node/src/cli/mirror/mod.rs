@@ -33,7 +33,7 @@ use highwater_operations::CliError;
   highwater mirror status
   highwater mirror promote old")]
 pub(super) enum MirrorCommand {
-    /// Show what a mirror would copy, and what cannot come along
+    /// Show what a mirror would copy, and what it cannot copy
     Check(check::CheckArgs),
     /// Start to copy a cluster, or change a mirror's options
     Create(create::CreateArgs),
@@ -42,15 +42,15 @@ pub(super) enum MirrorCommand {
     Status(status::StatusArgs),
     /// Stop copying for now
     Pause(pause::PauseArgs),
-    /// Go on after a pause, or where partitions have stopped
+    /// Resume copying after a pause, or after an error has stopped partitions
     Resume(pause::ResumeArgs),
-    /// Let groups that were tried here follow the source again
+    /// Resume copying the offsets of groups after a trial run on this cluster
     Attach(attach::AttachArgs),
     /// Compare both clusters: topics, records, offsets, settings, ACLs and schemas
     Verify(verify::VerifyArgs),
-    /// Wait until nothing is missing, then let producers write here
+    /// Wait until the copy is complete, then make its topics writable
     Promote(promote::PromoteArgs),
-    /// Let producers write here at once, and say what is missing
+    /// Make the topics writable immediately, and report what was not copied
     Failover(failover::FailoverArgs),
     /// Delete a mirror; its promoted topics stay
     #[command(alias = "rm")]

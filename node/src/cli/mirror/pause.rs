@@ -43,7 +43,7 @@ pub(in crate::cli) struct ResumeArgs {
     /// Drop them; without it --truncate shows what would be dropped
     #[arg(long, requires = "truncate", conflicts_with = "dry_run")]
     execute: bool,
-    /// Only accept the offsets that the source deleted before they were copied, which ends their alert
+    /// Only clear the alert about offsets that the source deleted before they were copied
     #[arg(long, conflicts_with = "truncate")]
     accept_missed: bool,
     #[command(flatten)]

@@ -36,7 +36,7 @@ const SAME_VERSIONS: &str = "Both schema registries assign the same version numb
   highwater mirror promote old orders payments --fence --timeout 5m
 
 Stop the producers at the source first. The topics are promoted together, or none of them is. The command refuses
-while the clusters differ in a way that only you can mend. With TOPIC, only what concerns those topics counts.")]
+while the clusters differ in a way that needs your action. With TOPIC, it checks only those topics.")]
 pub(in crate::cli) struct PromoteArgs {
     #[command(flatten)]
     scope: ScopeArgs,

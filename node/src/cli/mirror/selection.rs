@@ -22,13 +22,13 @@ pub(super) struct SelectionArgs {
     /// Leave these groups out, written as for --topics
     #[arg(long, alias = "exclude-group", value_name = "PATTERN")]
     exclude_groups: Vec<String>,
-    /// Leave the ACLs out whose user or resource has such a name, written as for --topics
+    /// Exclude ACLs whose user or resource matches this pattern, written as for --topics
     #[arg(long, alias = "exclude-acl", value_name = "PATTERN")]
     exclude_acls: Vec<String>,
     /// Do not copy these settings of topics or groups, or these quotas, so that they can be set here
     #[arg(long, alias = "exclude-setting", value_name = "NAME", value_delimiter = ',')]
     exclude_settings: Vec<String>,
-    /// End all earlier exclusions
+    /// Clear all earlier exclusions
     #[arg(long)]
     no_exclusions: bool,
     /// Tier the copied topics here, except compacted ones, so that old records need not fit on the disks

@@ -24,7 +24,7 @@ pub(super) struct SourceArgs {
     /// Brokers of the source; separate several by commas [default: bootstrap.servers of --source-config]
     #[arg(long, value_name = "HOST:PORT")]
     from: Option<String>,
-    /// Connect to the source as this client.properties says
+    /// Read the source's connection settings from this client.properties
     #[arg(long, value_name = "FILE")]
     source_config: Option<PathBuf>,
 }

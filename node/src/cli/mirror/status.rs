@@ -22,7 +22,7 @@ use serde::Serialize;
   highwater mirror status old orders --partitions
   highwater mirror status old --wait
 
-LAG counts the source's offsets that the copy lacks. BEHIND is the time since the copy last had everything.")]
+LAG counts the source's offsets that the copy lacks. BEHIND is the time since the copy was last caught up.")]
 pub(in crate::cli) struct StatusArgs {
     /// Name of the mirror [default: all]
     name: Option<String>,
@@ -32,7 +32,7 @@ pub(in crate::cli) struct StatusArgs {
     /// Show each partition, with its offsets here and at the source
     #[arg(long)]
     partitions: bool,
-    /// First wait until the records are here that the source has now
+    /// First wait until the source's current records have been copied
     #[arg(long)]
     wait: bool,
     #[command(flatten)]

@@ -58,7 +58,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         )),
         DamagedObjects(damage) => refusal(format!(
             "{} damaged or missing:{}\n  \
-             put them back, try another backup with --at, or go on without their records with --skip-damaged\n  \
+             put them back, try another backup with --at, or continue without their records with --skip-damaged\n  \
              {REPAIR_OBJECTS}",
             count(damage.len() as u64, "object is", "objects are"),
             indented(damage.iter())

@@ -78,13 +78,13 @@ pub(super) struct RestoreArgs {
     /// Restore that topic without its schemas
     #[arg(long, requires = "topic")]
     skip_schemas: bool,
-    /// Restore the denials that the deleted topic once had and that were removed since
+    /// Also restore the deleted topic's deny ACLs that have since been removed
     #[arg(long, requires = "topic")]
     restore_removed_denials: bool,
-    /// Restore the deleted topic without those denials
+    /// Restore the deleted topic without those deny ACLs
     #[arg(long, requires = "topic", conflicts_with = "restore_removed_denials")]
     skip_removed_denials: bool,
-    /// Give that topic another name; it may then be one that still exists
+    /// Restore that topic under this name; the original topic may then still exist
     #[arg(long = "as", value_name = "NEW", requires = "topic")]
     new_name: Option<String>,
     /// Only read this store, and copy its records into the cluster's own
@@ -108,7 +108,7 @@ pub(super) struct RestoreArgs {
     /// Restore without the records of damaged or missing objects, and download topics that have lost records
     #[arg(long)]
     skip_damaged: bool,
-    /// Go on although the old cluster may still write, or nodes of the new one do not run
+    /// Continue even if the old cluster may still write, or nodes of the new cluster are down
     #[arg(long, conflicts_with_all = ["dry_run", "topic"])]
     force: bool,
     #[command(flatten)]

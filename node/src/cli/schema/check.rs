@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
   highwater schema check <(git show main:order.avsc) order.avsc --level FULL --strict
       compares two files, and needs no broker
 
-It ends with 1 if the schema may not follow, and names each field with the cure. It also warns of changes that the rules allow and \
-that spoil data. Between two files, --reference takes NAME=FILE. With -I, changed imports are checked against their own \
-subjects, too. Nothing is registered.")]
+The command exits with 1 if the schema is incompatible, and suggests a fix for each affected field. It also warns \
+about changes that are formally compatible but can corrupt data. Between two files, --reference takes NAME=FILE. With \
+-I, changed imports are checked against their own subjects, too. Nothing is registered.")]
 pub(in crate::cli) struct CheckArgs {
     /// The subject, or the file with the old schema
     #[arg(value_name = "SUBJECT|OLD_FILE")]
@@ -32,7 +32,7 @@ pub(in crate::cli) struct CheckArgs {
     /// Check at this level [default: the subject's, or BACKWARD]
     #[arg(long, value_parser = parse_level)]
     level: Option<CompatibilityLevel>,
-    /// End with 1 after warnings, too
+    /// Also exit with 1 if there are warnings
     #[arg(long)]
     strict: bool,
     #[command(flatten)]

@@ -13,13 +13,13 @@ use std::sync::Arc;
 /// Exceeds the maximum schema size, so that the parser's limit applies first.
 const FILE_BYTES_MAX: usize = 16 << 20;
 
-/// Flags that tell more of a schema's file.
+/// The flags that specify a schema file's type and references.
 #[derive(Debug, Args)]
 pub(super) struct FileArgs {
     /// The schema's type: avro, protobuf or json [default: by the file's extension, else by its content]
     #[arg(long = "type", value_name = "TYPE", value_parser = parse_kind)]
     kind: Option<SchemaType>,
-    /// The type, import or $ref NAME is this subject's latest version, or the given one; may be repeated
+    /// Resolve the type, import or $ref NAME to this subject and version (default: latest); may be repeated
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = parse_reference)]
     references: Vec<(String, String)>,
     /// Look for Protobuf's imports in this directory, as protoc does; may be repeated

@@ -27,13 +27,14 @@ const FOLLOW_PAUSE: Duration = Duration::from_secs(2);
   highwater schema import --from https://registry.example --config client.properties --follow
   highwater schema import --from schemas.json --context old
 
-It keeps ids, GUIDs, versions, deleted versions, levels, modes and contexts. After an interruption, run it again. It ends with 1 if a \
-subject could not be copied, for example because its id means another schema here; all others are copied.")]
+It keeps ids, GUIDs, versions, deleted versions, levels, modes and contexts. After an interruption, run it again. It \
+exits with 1 if a subject could not be copied, for example because its id means another schema here; all others are \
+copied.")]
 pub(in crate::cli) struct ImportArgs {
     /// The address of a registry, or a file of `highwater schema export`, or - for standard input
     #[arg(long, value_name = "URL|FILE")]
     from: String,
-    /// Go on copying what changes there, until Ctrl-C
+    /// Keep copying the source's changes until Ctrl-C
     #[arg(short, long, conflicts_with = "dry_run")]
     follow: bool,
     /// Put all subjects into this context, which has ids of its own
@@ -132,7 +133,7 @@ async fn once(
         copy(&mut import, &contents).await
     };
     let changes =
-        changes.map_err(|error| error.of_command("the import is not complete; run it again to go on"))?;
+        changes.map_err(|error| error.of_command("the import is not complete; run it again to continue"))?;
     report(args, &contents, &changes, &target, output)?;
     if let Some(mode) = contents.mode().filter(|mode| *mode != "READWRITE" && !args.dry_run.is_set()) {
         note(format!(

@@ -20,10 +20,10 @@ const NOT_PERMITTED: i32 = 42205;
   highwater schema level orders-value
   highwater schema level orders-value --set FULL_TRANSITIVE
   highwater schema level --set FULL
-      holds for all subjects without a level of their own
+      applies to all subjects without a level of their own
 
-BACKWARD: the new schema reads old records. FORWARD: the old schema reads new records. FULL: both. NONE: anything goes. The first \
-three compare with the latest version, and with _TRANSITIVE after them with all versions.")]
+BACKWARD: the new schema reads old records. FORWARD: the old schema reads new records. FULL: both. NONE: no checks. \
+The first three compare with the latest version, and with _TRANSITIVE after them with all versions.")]
 pub(in crate::cli) struct LevelArgs {
     /// Name of the subject, or a context such as :.test: [default: the whole registry]
     subject: Option<String>,

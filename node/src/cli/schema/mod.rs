@@ -41,19 +41,19 @@ pub(super) enum SchemaCommand {
     /// Add a file as the next version of a subject
     #[command(alias = "create")]
     Register(register::RegisterArgs),
-    /// Say whether a file may follow a subject's versions, or another file
+    /// Check whether a schema is compatible with a subject's versions, or with another file
     #[command(alias = "check-compatibility")]
     Check(check::CheckArgs),
     /// Delete a subject or one of its versions
     Delete(delete::DeleteArgs),
-    /// Show or set which changes are allowed
+    /// Show or set the compatibility level
     #[command(aliases = ["compatibility", "compatibility-level"])]
     Level(level::LevelArgs),
-    /// Show or set whether changes are taken at all
+    /// Show or set the mode, such as read-only
     Mode(level::ModeArgs),
     /// Copy another registry, or an export, with its ids
     Import(import::ImportArgs),
-    /// Print all that a registry holds, as JSON that `import` reads
+    /// Print the contents of a registry, as JSON that `import` reads
     Export(export::ExportArgs),
 }
 
@@ -72,7 +72,7 @@ pub(super) fn run(command: &SchemaCommand, output: Output) -> Result<(), CliErro
     }
 }
 
-/// The flags that say which registry is meant.
+/// The flags that select a registry.
 #[derive(Debug, Args)]
 struct TargetArgs {
     #[command(flatten)]

@@ -32,7 +32,7 @@ pub(in crate::cli) struct RegisterArgs {
     subject: String,
     /// The file with the schema, or - for standard input
     file: PathBuf,
-    /// Store the schema in a normal form, so that another order or spelling makes no new version
+    /// Store the schema in a normal form, so that differences in order or formatting do not create a new version
     #[arg(long)]
     normalize: bool,
     #[command(flatten)]

@@ -30,7 +30,7 @@ pub(in crate::cli) struct ShowArgs {
     /// Show the schema that records name by this id or GUID
     #[arg(long, conflicts_with = "subject", value_parser = parse_id)]
     id: Option<SchemaId>,
-    /// Show what has changed since this version, and the verdict [default: the one before]
+    /// Show what has changed since this version, and whether it is compatible [default: the one before]
     #[arg(long, value_name = "VERSION", num_args = 0..=1)]
     diff: Option<Option<i32>>,
     #[command(flatten)]

@@ -78,7 +78,7 @@ pub enum LogFormat {
   highwater serve --http 127.0.0.1:8082
       also serves records over HTTP, as Confluent's REST Proxy does, and streams them to browsers
 
-A flag or --set is stronger than a variable, and a variable is stronger than the file. Variables are \
+A flag or --set overrides an environment variable, and a variable overrides the file. Variables are \
 HIGHWATER_LOG_RETENTION_MS for log.retention.ms, or KAFKA_LOG_RETENTION_MS as for images of Kafka.
 HIGHWATER_LOG=debug (or highwater=debug,info) logs more.")]
 pub struct ServeArgs {
@@ -87,7 +87,7 @@ pub struct ServeArgs {
     config_file: Option<PathBuf>,
     #[command(flatten)]
     settings: SettingsArgs,
-    /// Remove all data when the broker ends. It also ends with the process that started it, unless it runs
+    /// Remove all data when the broker exits. It also exits with the process that started it, unless it runs
     /// in the background (&, nohup, setsid)
     #[arg(long, conflicts_with_all = ["data_dir", "default_data_dir"])]
     ephemeral: bool,
@@ -95,7 +95,7 @@ pub struct ServeArgs {
     /// nodes [default: those that its directory was formatted with, or this node alone]
     #[arg(long, value_name = "ID@HOST:PORT", value_delimiter = ',')]
     initial_controllers: Vec<InitialController>,
-    /// Where `highwater dev` wants the page, if nobody says where and the port is free
+    /// The web UI address that `highwater dev` prefers; used if none is configured and the port is free
     #[arg(long, hide = true)]
     page_port: Option<u16>,
     /// The port from which `highwater dev` forwards connections to the web UI

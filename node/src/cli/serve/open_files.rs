@@ -22,7 +22,7 @@ pub(super) struct OpenFiles {
 impl OpenFiles {
     /// A lower limit gets a warning.
     const FEW: u64 = 1024;
-    /// What a node of a usual size needs without the HTTP port.
+    /// The file descriptors that a typical node needs without the HTTP port.
     const USUAL: u64 = 4096;
     /// Above this the HTTP port takes no more than half.
     const MANY_FOR_HTTP: u64 = 32_768;

@@ -55,7 +55,7 @@ impl Systemd {
     fn notify(&self, state: &str) {
         let Some((socket, address)) = self.socket.as_deref() else { return };
         if let Err(error) = socket.send_to_addr(state.as_bytes(), address) {
-            tracing::warn!(%error, "systemd cannot be told of this service; is NOTIFY_SOCKET right?");
+            tracing::warn!(%error, "systemd cannot be notified; is NOTIFY_SOCKET right?");
         }
     }
 }

@@ -23,7 +23,7 @@ pub(super) enum TopicCommand {
     Describe(describe::DescribeArgs),
     /// Add partitions to a topic, or change its settings
     Alter(alter::AlterArgs),
-    /// Delete a topic's oldest records, or all; --execute does it, without it the command shows what would be lost
+    /// Delete a topic's oldest records, or all of them; without --execute, only show what would be lost
     Trim(trim::TrimArgs),
     /// Delete topics and their records
     #[command(alias = "rm")]

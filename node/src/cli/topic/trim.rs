@@ -35,7 +35,7 @@ pub(in crate::cli) struct TrimArgs {
     /// Delete the records below this offset
     #[arg(long, value_name = "OFFSET", group = "before", value_parser = number::parse_offset)]
     before_offset: Option<i64>,
-    /// Delete the records before the first one from this time on, such as 2026-11-22T19:30:00Z or '1h ago'
+    /// Delete the records that precede the first record at or after this time, such as 2026-11-22T19:30:00Z or '1h ago'
     #[arg(long, value_name = "TIME", group = "before", allow_hyphen_values = true, value_parser = datetime::parse)]
     before_time: Option<Timestamp>,
     #[command(flatten)]
@@ -64,7 +64,7 @@ pub(super) fn run(args: &TrimArgs, output: Output) -> Result<(), CliError> {
     })?;
     output.print_change(args.execute.mode(), &trimmed, human)?;
     if !trimmed.executed && !output.is_json() {
-        note("nothing is deleted yet; --execute deletes the records for good");
+        note("nothing is deleted yet; --execute deletes the records permanently");
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ pub(super) enum TxnCommand {
     /// List open transactions, the oldest first
     #[command(alias = "ls")]
     List(list::ListArgs),
-    /// Show who has a transaction open, since when, and what it holds up
+    /// Show a transaction's producer, its age, and the partitions that it blocks
     Describe(describe::DescribeArgs),
     /// Abort a transaction, so that consumers can continue
     Abort(abort::AbortArgs),

@@ -67,7 +67,7 @@ impl WorkerPool {
     pub(super) fn submit(&mut self, task: Task) {
         assert!(self.idle() > 0, "records are taken for free hands only");
         self.busy += 1;
-        self.tasks.send(task).expect("its threads live as long as the crew");
+        self.tasks.send(task).expect("the worker threads live as long as the pool");
     }
 
     /// Returns the next finished task and its result. Waits forever if no worker is busy.
@@ -77,7 +77,7 @@ impl WorkerPool {
                 self.busy -= 1;
                 done
             }
-            None => unreachable!("its threads live as long as the crew"),
+            None => unreachable!("the worker threads live as long as the pool"),
         }
     }
 

@@ -33,27 +33,27 @@ HIGHWATER_DELIVERY_COUNT, and HIGHWATER_HEADER_NAME for a header called name. No
 HIGHWATER_KEY_BASE64 and HIGHWATER_HEADER_NAME_BASE64 have all bytes. A key or header that is too long for a variable \
 (128 KiB) is in a file with the whole record as JSON, which HIGHWATER_RECORD_FILE names.
 
-Its exit code says what becomes of the record:
-  0         it is done
-  75        it comes again later
-  126, 127  the command lacks a program, as shells say it
-  other     it comes again later, or is given up with --reject
+Its exit code determines what happens to the record:
+  0         it is acknowledged
+  75        it is retried later
+  126, 127  a program is missing or not executable; see below
+  other     it is retried later, or rejected with --reject
 
-A command that cannot start, lacks a program or disk space, or is killed from outside or for lack of memory has not failed at its \
-record. It is tried again for a minute. If no other command works in that time, `highwater work` ends with an error and \
-gives the records back.
+Some failures do not count against the record: the command cannot start, a program is missing, the disk is full, or \
+the command is killed externally or for lack of memory. The command is then retried for a minute. If no other command \
+succeeds in that time, `highwater work` releases the records and exits with an error.
 
-After Ctrl-C, or when its service stops, `highwater work` waits for the commands that run. Another Ctrl-C ends them, and \
-their records come again.
+After Ctrl-C, or when its service stops, `highwater work` waits for the commands that run. Another Ctrl-C ends them, \
+and their records are redelivered.
 
-A record that comes again too often is given up, too. Given up records go to the group's dead-letter queue, if it \
-has one: `highwater dlq --help`.
+A record that reaches the delivery limit is treated as rejected. Rejected records go to the group's dead-letter queue, \
+if it has one: `highwater dlq --help`.
 
 Examples:
   highwater work orders --group billing -- ./bill.sh
   highwater work mails --group senders --workers 8 --from-beginning -- curl --fail --data-binary @- http://localhost:8025/
   highwater work orders --group billing --idle 10 -- ./bill.sh
-      ends once nothing has come for ten seconds")]
+      exits after ten seconds without a record")]
 pub(super) struct WorkArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
@@ -64,13 +64,13 @@ pub(super) struct WorkArgs {
     /// Run up to N commands at once
     #[arg(short = 'n', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     workers: u32,
-    /// Give a record up when its command fails
+    /// Reject a record when its command fails, instead of retrying it
     #[arg(long)]
     reject: bool,
-    /// Have a new group begin with the first record of the topic; needs alter-configs on the group
+    /// Start a new group at the first record of the topic; needs alter-configs on the group
     #[arg(long)]
     from_beginning: bool,
-    /// End once no record has come for so many seconds
+    /// Exit after this many seconds without a record
     #[arg(long, value_name = "SECONDS", value_parser = highwater_input::datetime::parse_positive_seconds)]
     idle: Option<u64>,
     /// The command and its arguments

@@ -53,7 +53,7 @@ pub(super) fn describe_spawn_error(program: &str, error: &io::Error) -> String {
         Some(libc::EAGAIN) => {
             "no more processes are allowed (`ulimit -u`, or a limit of the service or container)"
         }
-        Some(libc::ETXTBSY) => "somebody is writing to it",
+        Some(libc::ETXTBSY) => "another process is writing to it",
         Some(libc::ENOMEM) => "there is no memory for another process",
         Some(libc::EMFILE | libc::ENFILE) => "too many files are open",
         Some(libc::EACCES | libc::EPERM) => {

@@ -78,7 +78,7 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
         tokio::select! {
             biased;
             checked = check(args) => checked,
-            () = report_waiting() => unreachable!("it goes on for ever"),
+            () = report_waiting() => unreachable!("the reporting loop never returns"),
         }
     })?;
     output.print(&checked, human)?;

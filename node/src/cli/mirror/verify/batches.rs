@@ -198,7 +198,7 @@ async fn walk(
     let remedy = if pair.is_writable_locally {
         ""
     } else {
-        "; after `highwater topic delete` the mirror copies the topic anew"
+        "; after `highwater topic delete` the mirror copies the topic again"
     };
     keys.difference().map_or(Ok(()), |reason| Err(Mismatch::Differs(reason + remedy)))
 }

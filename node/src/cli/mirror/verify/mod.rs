@@ -49,7 +49,7 @@ const PAUSE: Duration = Duration::from_millis(500);
   highwater mirror verify old orders --source-config kafka.properties
 
 It reads all records of both clusters, up to the end of the copy. Records that are still being copied are counted,
-and are no difference. The exit code is 1 if something differs, or could not be compared.")]
+but not reported as differences. The exit code is 1 if something differs, or could not be compared.")]
 pub(in crate::cli) struct VerifyArgs {
     #[command(flatten)]
     scope: ScopeArgs,
@@ -370,7 +370,7 @@ impl Verified {
         let mut outcomes = tokio::select! {
             biased;
             outcomes = comparing => outcomes,
-            () = report_progress(bar, all) => unreachable!("it goes on for ever"),
+            () = report_progress(bar, all) => unreachable!("the reporting loop never returns"),
         };
         bar.finish_and_clear();
         outcomes.sort_by_key(|(pair, _)| pair.topic_partition.clone());
