@@ -43,6 +43,15 @@ impl OutgoingEvents {
     /// first, until `bytes` more fit within the memory limit. Returns whether they fit. Any size fits into an
     /// empty buffer.
     fn free_capacity(&mut self, bytes: usize, now: Instant) -> bool {
+        debug_assert_eq!(
+            self.bytes,
+            self.events
+                .values()
+                .map(|event| event.text.len())
+                .chain(self.reserved.values().copied())
+                .sum::<usize>(),
+            "the byte count covers all events and reservations"
+        );
         while self.bytes > 0 && self.bytes + bytes > self.bytes_max {
             let evictable = self.events.iter().filter(|(_, event)| {
                 now.since(event.last_read_at) >= STALL_MAX || now.since(event.stored_at) >= AGE_MAX

@@ -278,6 +278,10 @@ impl InstanceProgress {
         if progress.epochs.last().is_none_or(|first| first.leader_epoch != next.leader_epoch) {
             progress.epochs.push(next);
         }
+        debug_assert!(
+            progress.epochs.is_sorted_by(|a, b| a.offset < b.offset),
+            "epoch starts are in offset order"
+        );
         if let Some(last) = last {
             progress.unfinished_end = Some(last.plus(1));
             progress.last_served_poll = self.polls + 1;

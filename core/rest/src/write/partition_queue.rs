@@ -161,6 +161,7 @@ impl PartitionQueue {
     }
 
     fn seal(&mut self, requests: &RequestTable) -> SealedBatch {
+        assert!(!self.producer.needs_producer_id(), "a new batch needs a usable producer id");
         let ProducerSequence { id, epoch, sequence } = self.producer;
         let mut builder = BatchBuilder::new(Codec::None).idempotent(id, epoch, sequence);
         let bytes_max = self.batch_bytes_max.min(BATCH_BYTES_MAX);
@@ -173,6 +174,7 @@ impl PartitionQueue {
             }
             builder.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
         }
+        assert!(!builder.is_empty(), "a batch holds at least one record");
         let records = self.waiting.drain(..builder.len()).collect();
         let batch = builder.build();
         self.producer.sequence = sequence.plus(batch.header().record_count);
@@ -183,6 +185,7 @@ impl PartitionQueue {
     /// retriable error, keeps the batch for another attempt. After any other error, bumps the producer epoch,
     /// and requeues or fails the records. Panics if there is no batch.
     pub(super) fn handle_reply(&mut self, reply: BatchReply, now: Instant, requests: &mut RequestTable) {
+        assert!(self.in_flight.is_some(), "a reply belongs to an attempt in flight");
         self.in_flight = None;
         let batch = self.batch.take().expect("an in-flight attempt has a batch");
         match reply {

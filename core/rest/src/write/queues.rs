@@ -126,6 +126,7 @@ impl RequestTable {
     /// only once per record.
     pub(super) fn complete_record(&mut self, record_ref: RecordRef, outcome: RecordOutcome) {
         let Some(request) = self.open.get_mut(&record_ref.request) else { return };
+        debug_assert_eq!(request.outcomes[record_ref.index], RecordOutcome::Skipped, "an outcome is final");
         request.outcomes[record_ref.index] = outcome;
         request.pending_records -= 1;
         if request.pending_records == 0 {
@@ -241,6 +242,10 @@ impl ProduceQueues {
             *bytes += attempt.bytes.len();
             attempts.insert(attempts.partition_point(|other| other.partition < partition), attempt);
         }
+        debug_assert!(
+            produces.iter().all(|produce| produce.attempts.is_sorted_by(|a, b| a.partition < b.partition)),
+            "a Produce request has at most one batch per partition, in partition order"
+        );
         produces
     }
 
@@ -311,6 +316,26 @@ impl ProduceQueues {
             self.idle.retain(|partition, _| leaders(*partition) != LeaderStatus::Deleted);
             self.pruned_at = now;
         }
+        if cfg!(debug_assertions) {
+            self.assert_invariants();
+        }
+    }
+
+    /// Panics if the queues and the open requests are inconsistent. The cost is linear in the number of records.
+    fn assert_invariants(&self) {
+        let is_open = |record_ref: &RecordRef| self.requests.is_open(record_ref.request);
+        let mut queued = 0;
+        for queue in self.busy.values() {
+            assert!(!queue.is_empty(), "a partition without records is idle");
+            assert!(queue.waiting.iter().all(is_open), "a completed request has no waiting records");
+            assert!(
+                queue.records().is_sorted_by_key(|record_ref| (record_ref.request, record_ref.index)),
+                "retries preserve the order in which records were submitted"
+            );
+            queued += queue.records().copied().filter(is_open).count();
+        }
+        let pending: usize = self.requests.open.values().map(|request| request.pending_records).sum();
+        assert_eq!(queued, pending, "each record without an outcome is queued once");
     }
 
     fn fail_requests(&mut self, expired: &SortedSet<Token>) {
@@ -320,6 +345,10 @@ impl ProduceQueues {
                 self.requests.complete_record(*record_ref, outcome.clone());
             }
         }
+        debug_assert!(
+            !expired.iter().any(|request| self.requests.is_open(*request)),
+            "expired requests complete"
+        );
         self.busy.retain(|partition, queue| {
             queue.drop_completed(&self.requests);
             if queue.is_empty() {

@@ -81,7 +81,8 @@ impl TopicFeed {
 
     pub(super) fn add(&mut self, stream: HubStream) {
         self.subscribers.extend(stream.subscribed_hashes().map(|hash| (hash, stream.id.serial)));
-        self.streams.insert(stream.id.serial, Box::new(stream));
+        let replaced = self.streams.insert(stream.id.serial, Box::new(stream));
+        assert!(replaced.is_none(), "stream serial numbers are never reused");
     }
 
     pub(super) fn remove(&mut self, serial: u64, now: Instant) {
@@ -92,6 +93,11 @@ impl TopicFeed {
         for index in stream.pinned.keys() {
             self.partition(*index).waiters.remove(&serial);
         }
+        assert_eq!(
+            self.subscribers.is_empty(),
+            self.streams.is_empty(),
+            "the key index lists the open streams"
+        );
         self.used_at = now;
     }
 
@@ -242,6 +248,7 @@ impl FeedPartition {
     }
 
     fn move_head(&mut self, head: Offset, context: &mut HubContext) {
+        assert!(self.head < Some(head), "the head only advances until the partition is reset");
         self.head = Some(head);
         context.effects.extend(std::mem::take(&mut self.waiters).into_iter().map(HubEffect::Wake));
     }

@@ -107,6 +107,7 @@ impl JobQueues {
             queue.round_robin.push_back(client.clone());
         }
         queued_jobs.push_back((stream, partition));
+        assert_eq!(queue.round_robin.len(), queue.queued_jobs.len(), "each client is in the rotation once");
         if queue.workers == WORKERS_MAX {
             return None;
         }
@@ -118,7 +119,9 @@ impl JobQueues {
     /// Returns `None` if the queue is empty, and then counts the calling worker as exited.
     fn pop(&mut self, id: QueueId) -> Option<QueuedJob> {
         let queue = self.0.get_mut(&id)?;
+        debug_assert!(queue.workers > 0, "only a running worker dequeues jobs");
         let Some(client) = queue.round_robin.pop_front() else {
+            assert!(queue.queued_jobs.is_empty(), "a worker exits only when no job is queued");
             queue.workers -= 1;
             return None;
         };

@@ -187,6 +187,9 @@ impl StreamHub {
     pub fn tick(&mut self) {
         let now = self.context.now;
         self.context.pages.evict(now);
+        if cfg!(debug_assertions) {
+            self.context.pages.assert_invariants();
+        }
         let mut unused = Vec::new();
         for feed in self.feeds.values_mut() {
             feed.update_stalls(&mut self.context);

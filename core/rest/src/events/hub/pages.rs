@@ -227,7 +227,8 @@ impl PageCache {
             self.serial += 1;
             let added = (now, self.serial);
             self.pools[origin as usize].by_age.insert(added, (partition, page.start));
-            self.pages.insert((partition, page.start), CachedPage { page, origin, added });
+            let replaced = self.pages.insert((partition, page.start), CachedPage { page, origin, added });
+            assert!(replaced.is_none(), "a shorter page with the same start is removed first");
         }
         self.evict(now);
     }
@@ -269,6 +270,23 @@ impl PageCache {
         let pool = &mut self.pools[cached.origin as usize];
         pool.by_age.remove(&cached.added);
         pool.bytes -= cached.page.bytes;
+        assert_eq!(pool.bytes == 0, pool.by_age.is_empty(), "a pool is charged only for its pages");
+    }
+
+    /// Panics if the pages and the pools are inconsistent. The cost is linear in the number of pages.
+    pub(super) fn assert_invariants(&self) {
+        let mut bytes = [0_usize; 2];
+        let mut previous_end = None;
+        for (key, CachedPage { page, origin, added }) in &self.pages {
+            let end = Some((key.0, page.end));
+            assert!(previous_end < end, "no page contains another page");
+            assert_eq!(page.hashes.len(), page.records.len(), "each record has a key hash");
+            assert_eq!(page.fingerprints.len(), page.records.len(), "each record has a fingerprint");
+            assert_eq!(self.pools[*origin as usize].by_age.get(added), Some(key), "each page can be evicted");
+            bytes[*origin as usize] += page.bytes;
+            previous_end = end;
+        }
+        assert_eq!(self.pools.each_ref().map(|pool| pool.bytes), bytes, "each page is charged to its pool");
     }
 }
 

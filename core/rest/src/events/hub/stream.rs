@@ -344,6 +344,7 @@ impl HubStream {
 
     /// Unpins a stream that has reached the head, and shares its fingerprint with the other streams there.
     fn join_head(&mut self, partition: &mut FeedPartition, preceding: PrecedingRecord) {
+        assert!(partition.head.is_some(), "a stream stays pinned while the head is unknown");
         if partition.before_head == PrecedingRecord::Unavailable {
             partition.before_head = preceding;
         }
