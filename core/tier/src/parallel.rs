@@ -19,6 +19,7 @@ pub(crate) async fn try_join_all<T, F>(
 where
     F: Future<Output = Result<T, StoreError>> + Unpin,
 {
+    assert!(running_max > 0, "a limit of zero would report success without running any future");
     let mut waiting = futures.into_iter().enumerate();
     let mut running: Vec<(usize, F)> = Vec::new();
     let mut results: Vec<(usize, T)> = Vec::new();

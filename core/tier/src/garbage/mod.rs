@@ -223,6 +223,7 @@ impl CollectionRun<'_> {
         };
         let outdated = backups.iter().filter(|name| **name < basis || is_misdated_copy(name));
         let names: Vec<String> = outdated.map(ToString::to_string).collect();
+        debug_assert!(!names.contains(&basis.to_string()), "a collection never deletes its basis");
         for batch in names.chunks(DELETE_BATCH_MAX) {
             for outcome in self.delete_concurrently(batch).await? {
                 outcome?;
@@ -374,6 +375,7 @@ impl CollectionRun<'_> {
         &self,
         names: &[String],
     ) -> Result<Vec<Result<(), StoreError>>, CollectionError> {
+        assert!(names.len() <= DELETE_BATCH_MAX, "one ownership check covers a bounded number of deletions");
         let is_superseded =
             ownership::is_superseded(self.store, self.params.ownership_marker.generation).await?;
         if !guard!(SweepHoldsClaim, !is_superseded) {

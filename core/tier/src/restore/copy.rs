@@ -102,6 +102,8 @@ impl RestorePlan {
             Box::pin(job.write_manifest(manifest, copies.by_ref().take(count).collect()))
         });
         let pointers = parallel::try_join_all(parallel::SMALL_OBJECTS, writes).await?;
+        assert_eq!(copies.len(), 0, "each copied chunk belongs to a manifest");
+        assert_eq!(pointers.len(), jobs.len(), "each copied partition gets a new pointer");
         let indexes = Vec::from_iter(jobs.iter().map(|job| job.restoration_index));
         for ((topic, partition), pointer) in indexes.into_iter().zip(pointers) {
             self.restoration.topics[topic].partitions[partition].pointer = Some(pointer);

@@ -257,6 +257,7 @@ impl UploadJob {
     }
 
     fn write_manifest(&mut self, context: &UploaderContext<'_>) -> JobStep {
+        assert!(self.puts.is_empty(), "pages are written before the manifest that references them");
         let (base, replica) = (self.writer.base, context.replica);
         let start =
             if self.plan.extend_manifest { base.start } else { self.plan.from }.max(replica.log_start());

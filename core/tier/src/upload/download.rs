@@ -54,6 +54,7 @@ impl DownloadJob {
     /// Returns the next GET request (manifest, page, footer or block) needed to reach the batches at `from`, or
     /// `None` if the store has no more batches.
     fn next_request(&mut self, from: Offset) -> Option<UploaderTask> {
+        assert!(self.batches.is_none(), "the replica receives a block before the next one is requested");
         let Some(entries) = &mut self.entries else {
             return Some(manifest_read_task(self.partition, &self.pointer));
         };
@@ -108,6 +109,10 @@ impl DownloadJob {
             let page = ManifestPage::decode(bytes, entry)?;
             entries.pop_front();
             page.entries.into_iter().rev().for_each(|child| entries.push_front(child));
+            debug_assert!(
+                entries.iter().is_sorted_by(|a, b| a.end == b.start),
+                "a download skips no offsets"
+            );
             return Ok(());
         }
         let Some(blocks) = &self.blocks else {

@@ -107,6 +107,7 @@ impl ExpiryJob {
             Some(_) => {
                 let id = self.writer.new_id();
                 let pointer = manifest.pointer(id, base.kind, base.start, base.uploaded_at);
+                assert_eq!(pointer.end, base.end, "expiry removes only the oldest chunks");
                 ExpiryStage::Writing(Some(self.writer.put_manifest(id, &manifest)), pointer)
             }
         }

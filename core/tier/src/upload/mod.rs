@@ -292,6 +292,14 @@ impl Uploader {
             };
             match job.next_step(now, context) {
                 JobStep::Execute(task) => {
+                    if let UploaderTask::Put { name, .. } = &task {
+                        // Garbage collection may delete any unreferenced object of a committed version.
+                        let committed = context.replica.pointer().version;
+                        assert!(
+                            name.id.version > committed,
+                            "a new object belongs to an uncommitted version"
+                        );
+                    }
                     if job.is_rewriting() {
                         self.retryable_request = task.clone_for_retry().map(|task| (task, 0));
                         if let UploaderTask::Put { name, .. } = &task

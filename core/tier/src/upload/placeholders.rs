@@ -98,6 +98,7 @@ impl UploaderJob for PlaceholderScanJob {
         }
         let mut placeholders = std::mem::take(&mut self.placeholders);
         placeholders.sort_by_key(|offsets| offsets.start);
+        debug_assert!(placeholders.is_sorted_by(|a, b| a.end <= b.start), "placeholders are disjoint");
         JobStep::Finished(JobResult::Scanned(PlaceholderScan {
             version: self.pointer.version,
             end: self.offsets.end,

@@ -64,11 +64,21 @@ impl VersionWriter {
     /// Returns the step that replaces the current job with one that proposes `pointer` to the controller as the
     /// partition's new manifest pointer.
     pub(super) fn propose(&self, pointer: ManifestPointer) -> JobStep {
+        assert_eq!(pointer.version, self.base.version + 1, "a proposal directly follows its base version");
         JobStep::ContinueWith(Box::new(ProposalJob::new(self.template.leader_epoch, pointer)))
     }
 
     /// Returns the task that writes `manifest` to the store under `id`.
     pub(super) fn put_manifest(&self, id: ObjectId, manifest: &Manifest) -> UploaderTask {
+        assert_eq!(
+            manifest.entries.last().map(|last| last.end),
+            Some(manifest.producer_snapshot.end),
+            "a manifest is readable only if its entries end at its producer snapshot"
+        );
+        debug_assert!(
+            manifest.entries.is_sorted_by(|a, b| a.end == b.start),
+            "a manifest has no gaps or overlaps"
+        );
         let name = ObjectName { partition: self.partition, id, kind: ObjectKind::Manifest };
         UploaderTask::Put { name, parts: vec![manifest.encode()] }
     }

@@ -69,6 +69,7 @@ impl PendingRepair {
     /// Drops the work that is done or has become impossible, and selects the method for the rest.
     pub(super) fn update(&mut self, context: &UploaderContext<'_>, is_manifest_broken: bool) {
         if self.offsets.is_empty() {
+            assert!(!self.is_full_upload, "a finished repair requests no upload");
             return;
         }
         let replica = context.replica;
@@ -93,6 +94,7 @@ impl PendingRepair {
 
     /// Records that the repair of all offsets before `until` has ended with `outcome`.
     pub(super) fn advance(&mut self, until: Offset, outcome: RepairState) {
+        debug_assert!(self.offsets.is_sorted_by_key(|offsets| offsets.start), "repairs run in offset order");
         if outcome != RepairState::Complete
             && self.offsets.first().is_some_and(|offsets| offsets.start < until)
         {

@@ -163,10 +163,9 @@ impl RewriteJob {
         let id = self.writer.new_id();
         puts.push_back(self.writer.put_manifest(id, &self.manifest));
         let base = self.writer.base;
-        RewriteStage::Writing {
-            puts,
-            pointer: self.manifest.pointer(id, base.kind, base.start, base.uploaded_at),
-        }
+        let pointer = self.manifest.pointer(id, base.kind, base.start, base.uploaded_at);
+        assert_eq!(pointer.start..pointer.end, base.start..base.end, "a rewrite preserves the offset range");
+        RewriteStage::Writing { puts, pointer }
     }
 }
 
