@@ -439,6 +439,7 @@ impl<'a> TargetOffsets<'a> {
         pair: &GroupTopicOffsets<'_>,
         comparison: &mut OffsetComparison,
     ) -> Vec<(TopicPartition, Offset, String)> {
+        assert!(!pair.target.is_active_locally, "source offsets never overwrite those of a moved group");
         let group = pair.group;
         if !pair.source.is_empty() {
             comparison.copied_groups.insert(group.id.clone());

@@ -76,6 +76,10 @@ impl BatchProbe {
         source_end: Offset,
         batch_from: &dyn Fn(Offset) -> Option<BatchHeader>,
     ) -> LogComparison {
+        assert!(
+            self.differs_from.is_none_or(|bound| self.target_batch.base_offset < bound),
+            "a mismatch must lower the upper bound of the search"
+        );
         match (is_same, self.differs_from) {
             (true, None) => LogComparison::Matches,
             (true, Some(differs_from)) => {

@@ -26,6 +26,7 @@ impl MirrorCopier {
             }
         }
         for (id, copier) in &self.partitions {
+            copier.assert_invariants();
             let desired = &copier.desired;
             assert_eq!(desired.id, *id, "a partition is stored under its own id");
             assert_eq!(

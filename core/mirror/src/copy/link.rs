@@ -111,6 +111,8 @@ impl SourceBrokerLink {
     /// Applies the pending partition changes to the fetch session, and returns the session fields and
     /// partitions for the next Fetch request. Returns `None` if the session has no partitions.
     pub(super) fn next_fetch(&mut self) -> Option<FetchSessionDelta> {
+        assert!(self.in_flight.is_none(), "the session does not change while a request is in flight");
+        assert!(self.session_id != 0 || !self.is_incremental(), "an incremental fetch needs a session");
         if std::mem::take(&mut self.should_recreate_session) {
             self.session_epoch = 0;
         }
@@ -127,7 +129,8 @@ impl SourceBrokerLink {
                     delta.changed.push((id, fetch));
                 }
                 None => {
-                    self.session.remove(&id);
+                    let removed = self.session.remove(&id);
+                    assert!(removed.is_some(), "a fetch forgets only partitions of its session");
                     delta.forgotten.push(id);
                 }
             }

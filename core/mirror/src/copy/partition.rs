@@ -163,6 +163,7 @@ impl PartitionCopier {
     /// topic id resets all copying state. A `resume`, or the start or end of a pause, restarts copying by
     /// finding the source's leader, but only a `resume` restarts a stopped partition.
     pub(super) fn set_desired(&mut self, desired: DesiredCopy) {
+        assert_eq!(desired.id, self.desired.id, "a copier belongs to one partition");
         if desired.leader_epoch != self.desired.leader_epoch || desired.source_id != self.desired.source_id {
             *self = Self { link: self.link, ..Self::new(desired) };
             return;
@@ -174,6 +175,25 @@ impl PartitionCopier {
             (self.stage, self.failure_count, self.retry_at) = (CopyStage::FindLeader, 0, Instant::ZERO);
         }
         self.desired = desired;
+    }
+
+    /// Panics if the copier's fields are inconsistent with its stage.
+    pub(super) fn assert_invariants(&self) {
+        match self.stage {
+            CopyStage::FindLeader => {}
+            CopyStage::QueryOffsets => {
+                assert!(self.source_leader.is_some(), "offsets are queried from a known leader");
+            }
+            CopyStage::Compare(_) | CopyStage::Copy => {
+                assert!(self.source_leader.is_some(), "batches are fetched from a known leader");
+                assert!(self.source.is_some(), "the source's offsets are queried before any fetch");
+            }
+            CopyStage::Stopped(_) => assert!(self.failure.is_none(), "a stop supersedes any failure"),
+        }
+        assert!(
+            self.source.is_none_or(|source| source.start <= source.end),
+            "the source's offsets are clamped to a valid range"
+        );
     }
 
     pub(super) fn stop_reason(&self) -> Option<&MirrorStop> {
