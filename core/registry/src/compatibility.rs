@@ -44,6 +44,7 @@ impl CompatibilityCheck {
         mut earlier_versions: Vec<(i32, SubjectVersion)>,
         purpose: CheckPurpose,
     ) -> Self {
+        debug_assert!(earlier_versions.is_sorted_by(|a, b| a.0 < b.0), "versions are ordered oldest first");
         let level: CompatibilityLevel = settings
             .level
             .unwrap_or_default()
@@ -125,6 +126,7 @@ impl CompatibilityCheck {
         mut incompatibilities: Vec<String>,
         mut details: Vec<String>,
     ) -> Result<TaskStage, RegistryApiError> {
+        assert!(!incompatibilities.is_empty(), "a rejection names at least one incompatibility");
         let Self { subject, level, validate_fields, .. } = self;
         details.push(format!("{{validateFields: '{validate_fields}', compatibility: '{level}'}}"));
         if let CheckPurpose::ReportOnly = self.purpose {

@@ -162,6 +162,7 @@ impl CatalogListing {
                     break;
                 }
                 if count == SUBJECTS_PER_STEP {
+                    assert!(*subject > next, "each step advances the listing");
                     self.ranges.push(SubjectRange { next: subject.clone(), end });
                     return Ok(TaskStage::Listing(self));
                 }

@@ -65,6 +65,7 @@ pub(crate) fn resolve_sources<'a>(
 ) -> Result<Vec<ResolvedReference<'a>>, RegistryApiError> {
     let mut resolver = ReferenceResolver { catalog, resolved: Vec::new(), visited_names: SortedSet::new() };
     resolver.resolve(context, references)?;
+    assert_eq!(resolver.resolved.len(), resolver.visited_names.len(), "each name is resolved once");
     Ok(resolver.resolved)
 }
 
