@@ -184,6 +184,9 @@ impl<'a> AssignmentPlanner<'a> {
     }
 
     fn replace(&mut self, index: usize, source: BrokerId, target: BrokerId) {
+        debug_assert!(!self.planned[index].contains(&target), "a broker holds one replica of a partition");
+        debug_assert!(!self.request.frozen.contains(&source), "a frozen broker keeps its replicas");
+        debug_assert!(self.movable_brokers.contains(&target), "a replica moves only to a permitted broker");
         let replica = self.planned[index].iter_mut().find(|broker| **broker == source);
         *replica.expect("the source holds a replica") = target;
         self.loads.remove(self.selected[index].topic, source);

@@ -49,6 +49,11 @@ pub fn balance(partitions: &mut [LeaderChoice<'_>]) {
     }
     let mut totals = count_leaders(partitions, &Vec::from_iter(0..partitions.len()));
     while balance_totals(partitions, &mut by_topic, &mut totals) {}
+    debug_assert_eq!(
+        totals.values().sum::<usize>(),
+        partitions.len(),
+        "each partition counts for one leader"
+    );
 }
 
 fn transfer<const N: usize>(
@@ -56,6 +61,7 @@ fn transfer<const N: usize>(
     target: BrokerId,
     counts: [&mut LeaderCounts; N],
 ) {
+    debug_assert!(partition.candidates.contains(&target), "only a candidate becomes the preferred leader");
     let source = std::mem::replace(&mut partition.leader, target);
     for counts in counts {
         *counts.entry(source).or_default() -= 1;

@@ -31,6 +31,7 @@ impl<'a> ReplicaLoads<'a> {
     }
 
     pub(super) fn remove(&mut self, topic: &str, broker: BrokerId) {
+        debug_assert!(self.load(topic, broker).of_topic > 0, "only a counted replica is removed");
         for counts in self.by_topic.get_mut(topic).into_iter().chain([&mut self.totals]) {
             if let Some(count) = counts.get_mut(&broker) {
                 *count -= 1;

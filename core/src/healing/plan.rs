@@ -83,6 +83,14 @@ impl ClusterSnapshot {
             let repair = planner.repair(deficit);
             summary.add(&planner.nodes, deficit, &repair, self.policy.bytes_per_second);
             if changes_replicas(deficit, &repair) && slots.try_acquire(deficit, &repair) {
+                debug_assert!(
+                    planner.nodes.has_leader(deficit.state),
+                    "a leaderless partition keeps its replicas"
+                );
+                assert!(
+                    deficit.running.is_some() || !deficit.state.is_reassigning(),
+                    "healing never overrides an operator's reassignment"
+                );
                 actions.push(HealingAction::Move(ReplicaMove {
                     partition: deficit.partition,
                     partition_epoch: deficit.state.partition_epoch,

@@ -196,7 +196,10 @@ impl VoterSupervisor {
         if !is_ready {
             return None;
         }
-        let initial_size = VoterPlanner::new(quorum, image, &self.unreachable, now).members.len();
+        let members = VoterPlanner::new(quorum, image, &self.unreachable, now).members;
+        debug_assert!(!members.contains(&add), "a transition adds a node that has no vote");
+        debug_assert!(remove.is_none_or(|id| members.contains(&id)), "a transition removes only a member");
+        let initial_size = members.len();
         let record = image.update_membership(|membership| {
             membership.transition =
                 Some(VoterTransition { add, remove, reason, initial_size, offset: image.offset() });
