@@ -3,14 +3,18 @@
 FROM rust:1.95-slim-bookworm AS build
 # The image's own toolchain, not the one that rust-toolchain.toml would install.
 ENV RUSTUP_TOOLCHAIN=1.95.0
+# deploy/notices needs Python.
+RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    cargo build --release --locked -p highwater && cp target/release/highwater /highwater && mkdir /data
+    cargo build --release --locked -p highwater && cp target/release/highwater /highwater && mkdir /data \
+    && python3 deploy/notices /src/THIRD-PARTY-NOTICES.txt
 
 # glibc, no shell, and a user that is not root
 FROM gcr.io/distroless/cc-debian12:nonroot
 COPY --from=build /highwater /usr/local/bin/highwater
+COPY --from=build /src/LICENSE /src/THIRD-PARTY-NOTICES.txt /usr/share/doc/highwater/
 COPY --from=build --chown=nonroot:nonroot /data /data
 COPY deploy/container.properties /etc/highwater/server.properties
 VOLUME /data
