@@ -19,16 +19,16 @@ address() {
     fi
     sleep 0.1
   done
-  echo "node $1 did not get ready:" >&2
+  echo "node $1 did not become ready:" >&2
   tail -50 "$cache/$1.log" >&2
   return 1
 }
 
-# Fails if a node has died or does not end cleanly.
+# Fails if a node has died or does not exit cleanly.
 stop() {
   local pid status=0
   for pid in "${pids[@]}"; do
-    kill -TERM "$pid" && wait "$pid" || { echo "a node did not end cleanly: see $cache/*.log"; status=1; }
+    kill -TERM "$pid" && wait "$pid" || { echo "a node did not exit cleanly: see $cache/*.log"; status=1; }
   done
   pids=()
   return $status

@@ -7,7 +7,7 @@ metadata:
   name: highwater
   labels: {app.kubernetes.io/name: highwater}
 spec:
-  # Each pod gets a name of its own. Nodes must find each other before they are ready.
+  # Each pod gets its own DNS name. Nodes must find each other before they are ready.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: highwater}
@@ -34,7 +34,7 @@ metadata:
 spec:
   serviceName: highwater
   replicas: 3
-  # All pods at once: a new cluster needs all of its controllers, and a restarted one a majority.
+  # Start all pods at once: a new cluster needs all of its controllers, and a restarted cluster needs a majority.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: highwater}
@@ -74,7 +74,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            # Where the names of pods end. Another domain than the usual one is to be set here alone.
+            # The DNS suffix of the pods. If your cluster has a custom domain, change it only here.
             - name: DOMAIN
               value: highwater.$(POD_NAMESPACE).svc.cluster.local
             - name: HIGHWATER_ADVERTISED_LISTENERS
