@@ -186,18 +186,18 @@ impl CliError {
 
     /// Marks this error as already reported to the user.
     #[must_use]
-    pub fn told(self) -> Self {
+    pub fn mark_reported(self) -> Self {
         Self { is_reported: true, ..self }
     }
 
     /// Whether the reader of standard output has closed it.
-    pub fn is_unread(&self) -> bool {
+    pub fn is_output_closed(&self) -> bool {
         self.kind == ErrorKind::OutputClosed
     }
 
     /// Whether the command should exit without printing this error.
     pub fn is_quiet(&self) -> bool {
-        self.is_reported || self.is_unread()
+        self.is_reported || self.is_output_closed()
     }
 
     /// The exit code of the process.

@@ -77,24 +77,24 @@ impl Scope {
 /// partitions that have no such record.
 pub async fn list(
     cluster: &Client,
-    places: &[PartitionName],
+    topic_partitions: &[PartitionName],
     timestamp: Timestamp,
 ) -> Result<SortedMap<PartitionName, i64>, CliError> {
-    list_readable(cluster, places, timestamp, Isolation::ReadUncommitted).await
+    list_readable(cluster, topic_partitions, timestamp, Isolation::ReadUncommitted).await
 }
 
 /// As [`list`]. For a reader of committed records the log ends at the last stable offset.
 pub async fn list_readable(
     cluster: &Client,
-    places: &[PartitionName],
+    topic_partitions: &[PartitionName],
     timestamp: Timestamp,
     isolation: Isolation,
 ) -> Result<SortedMap<PartitionName, i64>, CliError> {
     let found = cluster.retry(|| async {
-        let found = list_once(cluster, places, timestamp, isolation).await;
+        let found = list_once(cluster, topic_partitions, timestamp, isolation).await;
         if found.is_err() {
-            for place in places {
-                cluster.forget(&place.topic);
+            for topic_partition in topic_partitions {
+                cluster.forget(&topic_partition.topic);
             }
         }
         found
@@ -104,18 +104,20 @@ pub async fn list_readable(
         Err(error) => error,
     };
     // A missing leader surfaces as a timeout, whose message would blame a healthy broker.
-    Err(match leaderless(cluster, places).await {
-        Some(place) => CliError::new(format!(
-            "offsets cannot be listed: {place} has no leader\n  `highwater cluster nodes` shows which nodes are down"
+    Err(match leaderless(cluster, topic_partitions).await {
+        Some(topic_partition) => CliError::new(format!(
+            "offsets cannot be listed: {topic_partition} has no leader\n  `highwater cluster nodes` shows which nodes \
+             are down"
         )),
         None => CliError::call("offsets cannot be listed", &error),
     })
 }
 
 /// Returns the first of these partitions that has no leader, or `None` if the metadata does not arrive quickly.
-async fn leaderless(cluster: &Client, places: &[PartitionName]) -> Option<PartitionName> {
+async fn leaderless(cluster: &Client, topic_partitions: &[PartitionName]) -> Option<PartitionName> {
     const RESPONSE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
-    let names: SortedSet<&str> = places.iter().map(|place| place.topic.as_str()).collect();
+    let names: SortedSet<&str> =
+        topic_partitions.iter().map(|topic_partition| topic_partition.topic.as_str()).collect();
     let names = Vec::from_iter(names);
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, cluster.refresh(Some(&names))).await.ok()?.ok()?;
     response.topics.iter().find_map(|topic| {
@@ -123,36 +125,37 @@ async fn leaderless(cluster: &Client, places: &[PartitionName]) -> Option<Partit
         let offline = topic.partitions.iter().filter(|partition| partition.leader_id < 0);
         offline
             .map(|partition| PartitionName::new(name, partition.partition_index))
-            .find(|place| places.contains(place))
+            .find(|topic_partition| topic_partitions.contains(topic_partition))
     })
 }
 
 async fn list_once(
     cluster: &Client,
-    places: &[PartitionName],
+    topic_partitions: &[PartitionName],
     timestamp: Timestamp,
     isolation: Isolation,
 ) -> Result<SortedMap<PartitionName, i64>, ClientError> {
-    let places = places.iter().map(|place| (place, NO_AGE));
-    let responses = query_leaders(cluster, places, timestamp, isolation, NO_GROUP).await?;
+    let topic_partitions = topic_partitions.iter().map(|topic_partition| (topic_partition, NO_AGE));
+    let responses = query_leaders(cluster, topic_partitions, timestamp, isolation, NO_GROUP).await?;
     Ok(responses
         .into_iter()
-        .map(|(place, response)| (place, response.offset))
+        .map(|(topic_partition, response)| (topic_partition, response.offset))
         .filter(|(_, at)| *at >= 0)
         .collect())
 }
 
 /// Queries each partition's leader for the age of the record at an offset, and for the stats of `share_group`.
-pub async fn looks(
+pub async fn lag_details(
     cluster: &Client,
     offsets: &SortedMap<PartitionName, i64>,
     share_group: &str,
 ) -> Result<Vec<(PartitionName, ListOffsetsPartitionResponse)>, CliError> {
     let query = cluster.retry(|| async {
-        let places = offsets.iter().map(|(place, offset)| (place, *offset));
-        let responses = query_leaders(cluster, places, LATEST, Isolation::ReadUncommitted, share_group).await;
+        let topic_partitions = offsets.iter().map(|(topic_partition, offset)| (topic_partition, *offset));
+        let responses =
+            query_leaders(cluster, topic_partitions, LATEST, Isolation::ReadUncommitted, share_group).await;
         if responses.is_err() {
-            offsets.keys().for_each(|place| cluster.forget(&place.topic));
+            offsets.keys().for_each(|topic_partition| cluster.forget(&topic_partition.topic));
         }
         responses
     });
@@ -167,17 +170,18 @@ pub const NO_GROUP: &str = "";
 /// Sends one request to each leader. Each partition comes with the offset whose record age to query, or [`NO_AGE`].
 async fn query_leaders(
     cluster: &Client,
-    places: impl Iterator<Item = (&PartitionName, i64)>,
+    topic_partitions: impl Iterator<Item = (&PartitionName, i64)>,
     timestamp: Timestamp,
     isolation: Isolation,
     share_group: &str,
 ) -> Result<Vec<(PartitionName, ListOffsetsPartitionResponse)>, ClientError> {
     let mut by_leader: SortedMap<BrokerId, SortedMap<&str, Vec<ListOffsetsPartition>>> = SortedMap::new();
-    for (place, age_at) in places {
-        let (leader, leader_epoch) = cluster.leader(&place.topic, place.partition).await?;
-        let partitions = by_leader.entry(leader).or_default().entry(&place.topic).or_default();
+    for (topic_partition, age_at) in topic_partitions {
+        let (leader, leader_epoch) =
+            cluster.leader(&topic_partition.topic, topic_partition.partition).await?;
+        let partitions = by_leader.entry(leader).or_default().entry(&topic_partition.topic).or_default();
         partitions.push(ListOffsetsPartition {
-            partition_index: place.partition.0,
+            partition_index: topic_partition.partition.0,
             current_leader_epoch: leader_epoch.0,
             timestamp: timestamp.0,
             age_at,
@@ -212,9 +216,10 @@ async fn query_leaders(
 /// retains for a while.
 pub async fn ends(
     cluster: &Client,
-    places: &SortedSet<&PartitionName>,
+    topic_partitions: &SortedSet<&PartitionName>,
 ) -> Result<SortedMap<PartitionName, Option<i64>>, CliError> {
-    let names: SortedSet<&str> = places.iter().map(|place| place.topic.as_str()).collect();
+    let names: SortedSet<&str> =
+        topic_partitions.iter().map(|topic_partition| topic_partition.topic.as_str()).collect();
     if names.is_empty() {
         return Ok(SortedMap::new());
     }
@@ -227,15 +232,15 @@ pub async fn ends(
     let existing = (topics.iter())
         .filter_map(|topic| Some((topic.name.as_deref()?, &topic.partitions)))
         .flat_map(|(name, partitions)| {
-            let place = move |index| PartitionName::new(name, index);
-            partitions.iter().map(move |at| (place(at.partition_index), at.leader_id >= 0))
+            let topic_partition = move |index| PartitionName::new(name, index);
+            partitions.iter().map(move |at| (topic_partition(at.partition_index), at.leader_id >= 0))
         })
-        .filter(|(place, _)| places.contains(place));
+        .filter(|(topic_partition, _)| topic_partitions.contains(topic_partition));
     let (led, leaderless): (Vec<_>, Vec<_>) = existing.partition(|(_, is_led)| *is_led);
-    let led: Vec<PartitionName> = led.into_iter().map(|(place, _)| place).collect();
+    let led: Vec<PartitionName> = led.into_iter().map(|(topic_partition, _)| topic_partition).collect();
     let ends = list(cluster, &led, LATEST).await?;
-    let known = ends.into_iter().map(|(place, end)| (place, Some(end)));
-    Ok(known.chain(leaderless.into_iter().map(|(place, _)| (place, None))).collect())
+    let known = ends.into_iter().map(|(topic_partition, end)| (topic_partition, Some(end)));
+    Ok(known.chain(leaderless.into_iter().map(|(topic_partition, _)| (topic_partition, None))).collect())
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ impl ChangeArgs {
     }
 
     /// The same changes, for the command's output.
-    pub fn told(&self) -> Changes<'_> {
+    pub fn summary(&self) -> Changes<'_> {
         let set = self.configs.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         Changes { dry_run: self.dry_run.is_set(), set, unset: &self.unset }
     }

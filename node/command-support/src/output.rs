@@ -29,7 +29,7 @@ impl Output {
     /// because the command's remaining work and its exit code must not depend on the reader.
     pub fn print<T: Serialize>(self, document: &T, human: impl FnOnce(&T) -> String) -> Result<(), CliError> {
         self.print_or_end(document, human)
-            .or_else(|error| if error.is_unread() { Ok(()) } else { Err(error) })
+            .or_else(|error| if error.is_output_closed() { Ok(()) } else { Err(error) })
     }
 
     /// Like [`Self::print`], for a command that runs forever. A closed pipe returns an error that exits silently.

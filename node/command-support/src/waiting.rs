@@ -82,7 +82,7 @@ pub(crate) async fn report_waits(cluster: &Client) {
         }
         if is_reported && health.live.is_empty() {
             note("a broker answers again");
-        } else if is_reported && ClusterProbe::of(cluster).await.trouble().is_none() {
+        } else if is_reported && ClusterProbe::of(cluster).await.problem().is_none() {
             note("all nodes answer again");
         }
     }
@@ -160,7 +160,7 @@ impl ClusterProbe {
     }
 
     /// Describes the cluster's problem, if it has one.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> {
         let (silent, all) = (self.silent(), self.brokers.len());
         let ids = silent.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let silence = match silent.len() {
@@ -210,11 +210,11 @@ fn reason(cluster: &Client, health: &ClusterProbe, waited: Duration) -> Option<S
         return Some(format!("no broker answers{more}{cause}; trying again"));
     }
     let waits = cluster.waits();
-    match (awaited(&waits, health), health.trouble()) {
+    match (awaited(&waits, health), health.problem()) {
         (None, None) => None,
         // A member joins when the others have joined again. That may take some seconds.
         (_, None) if waited < REPEAT_AFTER && waits.iter().all(is_join) => None,
-        (Some(what), Some(trouble)) => Some(format!("waiting: {what}; {trouble}")),
+        (Some(what), Some(problem)) => Some(format!("waiting: {what}; {problem}")),
         (Some(only), None) | (None, Some(only)) => Some(format!("waiting: {only}")),
     }
 }
@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn diagnosis_names_unresponsive_brokers() {
-        let reported = |live: &[u16], has_controller| health(live, has_controller).trouble();
+        let reported = |live: &[u16], has_controller| health(live, has_controller).problem();
         assert_eq!(reported(&[1, 2, 3], true), None);
         assert_eq!(reported(&[1, 3], true).as_deref(), Some("1 of 3 nodes does not answer (2)"));
         assert_eq!(

@@ -61,7 +61,8 @@ pub(super) struct HealthArgs {
 struct Health<'a> {
     healthy: bool,
     /// The node's response.
-    answer: &'a str,
+    #[serde(rename = "answer")]
+    response_text: &'a str,
     /// Present with `--sync` and `--strict`.
     #[serde(flatten)]
     summary: Option<HealthSummary>,
@@ -77,8 +78,8 @@ pub(super) fn run(args: &HealthArgs, output: Output) -> Result<(), CliError> {
         .map_err(CliError::usage)?
         .map(|own| own.tls.current().loopback_client());
     if let Some(seconds) = args.before_stop {
-        let answer = block_on(wait_until_stoppable(&at, tls, Duration::from_secs(seconds.into())))?;
-        return output.print(&Health { healthy: true, answer, summary: None }, human);
+        let response_text = block_on(wait_until_stoppable(&at, tls, Duration::from_secs(seconds.into())))?;
+        return output.print(&Health { healthy: true, response_text, summary: None }, human);
     }
     let checks_sync = args.sync || args.strict;
     let path = match (args.live, checks_sync) {
@@ -90,7 +91,7 @@ pub(super) fn run(args: &HealthArgs, output: Output) -> Result<(), CliError> {
         Ok(tokio::time::timeout(RESPONSE_TIMEOUT, http_get(&at, tls.clone(), path)).await)
     })?
     .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let (status, answer) = result.map_err(|error| {
+    let (status, response_text) = result.map_err(|error| {
         CliError::new(format!("no node answers at {at}: {error}\n  --admin HOST:PORT names another address"))
     })?;
     // An unhealthy node responds with 503. An unexpected status indicates another program.
@@ -101,13 +102,13 @@ pub(super) fn run(args: &HealthArgs, output: Output) -> Result<(), CliError> {
     }
     let summary =
         if checks_sync { Some(block_on(async { Ok(fetch_summary(&at, tls).await) })?) } else { None };
-    let mut health = Health { healthy: status == 200, answer: answer.trim(), summary };
+    let mut health = Health { healthy: status == 200, response_text: response_text.trim(), summary };
     if args.strict && health.healthy && !health.summary.as_ref().is_some_and(HealthSummary::is_clear) {
         health.healthy = false;
-        health.answer = "the cluster has risks or findings, or they are unknown";
+        health.response_text = "the cluster has risks or findings, or they are unknown";
     }
     output.print(&health, human)?;
-    if health.healthy { Ok(()) } else { Err(CliError::new(health.answer)) }
+    if health.healthy { Ok(()) } else { Err(CliError::new(health.response_text)) }
 }
 
 /// Waits until the node's partitions and the voters are in sync. A node that serves no clients need not wait,
@@ -154,7 +155,7 @@ async fn wait_until_stoppable(
 /// Omits the reason for a failure, which goes to standard error.
 fn human(health: &Health<'_>) -> String {
     let summary = health.summary.as_ref().map(ToString::to_string).unwrap_or_default();
-    if health.healthy { format!("{}\n{summary}", health.answer) } else { summary }
+    if health.healthy { format!("{}\n{summary}", health.response_text) } else { summary }
 }
 
 async fn fetch_summary(at: &HostPort, tls: Option<Arc<TlsContext>>) -> HealthSummary {
@@ -201,14 +202,14 @@ async fn http_get(at: &HostPort, tls: Option<Arc<TlsContext>>, path: &str) -> io
     };
     // HTTP/1.0 has no keep-alive, so the response ends with the stream.
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {at}\r\n\r\n").as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer).await?;
-    parse_response(&String::from_utf8_lossy(&answer))
+    let mut response_text = Vec::new();
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response_text).await?;
+    parse_response(&String::from_utf8_lossy(&response_text))
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "that is no admin port"))
 }
 
-fn parse_response(answer: &str) -> Option<(u16, String)> {
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+fn parse_response(response_text: &str) -> Option<(u16, String)> {
+    let (head, body) = response_text.split_once("\r\n\r\n")?;
     let status = head.strip_prefix("HTTP/1.")?.split(' ').nth(1)?.parse().ok()?;
     Some((status, body.to_owned()))
 }
@@ -234,8 +235,8 @@ mod tests {
 
     #[test]
     fn a_response_has_a_status_and_a_body() {
-        let answer = "HTTP/1.0 503 Service Unavailable\r\ncontent-length: 14\r\n\r\nshutting down\n";
-        assert_eq!(parse_response(answer), Some((503, "shutting down\n".to_owned())));
+        let response_text = "HTTP/1.0 503 Service Unavailable\r\ncontent-length: 14\r\n\r\nshutting down\n";
+        assert_eq!(parse_response(response_text), Some((503, "shutting down\n".to_owned())));
         assert_eq!(parse_response("SSH-2.0-OpenSSH\r\n"), None);
     }
 }

@@ -11,9 +11,9 @@ mod dev;
 mod dlq;
 mod early_flags;
 mod first_users;
+mod foreign_flags;
 mod format;
 mod group;
-mod habits;
 mod health;
 mod hostname;
 mod log;
@@ -146,10 +146,10 @@ impl Cli {
     /// Parses this process's command line, or exits with a usage error.
     pub fn of_process() -> Self {
         let args: Vec<_> = std::env::args_os().collect();
-        Self::try_parse_from(habits::translate(args.clone())).unwrap_or_else(|_| {
+        Self::try_parse_from(foreign_flags::translate(args.clone())).unwrap_or_else(|_| {
             let args = early_flags::move_after_subcommand(&Self::command(), args);
-            Self::try_parse_from(habits::translate(args.clone()))
-                .unwrap_or_else(|error| habits::explain(error, &args).exit())
+            Self::try_parse_from(foreign_flags::translate(args.clone()))
+                .unwrap_or_else(|error| foreign_flags::explain(error, &args).exit())
         })
     }
 }

@@ -32,9 +32,9 @@ impl MetricsWriter<'_> {
         let is_failing = |mirror: &MirrorView| {
             let has_unread_part =
                 mirror.findings.iter().any(|finding| finding.verdict == FindingVerdict::Unknown);
-            let needs_source = !mirror.state.takes_writes() || mirror.has_waiting_groups;
+            let needs_source = !mirror.state.is_writable() || mirror.has_waiting_groups;
             mirror.state != State::FailedOver
-                && (has_unread_part || (needs_source && mirror.trouble.is_some()))
+                && (has_unread_part || (needs_source && mirror.failure.is_some()))
         };
         let failing = mirrors.iter().map(|mirror| (&mirror.name, u8::from(is_failing(mirror))));
         self.gauges("highwater_mirror_source_failing", help, "mirror", failing)?;
@@ -55,7 +55,7 @@ impl MetricsWriter<'_> {
             for state in State::ALL {
                 let all = mirror.topics.iter().flat_map(|topic| &topic.partitions);
                 let count = all.filter(|partition| partition.state == state).count();
-                partitions.push((name, state.word().into(), as_gauge(count)));
+                partitions.push((name, state.label().into(), as_gauge(count)));
             }
             groups.push((name, "copied".into(), as_gauge(mirror.copied_groups.len())));
             groups.push((name, "moved".into(), as_gauge(mirror.moved_groups.len())));

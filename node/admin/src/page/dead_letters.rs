@@ -12,10 +12,10 @@ use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::contain_task;
 use highwater_operations::CliError;
-use highwater_operations::dead_letters::memory::Memory;
-use highwater_operations::dead_letters::reading::{DeadLetter, Story};
+use highwater_operations::dead_letters::history::RedriveHistory;
+use highwater_operations::dead_letters::offset_set::OffsetSet;
+use highwater_operations::dead_letters::reader::{DeadLetter, DeadLetterDetails};
 use highwater_operations::dead_letters::redrive::Redrive;
-use highwater_operations::dead_letters::sent::Sent;
 use highwater_records::codec::DecodedRecord;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -36,9 +36,9 @@ pub(super) struct DeadLetterView {
     group: String,
     cluster: Subscription<Snapshot>,
     /// The sum of the topic's end offsets, and the redriven offsets, at the last update.
-    last_state: Option<(i64, SortedMap<PartitionIndex, Sent>)>,
+    last_state: Option<(i64, SortedMap<PartitionIndex, OffsetSet>)>,
     /// The redrive history, which each update refreshes incrementally.
-    history: Option<Memory>,
+    history: Option<RedriveHistory>,
 }
 
 #[derive(Serialize)]
@@ -56,7 +56,7 @@ struct DeadLetterRow {
     /// The record with its original headers.
     record: Value,
     #[serde(flatten)]
-    story: Story,
+    details: DeadLetterDetails,
 }
 
 impl DeadLetterView {
@@ -65,21 +65,24 @@ impl DeadLetterView {
         Self { viewer: viewer.clone(), query, group: filter.group, cluster, last_state: None, history: None }
     }
 
-    async fn redriven_offsets(&mut self) -> Result<SortedMap<PartitionIndex, Sent>, CliError> {
+    async fn redriven_offsets(&mut self) -> Result<SortedMap<PartitionIndex, OffsetSet>, CliError> {
         let history = match &mut self.history {
             Some(history) => {
                 history.refresh().await?;
                 history
             }
             None => {
-                let history = Memory::open(&self.viewer.client()?, &self.query.topic).await;
+                let history = RedriveHistory::open(&self.viewer.client()?, &self.query.topic).await;
                 self.history.insert(history?)
             }
         };
         Ok(history.sent())
     }
 
-    async fn list(&self, redriven: &SortedMap<PartitionIndex, Sent>) -> Result<DeadLetterList, CliError> {
+    async fn list(
+        &self,
+        redriven: &SortedMap<PartitionIndex, OffsetSet>,
+    ) -> Result<DeadLetterList, CliError> {
         let mut open = self.query.open(&self.viewer, records::PAGE_OPTIONS).await?;
         open.selector = open.selector.with_dead_letter_group(self.group.clone());
         let (mut page, paging) = records::select_page(&self.query, &mut open).await?;
@@ -91,7 +94,7 @@ impl DeadLetterView {
             }
         }
         // Sort by the time of dead-lettering, which can differ from the order of the records' timestamps.
-        dead_letters.sort_by_key(|dead_letter| dead_letter.story.given_up_ms);
+        dead_letters.sort_by_key(|dead_letter| dead_letter.details.given_up_ms);
         dead_letters.reverse();
         Ok(DeadLetterList {
             topic_id: Some(open.topic_id.clone()),
@@ -104,13 +107,13 @@ impl DeadLetterView {
 fn row(
     dead_letter: DeadLetter,
     decoded: &DecodedRecord,
-    redriven: &SortedMap<PartitionIndex, Sent>,
+    redriven: &SortedMap<PartitionIndex, OffsetSet>,
 ) -> DeadLetterRow {
-    let story = dead_letter.story(redriven);
+    let details = dead_letter.details(redriven);
     let timestamp = dead_letter.record_time();
     let DeadLetter { mut record, headers, .. } = dead_letter;
     (record.headers, record.timestamp) = (headers, timestamp);
-    DeadLetterRow { record: preview(&record, decoded), story }
+    DeadLetterRow { record: preview(&record, decoded), details }
 }
 
 impl View for DeadLetterView {

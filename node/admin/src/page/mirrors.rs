@@ -41,7 +41,7 @@ impl MirrorHealth {
             name: mirror.name.clone(),
             state: mirror.state,
             lag_ms: mirror.lag.ms,
-            is_source_failing: mirror.trouble.is_some(),
+            is_source_failing: mirror.failure.is_some(),
             has_missed_records: mirror.topics.iter().any(|topic| topic.missed > 0 || topic.source_grown > 0),
             has_differences: mirror.findings.iter().any(|finding| finding.verdict == FindingVerdict::Differs),
         }
@@ -88,7 +88,7 @@ fn summarize(mut mirror: MirrorView) -> MirrorSummary {
     mirror.topics.sort_by_key(|topic| Reverse((topic.source_grown > 0 || topic.missed > 0, topic.state)));
     mirror.topics.truncate(TOPICS_MAX);
     for topic in &mut mirror.topics {
-        topic.partitions.retain(|it| it.stop.is_some() || it.trouble.is_some() || it.missed > 0);
+        topic.partitions.retain(|it| it.stop.is_some() || it.failure.is_some() || it.missed > 0);
         topic.partitions.sort_by_key(|partition| Reverse(partition.state));
         topic.partitions.truncate(NAMED_MAX);
     }

@@ -6,7 +6,7 @@ use super::viewer::Viewer;
 use highwater_core::security::{Operation, Resource, ResourceType};
 use highwater_core::sorted::SortedSet;
 use highwater_operations::CliError;
-use highwater_operations::transactions::holds::{self, Hold};
+use highwater_operations::transactions::open::{self, OpenTransaction};
 use highwater_operations::transactions::{Transaction, listing};
 use serde::Serialize;
 use std::sync::{Arc, Weak};
@@ -22,7 +22,7 @@ const QUERIED_MAX: usize = 1000;
 pub(super) struct TransactionsSnapshot {
     total: usize,
     transactions: Vec<Transaction>,
-    holds: Vec<Hold>,
+    holds: Vec<OpenTransaction>,
 }
 
 /// Takes the next snapshot. Returns `None` once the node has stopped.
@@ -32,7 +32,7 @@ pub(super) async fn take_snapshot(viewer: Weak<Viewer>) -> Option<Result<Transac
         let client = client?;
         let transactions = listing(&client, false).await?;
         let total = transactions.len();
-        let holds = holds::of(&client, &transactions[..total.min(QUERIED_MAX)]).await?;
+        let holds = open::of(&client, &transactions[..total.min(QUERIED_MAX)]).await?;
         Ok(TransactionsSnapshot { total, transactions, holds })
     };
     Some(query.await)
@@ -54,11 +54,11 @@ impl TransactionsSnapshot {
         let hidden = SortedSet::from_iter(
             self.transactions.iter().filter(|it| !is_visible(it)).map(|it| it.producer_id),
         );
-        let holds = self.holds.iter().filter(|hold| {
+        let holds = self.holds.iter().filter(|open_txn| {
             // A user who may read a topic sees which producer blocks it, even if the transactional id is hidden.
-            let is_relevant = hidden.contains(&hold.producer_id)
-                || transactions.iter().any(|it| it.producer_id == hold.producer_id);
-            let topic = &hold.place.topic;
+            let is_relevant = hidden.contains(&open_txn.producer_id)
+                || transactions.iter().any(|it| it.producer_id == open_txn.producer_id);
+            let topic = &open_txn.topic_partition.topic;
             is_relevant
                 && viewer.can_describe_topic(topic)
                 && viewer.allows(Operation::Read, Resource::topic(topic))

@@ -1,6 +1,6 @@
 //! The state that results from applying the entries of all redrives in log order. This module performs no I/O.
 
-use super::sent::Sent;
+use super::offset_set::OffsetSet;
 use bytes::Bytes;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedMap;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// A claim expires after this time unless its redrive renews it.
 pub(super) const CLAIM_TIMEOUT_MS: i64 = 10_000;
 
-type ByPartition = SortedMap<PartitionIndex, Sent>;
+type ByPartition = SortedMap<PartitionIndex, OffsetSet>;
 
 /// The progress of one redrive. Each write replaces the previous one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ impl Entry {
     /// Withdraws the claims that were not granted, and returns whether there were any.
     pub(super) fn withdraw(&mut self, conflicts: &ClaimConflicts) -> bool {
         let claimed = std::mem::take(&mut self.claimed);
-        let each = |(partition, offsets): (&PartitionIndex, &Sent)| {
+        let each = |(partition, offsets): (&PartitionIndex, &OffsetSet)| {
             let partition = *partition;
             offsets.iter().map(move |at| (partition, at)).collect::<Vec<_>>()
         };
@@ -60,7 +60,7 @@ impl Entry {
         }
     }
 
-    pub(super) fn add_all(&mut self, partition: PartitionIndex, offsets: &Sent) {
+    pub(super) fn add_all(&mut self, partition: PartitionIndex, offsets: &OffsetSet) {
         self.sent.entry(partition).or_default().add_all(offsets);
     }
 
@@ -77,7 +77,7 @@ impl Entry {
 
 /// Ranges by partition as JSON.
 mod ranges {
-    use super::{ByPartition, PartitionIndex, Sent};
+    use super::{ByPartition, OffsetSet, PartitionIndex};
     use highwater_core::sorted::SortedMap;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -90,7 +90,7 @@ mod ranges {
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<ByPartition, D::Error> {
         let texts = SortedMap::<i32, String>::deserialize(from)?;
         let read = |(partition, text): (i32, String)| {
-            let mut offsets = Sent::default();
+            let mut offsets = OffsetSet::default();
             offsets.read(&text);
             (PartitionIndex(partition), offsets)
         };
@@ -118,7 +118,7 @@ pub(super) struct ClaimConflicts {
 impl ClaimConflicts {
     pub(super) fn of(&self, partition: PartitionIndex, offset: i64) -> ClaimOutcome {
         let is_in =
-            |offsets: &ByPartition| offsets.get(&partition).is_some_and(|offsets| offsets.has(offset));
+            |offsets: &ByPartition| offsets.get(&partition).is_some_and(|offsets| offsets.contains(offset));
         match (is_in(&self.sent), is_in(&self.taken)) {
             (true, _) => ClaimOutcome::AlreadySent,
             (false, true) => ClaimOutcome::Contended,
@@ -165,7 +165,7 @@ impl Ledger {
             self.entries.insert(key, SortedMap::new());
             return;
         }
-        let last = |(partition, offsets): (&PartitionIndex, &Sent)| Some((*partition, offsets.last()?));
+        let last = |(partition, offsets): (&PartitionIndex, &OffsetSet)| Some((*partition, offsets.last()?));
         self.entries.insert(key.clone(), entry.sent.iter().filter_map(last).collect());
         for (partition, offsets) in &entry.sent {
             self.sent.entry(*partition).or_default().add_all(offsets);

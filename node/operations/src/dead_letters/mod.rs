@@ -1,9 +1,9 @@
 //! Reads and redrives dead letters: the records that share groups have given up on.
 
+pub mod history;
 mod ledger;
-pub mod memory;
-pub mod reading;
+pub mod offset_set;
+pub mod reader;
 pub mod redrive;
-pub mod sent;
+mod sender;
 pub mod topics;
-mod way;

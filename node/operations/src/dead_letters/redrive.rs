@@ -1,13 +1,13 @@
 //! Redrives dead letters to their source topics.
 //!
-//! Dead letters stay in their topic. [`memory`](super::memory) tracks the redriven ones, so that the next redrive skips
+//! Dead letters stay in their topic. [`history`](super::history) tracks the redriven ones, so that the next redrive skips
 //! them.
 
+use super::history::{EntryWriter, RedriveHistory};
 use super::ledger::{CLAIM_TIMEOUT_MS, ClaimConflicts, ClaimOutcome};
-use super::memory::{EntryWriter, Memory};
-use super::reading::{DeadLetter, Reading, Selection};
-use super::sent::Sent;
-use super::way::RedriveSender;
+use super::offset_set::OffsetSet;
+use super::reader::{DeadLetter, DeadLetterReader, Selection};
+use super::sender::RedriveSender;
 use crate::CliError;
 use crate::client::Client;
 use crate::words::{count, note};
@@ -77,26 +77,28 @@ pub struct Failure {
     /// Their source partition.
     pub partition: String,
     /// A human-readable reason.
-    pub why: String,
+    #[serde(rename = "why")]
+    pub reason: String,
     /// The number of affected dead letters.
-    pub letters: u64,
+    #[serde(rename = "letters")]
+    pub dead_letters: u64,
     /// The first of them, as `--at` takes it.
     pub first: String,
 }
 
 impl Redrive {
     /// Creates a redrive with the default options; see [`Selection::of`].
-    pub fn of(topic: String, group: Option<String>, places: Vec<(i32, i64)>) -> Self {
-        let selection = Selection::of(group, places);
+    pub fn of(topic: String, group: Option<String>, positions: Vec<(i32, i64)>) -> Self {
+        let selection = Selection::of(group, positions);
         Self { topic, selection, all: false, dry_run: false, rate: None, redrives_max: REDRIVES_MAX }
     }
 
     /// Redrives the selected dead letters, and records their offsets.
     pub async fn run(&self, cluster: &Client, bar: Option<ProgressBar>) -> Result<RedriveSummary, CliError> {
-        let memory = Memory::open(cluster, &self.topic).await?;
-        let sent = memory.sent();
+        let history = RedriveHistory::open(cluster, &self.topic).await?;
+        let sent = history.sent();
         let begin = if self.all || self.selection.is_some() { &SortedMap::new() } else { &sent };
-        let mut reading = Reading::begin(cluster, &self.topic, begin, &self.selection).await?;
+        let mut reader = DeadLetterReader::begin(cluster, &self.topic, begin, &self.selection).await?;
         let should_report = bar.is_some();
         let mut run = RedriveRun {
             args: self,
@@ -107,22 +109,22 @@ impl Redrive {
                 should_report,
             )
             .await?,
-            memory,
+            history,
             writer: None,
             sent,
             sent_by_this_run: SortedMap::new(),
             batch: Vec::new(),
             contended: Vec::new(),
-            next: reading.bounds.iter().map(|(partition, (_, begin, _))| (*partition, *begin)).collect(),
+            next: reader.bounds.iter().map(|(partition, (_, begin, _))| (*partition, *begin)).collect(),
             summary: RedriveSummary::default(),
         };
-        while let Some(letters) = reading.next().await? {
-            for letter in letters {
-                run.take(letter).await?;
+        while let Some(dead_letters) = reader.next().await? {
+            for dead_letter in dead_letters {
+                run.take(dead_letter).await?;
             }
         }
-        run.summary.others = reading.others;
-        run.end(&reading.bounds).await
+        run.summary.others = reader.others;
+        run.end(&reader.bounds).await
     }
 
     /// The batch size. With a rate limit, a batch covers at most a quarter of a second.
@@ -135,13 +137,13 @@ impl Redrive {
 struct RedriveRun<'a> {
     args: &'a Redrive,
     sender: RedriveSender,
-    memory: Memory,
+    history: RedriveHistory,
     /// Writes this redrive's progress. Created on first use.
     writer: Option<EntryWriter>,
     /// The offsets that were known to be redriven when this redrive started.
-    sent: SortedMap<PartitionIndex, Sent>,
+    sent: SortedMap<PartitionIndex, OffsetSet>,
     /// The offsets that this redrive has sent.
-    sent_by_this_run: SortedMap<PartitionIndex, Sent>,
+    sent_by_this_run: SortedMap<PartitionIndex, OffsetSet>,
     /// The dead letters to send next.
     batch: Vec<DeadLetter>,
     /// Dead letters that another redrive has claimed.
@@ -153,34 +155,36 @@ struct RedriveRun<'a> {
 
 impl RedriveRun<'_> {
     /// Adds a dead letter to the batch if it is eligible, and sends the batch once it is full.
-    async fn take(&mut self, letter: DeadLetter) -> Result<(), CliError> {
-        let (partition, offset) = (letter.record.lane.partition, letter.record.offset.0);
+    async fn take(&mut self, dead_letter: DeadLetter) -> Result<(), CliError> {
+        let (partition, offset) = (dead_letter.record.lane.partition, dead_letter.record.offset.0);
         self.advance_past(partition, offset).await?;
-        let is_same =
-            |other: &DeadLetter| (other.record.lane.partition, other.first()) == (partition, letter.first());
-        if letter.is_in(&self.sent_by_this_run) || self.batch.iter().chain(&self.contended).any(is_same) {
+        let is_same = |other: &DeadLetter| {
+            (other.record.lane.partition, other.first()) == (partition, dead_letter.first())
+        };
+        if dead_letter.is_in(&self.sent_by_this_run) || self.batch.iter().chain(&self.contended).any(is_same)
+        {
             self.summary.repeated += 1;
             return self.mark_done(partition, offset, offset).await;
         }
-        if !self.args.all && letter.is_in(&self.sent) {
+        if !self.args.all && dead_letter.is_in(&self.sent) {
             self.summary.skipped += 1;
             return self.mark_done(partition, offset, offset).await;
         }
         // A tombstone has a key at least.
-        if letter.record.value.is_none() && letter.record.key.is_none() {
+        if dead_letter.record.value.is_none() && dead_letter.record.key.is_none() {
             self.summary.empty += 1;
             return Ok(());
         }
-        if letter.from.redrives >= self.args.redrives_max {
+        if dead_letter.from.redrives >= self.args.redrives_max {
             self.summary.given_up += 1;
             return Ok(());
         }
         if self.args.dry_run {
-            self.sender.count(&letter, &mut self.summary);
-            self.sent_by_this_run.entry(partition).or_default().add(letter.first());
+            self.sender.count(&dead_letter, &mut self.summary);
+            self.sent_by_this_run.entry(partition).or_default().add(dead_letter.first());
             return Ok(());
         }
-        self.batch.push(letter);
+        self.batch.push(dead_letter);
         if self.batch.len() >= self.args.batch_size() { self.send_back().await } else { Ok(()) }
     }
 
@@ -211,33 +215,34 @@ impl RedriveRun<'_> {
     async fn take_writer(&mut self) -> Result<EntryWriter, CliError> {
         match self.writer.take() {
             Some(writer) => Ok(writer),
-            None => EntryWriter::new(&mut self.memory).await,
+            None => EntryWriter::new(&mut self.history).await,
         }
     }
 
     /// Claims the batch, sends the dead letters whose claims were granted, and records their offsets.
     async fn send_back(&mut self) -> Result<(), CliError> {
-        let letters = std::mem::take(&mut self.batch);
-        if letters.is_empty() {
+        let dead_letters = std::mem::take(&mut self.batch);
+        if dead_letters.is_empty() {
             return Ok(());
         }
         let mut writer = self.take_writer().await?;
         let conflicts = match self.args.all {
             // `--all` ignores other redrives.
             true => ClaimConflicts::default(),
-            false => writer.claim(&mut self.memory, letters.iter().flat_map(places)).await?,
+            false => writer.claim(&mut self.history, dead_letters.iter().flat_map(claim_positions)).await?,
         };
-        let mut granted = Vec::with_capacity(letters.len());
-        for letter in letters {
-            let outcomes = places(&letter).map(|(partition, offset)| conflicts.of(partition, offset));
+        let mut granted = Vec::with_capacity(dead_letters.len());
+        for dead_letter in dead_letters {
+            let outcomes =
+                claim_positions(&dead_letter).map(|(partition, offset)| conflicts.of(partition, offset));
             match outcomes.into_iter().max().unwrap_or(ClaimOutcome::Granted) {
-                ClaimOutcome::Granted => granted.push(letter),
-                ClaimOutcome::Contended => self.contended.push(letter),
+                ClaimOutcome::Granted => granted.push(dead_letter),
+                ClaimOutcome::Contended => self.contended.push(dead_letter),
                 ClaimOutcome::AlreadySent => self.summary.skipped += 1,
             }
         }
         let delivered = self.sender.send_back(granted, &writer, &mut self.summary).await?;
-        for (partition, offset) in delivered.iter().flat_map(places) {
+        for (partition, offset) in delivered.iter().flat_map(claim_positions) {
             writer.add(partition, offset, offset);
             self.sent_by_this_run.entry(partition).or_default().add(offset);
         }
@@ -270,8 +275,8 @@ impl RedriveRun<'_> {
                 ));
             }
             tokio::time::sleep(CLAIM_RETRY_BACKOFF).await;
-            for letter in std::mem::take(&mut self.contended) {
-                self.batch.push(letter);
+            for dead_letter in std::mem::take(&mut self.contended) {
+                self.batch.push(dead_letter);
                 if self.batch.len() >= self.args.batch_size() {
                     self.send_back().await?;
                 }
@@ -281,19 +286,19 @@ impl RedriveRun<'_> {
         for (partition, (_, _, end)) in bounds {
             self.advance_past(*partition, *end).await?;
         }
-        if !self.args.dry_run && (self.writer.is_some() || !self.memory.legacy_only().is_empty()) {
+        if !self.args.dry_run && (self.writer.is_some() || !self.history.legacy_only().is_empty()) {
             let writer = self.take_writer().await?;
             let starts = bounds.iter().map(|(partition, (start, ..))| (*partition, *start)).collect();
-            writer.finish(&mut self.memory, &starts).await?;
+            writer.finish(&mut self.history, &starts).await?;
         }
         Ok(self.summary)
     }
 }
 
 /// The partition and offset of the first dead letter for the same original record, and those of this one.
-fn places(letter: &DeadLetter) -> [(PartitionIndex, i64); 2] {
-    let partition = letter.record.lane.partition;
-    [(partition, letter.first()), (partition, letter.record.offset.0)]
+fn claim_positions(dead_letter: &DeadLetter) -> [(PartitionIndex, i64); 2] {
+    let partition = dead_letter.record.lane.partition;
+    [(partition, dead_letter.first()), (partition, dead_letter.record.offset.0)]
 }
 
 impl RedriveSummary {
@@ -307,20 +312,20 @@ impl RedriveSummary {
         for (partition, records) in &self.partitions {
             text.push_str(&format!("  {partition}: {records}\n"));
         }
-        for Failure { partition, why, letters, first } in &self.failed {
-            let letters = count(*letters, "dead-letter record", "dead-letter records");
+        for Failure { partition, reason, dead_letters, first } in &self.failed {
+            let dead_letters = count(*dead_letters, "dead-letter record", "dead-letter records");
             text.push_str(&format!(
-                "{letters} of {partition} did not go back, the first at {first}: {why}\n"
+                "{dead_letters} of {partition} did not go back, the first at {first}: {reason}\n"
             ));
         }
         if self.skipped > 0 {
-            let letters = count(self.skipped, "dead-letter record was", "dead-letter records were");
-            text.push_str(&format!("{letters} sent back before: --all sends them again\n"));
+            let dead_letters = count(self.skipped, "dead-letter record was", "dead-letter records were");
+            text.push_str(&format!("{dead_letters} sent back before: --all sends them again\n"));
         }
         if self.repeated > 0 {
-            let letters = count(self.repeated, "dead-letter record is", "dead-letter records are");
+            let dead_letters = count(self.repeated, "dead-letter record is", "dead-letter records are");
             text.push_str(&format!(
-                "{letters} about a record that went back with its first dead-letter record\n"
+                "{dead_letters} about a record that went back with its first dead-letter record\n"
             ));
         }
         if self.given_up > 0 {
@@ -328,9 +333,9 @@ impl RedriveSummary {
             text.push_str(&format!("{records}: sent back {} times before\n", args.redrives_max));
         }
         if self.empty > 0 {
-            let letters = count(self.empty, "dead-letter record has", "dead-letter records have");
+            let dead_letters = count(self.empty, "dead-letter record has", "dead-letter records have");
             text.push_str(&format!(
-                "{letters} no copy of the original record: errors.deadletterqueue.copy.record.enable was false\n"
+                "{dead_letters} no copy of the original record: errors.deadletterqueue.copy.record.enable was false\n"
             ));
         }
         text

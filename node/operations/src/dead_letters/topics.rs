@@ -1,6 +1,6 @@
 //! Finds the dead-letter topics of groups, and counts their records.
 
-use super::memory;
+use super::history;
 use crate::CliError;
 use crate::client::Client;
 use crate::groups::settings::{GROUP, read_all as read_group_settings};
@@ -50,6 +50,6 @@ async fn topics_of(
 pub async fn count(cluster: &Client, topic: &str) -> Result<Option<(i64, i64)>, CliError> {
     match cluster.refresh(Some(&[topic])).await {
         Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) => Ok(None),
-        _ => memory::left(cluster, topic).await.map(Some),
+        _ => history::count_pending(cluster, topic).await.map(Some),
     }
 }

@@ -18,16 +18,16 @@ pub async fn commit(
 ) -> Result<(), CliError> {
     let context = format!("the offsets of group {group} were not moved");
     let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
-    for (place, (offset, metadata)) in positions {
-        if topics.last().is_none_or(|topic| topic.name != place.topic) {
-            let topic = cluster.topic(&place.topic).await;
+    for (topic_partition, (offset, metadata)) in positions {
+        if topics.last().is_none_or(|topic| topic.name != topic_partition.topic) {
+            let topic = cluster.topic(&topic_partition.topic).await;
             let topic = topic.map_err(|error| CliError::call(&context, &error))?;
-            let name = place.topic.clone();
+            let name = topic_partition.topic.clone();
             topics.push(OffsetCommitRequestTopic { name, topic_id: topic.id, partitions: Vec::new() });
         }
         topics.last_mut().expect("the topic was pushed above").partitions.push(
             OffsetCommitRequestPartition {
-                partition_index: place.partition.0,
+                partition_index: topic_partition.partition.0,
                 committed_offset: *offset,
                 committed_metadata: Some(metadata.clone()),
                 ..Default::default()

@@ -87,7 +87,7 @@ pub(super) async fn offsets_with(
     names: &TopicNames,
 ) -> Result<SortedMap<PartitionName, i64>, CliError> {
     let positions = fetch(cluster, group, names).await?;
-    Ok(positions.into_iter().map(|(place, (offset, _))| (place, offset)).collect())
+    Ok(positions.into_iter().map(|(topic_partition, (offset, _))| (topic_partition, offset)).collect())
 }
 
 /// As [`offsets`], with the metadata of each commit.

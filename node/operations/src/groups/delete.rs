@@ -1,7 +1,7 @@
 //! Deleting groups, or a group's offsets of one topic.
 
 use super::describe::owners;
-use super::reset::{Kind, Standing};
+use super::reset::{GroupStatus, Kind};
 use super::{committed, share};
 use crate::change::{ChangeMode, IfMissing, after_applying, distinct, with_note};
 use crate::client::Client;
@@ -68,7 +68,7 @@ pub async fn preview(cluster: &Client, groups: &[String], missing: IfMissing) ->
     let mut failures = Vec::new();
     for group in distinct(groups) {
         let refusal = |code| CliError::refused(format!("group {group} cannot be deleted"), code, None);
-        let status = Standing::of(cluster, &group).await?;
+        let status = GroupStatus::of(cluster, &group).await?;
         if let Err(denial) = permissions::check_group(cluster, &group, Operation::Delete).await {
             failures.push(denial);
         } else if status.has_members() {
@@ -93,19 +93,21 @@ pub async fn delete_offsets(
 ) -> Result<SortedMap<PartitionName, i64>, CliError> {
     let Scope { topic, partitions } = scope;
     let context = format!("the offsets of group {group} in topic {topic} were not deleted");
-    let Standing { kind, mut offsets, .. } = Standing::of(cluster, group).await?;
+    let GroupStatus { kind, mut offsets, .. } = GroupStatus::of(cluster, group).await?;
     let kind = kind.ok_or_else(|| CliError::refused(&context, ErrorCode::GroupIdNotFound, None))?;
-    offsets.retain(|place, _| {
-        place.topic == *topic && (partitions.is_empty() || partitions.contains(&place.partition.0))
+    offsets.retain(|topic_partition, _| {
+        topic_partition.topic == *topic
+            && (partitions.is_empty() || partitions.contains(&topic_partition.partition.0))
     });
     let missing = partitions
         .iter()
         .map(|index| PartitionName::new(topic, *index))
-        .find(|place| !offsets.contains_key(place));
+        .find(|topic_partition| !offsets.contains_key(topic_partition));
     if offsets.is_empty() || missing.is_some() {
-        let place = missing.map_or_else(|| topic.clone(), |place| place.to_string());
+        let topic_partition =
+            missing.map_or_else(|| topic.clone(), |topic_partition| topic_partition.to_string());
         return Err(CliError::new(format!(
-            "group {group} has no offset in {place}\n  `highwater group describe {group}` shows what it has"
+            "group {group} has no offset in {topic_partition}\n  `highwater group describe {group}` shows what it has"
         )));
     }
     match kind {
@@ -152,7 +154,7 @@ async fn delete_committed(
 ) -> Result<(), CliError> {
     let partitions = offsets
         .keys()
-        .map(|place| OffsetDeleteRequestPartition { partition_index: place.partition.0 })
+        .map(|topic_partition| OffsetDeleteRequestPartition { partition_index: topic_partition.partition.0 })
         .collect();
     let topics = vec![OffsetDeleteRequestTopic { name: topic.into(), partitions }];
     let request = OffsetDeleteRequest { group_id: group.into(), topics };

@@ -1,15 +1,15 @@
 //! Describes a group: its members, offsets, lag and last rebalances.
 
 use super::committed::{self, DEAD};
-use super::describe_share::{self, Sharing};
+use super::delivery_stats::DeliveryStats;
+use super::describe_share::{self, ShareGroupDetails};
 use super::lag::{self, Lag};
 use super::names::{MemberIds, member_names};
 use super::share;
-use super::work::Work;
 use crate::CliError;
 use crate::client::Client;
 use crate::offsets::{self, PartitionName};
-use crate::transactions::holds::{BlockingTransaction, ahead_of};
+use crate::transactions::open::{BlockingTransaction, ahead_of};
 use bytes::Bytes;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::Message;
@@ -47,7 +47,7 @@ pub struct Group {
     pub held_by: Vec<BlockingTransaction>,
     /// Present only for share groups.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub share: Option<Sharing>,
+    pub share: Option<ShareGroupDetails>,
 }
 
 /// A rebalance of a group.
@@ -109,7 +109,7 @@ pub struct Partition {
     pub target_member: Option<String>,
     /// Present only for share groups.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub share: Option<Work>,
+    pub share: Option<DeliveryStats>,
 }
 
 impl Group {
@@ -148,18 +148,18 @@ pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
     let mut lags = lag::lags(cluster, &SortedMap::from([(name.to_owned(), offsets.clone())])).await?;
     let lags = lags.remove(name).unwrap_or_default();
     let partitions: Vec<_> = (all.into_iter())
-        .map(|place| {
-            let committed_offset = offsets.get(place).copied();
-            let lag = lags.get(place).copied().unwrap_or(Lag::UNKNOWN);
+        .map(|topic_partition| {
+            let committed_offset = offsets.get(topic_partition).copied();
+            let lag = lags.get(topic_partition).copied().unwrap_or(Lag::UNKNOWN);
             Partition {
-                topic: place.topic.clone(),
-                partition: place.partition.0,
+                topic: topic_partition.topic.clone(),
+                partition: topic_partition.partition.0,
                 committed_offset,
-                high_watermark: ends.get(place).copied().flatten(),
+                high_watermark: ends.get(topic_partition).copied().flatten(),
                 lag: lag.records,
                 lag_seconds: lag.seconds,
-                member: owners.get(place).cloned(),
-                target_member: targets.get(place).cloned(),
+                member: owners.get(topic_partition).cloned(),
+                target_member: targets.get(topic_partition).cloned(),
                 share: None,
             }
         })

@@ -1,15 +1,15 @@
 //! Describes a share group. Its members may read the same partitions.
 
+use super::delivery_stats::DeliveryStats;
 use super::describe::{Group, Member, Partition, records_behind};
 use super::lag::Lag;
 use super::names::{MemberIds, member_names};
 use super::share::{self, SHARE};
-use super::work::Work;
 use crate::CliError;
 use crate::client::Client;
 use crate::dead_letters::topics;
 use crate::offsets::{self, PartitionName};
-use crate::transactions::holds::ahead_of;
+use crate::transactions::open::ahead_of;
 use highwater_core::share::ShareStats;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages::{
@@ -19,10 +19,10 @@ use serde::Serialize;
 
 /// The part of a group's description that is specific to share groups.
 #[derive(Clone, Debug, Serialize)]
-pub struct Sharing {
+pub struct ShareGroupDetails {
     /// The state of the group's records, over all partitions.
     #[serde(flatten)]
-    pub work: Work,
+    pub work: DeliveryStats,
     /// The dead-letter topic; `null` if the group has none, or it is unknown.
     pub dead_letter_topic: Option<String>,
     /// Why the dead-letter topic is unknown.
@@ -62,21 +62,21 @@ pub async fn describe(
         Some(topic) => topics::waiting(cluster, topic).await,
         None => None,
     };
-    let partition = |place: &PartitionName| {
-        let (lag, stats) = statuses.get(place).cloned().unwrap_or_default();
+    let partition = |topic_partition: &PartitionName| {
+        let (lag, stats) = statuses.get(topic_partition).cloned().unwrap_or_default();
         Partition {
-            topic: place.topic.clone(),
-            partition: place.partition.0,
-            committed_offset: progress.get(place).map(|progress| progress.start),
-            high_watermark: ends.get(place).copied().flatten(),
+            topic: topic_partition.topic.clone(),
+            partition: topic_partition.partition.0,
+            committed_offset: progress.get(topic_partition).map(|progress| progress.start),
+            high_watermark: ends.get(topic_partition).copied().flatten(),
             lag: lag.records,
             lag_seconds: lag.seconds,
-            member: owners.get(place).map(|members| members.join(" ")),
-            share: Some(Work::from(&stats)),
+            member: owners.get(topic_partition).map(|members| members.join(" ")),
+            share: Some(DeliveryStats::from(&stats)),
             target_member: None,
         }
     };
-    let partitions: Vec<_> = all.iter().map(|place| partition(place)).collect();
+    let partitions: Vec<_> = all.iter().map(|topic_partition| partition(topic_partition)).collect();
     let broker = cluster.coordinator(name).await;
     let broker = broker.map_err(|error| CliError::call(format!("group {name}"), &error))?;
     let together = statuses.values().fold(ShareStats::default(), |sum, (_, stats)| sum.merge(stats));
@@ -94,8 +94,8 @@ pub async fn describe(
         protocol: SHARE.to_owned(),
         group_type: SHARE.to_owned(),
         waits_for: Vec::new(),
-        share: Some(Sharing {
-            work: Work::from(&together),
+        share: Some(ShareGroupDetails {
+            work: DeliveryStats::from(&together),
             dead_letter_topic,
             dead_letter_topic_unknown,
             dead_letters,

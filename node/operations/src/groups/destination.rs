@@ -45,11 +45,14 @@ impl Destination {
 
     /// Returns warnings about targets that differ from the request.
     pub(super) fn notes(&self, targets: &SortedMap<PartitionName, Target>) -> Vec<String> {
-        let outside =
-            targets.iter().filter_map(|(place, target)| Some((place, target.outside?, target.offset)));
+        let outside = targets
+            .iter()
+            .filter_map(|(topic_partition, target)| Some((topic_partition, target.outside?, target.offset)));
         let mut notes: Vec<_> = outside
-            .map(|(place, requested, nearest)| {
-                format!("offset {requested} is outside of the log of {place}; the nearest is {nearest}")
+            .map(|(topic_partition, requested, nearest)| {
+                format!(
+                    "offset {requested} is outside of the log of {topic_partition}; the nearest is {nearest}"
+                )
             })
             .collect();
         let time = self.time().filter(|_| targets.values().all(|target| target.is_late));
@@ -64,38 +67,41 @@ impl Destination {
     pub(super) async fn targets(
         &self,
         cluster: &Client,
-        places: &[PartitionName],
+        topic_partitions: &[PartitionName],
         committed: &SortedMap<PartitionName, i64>,
     ) -> Result<SortedMap<PartitionName, Target>, CliError> {
-        let starts = offsets::list(cluster, places, offsets::EARLIEST).await?;
-        let ends = offsets::list(cluster, places, offsets::LATEST).await?;
+        let starts = offsets::list(cluster, topic_partitions, offsets::EARLIEST).await?;
+        let ends = offsets::list(cluster, topic_partitions, offsets::LATEST).await?;
         let by_time = match self.time() {
-            Some(timestamp) => offsets::list(cluster, places, timestamp).await?,
+            Some(timestamp) => offsets::list(cluster, topic_partitions, timestamp).await?,
             None => SortedMap::new(),
         };
         let mut targets = SortedMap::new();
-        for place in places {
-            let (Some(&start), Some(&end)) = (starts.get(place), ends.get(place)) else { continue };
+        for topic_partition in topic_partitions {
+            let (Some(&start), Some(&end)) = (starts.get(topic_partition), ends.get(topic_partition)) else {
+                continue;
+            };
             let requested = match self {
                 Self::Earliest => start,
                 Self::Latest => end,
-                Self::Current => committed.get(place).copied().unwrap_or(end),
+                Self::Current => committed.get(topic_partition).copied().unwrap_or(end),
                 Self::Offset(offset) => *offset,
                 // If every record is older, move to the end of the log.
-                Self::Time(_) => by_time.get(place).copied().unwrap_or(end),
+                Self::Time(_) => by_time.get(topic_partition).copied().unwrap_or(end),
                 Self::Shift(records) => {
-                    let Some(at) = committed.get(place) else {
-                        let reason = format!("--shift-by: the group has committed nothing for {place}");
+                    let Some(at) = committed.get(topic_partition) else {
+                        let reason =
+                            format!("--shift-by: the group has committed nothing for {topic_partition}");
                         return Err(CliError::new(reason));
                     };
                     at.saturating_add(*records)
                 }
-                Self::Listed(listed) => listed.get(place).copied().unwrap_or(end),
+                Self::Listed(listed) => listed.get(topic_partition).copied().unwrap_or(end),
             };
             let offset = requested.clamp(start, end);
             let outside = (offset != requested).then_some(requested);
-            let is_late = self.time().is_some() && !by_time.contains_key(place);
-            targets.insert(place.clone(), Target { offset, outside, is_late });
+            let is_late = self.time().is_some() && !by_time.contains_key(topic_partition);
+            targets.insert(topic_partition.clone(), Target { offset, outside, is_late });
         }
         Ok(targets)
     }

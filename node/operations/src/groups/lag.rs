@@ -50,17 +50,17 @@ pub async fn lags(
     cluster: &Client,
     groups: &SortedMap<String, Committed>,
 ) -> Result<SortedMap<String, SortedMap<PartitionName, Lag>>, CliError> {
-    let places: SortedSet<_> = groups.values().flat_map(SortedMap::keys).collect();
-    let ends = offsets::ends(cluster, &places).await?;
+    let topic_partitions: SortedSet<_> = groups.values().flat_map(SortedMap::keys).collect();
+    let ends = offsets::ends(cluster, &topic_partitions).await?;
     let mut requests = JoinSet::new();
     let mut lags = SortedMap::new();
     for (group, committed) in groups {
         let (mut known, mut lagging) = (SortedMap::new(), Committed::new());
-        for (place, offset) in committed {
-            match ends.get(place) {
-                Some(Some(end)) if offset < end => drop(lagging.insert(place.clone(), *offset)),
-                Some(Some(_)) => drop(known.insert(place.clone(), Lag::new(0, None))),
-                Some(None) => drop(known.insert(place.clone(), Lag::UNKNOWN)),
+        for (topic_partition, offset) in committed {
+            match ends.get(topic_partition) {
+                Some(Some(end)) if offset < end => drop(lagging.insert(topic_partition.clone(), *offset)),
+                Some(Some(_)) => drop(known.insert(topic_partition.clone(), Lag::new(0, None))),
+                Some(None) => drop(known.insert(topic_partition.clone(), Lag::UNKNOWN)),
                 None => {}
             }
         }
@@ -70,10 +70,10 @@ pub async fn lags(
         }
         let (cluster, group) = (cluster.clone(), group.clone());
         requests.spawn(async move {
-            let responses = offsets::looks(&cluster, &lagging, offsets::NO_GROUP).await?;
-            known.extend(responses.into_iter().map(|(place, response)| {
-                let lag = lag_at(lagging[&place], &response);
-                (place, lag)
+            let responses = offsets::lag_details(&cluster, &lagging, offsets::NO_GROUP).await?;
+            known.extend(responses.into_iter().map(|(topic_partition, response)| {
+                let lag = lag_at(lagging[&topic_partition], &response);
+                (topic_partition, lag)
             }));
             Ok::<_, CliError>((group, known))
         });

@@ -146,8 +146,8 @@ async fn add_lag(
     }
     for group in groups {
         let mut topics: SortedMap<&str, Lag> = SortedMap::new();
-        for (place, lag) in lags.get(&group.group).into_iter().flatten() {
-            let of_topic = topics.entry(&place.topic).or_insert(Lag::new(0, None));
+        for (topic_partition, lag) in lags.get(&group.group).into_iter().flatten() {
+            let of_topic = topics.entry(&topic_partition.topic).or_insert(Lag::new(0, None));
             *of_topic = of_topic.and(*lag);
         }
         let all = topics.values().copied().reduce(Lag::and);

@@ -3,6 +3,7 @@
 pub mod commit;
 pub mod committed;
 pub mod delete;
+pub mod delivery_stats;
 pub mod describe;
 pub mod describe_share;
 pub mod destination;
@@ -13,4 +14,3 @@ mod names;
 pub mod reset;
 pub mod settings;
 pub mod share;
-pub mod work;

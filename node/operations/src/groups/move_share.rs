@@ -20,12 +20,12 @@ pub(super) async fn move_to(
 ) -> Result<(), CliError> {
     let context = format!("the offsets of share group {group} were not moved");
     let mut topics: Vec<AlterShareGroupOffsetsRequestTopic> = Vec::new();
-    for (place, start_offset) in offsets {
-        if topics.last().is_none_or(|topic| topic.topic_name != place.topic) {
-            let topic_name = place.topic.clone();
+    for (topic_partition, start_offset) in offsets {
+        if topics.last().is_none_or(|topic| topic.topic_name != topic_partition.topic) {
+            let topic_name = topic_partition.topic.clone();
             topics.push(AlterShareGroupOffsetsRequestTopic { topic_name, partitions: Vec::new() });
         }
-        let partition_index = place.partition.0;
+        let partition_index = topic_partition.partition.0;
         let partition =
             AlterShareGroupOffsetsRequestPartition { partition_index, start_offset: *start_offset };
         topics.last_mut().expect("the topic was pushed above").partitions.push(partition);

@@ -6,7 +6,7 @@ use super::destination::{Destination, Target};
 use super::{move_share, share};
 use crate::client::Client;
 use crate::offsets::{PartitionName, Scope};
-use crate::topics::partitions::places;
+use crate::topics::partitions::resolve_scopes;
 use crate::{CliError, permissions};
 use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
@@ -14,7 +14,7 @@ use serde::Serialize;
 
 /// A request to reset a group's offsets.
 #[derive(Debug)]
-pub struct Move {
+pub struct ResetRequest {
     /// The group's id.
     pub group: String,
     /// `None` selects all partitions in which the group has offsets.
@@ -73,36 +73,40 @@ pub enum Kind {
 }
 
 /// Resolves the new offsets, and commits them if `request.execute` is set.
-pub async fn reset(request: &Move, cluster: &Client) -> Result<Reset, CliError> {
+pub async fn reset(request: &ResetRequest, cluster: &Client) -> Result<Reset, CliError> {
     let group = &request.group;
     let (kind, committed) = current_offsets(request, cluster).await?;
-    let places = scope(request, cluster, &committed).await?;
-    let targets = request.to.targets(cluster, &places, &committed).await?;
+    let topic_partitions = scope(request, cluster, &committed).await?;
+    let targets = request.to.targets(cluster, &topic_partitions, &committed).await?;
     // The coordinator would move the offsets in the topics that the caller may read, and refuse the others.
-    if request.execute && places.windows(2).any(|pair| pair[0].topic != pair[1].topic) {
-        let topics = Vec::from_iter(places.iter().map(|place| place.topic.clone()));
+    if request.execute && topic_partitions.windows(2).any(|pair| pair[0].topic != pair[1].topic) {
+        let topics =
+            Vec::from_iter(topic_partitions.iter().map(|topic_partition| topic_partition.topic.clone()));
         let checked = permissions::check_topics(cluster, &topics, Operation::Read).await;
         checked.map_err(|error| error.context(format!("the offsets of group {group} were not moved")))?;
     }
     match kind {
         _ if !request.execute => {}
         Kind::Share => {
-            let offsets = targets.iter().map(|(place, target)| (place.clone(), target.offset)).collect();
+            let offsets = targets
+                .iter()
+                .map(|(topic_partition, target)| (topic_partition.clone(), target.offset))
+                .collect();
             move_share::move_to(cluster, group, &offsets).await?;
         }
         Kind::Consumer => {
             let positions = targets
                 .iter()
-                .map(|(place, target)| (place.clone(), (target.offset, String::new())))
+                .map(|(topic_partition, target)| (topic_partition.clone(), (target.offset, String::new())))
                 .collect();
             commit(cluster, group, &positions).await?;
         }
     }
     let notes = request.to.notes(&targets);
-    let partition = |(place, target): (PartitionName, Target)| ResetPartition {
-        committed_offset: committed.get(&place).copied(),
-        partition: place.partition.0,
-        topic: place.topic,
+    let partition = |(topic_partition, target): (PartitionName, Target)| ResetPartition {
+        committed_offset: committed.get(&topic_partition).copied(),
+        partition: topic_partition.partition.0,
+        topic: topic_partition.topic,
         new_offset: target.offset,
         outside_offset: target.outside,
     };
@@ -112,7 +116,7 @@ pub async fn reset(request: &Move, cluster: &Client) -> Result<Reset, CliError> 
 
 /// The state and offsets of a group of any type.
 #[derive(Debug)]
-pub struct Standing {
+pub struct GroupStatus {
     /// `None` if there is no such group.
     pub kind: Option<Kind>,
     /// Kafka's name of its state.
@@ -121,7 +125,7 @@ pub struct Standing {
     pub offsets: SortedMap<PartitionName, i64>,
 }
 
-impl Standing {
+impl GroupStatus {
     /// Queries the group's coordinator.
     pub async fn of(cluster: &Client, group: &str) -> Result<Self, CliError> {
         let state = committed::describe(cluster, group).await?.group_state;
@@ -133,7 +137,10 @@ impl Standing {
             return Ok(Self { kind: None, state, offsets });
         };
         let progress = share::progress(cluster, group).await?;
-        let offsets = progress.into_iter().map(|(place, progress)| (place, progress.start)).collect();
+        let offsets = progress
+            .into_iter()
+            .map(|(topic_partition, progress)| (topic_partition, progress.start))
+            .collect();
         Ok(Self { kind: Some(Kind::Share), state: shared.group_state, offsets })
     }
 
@@ -145,11 +152,11 @@ impl Standing {
 
 /// Returns the group's type and current offsets. Fails if it has members, because they would ignore the reset.
 async fn current_offsets(
-    request: &Move,
+    request: &ResetRequest,
     cluster: &Client,
 ) -> Result<(Kind, SortedMap<PartitionName, i64>), CliError> {
     let group = &request.group;
-    let status = Standing::of(cluster, group).await?;
+    let status = GroupStatus::of(cluster, group).await?;
     if request.share && status.kind == Some(Kind::Consumer) {
         return Err(CliError::usage(format!("--share: group {group} exists already, and is no share group")));
     }
@@ -166,7 +173,7 @@ async fn current_offsets(
 
 /// Resolves the partitions that the request selects.
 async fn scope(
-    request: &Move,
+    request: &ResetRequest,
     cluster: &Client,
     committed: &SortedMap<PartitionName, i64>,
 ) -> Result<Vec<PartitionName>, CliError> {
@@ -180,11 +187,10 @@ async fn scope(
         return Ok(committed.keys().cloned().collect());
     };
     if let Destination::Listed(listed) = &request.to {
-        scopes.extend(
-            listed
-                .keys()
-                .map(|place| Scope { topic: place.topic.clone(), partitions: vec![place.partition.0] }),
-        );
+        scopes.extend(listed.keys().map(|topic_partition| Scope {
+            topic: topic_partition.topic.clone(),
+            partitions: vec![topic_partition.partition.0],
+        }));
     }
-    places(cluster, &scopes).await
+    resolve_scopes(cluster, &scopes).await
 }

@@ -75,9 +75,9 @@ pub async fn progress(cluster: &Client, group: &str) -> Result<SortedMap<Partiti
     for topic in response.groups.into_iter().flat_map(|group| group.topics) {
         for partition in topic.partitions.iter().filter(|partition| partition.start_offset >= 0) {
             let lag = Some(partition.lag).filter(|lag| *lag >= 0);
-            let place = PartitionName::new(&topic.topic_name, partition.partition_index);
+            let topic_partition = PartitionName::new(&topic.topic_name, partition.partition_index);
             let stats = partition.figures.first().map(stats_from_message);
-            progress.insert(place, Progress { start: partition.start_offset, lag, stats });
+            progress.insert(topic_partition, Progress { start: partition.start_offset, lag, stats });
         }
     }
     Ok(progress)
@@ -93,20 +93,21 @@ pub async fn partition_statuses(
     progress: &SortedMap<PartitionName, Progress>,
     ends: &SortedMap<PartitionName, Option<i64>>,
 ) -> Result<SortedMap<PartitionName, PartitionStatus>, CliError> {
-    let led = progress.iter().filter(|(place, _)| ends.get(place).copied().flatten().is_some());
-    let starts = led.map(|(place, progress)| (place.clone(), progress.start)).collect();
-    let responses = offsets::looks(cluster, &starts, group).await?;
-    let to_status = |(place, response): (PartitionName, ListOffsetsPartitionResponse)| {
-        let persisted = &progress[&place];
+    let led =
+        progress.iter().filter(|(topic_partition, _)| ends.get(topic_partition).copied().flatten().is_some());
+    let starts = led.map(|(topic_partition, progress)| (topic_partition.clone(), progress.start)).collect();
+    let responses = offsets::lag_details(cluster, &starts, group).await?;
+    let to_status = |(topic_partition, response): (PartitionName, ListOffsetsPartitionResponse)| {
+        let persisted = &progress[&topic_partition];
         let age_ms = Some(response.age_ms).filter(|ms| *ms >= 0);
         let lag = persisted.lag.map_or(Lag::UNKNOWN, |lag| Lag::new(lag, age_ms));
         // Without an active consumer the leader has no stats, so use the persisted ones.
         let stats = response.share.first().map(stats_from_message).or_else(|| persisted.stats.clone());
-        (place, (lag, stats.unwrap_or_default()))
+        (topic_partition, (lag, stats.unwrap_or_default()))
     };
-    let leaderless = progress.iter().filter(|(place, _)| ends.get(place) == Some(&None));
-    let unknown = leaderless.map(|(place, persisted)| {
-        (place.clone(), (Lag::UNKNOWN, persisted.stats.clone().unwrap_or_default()))
+    let leaderless = progress.iter().filter(|(topic_partition, _)| ends.get(topic_partition) == Some(&None));
+    let unknown = leaderless.map(|(topic_partition, persisted)| {
+        (topic_partition.clone(), (Lag::UNKNOWN, persisted.stats.clone().unwrap_or_default()))
     });
     Ok(responses.into_iter().map(to_status).chain(unknown).collect())
 }
@@ -116,16 +117,17 @@ pub(super) async fn lags(
     cluster: &Client,
     groups: SortedMap<String, SortedMap<PartitionName, Progress>>,
 ) -> Result<Vec<(String, SortedMap<PartitionName, Lag>)>, CliError> {
-    let places = groups.values().flat_map(SortedMap::keys).collect();
-    let ends = Arc::new(offsets::ends(cluster, &places).await?);
-    drop(places);
+    let topic_partitions = groups.values().flat_map(SortedMap::keys).collect();
+    let ends = Arc::new(offsets::ends(cluster, &topic_partitions).await?);
+    drop(topic_partitions);
     let mut requests = JoinSet::new();
     for (group, progress) in groups {
         let cluster = cluster.clone();
         let ends = ends.clone();
         requests.spawn(async move {
             let statuses = partition_statuses(&cluster, &group, &progress, &ends).await?;
-            let lags: SortedMap<_, _> = statuses.into_iter().map(|(place, (lag, _))| (place, lag)).collect();
+            let lags: SortedMap<_, _> =
+                statuses.into_iter().map(|(topic_partition, (lag, _))| (topic_partition, lag)).collect();
             Ok::<_, CliError>((group, lags))
         });
     }

@@ -50,7 +50,8 @@ pub struct MirrorView {
     /// When topics, settings and offsets were last copied.
     pub synced_at_ms: Option<i64>,
     /// Why the controller cannot read the source.
-    pub trouble: Option<FailureView>,
+    #[serde(rename = "trouble")]
+    pub failure: Option<FailureView>,
     /// What differs from the source or could not be compared, in sentences.
     pub notes: Vec<String>,
     /// The notes with their verdicts, including the items that the operator has excluded.
@@ -113,7 +114,8 @@ pub struct PartitionView {
     /// How many bytes this leader has copied.
     pub copied_bytes: u64,
     /// Why it waits.
-    pub trouble: Option<FailureView>,
+    #[serde(rename = "trouble")]
+    pub failure: Option<FailureView>,
     /// Why it has stopped.
     pub stop: Option<StopView>,
 }
@@ -135,7 +137,8 @@ pub struct FailureView {
     /// When it first failed.
     pub since_ms: i64,
     /// Why it last failed.
-    pub why: String,
+    #[serde(rename = "why")]
+    pub reason: String,
 }
 
 /// Why a partition needs the operator.
@@ -195,12 +198,12 @@ impl MirrorView {
         let topics = Vec::from_iter(status.topics.iter().map(|topic| TopicView::of(topic, status)));
         let mut state = topics.iter().map(|topic| topic.state).max().unwrap_or(State::Copying);
         // A source is expected to go away once all topics are promoted.
-        if mirror.is_paused && !state.takes_writes() {
+        if mirror.is_paused && !state.is_writable() {
             state = state.max(State::Paused);
-        } else if status.sync_failure.is_some() && !state.takes_writes() {
+        } else if status.sync_failure.is_some() && !state.is_writable() {
             state = state.max(State::Waiting);
         }
-        let copied = topics.iter().filter(|topic| !topic.state.takes_writes());
+        let copied = topics.iter().filter(|topic| !topic.state.is_writable());
         let lag = copied.map(|topic| topic.lag).reduce(Lag::and).unwrap_or_default();
         Self {
             name: status.name.clone(),
@@ -217,7 +220,7 @@ impl MirrorView {
             lag,
             now_ms: status.now.0,
             synced_at_ms: status.synced_at.map(|at| at.0),
-            trouble: status.sync_failure.as_ref().map(FailureView::of),
+            failure: status.sync_failure.as_ref().map(FailureView::of),
             notes: status.notes.clone(),
             findings: status.details.findings.clone().unwrap_or_default(),
             options: status.details.options.clone(),
@@ -236,7 +239,7 @@ impl TopicView {
             let mut view = PartitionView::of(topic, index, partition, status.now);
             // A leader that has not caught up yet reports no time lag, so use the topic's. A starting leader will
             // report its own shortly.
-            if !view.state.takes_writes() && !matches!(view.state, State::Starting | State::Unknown) {
+            if !view.state.is_writable() && !matches!(view.state, State::Starting | State::Unknown) {
                 let noted = status.details.caught_up_at.get(&topic.name);
                 view.lag.ms = view.lag.ms.or(noted.map(|at| status.now.ms_since(*at).max(0)));
             }
@@ -269,7 +272,7 @@ impl PartitionView {
             missed: 0,
             last_missed: None,
             copied_bytes: 0,
-            trouble: None,
+            failure: None,
             stop: None,
         };
         let Some(report) = partition.report.as_ref().filter(|_| !topic.phase.is_writable()) else {
@@ -287,7 +290,7 @@ impl PartitionView {
         match &report.state {
             // In any other state the source may have grown since its last response.
             CopyState::Copying => view.lag.records = report.lag_records(),
-            CopyState::Waiting(trouble) => view.trouble = Some(FailureView::of(trouble)),
+            CopyState::Waiting(failure) => view.failure = Some(FailureView::of(failure)),
             CopyState::Stopped(stop) => view.stop = Some(StopView::of(stop)),
             CopyState::Starting | CopyState::Paused => {}
         }
@@ -305,8 +308,8 @@ pub fn promoted_end(phase: &MirrorPhase, index: usize) -> Option<i64> {
 }
 
 impl FailureView {
-    fn of(trouble: &OngoingFailure) -> Self {
-        Self { since_ms: trouble.since.0, why: trouble.reason.clone() }
+    fn of(failure: &OngoingFailure) -> Self {
+        Self { since_ms: failure.since.0, reason: failure.reason.clone() }
     }
 }
 

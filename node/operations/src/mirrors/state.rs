@@ -62,12 +62,12 @@ impl State {
     }
 
     /// Whether producers may write to the target.
-    pub const fn takes_writes(self) -> bool {
+    pub const fn is_writable(self) -> bool {
         matches!(self, Self::Promoted | Self::FailedOver)
     }
 
     /// The label in tables, JSON and metrics.
-    pub const fn word(self) -> &'static str {
+    pub const fn label(self) -> &'static str {
         match self {
             Self::Promoted => "promoted",
             Self::FailedOver => "failed-over",
@@ -85,6 +85,6 @@ impl State {
 
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.word())
+        serializer.serialize_str(self.label())
     }
 }

@@ -36,8 +36,8 @@ pub async fn add_partitions(
 }
 
 /// The partitions that these scopes name. Fails if one does not exist.
-pub async fn places(cluster: &Client, scopes: &[Scope]) -> Result<Vec<PartitionName>, CliError> {
-    let mut places = SortedSet::new();
+pub async fn resolve_scopes(cluster: &Client, scopes: &[Scope]) -> Result<Vec<PartitionName>, CliError> {
+    let mut topic_partitions = SortedSet::new();
     for Scope { topic: name, partitions } in scopes {
         let failed = |error| CliError::of_topic(name, &error);
         cluster.refresh(Some(&[name])).await.map_err(failed)?;
@@ -52,7 +52,7 @@ pub async fn places(cluster: &Client, scopes: &[Scope]) -> Result<Vec<PartitionN
         }
         let all = topic.partitions.keys().map(|index| index.0);
         let requested = all.filter(|index| partitions.is_empty() || partitions.contains(index));
-        places.extend(requested.map(|index| PartitionName::new(name, index)));
+        topic_partitions.extend(requested.map(|index| PartitionName::new(name, index)));
     }
-    Ok(places.into_iter().collect())
+    Ok(topic_partitions.into_iter().collect())
 }

@@ -1,6 +1,6 @@
 //! Deleting the oldest records of a topic (DeleteRecords, KIP-107).
 
-use super::partitions::places;
+use super::partitions::resolve_scopes;
 use super::{TIMEOUT_MS, settings};
 use crate::CliError;
 use crate::client::Client;
@@ -84,28 +84,32 @@ pub async fn trim(cluster: &Client, scope: &Scope, before: Before, execute: bool
 impl Trim {
     /// Computes the new log start offsets, without deleting anything.
     pub async fn plan(cluster: &Client, scope: &Scope, before: Before) -> Result<Self, CliError> {
-        let places = places(cluster, std::slice::from_ref(scope)).await?;
-        let starts = offsets::list(cluster, &places, offsets::EARLIEST).await?;
+        let topic_partitions = resolve_scopes(cluster, std::slice::from_ref(scope)).await?;
+        let starts = offsets::list(cluster, &topic_partitions, offsets::EARLIEST).await?;
         // Query the end offsets before the timestamp, so that a record appended between the two queries is retained.
-        let ends = offsets::list(cluster, &places, offsets::LATEST).await?;
+        let ends = offsets::list(cluster, &topic_partitions, offsets::LATEST).await?;
         let by_time = match before {
-            Before::Time(time) => offsets::list(cluster, &places, time).await?,
+            Before::Time(time) => offsets::list(cluster, &topic_partitions, time).await?,
             Before::End | Before::Offset(_) => SortedMap::new(),
         };
         let mut partitions = Vec::new();
-        for place in &places {
-            let (Some(&start), Some(&end)) = (starts.get(place), ends.get(place)) else {
-                return Err(CliError::new(format!("the leader of {place} reports no offsets; try again")));
+        for topic_partition in &topic_partitions {
+            let (Some(&start), Some(&end)) = (starts.get(topic_partition), ends.get(topic_partition)) else {
+                return Err(CliError::new(format!(
+                    "the leader of {topic_partition} reports no offsets; try again"
+                )));
             };
             let requested = match before {
                 Before::End => end,
-                Before::Offset(offset) if offset > end => return Err(beyond_end(place, offset, end)),
+                Before::Offset(offset) if offset > end => {
+                    return Err(beyond_end(topic_partition, offset, end));
+                }
                 Before::Offset(offset) => offset,
-                Before::Time(_) => by_time.get(place).copied().unwrap_or(end),
+                Before::Time(_) => by_time.get(topic_partition).copied().unwrap_or(end),
             };
             let new_start = requested.min(end).max(start);
             partitions.push(TrimmedPartition {
-                partition: place.partition.0,
+                partition: topic_partition.partition.0,
                 log_start_offset: start,
                 new_log_start_offset: new_start,
                 high_watermark: end,
@@ -176,9 +180,9 @@ impl Trim {
 }
 
 /// An offset beyond the end is an error, so that a typo cannot empty a partition.
-fn beyond_end(place: &PartitionName, offset: i64, end: i64) -> CliError {
+fn beyond_end(topic_partition: &PartitionName, offset: i64, end: i64) -> CliError {
     CliError::new(format!(
-        "{place} ends at offset {end}, before {offset}; nothing was deleted\n  TOPIC:0,1 names only some partitions, and --all \
-         deletes all records"
+        "{topic_partition} ends at offset {end}, before {offset}; nothing was deleted\n  TOPIC:0,1 names only some \
+         partitions, and --all deletes all records"
     ))
 }

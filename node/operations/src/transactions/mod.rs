@@ -1,6 +1,6 @@
-//! Transactions as their coordinators know them. [`holds`] has the view of the partitions.
+//! Transactions as their coordinators know them. [`open`] has the view of the partitions.
 
-pub mod holds;
+pub mod open;
 
 use crate::CliError;
 use crate::client::Client;
@@ -47,12 +47,12 @@ impl Transaction {
         let started = Some(description.transaction_start_time_ms).filter(|at| *at >= 0);
         let open_since =
             started.filter(|_| open_states().any(|state| state == description.transaction_state));
-        let places = description
+        let topic_partitions = description
             .topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|index| PartitionName::new(&topic.topic, *index)));
         Self {
-            partitions: SortedSet::from_iter(places).into_iter().collect(),
+            partitions: SortedSet::from_iter(topic_partitions).into_iter().collect(),
             transactional_id: description.transactional_id,
             state: description.transaction_state,
             client: Some(description.client).filter(|client| !client.is_empty()),

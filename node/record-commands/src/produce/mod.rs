@@ -538,7 +538,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_cut_at_the_first_separator() {
+    fn lines_are_split_at_the_first_separator() {
         let parts = |line: &'static str, separator: &str| {
             let (key, value) = split(Bytes::from_static(line.as_bytes()), 0, separator.as_bytes());
             (

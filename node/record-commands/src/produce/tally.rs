@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_delivery_says_where_to_go_on() {
+    fn a_failed_delivery_reports_where_to_resume() {
         let describe = |at, beyond, records| {
             let end = DeliveryFailure {
                 at,

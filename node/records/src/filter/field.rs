@@ -99,7 +99,7 @@ impl Conditions {
     pub(super) fn hold_for(&self, document: &[u8]) -> bool {
         let Ok(document) = std::str::from_utf8(document) else { return false };
         let document = document.trim_start_matches('\u{feff}').trim_ascii();
-        self.0.iter().all(|condition| condition.holds_for(document))
+        self.0.iter().all(|condition| condition.matches_json(document))
     }
 }
 
@@ -123,14 +123,14 @@ impl Condition {
         Some((condition, rest))
     }
 
-    fn holds_for(&self, document: &str) -> bool {
+    fn matches_json(&self, document: &str) -> bool {
         // Looking for text is several times as fast as reading JSON, and settles most records.
         let needs_text = self.operator == Operator::Contains
             || (self.operator == Operator::Equal && self.operand.has_one_spelling());
         if needs_text && !self.pattern.is_in(document.as_bytes()) {
             return false;
         }
-        Step { accepts: &|field| self.accepts(field), path: &self.path, depth: 0 }.holds_for(document)
+        Step { accepts: &|field| self.accepts(field), path: &self.path, depth: 0 }.matches_json(document)
     }
 
     /// Compares the JSON at the end of the path.
@@ -174,7 +174,7 @@ pub fn field_text(document: &str, path: &str, bytes_max: usize) -> Option<String
         false
     };
     let document = document.trim_start_matches('\u{feff}').trim_ascii();
-    Step { accepts: &append, path: &dotted(path.trim()), depth: 0 }.holds_for(document);
+    Step { accepts: &append, path: &dotted(path.trim()), depth: 0 }.matches_json(document);
     Some(text.into_inner()).filter(|text| !text.is_empty())
 }
 
@@ -185,7 +185,7 @@ pub(super) fn has_field(document: &[u8], path: &str) -> bool {
     // Avoid parsing a document that lacks one of the names, unless an escape could hide it.
     let may_have_field = document.contains('\\')
         || path.split('.').all(|name| name.parse::<usize>().is_ok() || document.contains(name));
-    may_have_field && Step { accepts: &|_| true, path, depth: 0 }.holds_for(document)
+    may_have_field && Step { accepts: &|_| true, path, depth: 0 }.matches_json(document)
 }
 
 fn split_operand(text: &str) -> Option<(&str, &str)> {
@@ -221,7 +221,7 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    fn holds_for(self, json: &str) -> bool {
+    fn matches_json(self, json: &str) -> bool {
         let is_union = json.strip_prefix("{\"").is_some_and(|key| key.starts_with(BRANCH_PREFIX));
         if self.path.is_empty() && !json.starts_with('[') && !is_union {
             return (self.accepts)(json);
@@ -249,19 +249,19 @@ impl<'de> Visitor<'de> for Step<'_> {
     }
 
     fn visit_map<M: MapAccess<'de>>(self, mut fields: M) -> Result<bool, M::Error> {
-        let mut holds = false;
+        let mut is_match = false;
         while let Some(Text(name)) = fields.next_key()? {
             if let Some(branch) = name.strip_prefix(BRANCH_PREFIX) {
                 // A path may name the branch of a union, or omit it.
                 let value = fields.next_value::<&RawValue>()?.get();
-                holds |= self.after(branch).unwrap_or(self).holds_for(value);
+                is_match |= self.after(branch).unwrap_or(self).matches_json(value);
             } else if let Some(step) = self.after(&name) {
-                holds |= step.holds_for(fields.next_value::<&RawValue>()?.get());
+                is_match |= step.matches_json(fields.next_value::<&RawValue>()?.get());
             } else {
                 fields.next_value::<IgnoredAny>()?;
             }
         }
-        Ok(holds)
+        Ok(is_match)
     }
 
     /// An index chooses one element. Without it, any will do.
@@ -269,14 +269,14 @@ impl<'de> Visitor<'de> for Step<'_> {
         let (first, rest) = self.path.split_once('.').unwrap_or((self.path, ""));
         let chosen: Option<usize> = first.parse().ok();
         let step = if chosen.is_some() { Self { path: rest, ..self } } else { self };
-        let mut holds = false;
+        let mut is_match = false;
         let mut index = 0;
         while let Some(element) = elements.next_element::<&RawValue>()? {
-            if !holds && chosen.is_none_or(|chosen| chosen == index) {
-                holds = step.holds_for(element.get());
+            if !is_match && chosen.is_none_or(|chosen| chosen == index) {
+                is_match = step.matches_json(element.get());
             }
             index += 1;
         }
-        Ok(holds)
+        Ok(is_match)
     }
 }

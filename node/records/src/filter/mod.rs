@@ -129,7 +129,7 @@ mod tests {
     use highwater_client::{Header, Lane, Offset, PartitionIndex, Timestamp};
 
     #[test]
-    fn a_filter_looks_where_it_says() {
+    fn a_filter_searches_only_the_selected_record_parts() {
         let record = ConsumedRecord {
             lane: Lane { topic: "t".into(), partition: PartitionIndex(0) },
             offset: Offset(0),

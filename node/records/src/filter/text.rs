@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_are_the_same_however_they_are_written() {
+    fn search_ignores_case_and_unicode_normalization() {
         let same = [
             ("\u{dc}BER", "\u{fc}ber"),
             ("stra\u{df}e", "STRASSE"),

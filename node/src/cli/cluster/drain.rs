@@ -209,10 +209,10 @@ async fn plan_evacuation(
     let drained = Vec::from_iter(state::drained(client, &Vec::from_iter(brokers.keys().copied())).await);
     let mut targets = brokers.clone();
     targets.retain(|id, _| !drained.contains(id));
-    placement.keep_within(&targets, |partition| assigned.contains(&partition.place()));
+    placement.keep_within(&targets, |partition| assigned.contains(&partition.name()));
     let all = &placement.partitions;
     let evacuated: Vec<_> =
-        all.iter().filter(|partition| assigned.contains(&partition.place())).cloned().collect();
+        all.iter().filter(|partition| assigned.contains(&partition.name())).cloned().collect();
     let moves = spread::evacuate(all, &evacuated, &brokers, &drained).map_err(reassign::too_few)?;
     Ok(placement.with_ongoing(moves, &evacuated))
 }
@@ -223,7 +223,7 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     let mut placement = Placement::read(client).await?;
     hidden::check_none_on(client, node).await?;
     let assigned = placement.partitions.iter().filter(|partition| placement.is_on(partition, node));
-    let assigned: SortedSet<PartitionName> = assigned.map(Partition::place).collect();
+    let assigned: SortedSet<PartitionName> = assigned.map(Partition::name).collect();
     let is_broker = state::brokers(client).await?.brokers.iter().any(|broker| broker.broker_id == node);
     if assigned.is_empty() && !is_broker {
         return decommission_controller(client, node, args.dry_run.mode()).await;

@@ -13,7 +13,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The brokers' responses to one query.
 #[derive(Debug)]
 pub(in crate::cli) struct BrokerResponses<T> {
-    pub(in crate::cli) answers: Vec<(BrokerId, T)>,
+    pub(in crate::cli) by_broker: Vec<(BrokerId, T)>,
     /// The registered brokers whose query failed. They may be stopped.
     pub(in crate::cli) unheard: Vec<i32>,
 }
@@ -26,7 +26,7 @@ pub(in crate::cli) async fn each_broker<T, F>(
 where
     F: Future<Output = Result<T, CliError>>,
 {
-    let mut collected = BrokerResponses { answers: Vec::new(), unheard: Vec::new() };
+    let mut collected = BrokerResponses { by_broker: Vec::new(), unheard: Vec::new() };
     let mut failed = None;
     for broker in state::brokers(client).await?.brokers {
         let id = BrokerId(broker.broker_id);
@@ -38,7 +38,7 @@ where
             },
         };
         match response {
-            Ok(response) => collected.answers.push((id, response)),
+            Ok(response) => collected.by_broker.push((id, response)),
             Err(error) => {
                 collected.unheard.push(id.0);
                 failed.get_or_insert(error);
@@ -46,7 +46,7 @@ where
         }
     }
     match failed {
-        Some(error) if collected.answers.is_empty() => Err(error),
+        Some(error) if collected.by_broker.is_empty() => Err(error),
         _ => Ok(collected),
     }
 }

@@ -220,7 +220,7 @@ pub(super) fn predict_preferred(partition: &Partition, drained: &[i32]) -> Resul
     elected.filter(|id| Some(*id) != partition.leader && !drained.contains(id)).ok_or_else(|| {
         CliError::new(format!(
             "{} would stay until its first replica is in sync and not drained",
-            partition.place()
+            partition.name()
         ))
     })
 }
@@ -250,7 +250,7 @@ async fn unclean(client: &Client, scopes: &[Scope], mode: ChangeMode) -> Result<
     for partition in unnamed {
         let error = format!(
             "{} stays: its loss must be named, with `highwater cluster elect {SCHEMAS_TOPIC} --unclean --execute`",
-            partition.place()
+            partition.name()
         );
         elections.partitions.push(Election { error: Some(error), ..Election::of(partition, &running) });
     }

@@ -184,9 +184,9 @@ async fn features(client: &Client) -> Result<Features, CliError> {
         accept(what, response.error_code, None)?;
         Ok(response)
     };
-    let BrokerResponses { answers, unheard } = each_broker(client, query).await?;
-    let answers: Vec<_> = answers.into_iter().map(|(_, response)| response).collect();
-    Ok(Features { features: merge_features(&answers), unheard })
+    let BrokerResponses { by_broker, unheard } = each_broker(client, query).await?;
+    let responses: Vec<_> = by_broker.into_iter().map(|(_, response)| response).collect();
+    Ok(Features { features: merge_features(&responses), unheard })
 }
 
 /// Intersects the brokers' supported ranges, and takes the finalized levels from the response with the highest epoch.

@@ -24,14 +24,15 @@ pub(super) struct ReplicaShortfall {
     /// The smallest replica count among the topic's partitions.
     pub(super) replicas: usize,
     /// The configured replication factor, capped at the number of usable brokers.
-    pub(super) wanted: usize,
+    #[serde(rename = "wanted")]
+    pub(super) target_replicas: usize,
 }
 
 impl ReplicaShortfall {
     /// Describes the shortfall in one clause.
     pub(super) fn describe(&self) -> String {
         let replicas = count(self.replicas as u64, "replica", "replicas");
-        format!("{} has {replicas}, and {} are wanted", self.topic, self.wanted)
+        format!("{} has {replicas}, and {} are wanted", self.topic, self.target_replicas)
     }
 }
 
@@ -46,10 +47,10 @@ pub(super) async fn short(
     {
         let replicas = all.iter().filter(|p| p.topic == topic).map(|p| p.replicas.len()).min();
         let Some(replicas) = replicas.filter(|replicas| *replicas < broker_racks.len()) else { continue };
-        let Some(wanted) = configured_factor(client, broker_racks, setting).await else { continue };
-        let wanted = wanted.min(broker_racks.len());
-        if replicas < wanted {
-            short.push(ReplicaShortfall { topic: topic.to_owned(), replicas, wanted });
+        let Some(target_replicas) = configured_factor(client, broker_racks, setting).await else { continue };
+        let target_replicas = target_replicas.min(broker_racks.len());
+        if replicas < target_replicas {
+            short.push(ReplicaShortfall { topic: topic.to_owned(), replicas, target_replicas });
         }
     }
     short
@@ -74,11 +75,11 @@ pub(super) async fn plan(
     let mut moves = Vec::new();
     for short in short(client, all, &broker_racks).await {
         let chosen: Vec<_> = all.iter().filter(|partition| partition.topic == short.topic).cloned().collect();
-        moves.extend(reassign::spread_over(all, &chosen, &broker_racks, Some(short.wanted))?);
+        moves.extend(reassign::spread_over(all, &chosen, &broker_racks, Some(short.target_replicas))?);
     }
     let is_internal = |p: &&Partition| CoordinatorTopic::all().any(|topic| topic.name == p.topic);
     let internal: Vec<_> = all.iter().filter(is_internal).cloned().collect();
-    Ok((placement.with_ongoing(moves, &internal), internal.iter().map(Partition::place).collect()))
+    Ok((placement.with_ongoing(moves, &internal), internal.iter().map(Partition::name).collect()))
 }
 
 /// Prints a reminder if internal topics need more replicas. Commands call it after the cluster has grown.

@@ -154,10 +154,10 @@ async fn preview(client: &Client, moves: &[Move]) -> Result<Rebalanced, CliError
     permissions::check_alter_cluster(client).await?;
     let brokers = Vec::from_iter(client.brokers().into_keys().map(|id| id.0));
     let drained = Vec::from_iter(state::drained(client, &brokers).await);
-    let orders: SortedMap<_, _> = moves.iter().map(|planned| (planned.place(), &planned.replicas)).collect();
+    let orders: SortedMap<_, _> = moves.iter().map(|planned| (planned.name(), &planned.replicas)).collect();
     let mut outcome = Rebalanced { moved: 0, reordered: moves.len(), failures: Vec::new() };
     for mut partition in state::partitions(client).await? {
-        if let Some(replicas) = orders.get(&partition.place()) {
+        if let Some(replicas) = orders.get(&partition.name()) {
             partition.replicas.clone_from(replicas);
         }
         if partition.leader != partition.replicas.first().copied() {
@@ -177,7 +177,7 @@ async fn plan_reordering(client: &Client) -> Result<Vec<Move>, CliError> {
     let usable = reassign::usable(client).await?;
     // Reordering the replicas of a moving partition would replace its reassignment.
     let may_lead = |partition: &Partition, id: &i32| {
-        usable.contains_key(id) && partition.isr.contains(id) && !placement.is_moving(&partition.place())
+        usable.contains_key(id) && partition.isr.contains(id) && !placement.is_moving(&partition.name())
     };
     let led =
         partitions.iter().filter(|partition| !partition.replicas.is_empty()).map(|partition| LeaderChoice {

@@ -38,7 +38,7 @@ pub(super) struct OngoingMove {
 }
 
 impl OngoingMove {
-    pub(super) fn place(&self) -> PartitionName {
+    pub(super) fn name(&self) -> PartitionName {
         PartitionName::new(&self.topic, self.partition)
     }
 
@@ -52,8 +52,8 @@ impl OngoingMove {
 
     fn describe_problem(&self) -> String {
         match self.adding.as_slice() {
-            [] => format!("{} has not left its old replicas", self.place()),
-            new => format!("{} is not yet in sync on {}", self.place(), ids(new)),
+            [] => format!("{} has not left its old replicas", self.name()),
+            new => format!("{} is not yet in sync on {}", self.name(), ids(new)),
         }
     }
 }
@@ -76,9 +76,9 @@ impl Placement {
     }
 
     fn new(mut partitions: Vec<Partition>, moving: Vec<OngoingMove>) -> Self {
-        let moving: SortedMap<_, _> = moving.into_iter().map(|moving| (moving.place(), moving)).collect();
+        let moving: SortedMap<_, _> = moving.into_iter().map(|moving| (moving.name(), moving)).collect();
         for partition in &mut partitions {
-            if let Some(moving) = moving.get(&partition.place()) {
+            if let Some(moving) = moving.get(&partition.name()) {
                 partition.replicas = moving.target();
             }
         }
@@ -90,13 +90,13 @@ impl Placement {
     }
 
     pub(super) fn leaderless(&self) -> SortedSet<PartitionName> {
-        self.partitions.iter().filter(|partition| partition.leader.is_none()).map(Partition::place).collect()
+        self.partitions.iter().filter(|partition| partition.leader.is_none()).map(Partition::name).collect()
     }
 
     /// Whether a broker has a replica of a partition now, even one that it is about to lose.
     pub(super) fn is_on(&self, partition: &Partition, broker: i32) -> bool {
         let leaves =
-            self.moving.get(&partition.place()).is_some_and(|moving| moving.removing.contains(&broker));
+            self.moving.get(&partition.name()).is_some_and(|moving| moving.removing.contains(&broker));
         leaves || partition.replicas.contains(&broker)
     }
 
@@ -108,7 +108,7 @@ impl Placement {
 
     /// The replicas that a move starts from: those before the move that it continues or replaces.
     pub(super) fn origin(&self, of: &Move) -> Vec<i32> {
-        match self.moving.get(&of.place()) {
+        match self.moving.get(&of.name()) {
             Some(moving) => moving.origin(),
             None => self.target(&of.topic, of.index).unwrap_or_default().to_vec(),
         }
@@ -118,7 +118,7 @@ impl Placement {
     /// because that replica needs no copying.
     pub(super) fn keep_within(&mut self, broker_racks: &BrokerRacks, is_chosen: impl Fn(&Partition) -> bool) {
         for partition in self.partitions.iter_mut().filter(|partition| is_chosen(partition)) {
-            let Some(moving) = self.moving.get(&partition.place()) else { continue };
+            let Some(moving) = self.moving.get(&partition.name()) else { continue };
             let staying = moving.removing.iter().filter(|id| broker_racks.contains_key(id));
             let unwanted = partition.replicas.iter_mut().filter(|id| !broker_racks.contains_key(id));
             for (replica, stays) in unwanted.zip(staying) {
@@ -130,8 +130,8 @@ impl Placement {
     /// Adds to `moves` the ongoing reassignments of `chosen` that the plan does not replace, so that a repeated command
     /// waits for them too.
     pub(super) fn with_ongoing(&self, mut moves: Vec<Move>, chosen: &[Partition]) -> Vec<Move> {
-        let planned: SortedSet<PartitionName> = moves.iter().map(Move::place).collect();
-        let ongoing = chosen.iter().filter(|p| self.is_moving(&p.place()) && !planned.contains(&p.place()));
+        let planned: SortedSet<PartitionName> = moves.iter().map(Move::name).collect();
+        let ongoing = chosen.iter().filter(|p| self.is_moving(&p.name()) && !planned.contains(&p.name()));
         moves.extend(ongoing.map(|p| Move {
             topic: p.topic.clone(),
             index: p.index,
@@ -178,7 +178,7 @@ pub(super) async fn check_no_empty_leader(
     const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
     let leaderless = placement.leaderless();
     let is_at_risk = |planned: &&Move| {
-        leaderless.contains(&planned.place())
+        leaderless.contains(&planned.name())
             && planned.replicas.iter().any(|id| !placement.origin(planned).contains(id))
     };
     let topics: SortedSet<&str> =
@@ -243,7 +243,7 @@ async fn alter<'a>(
 
 /// Waits until the moves end. After a day, prints a note and returns `false`.
 pub(super) async fn wait(client: &Client, moves: &[Move]) -> bool {
-    let own_partitions: SortedSet<PartitionName> = moves.iter().map(Move::place).collect();
+    let own_partitions: SortedSet<PartitionName> = moves.iter().map(Move::name).collect();
     let left = || async {
         let ongoing = list_ongoing(client).await?;
         let brokers = state::brokers(client).await?.brokers;
@@ -251,11 +251,11 @@ pub(super) async fn wait(client: &Client, moves: &[Move]) -> bool {
         let describe = |moving: &OngoingMove| match moving.adding.iter().find(is_down) {
             Some(target) => format!(
                 "{} moves to node {target}, which is down (start it, or repeat this command to choose another)",
-                moving.place()
+                moving.name()
             ),
             None => moving.describe_problem(),
         };
-        Ok(ongoing.iter().filter(|moving| own_partitions.contains(&moving.place())).map(describe).collect())
+        Ok(ongoing.iter().filter(|moving| own_partitions.contains(&moving.name())).map(describe).collect())
     };
     let done = until_none_left(client, "partitions moved", WAIT_MAX, left).await;
     if !done {
@@ -272,7 +272,7 @@ pub(super) async fn check_arrived(client: &Client, moves: &[Move]) -> Result<(),
         let replicas = now.target(&planned.topic, planned.index);
         replicas.is_some_and(|replicas| planned.replicas.iter().any(|id| !replicas.contains(id)))
     };
-    let diverted: Vec<String> = moves.iter().filter(is_diverted).map(|a| a.place().to_string()).collect();
+    let diverted: Vec<String> = moves.iter().filter(is_diverted).map(|a| a.name().to_string()).collect();
     if diverted.is_empty() {
         return Ok(());
     }

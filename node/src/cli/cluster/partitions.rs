@@ -100,7 +100,7 @@ pub(super) fn run(args: &UnderReplicatedArgs, output: Output) -> Result<(), CliE
 /// a failed query omits them.
 pub(super) async fn note_moves_and_throttles(client: &Client, partitions: &[Partition]) {
     let topic_partitions = partitions.iter().filter(|partition| partition.topic != METADATA_TOPIC);
-    let ids = Vec::from_iter(topic_partitions.map(Partition::place));
+    let ids = Vec::from_iter(topic_partitions.map(Partition::name));
     if ids.is_empty() {
         return;
     }
@@ -204,7 +204,7 @@ async fn note_failed_logs(client: &Client, partitions: &mut [Partition]) {
         return;
     }
     let Some(open) = disks::open_logs(client, only).await else { return };
-    for failed in partitions.iter_mut().filter(|partition| !open.contains(&partition.place())) {
+    for failed in partitions.iter_mut().filter(|partition| !open.contains(&partition.name())) {
         failed.leader = None;
         failed.isr.clear();
     }

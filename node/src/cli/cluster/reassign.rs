@@ -163,7 +163,7 @@ impl ReassignArgs {
     async fn named(&self, client: &Client) -> Result<Vec<PartitionName>, CliError> {
         let all = state::partitions(client).await?;
         self.check_selection(&all)?;
-        Ok(all.iter().filter(|p| self.selects(&p.topic, p.index)).map(Partition::place).collect())
+        Ok(all.iter().filter(|p| self.selects(&p.topic, p.index)).map(Partition::name).collect())
     }
 }
 
@@ -173,13 +173,13 @@ async fn reassign(client: &Client, args: &ReassignArgs) -> Result<Moves, CliErro
         Some(path) => {
             let moves = plan::read(path)?;
             check(client, path, &moves, &placement).await?;
-            let named = moves.iter().map(Move::place).collect();
+            let named = moves.iter().map(Move::name).collect();
             (moves, named)
         }
         None if args.internal => internal::plan(client, &placement).await?,
         None => plan_moves(client, args, &mut placement).await?,
     };
-    let shown = moves.iter().map(|planned| MoveRow::of(planned, &placement)).collect();
+    let rows = moves.iter().map(|planned| MoveRow::of(planned, &placement)).collect();
     let options = MoveOptions { throttle: args.throttle, no_wait: args.no_wait };
     if args.dry_run.is_set() {
         moving::check_no_empty_leader(client, &placement, &moves).await?;
@@ -188,7 +188,7 @@ async fn reassign(client: &Client, args: &ReassignArgs) -> Result<Moves, CliErro
         }
     }
     let done = !args.dry_run.is_set() && execute(client, options, &placement, &moves, &named).await?;
-    Ok(Moves { moves: shown, dry_run: args.dry_run.is_set(), done })
+    Ok(Moves { moves: rows, dry_run: args.dry_run.is_set(), done })
 }
 
 /// Executes `moves`, and returns whether there were any and all have completed. `named` holds all selected partitions,
@@ -221,7 +221,7 @@ pub(super) async fn execute(
         return Ok(false);
     }
     // Without --throttle, this command owns a throttle only if it has taken over an ongoing reassignment.
-    let has_taken_over = named.iter().any(|place| placement.is_moving(place));
+    let has_taken_over = named.iter().any(|topic_partition| placement.is_moving(topic_partition));
     if options.throttle.is_some() {
         throttle::lift(client, named, &rates).await?;
     } else if has_taken_over {
@@ -239,7 +239,7 @@ pub(super) async fn execute(
 /// Warns about moves of leaderless partitions, which have no source to copy from and so make no progress.
 fn warn_about_leaderless(placement: &Placement, moves: &[Move]) {
     let leaderless = placement.leaderless();
-    if let Some(Move { topic, .. }) = moves.iter().find(|planned| leaderless.contains(&planned.place())) {
+    if let Some(Move { topic, .. }) = moves.iter().find(|planned| leaderless.contains(&planned.name())) {
         note(format!(
             "partitions without a leader move only once they have one: start a node that had all records, or see \
              `highwater cluster elect {topic} --unclean`"
@@ -300,7 +300,7 @@ async fn plan_moves(
     placement.keep_within(&to, is_chosen);
     let chosen: Vec<_> = placement.partitions.iter().filter(|p| is_chosen(p)).cloned().collect();
     let moves = spread_over(&placement.partitions, &chosen, &to, args.replication_factor)?;
-    Ok((placement.with_ongoing(moves, &chosen), chosen.iter().map(Partition::place).collect()))
+    Ok((placement.with_ongoing(moves, &chosen), chosen.iter().map(Partition::name).collect()))
 }
 
 /// The brokers that may get replicas: those that are active and not drained.
@@ -352,7 +352,7 @@ fn human(moves: &Moves) -> String {
         return "everything is where it should be\n".to_owned();
     }
     // A plan file may also list partitions that do not move.
-    let moving = moves.moves.iter().filter(|shown| shown.from != shown.to).count();
+    let moving = moves.moves.iter().filter(|row| row.from != row.to).count();
     let many = count(moving as u64, "partition", "partitions");
     let end = match (moves.dry_run, moves.done) {
         (true, _) => format!("{many} would move\n"),
@@ -365,8 +365,8 @@ fn human(moves: &Moves) -> String {
 pub(super) fn moves_table(moves: &[MoveRow]) -> String {
     let mut table = table(["TOPIC", "PARTITION", "FROM", "TO"]);
     align_right(&mut table, &[1]);
-    for shown in moves {
-        table.add_row([shown.topic.clone(), shown.partition.to_string(), ids(&shown.from), ids(&shown.to)]);
+    for row in moves {
+        table.add_row([row.topic.clone(), row.partition.to_string(), ids(&row.from), ids(&row.to)]);
     }
     text(&table)
 }

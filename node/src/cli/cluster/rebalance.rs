@@ -122,8 +122,8 @@ async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Reba
     let moves = placement.with_ongoing(plan.moves, &chosen);
     let rows: Vec<MoveRow> = moves.iter().map(|planned| MoveRow::of(planned, &placement)).collect();
 
-    let targets: SortedMap<_, _> = moves.iter().map(|planned| planned.place()).zip(&rows).collect();
-    let before_and_after = all.iter().map(|partition| match targets.get(&partition.place()) {
+    let targets: SortedMap<_, _> = moves.iter().map(|planned| planned.name()).zip(&rows).collect();
+    let before_and_after = all.iter().map(|partition| match targets.get(&partition.name()) {
         Some(moved) => (&moved.from[..], &moved.to[..]),
         None => (&partition.replicas[..], &partition.replicas[..]),
     });
@@ -135,7 +135,7 @@ async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Reba
     }
     let mut has_arrived = moves.is_empty();
     if args.execute.is_set() {
-        let named: Vec<_> = chosen.iter().map(Partition::place).collect();
+        let named: Vec<_> = chosen.iter().map(Partition::name).collect();
         let options = MoveOptions { throttle: args.throttle, no_wait: args.no_wait };
         has_arrived |= reassign::execute(client, options, &placement, &moves, &named).await?;
         if has_arrived {
@@ -146,7 +146,7 @@ async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Reba
     }
     internal::remind(client).await;
     let done = has_arrived && leaderless.is_empty() && shortage.is_none();
-    let leaderless = leaderless.iter().map(|partition| partition.place().to_string()).collect();
+    let leaderless = leaderless.iter().map(|partition| partition.name().to_string()).collect();
     Ok(Rebalanced {
         moves: rows,
         copies,
@@ -271,8 +271,9 @@ mod tests {
     fn rebalanced(all: &[Partition], broker_racks: &BrokerRacks, frozen: &[i32]) -> Vec<Partition> {
         let mut after = all.to_vec();
         for moved in spread::rebalance(all, all, broker_racks, frozen).moves {
-            let place = moved.place();
-            after.iter_mut().find(|partition| partition.place() == place).unwrap().replicas = moved.replicas;
+            let topic_partition = moved.name();
+            after.iter_mut().find(|partition| partition.name() == topic_partition).unwrap().replicas =
+                moved.replicas;
         }
         after
     }
@@ -293,7 +294,7 @@ mod tests {
     fn a_partition_with_too_few_brokers_does_not_stop_the_others() {
         let all = [partition("wide", 0, vec![1, 2, 3]), partition("narrow", 0, vec![1, 3])];
         let plan = spread::rebalance(&all, &all, &(1..=2).map(|id| (id, None)).collect(), &[]);
-        assert_eq!(plan.unplaced, [(all[0].place(), TooFewBrokers { replicas: 3, brokers: 2 })]);
+        assert_eq!(plan.unplaced, [(all[0].name(), TooFewBrokers { replicas: 3, brokers: 2 })]);
         assert_eq!(plan.moves, [spread::Move { topic: "narrow".to_owned(), index: 0, replicas: vec![2, 1] }]);
     }
 

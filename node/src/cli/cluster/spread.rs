@@ -16,7 +16,7 @@ pub(super) struct Move {
 }
 
 impl Move {
-    pub(super) fn place(&self) -> PartitionName {
+    pub(super) fn name(&self) -> PartitionName {
         PartitionName::new(&self.topic, self.index)
     }
 }
@@ -80,9 +80,9 @@ fn plan(
     let brokers = brokers.iter().map(|(id, rack)| (BrokerId(*id), rack.clone())).collect();
     let request =
         AssignmentRequest { goal, brokers: &brokers, frozen: &broker_ids(frozen), replication_factor };
-    let names: SortedSet<PartitionName> = selected.iter().map(Partition::place).collect();
+    let names: SortedSet<PartitionName> = selected.iter().map(Partition::name).collect();
     let fixed: Vec<_> =
-        all.iter().filter(|partition| !names.contains(&partition.place())).map(assignment).collect();
+        all.iter().filter(|partition| !names.contains(&partition.name())).map(assignment).collect();
     let outcomes = request.plan(&Vec::from_iter(selected.iter().map(assignment)), &fixed);
     let mut plan = MovePlan::default();
     for (partition, outcome) in selected.iter().zip(outcomes) {
@@ -91,7 +91,7 @@ fn plan(
             Ok(replicas) => {
                 plan.moves.push(Move { topic: partition.topic.clone(), index: partition.index, replicas });
             }
-            Err(error) => plan.unplaced.push((partition.place(), error)),
+            Err(error) => plan.unplaced.push((partition.name(), error)),
         }
     }
     plan

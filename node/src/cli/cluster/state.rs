@@ -50,7 +50,7 @@ impl Partition {
             .or(self.leader)
     }
 
-    pub(super) fn place(&self) -> PartitionName {
+    pub(super) fn name(&self) -> PartitionName {
         PartitionName::new(&self.topic, self.index)
     }
 
@@ -116,7 +116,7 @@ pub(super) fn describe_staleness(age: Duration) -> String {
 /// Returns the error that `what` is unknown, with `reason` and any fault of the cluster.
 pub(super) async fn unknown(client: &Client, what: &str, reason: &str) -> CliError {
     let fault =
-        ClusterProbe::of(client).await.trouble().map_or_else(String::new, |fault| format!("; {fault}"));
+        ClusterProbe::of(client).await.problem().map_or_else(String::new, |fault| format!("; {fault}"));
     CliError::new(format!("nobody can tell {what}: {reason}{fault}"))
 }
 
@@ -263,7 +263,7 @@ where
             None => left().await,
         }
     };
-    until_empty(what, time_limit, left, async || ClusterProbe::of(client).await.trouble()).await
+    until_empty(what, time_limit, left, async || ClusterProbe::of(client).await.problem()).await
 }
 
 async fn until_empty(

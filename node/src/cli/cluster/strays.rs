@@ -166,12 +166,12 @@ impl StraysArgs {
             unknown_nodes,
             errors: Vec::new(),
         };
-        let has_hidden_logs = listings.answers.iter().any(|(_, listing)| listing.hidden_count > 0);
+        let has_hidden_logs = listings.by_broker.iter().any(|(_, listing)| listing.hidden_count > 0);
         if has_hidden_logs && self.topics.is_empty() {
             report.errors.push(HIDDEN_LOGS.to_owned());
         }
         let all_topics =
-            StrayTopic::group(listings.answers.into_iter().map(|(broker, listing)| (broker, listing.logs)));
+            StrayTopic::group(listings.by_broker.into_iter().map(|(broker, listing)| (broker, listing.logs)));
         let topic_count = all_topics.len();
         let mut topics = self.select(all_topics)?;
         self.check_changes(client, &topics).await?;

@@ -97,9 +97,9 @@ pub(super) async fn limit(
     moves: &[(Vec<i32>, &Move)],
     bytes_per_second: u64,
 ) -> Result<Rates, CliError> {
-    let own_partitions: SortedSet<PartitionName> = moves.iter().map(|(_, planned)| planned.place()).collect();
+    let own_partitions: SortedSet<PartitionName> = moves.iter().map(|(_, planned)| planned.name()).collect();
     let mut others = list_ongoing(client).await?;
-    others.retain(|moving| !own_partitions.contains(&moving.place()));
+    others.retain(|moving| !own_partitions.contains(&moving.name()));
     let topics: SortedSet<&str> = own_partitions.iter().map(|partition| partition.topic.as_str()).collect();
     let mut lists = read(client, NOT_LIMITED, &topics, &others).await?;
     let shared = needed_by(&others, &lists);
@@ -135,7 +135,7 @@ pub(super) async fn lift(
     let moving = list_ongoing(client).await?;
     let mut over: SortedSet<PartitionName> = partitions.iter().cloned().collect();
     for moving in &moving {
-        over.remove(&moving.place());
+        over.remove(&moving.name());
     }
     let topics: SortedSet<&str> = over.iter().map(|partition| partition.topic.as_str()).collect();
     let mut lists = read(client, NOT_LIFTED, &topics, &moving).await?;

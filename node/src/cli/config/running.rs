@@ -203,8 +203,8 @@ fn change(
         let (kind, name) = target.resource();
         let what = format!("the settings of {target} were not changed");
         let resources = vec![alter::resource(kind, name, changes.clone())];
-        let answers = alter::alter(&client, &what, resources, dry_run).await?;
-        if let Some(refused) = answers.into_iter().find(|response| response.error_code.is_error()) {
+        let results = alter::alter(&client, &what, resources, dry_run).await?;
+        if let Some(refused) = results.into_iter().find(|response| response.error_code.is_error()) {
             target.check_known(refused.error_code)?;
             let error = CliError::refused(what, refused.error_code, refused.error_message);
             return Err(error.with_suffix(advice(target, &changes, refused.error_code)));
@@ -315,7 +315,7 @@ async fn collect_warnings(client: &Client, target: &Resource, names: &[&str]) ->
                 let value = config.value.as_deref().unwrap_or("a value that is not shown");
                 is_own.then(|| (*id, value.to_owned()))
             };
-            notes.extend(responses.answers.iter().filter_map(own).map(|(id, value)| {
+            notes.extend(responses.by_broker.iter().filter_map(own).map(|(id, value)| {
                 format!("broker {id} has its own {name}, {value}; `config unset {name} --broker {id}` takes it away")
             }));
         }
@@ -351,7 +351,7 @@ async fn describe(
         }
     };
     let settings = describe_one(client, id, target, names).await?;
-    Ok(BrokerResponses { answers: vec![(id, settings)], unheard: Vec::new() })
+    Ok(BrokerResponses { by_broker: vec![(id, settings)], unheard: Vec::new() })
 }
 
 async fn describe_one(
@@ -400,12 +400,12 @@ pub(super) fn run_get(args: &GetArgs, output: Output) -> Result<(), CliError> {
         let target = target.clone();
         async move { describe(&client, &target, None).await }
     })?;
-    let BrokerResponses { answers, unheard } = responses;
-    let brokers = answers.len() + unheard.len();
+    let BrokerResponses { by_broker, unheard } = responses;
+    let brokers = by_broker.len() + unheard.len();
     let has_brokers = matches!(target, Resource::AllBrokers | Resource::Broker(_));
     let is_default =
         |config: &DescribeConfigsResourceResult| config.config_source == ConfigSource::Default as i8;
-    let is_name = |filter: &str| answers.iter().flat_map(|(_, configs)| configs).any(|c| c.name == filter);
+    let is_name = |filter: &str| by_broker.iter().flat_map(|(_, configs)| configs).any(|c| c.name == filter);
     let name = args.filter.as_deref().filter(|filter| is_name(filter)).map(str::to_owned);
     let is_selected = |config: &DescribeConfigsResourceResult| match &args.filter {
         Some(_) if name.is_some() => name.as_ref() == Some(&config.name),
@@ -413,7 +413,7 @@ pub(super) fn run_get(args: &GetArgs, output: Output) -> Result<(), CliError> {
         None => args.all || !is_default(config),
     };
     let mut settings: SortedMap<(String, Option<String>, &'static str), SortedSet<i32>> = SortedMap::new();
-    for (id, configs) in answers {
+    for (id, configs) in by_broker {
         for config in configs.into_iter().filter(is_selected) {
             let source = source(config.config_source);
             let of = settings.entry((config.name, config.value, source)).or_default();

@@ -85,9 +85,10 @@ struct Ready {
 pub(super) fn run(command: &DemoCommand, output: Output) -> Result<(), CliError> {
     let DemoCommand::Riders(args) = command;
     block_on(async {
-        let hear =
+        let listen_for =
             |kind| signal(kind).map_err(|error| CliError::new(format!("signals cannot be heard: {error}")));
-        let (mut interrupt, mut terminate) = (hear(SignalKind::interrupt())?, hear(SignalKind::terminate())?);
+        let (mut interrupt, mut terminate) =
+            (listen_for(SignalKind::interrupt())?, listen_for(SignalKind::terminate())?);
         let mut hangup = Hangup::listen().map_err(CliError::new)?;
         // Every branch drops the nodes, which kills them.
         tokio::select! {

@@ -10,11 +10,11 @@ use highwater_core::client::producer::NewRecord;
 use highwater_core::sync::Mutex;
 use highwater_operations::CliError;
 use highwater_operations::client::{Client, Route};
-use highwater_operations::dead_letters::reading::first_left;
+use highwater_operations::dead_letters::reader::first_pending;
 use highwater_operations::dead_letters::redrive::Redrive;
 use highwater_operations::dead_letters::topics::DEAD_LETTER_TOPIC_SETTING;
 use highwater_operations::groups::describe::describe;
-use highwater_operations::groups::describe_share::Sharing;
+use highwater_operations::groups::describe_share::ShareGroupDetails;
 use highwater_operations::offsets::{self, PartitionName};
 use serde::Serialize;
 use std::path::PathBuf;
@@ -55,7 +55,7 @@ pub(super) struct OrdersSnapshot {
     orders: i64,
     /// The number of unfinished orders, including those in progress.
     waiting: i64,
-    work: Option<Sharing>,
+    work: Option<ShareGroupDetails>,
     letter: Option<DeadLetterSummary>,
     is_mended: bool,
 }
@@ -116,7 +116,7 @@ impl Orders {
         let orders: Vec<_> = (0..PARTITIONS).map(|partition| PartitionName::new(TOPIC, partition)).collect();
         let taken = offsets::list(&self.client, &orders, offsets::LATEST).await?;
         let group = describe(&self.client, GROUP).await?;
-        let letter = first_left(&self.client, DEAD_LETTER_TOPIC).await?;
+        let letter = first_pending(&self.client, DEAD_LETTER_TOPIC).await?;
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         Ok(OrdersSnapshot {
             orders: taken.values().sum(),

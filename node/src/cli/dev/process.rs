@@ -173,7 +173,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn a_process_of_an_earlier_release_is_the_nodes_only_if_it_began_when_the_node_did() {
+    fn a_process_of_an_earlier_release_is_identified_by_its_start_time() {
         let (_dir, node) = node_dir();
         assert_eq!(node.running(), None);
         let me = std::process::id();

@@ -43,7 +43,7 @@ pub(in crate::cli) fn run(args: &RedriveArgs, output: Output) -> Result<(), CliE
         output.print(&summary, |summary| summary.text(redrive))?;
         match summary.failed.is_empty() {
             true => Ok(()),
-            false => Err(CliError::new("some dead-letter records did not go back").told()),
+            false => Err(CliError::new("some dead-letter records did not go back").mark_reported()),
         }
     })
 }

@@ -9,9 +9,11 @@ use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedMap;
 use highwater_input::datetime;
 use highwater_operations::CliError;
-use highwater_operations::dead_letters::memory::Memory;
-use highwater_operations::dead_letters::reading::{DeadLetter, Reading, Selection, Story};
-use highwater_operations::dead_letters::sent::Sent;
+use highwater_operations::dead_letters::history::RedriveHistory;
+use highwater_operations::dead_letters::offset_set::OffsetSet;
+use highwater_operations::dead_letters::reader::{
+    DeadLetter, DeadLetterDetails, DeadLetterReader, Selection,
+};
 use highwater_records::codec::{CodecOptions, DecodedRecord, RecordPart};
 use serde::Serialize;
 use std::io::{self, Write};
@@ -43,7 +45,7 @@ struct DeadLetterView {
     partition: i32,
     offset: i64,
     #[serde(flatten)]
-    story: Story,
+    details: DeadLetterDetails,
     timestamp: i64,
     key: Option<String>,
     value: Option<String>,
@@ -53,14 +55,18 @@ struct DeadLetterView {
 }
 
 impl DeadLetterView {
-    fn new(letter: &DeadLetter, decoded: DecodedRecord, sent: &SortedMap<PartitionIndex, Sent>) -> Self {
+    fn new(
+        dead_letter: &DeadLetter,
+        decoded: DecodedRecord,
+        sent: &SortedMap<PartitionIndex, OffsetSet>,
+    ) -> Self {
         let text = |bytes: &bytes::Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let DeadLetter { record, headers, .. } = letter;
+        let DeadLetter { record, headers, .. } = dead_letter;
         Self {
             partition: record.lane.partition.0,
             offset: record.offset.0,
-            story: letter.story(sent),
-            timestamp: letter.record_time().0,
+            details: dead_letter.details(sent),
+            timestamp: dead_letter.record_time().0,
             key: record.key.as_ref().map(text),
             value: record.value.as_ref().map(text),
             headers: headers.iter().map(|h| (text(&h.key), h.value.as_ref().map(text))).collect(),
@@ -71,26 +77,27 @@ impl DeadLetterView {
     /// Formats the origin and cause, the record, and the last member's failure reason, each on its own line. Indents
     /// continuation lines, so that they do not look like another dead letter.
     fn lines(&self) -> String {
-        let time = datetime::format(highwater_core::time::Timestamp(self.story.given_up_ms));
-        let again = match self.story.redrives {
+        let time = datetime::format(highwater_core::time::Timestamp(self.details.given_up_ms));
+        let again = match self.details.redrives {
             0 => String::new(),
             1 => ", sent back once before".to_owned(),
             times => format!(", sent back {times} times before"),
         };
-        let mark = if self.story.is_sent_back { " (sent back)" } else { "" };
-        let exit_code = self.story.exit_code.map(|code| format!("exit code {code}"));
-        let member_reason = self.story.reason.as_ref().map(|reason| reason.trim_end().replace('\n', "\n  "));
+        let mark = if self.details.is_sent_back { " (sent back)" } else { "" };
+        let exit_code = self.details.exit_code.map(|code| format!("exit code {code}"));
+        let member_reason =
+            self.details.reason.as_ref().map(|reason| reason.trim_end().replace('\n', "\n  "));
         let reason = exit_code.into_iter().chain(member_reason).collect::<Vec<_>>().join(": ");
         let reason = if reason.is_empty() { reason } else { format!("\n{reason}") };
         let text = format!(
             "{}:{}{mark}  {time}  {}-{} at {}, group {}{again}: {}\n{}{}{reason}",
             self.partition,
             self.offset,
-            self.story.from_topic,
-            self.story.from_partition,
-            self.story.from_offset,
-            self.story.group,
-            self.story.message,
+            self.details.from_topic,
+            self.details.from_partition,
+            self.details.from_offset,
+            self.details.group,
+            self.details.message,
             self.decoded
                 .text(RecordPart::Key)
                 .or(self.key.as_deref())
@@ -106,27 +113,31 @@ impl DeadLetterView {
 pub(in crate::cli) fn run(args: &ShowArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|cluster| async move {
         let mut out = io::stdout();
-        let mut shown = 0;
+        let mut printed_count = 0;
         let mut decoding = args.registry.decoding(&args.connect, &cluster, args.codec)?;
-        let sent = Memory::open(&cluster, &args.topic).await?.sent();
-        let mut reading = Reading::begin(&cluster, &args.topic, &SortedMap::new(), &args.selection).await?;
-        while let Some(letters) = reading.next().await? {
-            shown += letters.len();
-            for letter in &letters {
-                let decoded =
-                    if args.raw { DecodedRecord::default() } else { decoding.decode(&letter.record).await };
-                let letter = DeadLetterView::new(letter, decoded, &sent);
+        let sent = RedriveHistory::open(&cluster, &args.topic).await?.sent();
+        let mut reader =
+            DeadLetterReader::begin(&cluster, &args.topic, &SortedMap::new(), &args.selection).await?;
+        while let Some(dead_letters) = reader.next().await? {
+            printed_count += dead_letters.len();
+            for dead_letter in &dead_letters {
+                let decoded = if args.raw {
+                    DecodedRecord::default()
+                } else {
+                    decoding.decode(&dead_letter.record).await
+                };
+                let dead_letter = DeadLetterView::new(dead_letter, decoded, &sent);
                 match output.is_json() {
-                    true => json_line(&mut out, &letter)?,
-                    false => out.write_all(plain(&letter.lines()).as_bytes())?,
+                    true => json_line(&mut out, &dead_letter)?,
+                    false => out.write_all(plain(&dead_letter.lines()).as_bytes())?,
                 }
             }
         }
-        let others = reading.others;
+        let others = reader.others;
         if others > 0 {
             note(format!("{others} records of {} are not dead-letter records", args.topic));
         }
-        if shown == 0 {
+        if printed_count == 0 {
             note("there are no such dead-letter records");
         }
         Ok(out.flush()?)

@@ -37,7 +37,7 @@ struct Deleted<'a> {
 #[derive(Serialize)]
 struct DeletedOffset {
     #[serde(flatten)]
-    place: PartitionName,
+    topic_partition: PartitionName,
     offset: i64,
 }
 
@@ -48,8 +48,13 @@ pub(super) fn run(args: &DeleteOffsetsArgs, output: Output) -> Result<(), CliErr
     let offsets = args
         .connect
         .run(|cluster| async move { delete_offsets(&cluster, group, &args.topic, mode).await })?;
-    let deleted = offsets.into_iter().map(|(place, offset)| DeletedOffset { place, offset }).collect();
+    let deleted = offsets
+        .into_iter()
+        .map(|(topic_partition, offset)| DeletedOffset { topic_partition, offset })
+        .collect();
     let verb = mode.wording("deleted", "would be deleted");
-    let line = |it: &DeletedOffset| format!("offset {} of group {group} in {} {verb}\n", it.offset, it.place);
+    let line = |it: &DeletedOffset| {
+        format!("offset {} of group {group} in {} {verb}\n", it.offset, it.topic_partition)
+    };
     output.print_change(mode, &Deleted { group, deleted }, |all| all.deleted.iter().map(line).collect())
 }

@@ -12,7 +12,7 @@ use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::describe::{Group, describe, has_commits};
 use highwater_operations::groups::lag;
-use highwater_operations::transactions::holds::BlockingTransaction;
+use highwater_operations::transactions::open::BlockingTransaction;
 use serde::Serialize;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -78,12 +78,17 @@ async fn show(args: &DescribeArgs, cluster: &Client, output: Output) -> Result<(
     })
 }
 
-fn held_by(BlockingTransaction { hold, transactional_id, open_seconds }: &BlockingTransaction) -> String {
+fn held_by(BlockingTransaction { open_txn, transactional_id, open_seconds }: &BlockingTransaction) -> String {
     let cause = match transactional_id {
         Some(id) => format!("transaction {id} has been open for {}", lag::duration(*open_seconds)),
-        None => format!("producer {} has an open transaction; see `highwater txn list`", hold.producer_id),
+        None => {
+            format!("producer {} has an open transaction; see `highwater txn list`", open_txn.producer_id)
+        }
     };
-    format!("with read_committed it stops at offset {} of {}: {cause}\n", hold.first_offset, hold.place)
+    format!(
+        "with read_committed it stops at offset {} of {}: {cause}\n",
+        open_txn.first_offset, open_txn.topic_partition
+    )
 }
 
 /// Formats the current value, followed by the target if it differs.

@@ -2,23 +2,23 @@
 
 use highwater_command_support::output::{align_right, count, table, text};
 use highwater_operations::groups::describe::Group;
-use highwater_operations::groups::describe_share::Sharing;
+use highwater_operations::groups::describe_share::ShareGroupDetails;
 use highwater_operations::groups::lag::duration;
 
 /// Formats the details of a share group for the terminal.
-pub(super) fn human(group: &Group, sharing: &Sharing) -> String {
-    let mut out = sharing.work.lines();
-    if let Some(topic) = &sharing.dead_letter_topic {
-        let letters = sharing.dead_letters.map(|n| count(n.unsigned_abs(), "dead letter", "dead letters"));
+pub(super) fn human(group: &Group, details: &ShareGroupDetails) -> String {
+    let mut out = details.work.lines();
+    if let Some(topic) = &details.dead_letter_topic {
+        let letters = details.dead_letters.map(|n| count(n.unsigned_abs(), "dead letter", "dead letters"));
         let letters = letters.as_deref().unwrap_or("dead letters that cannot be counted");
-        let hint = if sharing.dead_letters == Some(0) {
+        let hint = if details.dead_letters == Some(0) {
             String::new()
         } else {
             format!(": `highwater dlq show {topic}`")
         };
         out.push_str(&format!("{letters} in {topic}{hint}\n"));
     }
-    if let Some(reason) = &sharing.dead_letter_topic_unknown {
+    if let Some(reason) = &details.dead_letter_topic_unknown {
         out.push_str(&format!("whether it has a dead-letter queue is unknown: {reason}\n"));
     }
     if !group.partitions.is_empty() {
@@ -49,6 +49,6 @@ pub(super) fn human(group: &Group, sharing: &Sharing) -> String {
         }
         out.push_str(&text(&table));
     }
-    out.extend(sharing.work.histogram());
+    out.extend(details.work.histogram());
     out
 }

@@ -70,11 +70,12 @@ fn parse(text: &str, group: &str) -> Result<SortedMap<PartitionName, i64>, Strin
             Some(columns) => columns.entry(fields),
             None => Columns::by_position(fields).and_then(|columns| columns.entry(fields)),
         };
-        let Entry { of, place, offset } = entry.map_err(|reason| format!("line {line} {reason}"))?;
+        let Entry { of, topic_partition, offset } =
+            entry.map_err(|reason| format!("line {line} {reason}"))?;
         if let Some(other) = of.filter(|of| *of != group) {
             others.insert(other);
-        } else if offsets.insert(place.clone(), offset).is_some() {
-            return Err(format!("line {line} names {place} again"));
+        } else if offsets.insert(topic_partition.clone(), offset).is_some() {
+            return Err(format!("line {line} names {topic_partition} again"));
         }
     }
     match (offsets.is_empty(), others.is_empty()) {
@@ -135,7 +136,7 @@ struct Columns {
 /// A parsed row.
 struct Entry {
     of: Option<String>,
-    place: PartitionName,
+    topic_partition: PartitionName,
     offset: i64,
 }
 
@@ -199,7 +200,7 @@ impl Columns {
         let partition = i32::try_from(partition).map_err(|_| format!("has a partition {partition}"))?;
         let offset = number("offset", field(self.offset))?;
         let of = self.group.map(|at| field(at).to_owned());
-        Ok(Entry { of, place: PartitionName::new(topic, partition), offset })
+        Ok(Entry { of, topic_partition: PartitionName::new(topic, partition), offset })
     }
 }
 

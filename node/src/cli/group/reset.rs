@@ -7,7 +7,7 @@ use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::ExecuteArgs;
 use highwater_command_support::output::{align_right, note, table, text};
 use highwater_operations::CliError;
-use highwater_operations::groups::reset::{Kind, Move, Reset, ResetPartition, reset};
+use highwater_operations::groups::reset::{Kind, Reset, ResetPartition, ResetRequest, reset};
 use highwater_operations::offsets::Scope;
 
 /// Flags of `highwater group reset-offsets`.
@@ -54,7 +54,7 @@ pub(in crate::cli) struct ResetArgs {
 
 /// Shows the new offsets, and moves the group with `--execute`.
 pub(super) fn run(args: &ResetArgs, output: Output) -> Result<(), CliError> {
-    let request = &Move {
+    let request = &ResetRequest {
         group: args.group.clone(),
         topics: if args.all_topics { None } else { Some(args.topics.clone()) },
         to: args.target.destination(&args.group)?,

@@ -43,7 +43,7 @@ pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
     connect.run(|cluster| async move {
         alter_one(&cluster, (GROUP, group), changes.requested(), changes.dry_run.is_set()).await
     })?;
-    let altered = Altered { group, changes: changes.told() };
+    let altered = Altered { group, changes: changes.summary() };
     output.print(&altered, |altered| altered.changes.line("group", altered.group, None))
 }
 

@@ -1,6 +1,6 @@
 //! `highwater log dump`
 
-use super::places::{LogDir, Segment, Target};
+use super::paths::{LogDir, Segment, Target};
 use super::walk::{Next, SegmentReader, StoredBatch};
 use bytes::Bytes;
 use clap::Args;

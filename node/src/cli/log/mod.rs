@@ -1,7 +1,7 @@
 //! `highwater log`: read-only inspection of data on disk, without a broker.
 
 mod dump;
-mod places;
+mod paths;
 mod verify;
 mod walk;
 

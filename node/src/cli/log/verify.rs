@@ -3,7 +3,7 @@
 //! Data after a log's recovery point need not survive a power cut. Damage there is a torn tail, which the next start
 //! truncates. Anywhere else, damaged or missing data count as corruption.
 
-use super::places::{self, Lock, LogDir, Segment, Target};
+use super::paths::{self, Lock, LogDir, Segment, Target};
 use super::walk::{Next, SegmentReader};
 use clap::Args;
 use highwater_broker::storage::disk::RealDisk;
@@ -79,8 +79,8 @@ struct Finding {
 
 /// Verifies the data and prints the verdict. Fails on corruption.
 pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
-    let data_dir = places::data_dir(&args.path);
-    let lock = data_dir.as_deref().map(places::lock).transpose()?;
+    let data_dir = paths::data_dir(&args.path);
+    let lock = data_dir.as_deref().map(paths::lock).transpose()?;
     let is_live = matches!(lock, Some(Lock::Taken));
     if is_live && !args.live {
         return Err(CliError::usage(format!(

@@ -70,12 +70,12 @@ pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
 }
 
 fn human(mirror: &MirrorView, shows_partitions: bool) -> String {
-    let mut text = format!("mirror {} of {}: {}\n", mirror.name, mirror.source, mirror.state.word());
-    if let Some(failure) = &mirror.trouble {
+    let mut text = format!("mirror {} of {}: {}\n", mirror.name, mirror.source, mirror.state.label());
+    if let Some(failure) = &mirror.failure {
         let since = moment(failure.since_ms, mirror.now_ms);
-        let is_partial = mirror.findings.iter().any(|finding| finding.to_string() == failure.why);
+        let is_partial = mirror.findings.iter().any(|finding| finding.to_string() == failure.reason);
         let what = if is_partial { "a part of the source" } else { "the source" };
-        text += &format!("{what} cannot be read since {since}: {}\n", failure.why);
+        text += &format!("{what} cannot be read since {since}: {}\n", failure.reason);
     }
     let table = match (mirror.topics.is_empty(), shows_partitions) {
         (true, _) => format!("it has no topic yet; its pattern is {}\n", mirror.topics_pattern),
@@ -92,14 +92,14 @@ fn human(mirror: &MirrorView, shows_partitions: bool) -> String {
         }
     }
     let is_reported =
-        |finding: &&MirrorFinding| mirror.trouble.as_ref().is_some_and(|it| it.why == finding.to_string());
+        |finding: &&MirrorFinding| mirror.failure.as_ref().is_some_and(|it| it.reason == finding.to_string());
     text + &FindingsReport::of(&Vec::from_iter(mirror.findings.iter().filter(|it| !is_reported(it)).cloned()))
         .human()
 }
 
 /// The lag in records and in time. A promoted topic has none.
 fn lag_cells(state: State, lag: Lag) -> [String; 2] {
-    if state.takes_writes() {
+    if state.is_writable() {
         return ["-".to_owned(), "-".to_owned()];
     }
     [or_unknown(lag.records), lag.ms.map_or_else(|| "unknown".to_owned(), span)]
@@ -110,7 +110,7 @@ fn topic_table(mirror: &MirrorView) -> String {
     for topic in &mirror.topics {
         let [records, time] = lag_cells(topic.state, topic.lag);
         let partitions = topic.partitions.len().to_string();
-        table.add_row([topic.name.clone(), topic.state.word().to_owned(), partitions, records, time]);
+        table.add_row([topic.name.clone(), topic.state.label().to_owned(), partitions, records, time]);
     }
     output::align_right(&mut table, &[2, 3, 4]);
     output::text(&table)
@@ -123,12 +123,12 @@ fn partition_table(mirror: &MirrorView) -> String {
         for partition in &topic.partitions {
             let [records, time] = lag_cells(partition.state, partition.lag);
             let source_end =
-                if topic.state.takes_writes() { "-".to_owned() } else { or_unknown(partition.source_end) };
+                if topic.state.is_writable() { "-".to_owned() } else { or_unknown(partition.source_end) };
             table.add_row([
                 topic.name.clone(),
                 partition.partition.to_string(),
                 partition.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string()),
-                partition.stop.as_ref().map_or(partition.state.word(), |stop| stop.reason).to_owned(),
+                partition.stop.as_ref().map_or(partition.state.label(), |stop| stop.reason).to_owned(),
                 or_unknown(partition.end),
                 source_end,
                 records,
@@ -170,9 +170,9 @@ fn waits(mirror: &MirrorView) -> Vec<String> {
     let mut reasons: SortedMap<&str, (i64, Vec<String>)> = SortedMap::new();
     for topic in &mirror.topics {
         for partition in &topic.partitions {
-            let Some(failure) = &partition.trouble else { continue };
+            let Some(failure) = &partition.failure else { continue };
             let (since_ms, partition_names) =
-                reasons.entry(failure.why.as_str()).or_insert_with(|| (i64::MAX, Vec::new()));
+                reasons.entry(failure.reason.as_str()).or_insert_with(|| (i64::MAX, Vec::new()));
             *since_ms = failure.since_ms.min(*since_ms);
             partition_names.push(format!("{}-{}", topic.name, partition.partition));
         }
@@ -195,7 +195,7 @@ fn group_remarks(mirror: &MirrorView) -> Vec<String> {
     if !mirror.moved_groups.is_empty() {
         remarks.push(format!("groups that have moved here: {}", format_name_list(&mirror.moved_groups)));
     }
-    if let Some(at_ms) = mirror.synced_at_ms.filter(|_| !mirror.state.takes_writes()) {
+    if let Some(at_ms) = mirror.synced_at_ms.filter(|_| !mirror.state.is_writable()) {
         let ago = span(mirror.now_ms.saturating_sub(at_ms));
         remarks.push(format!("topics, settings and the offsets of groups were copied {ago} ago"));
     }

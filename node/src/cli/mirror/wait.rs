@@ -56,7 +56,7 @@ pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Resul
 /// The partitions that may lack something that the source had at `since_ms`, each with its topic.
 fn behind(view: &MirrorView, since_ms: i64) -> Vec<(&str, &PartitionView)> {
     let mut behind = Vec::new();
-    for topic in view.topics.iter().filter(|topic| !topic.state.takes_writes()) {
+    for topic in view.topics.iter().filter(|topic| !topic.state.is_writable()) {
         let is_behind = |partition: &&PartitionView| partition.current_at_ms.is_none_or(|at| at < since_ms);
         behind.extend(topic.partitions.iter().filter(is_behind).map(|it| (topic.name.as_str(), it)));
     }
@@ -64,9 +64,9 @@ fn behind(view: &MirrorView, since_ms: i64) -> Vec<(&str, &PartitionView)> {
 }
 
 fn describe(topic: &str, partition: &PartitionView) -> String {
-    let reason = match (&partition.stop, &partition.trouble) {
+    let reason = match (&partition.stop, &partition.failure) {
         (Some(stop), _) => &stop.message,
-        (None, Some(failure)) => &failure.why,
+        (None, Some(failure)) => &failure.reason,
         _ if partition.state == State::Paused => "it is paused; `highwater mirror resume` goes on",
         _ => "its leader here has not reported",
     };

@@ -66,7 +66,7 @@ pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
     let subject = if is_old_a_file { None } else { Some(args.old.as_str()) };
     output.print(&verdict, |verdict| verdict.text(&file.name, subject))?;
     match verdict.warning_count() {
-        _ if !verdict.is_compatible => Err(CliError::new("the schema is not compatible").told()),
+        _ if !verdict.is_compatible => Err(CliError::new("the schema is not compatible").mark_reported()),
         warnings @ 1.. if args.strict => Err(CliError::new(format!(
             "{}, and --strict allows none",
             count(warnings as u64, "warning", "warnings")

@@ -123,7 +123,7 @@ pub fn run(args: &ServeArgs, output: Output) -> Result<(), CliError> {
     let ended = run_logged(args, &log).map_err(|error| {
         // Use the log queue, so that the error follows earlier lines and a stalled reader cannot block the exit.
         log.write_raw(&format!("highwater: {error}\n"));
-        error.told()
+        error.mark_reported()
     });
     log.flush();
     ended

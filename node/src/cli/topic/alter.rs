@@ -51,7 +51,8 @@ pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
         }
         alter(&cluster, args, mode).await
     })?;
-    let altered = Altered { topic: &args.topic, partitions: args.partitions, changes: args.changes.told() };
+    let altered =
+        Altered { topic: &args.topic, partitions: args.partitions, changes: args.changes.summary() };
     output.print(&altered, human)
 }
 

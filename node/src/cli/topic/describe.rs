@@ -98,7 +98,7 @@ pub(super) fn run(args: &DescribeArgs, output: Output) -> Result<(), CliError> {
 /// Warns that part of the output is stale or missing, and gives the cause.
 async fn warn_incomplete(cluster: &Client, stale: Option<Duration>, silent: usize) {
     let cause =
-        ClusterProbe::of(cluster).await.trouble().map_or_else(String::new, |reason| format!("; {reason}"));
+        ClusterProbe::of(cluster).await.problem().map_or_else(String::new, |reason| format!("; {reason}"));
     let many = count(silent as u64, "partition has", "partitions have");
     note(match stale {
         Some(age) => format!("leaders and replicas in sync are those of {} s ago{cause}", age.as_secs()),

@@ -10,7 +10,7 @@ use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_operations::client::Client;
 use highwater_operations::offsets::Scope;
 use highwater_operations::permissions;
-use highwater_operations::transactions::holds::{self, Hold};
+use highwater_operations::transactions::open::{self, OpenTransaction};
 use highwater_operations::transactions::{Transaction, describe, refused, send_to_coordinator};
 use highwater_protocol::messages::{
     EndTxnRequest, InitProducerIdRequest, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
@@ -40,7 +40,7 @@ pub(in crate::cli) struct AbortArgs {
 #[derive(Default, Serialize)]
 struct Aborted {
     aborted: Vec<String>,
-    hanging: Vec<Hold>,
+    hanging: Vec<OpenTransaction>,
 }
 
 /// Aborts one transaction by its coordinator, or hanging ones by their partitions.
@@ -63,8 +63,11 @@ pub(super) fn run(args: &AbortArgs, output: Output) -> Result<(), CliError> {
             .aborted
             .iter()
             .map(|id| format!("transaction {id} {verb} aborted, and its producer {verb} fenced\n"));
-        let hanging = |hold: &Hold| {
-            format!("the transaction at offset {} of {} {verb} aborted\n", hold.first_offset, hold.place)
+        let hanging = |open_txn: &OpenTransaction| {
+            format!(
+                "the transaction at offset {} of {} {verb} aborted\n",
+                open_txn.first_offset, open_txn.topic_partition
+            )
         };
         named.chain(done.hanging.iter().map(hanging)).collect()
     })
@@ -102,21 +105,29 @@ async fn abort(cluster: &Client, id: &str, mode: ChangeMode) -> Result<(), CliEr
     })
 }
 
-async fn abort_hanging(cluster: &Client, scope: &Scope, mode: ChangeMode) -> Result<Vec<Hold>, CliError> {
-    let mut places = super::places(cluster, Some(&[&scope.topic])).await?;
-    places.retain(|place| scope.partitions.is_empty() || scope.partitions.contains(&place.partition.0));
-    let hanging = holds::hanging(cluster, &places).await?;
+async fn abort_hanging(
+    cluster: &Client,
+    scope: &Scope,
+    mode: ChangeMode,
+) -> Result<Vec<OpenTransaction>, CliError> {
+    let mut topic_partitions = super::list_partitions(cluster, Some(&[&scope.topic])).await?;
+    topic_partitions.retain(|topic_partition| {
+        scope.partitions.is_empty() || scope.partitions.contains(&topic_partition.partition.0)
+    });
+    let hanging = open::hanging(cluster, &topic_partitions).await?;
     if hanging.is_empty() {
         return Err(CliError::new("no transaction hangs there\n  `highwater txn list` shows the open ones"));
     }
     if mode.is_dry_run() {
         return permissions::check_alter_cluster(cluster).await.map(|()| hanging);
     }
-    for (index, hold) in hanging.iter().enumerate() {
-        write_marker(cluster, hold).await.map_err(|error| {
-            let error = CliError::call(format!("{} has not confirmed the abort", hold.place), &error);
-            let describe =
-                |hold: &Hold| format!("the abort at offset {} of {}", hold.first_offset, hold.place);
+    for (index, open_txn) in hanging.iter().enumerate() {
+        write_marker(cluster, open_txn).await.map_err(|error| {
+            let error =
+                CliError::call(format!("{} has not confirmed the abort", open_txn.topic_partition), &error);
+            let describe = |open_txn: &OpenTransaction| {
+                format!("the abort at offset {} of {}", open_txn.first_offset, open_txn.topic_partition)
+            };
             after_applying(error, hanging[..index].iter().map(describe))
         })?;
     }
@@ -124,19 +135,20 @@ async fn abort_hanging(cluster: &Client, scope: &Scope, mode: ChangeMode) -> Res
 }
 
 /// Never retries, because a second marker could abort the producer's next transaction.
-async fn write_marker(cluster: &Client, hold: &Hold) -> Result<(), ClientError> {
+async fn write_marker(cluster: &Client, open_txn: &OpenTransaction) -> Result<(), ClientError> {
     let marker = WritableTxnMarker {
-        producer_id: hold.producer_id,
-        producer_epoch: i16::try_from(hold.producer_epoch).unwrap_or(i16::MAX),
+        producer_id: open_txn.producer_id,
+        producer_epoch: i16::try_from(open_txn.producer_epoch).unwrap_or(i16::MAX),
         transaction_result: false,
-        coordinator_epoch: hold.coordinator_epoch.max(0),
+        coordinator_epoch: open_txn.coordinator_epoch.max(0),
         topics: vec![WritableTxnMarkerTopic {
-            name: hold.place.topic.clone(),
-            partition_indexes: vec![hold.place.partition.0],
+            name: open_txn.topic_partition.topic.clone(),
+            partition_indexes: vec![open_txn.topic_partition.partition.0],
         }],
         ..Default::default()
     };
-    let (leader, _) = cluster.leader(&hold.place.topic, hold.place.partition).await?;
+    let (leader, _) =
+        cluster.leader(&open_txn.topic_partition.topic, open_txn.topic_partition.partition).await?;
     let response = cluster.send_to(leader, &WriteTxnMarkersRequest { markers: vec![marker] }).await?;
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
     topics.flat_map(|topic| &topic.partitions).try_for_each(|partition| refused(partition.error_code))

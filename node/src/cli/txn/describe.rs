@@ -11,7 +11,7 @@ use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::lag::duration;
 use highwater_operations::groups::list::{TopicLag, listing};
-use highwater_operations::transactions::holds::{self, Hold};
+use highwater_operations::transactions::open::{self, OpenTransaction};
 use highwater_operations::transactions::{Transaction, describe};
 use serde::Serialize;
 
@@ -37,7 +37,7 @@ struct Description {
 struct Described {
     #[serde(flatten)]
     transaction: Transaction,
-    holds: Vec<Hold>,
+    holds: Vec<OpenTransaction>,
     /// Groups that are behind in the topics that it holds.
     groups_behind: Vec<String>,
 }
@@ -58,10 +58,11 @@ pub(super) fn run(args: &DescribeArgs, output: Output) -> Result<(), CliError> {
 
 async fn describe_with_holds(cluster: &Client, id: &str) -> Result<Described, CliError> {
     let transaction = describe(cluster, id).await?;
-    let holds = holds::of(cluster, std::slice::from_ref(&transaction)).await?;
+    let holds = open::of(cluster, std::slice::from_ref(&transaction)).await?;
     let groups = if holds.is_empty() { Vec::new() } else { listing(cluster, None, note).await? };
-    let is_held =
-        |of: &TopicLag| of.lag.records != Some(0) && holds.iter().any(|hold| hold.place.topic == of.topic);
+    let is_held = |of: &TopicLag| {
+        of.lag.records != Some(0) && holds.iter().any(|open_txn| open_txn.topic_partition.topic == of.topic)
+    };
     let groups_behind = groups
         .into_iter()
         .filter(|group| group.topics.iter().any(is_held))
@@ -90,21 +91,23 @@ fn human(Described { transaction, holds, groups_behind }: &Described) -> String 
     out.push_str(&format!("open for {open}, since {started}; {next}\n"));
     let mut table = table(["TOPIC", "PARTITION", "FIRST OFFSET", "OFFSETS HELD UP"]);
     align_right(&mut table, &[1, 2, 3]);
-    for place in &transaction.partitions {
-        let hold = holds.iter().find(|hold| hold.place == *place);
-        let cell = |of: fn(&Hold) -> i64| hold.map_or_else(|| "-".to_owned(), |hold| of(hold).to_string());
+    for topic_partition in &transaction.partitions {
+        let open_txn = holds.iter().find(|open_txn| open_txn.topic_partition == *topic_partition);
+        let cell = |of: fn(&OpenTransaction) -> i64| {
+            open_txn.map_or_else(|| "-".to_owned(), |open_txn| of(open_txn).to_string())
+        };
         table.add_row([
-            place.topic.clone(),
-            place.partition.to_string(),
-            cell(|hold| hold.first_offset),
-            cell(|hold| hold.held_offsets),
+            topic_partition.topic.clone(),
+            topic_partition.partition.to_string(),
+            cell(|open_txn| open_txn.first_offset),
+            cell(|open_txn| open_txn.held_offsets),
         ]);
     }
     out.push_str(&text(&table));
     if !groups_behind.is_empty() {
         out.push_str(&format!("groups with consumer lag in these topics: {}\n", groups_behind.join(", ")));
     }
-    if holds.iter().any(|hold| hold.place.topic == OFFSETS_TOPIC) {
+    if holds.iter().any(|open_txn| open_txn.topic_partition.topic == OFFSETS_TOPIC) {
         out.push_str("it holds offsets of a group: a member that takes over those partitions waits for it\n");
     }
     out

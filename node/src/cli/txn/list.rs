@@ -6,7 +6,7 @@ use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{align_right, count, table, text};
 use highwater_operations::CliError;
 use highwater_operations::groups::lag::duration;
-use highwater_operations::transactions::holds::{self, Hold};
+use highwater_operations::transactions::open::{self, OpenTransaction};
 use highwater_operations::transactions::{Transaction, listing};
 use serde::Serialize;
 
@@ -29,14 +29,14 @@ pub(in crate::cli) struct ListArgs {
 #[derive(Serialize)]
 struct Listing {
     transactions: Vec<Transaction>,
-    hanging: Vec<Hold>,
+    hanging: Vec<OpenTransaction>,
 }
 
 /// Lists the transactions of every coordinator, and those that only partitions know.
 pub(super) fn run(args: &ListArgs, output: Output) -> Result<(), CliError> {
     let mut found = args.connect.run(|cluster| async move {
         let transactions = listing(&cluster, args.all).await?;
-        let hanging = holds::hanging(&cluster, &super::places(&cluster, None).await?).await?;
+        let hanging = open::hanging(&cluster, &super::list_partitions(&cluster, None).await?).await?;
         Ok(Listing { transactions, hanging })
     })?;
     found.transactions.retain(|transaction| {
@@ -66,13 +66,17 @@ fn human(Listing { transactions, hanging }: &Listing, all: bool) -> String {
         (true, true) if all => "no transactional ids\n".to_owned(),
         (true, true) => "no open transactions; --all shows every transactional id\n".to_owned(),
     };
-    for Hold { place, first_offset, held_offsets, producer_id, .. } in hanging {
-        let (held, topic, partition) =
-            (count(held_offsets.unsigned_abs(), "offset", "offsets"), &place.topic, place.partition);
+    for OpenTransaction { topic_partition, first_offset, held_offsets, producer_id, .. } in hanging {
+        let (held, topic, partition) = (
+            count(held_offsets.unsigned_abs(), "offset", "offsets"),
+            &topic_partition.topic,
+            topic_partition.partition,
+        );
         out.push_str(&format!(
-            "a transaction of producer {producer_id} hangs at offset {first_offset} of {place} and holds up {held}\n  \
+            "a transaction of producer {producer_id} hangs at offset {first_offset} of {topic_partition} \
+             and holds up {held}\n  \
              no coordinator knows it: `highwater txn abort --hanging {topic}:{partition}` ends it\n"
-));
+        ));
     }
     out
 }

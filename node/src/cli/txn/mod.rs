@@ -32,7 +32,7 @@ pub(super) fn run(command: &TxnCommand, output: Output) -> Result<(), CliError> 
 }
 
 /// The partitions of some topics, or of all.
-async fn places(cluster: &Client, topics: Option<&[&str]>) -> Result<Vec<PartitionName>, CliError> {
+async fn list_partitions(cluster: &Client, topics: Option<&[&str]>) -> Result<Vec<PartitionName>, CliError> {
     let metadata = cluster.refresh(topics).await.map_err(|error| match topics {
         Some([name]) => CliError::of_topic(name, &error),
         _ => CliError::call("partitions cannot be listed", &error),

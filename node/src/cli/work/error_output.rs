@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_lines_are_kept_though_somebody_holds_the_pipe_open() {
+    fn the_last_lines_are_captured_even_if_the_pipe_stays_open() {
         let (output, _closed) = ErrorOutput::new();
         let (mut pipe, stderr_tail) = output.pipe().expect("a pipe");
         for line in 0..2000 {

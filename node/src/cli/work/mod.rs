@@ -2,18 +2,17 @@
 
 mod attempts;
 mod command;
-mod crew;
 mod error_output;
 mod obstacle;
-mod shift;
-mod troubles;
+mod pool;
+mod retries;
+mod session;
 mod variables;
 
 use super::group::set_group_settings;
 use attempts::Attempts;
 use clap::Args;
 use command::Job;
-use crew::WorkerPool;
 use highwater_client::{AcknowledgeType, ClientError};
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
@@ -21,8 +20,9 @@ use highwater_command_support::output::{count, note};
 use highwater_operations::CliError;
 use highwater_operations::client::{Client, named_topic};
 use highwater_protocol::ErrorCode;
+use pool::WorkerPool;
 use serde::Serialize;
-use shift::Session;
+use session::Session;
 use std::fmt;
 
 /// Flags of `highwater work`.

@@ -99,7 +99,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn a_script_that_cannot_be_run_says_why() {
+    fn a_script_that_cannot_start_is_diagnosed() {
         let dir = tempfile::tempdir().expect("a directory");
         let script = dir.path().join("bill.sh");
         let path = script.display().to_string();

@@ -9,7 +9,7 @@ use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::delete::delete;
 use highwater_operations::groups::destination::Destination;
-use highwater_operations::groups::reset::{Kind, Move, ResetPartition, Standing, reset};
+use highwater_operations::groups::reset::{GroupStatus, Kind, ResetPartition, ResetRequest, reset};
 use highwater_operations::offsets::{self, EARLIEST, LATEST, PartitionName, Scope};
 use highwater_operations::words::count;
 use serde::Deserialize;
@@ -60,7 +60,7 @@ impl Action for ResetOffsets {
 
     async fn run(self, viewer: &Viewer, options: &ActionOptions) -> Result<Outcome, CliError> {
         let scope = self.topic.as_deref().map(Scope::parse).transpose().map_err(CliError::usage)?;
-        let request = Move {
+        let request = ResetRequest {
             to: self.destination()?,
             group: self.group,
             topics: scope.map(|scope| vec![scope]),
@@ -176,7 +176,7 @@ impl Action for Delete {
             into_result(delete(&cluster, std::slice::from_ref(group), false).await?)?;
             return Ok(Outcome::new(format!("group {group} deleted")));
         }
-        let state = Standing::of(&cluster, group).await?;
+        let state = GroupStatus::of(&cluster, group).await?;
         if state.kind.is_none() {
             return Err(CliError::not_found(format!("there is no group {group}")));
         }

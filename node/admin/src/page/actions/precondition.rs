@@ -4,7 +4,7 @@
 use highwater_client::ClientError;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_operations::groups::reset::Standing;
+use highwater_operations::groups::reset::GroupStatus;
 use highwater_protocol::ErrorCode;
 
 /// The resource that an action modifies.
@@ -23,7 +23,7 @@ impl Precondition<'_> {
                 Err(ClientError::Kafka(ErrorCode::TopicAuthorizationFailed, _)) => None,
                 Err(error) => return Err(CliError::of_topic(name, &error)),
             },
-            Self::Group(name) => Standing::of(cluster, name).await.ok().map(|state| {
+            Self::Group(name) => GroupStatus::of(cluster, name).await.ok().map(|state| {
                 let offsets = String::from_iter(
                     state.offsets.iter().map(|(partition, offset)| format!("{partition}@{offset} ")),
                 );

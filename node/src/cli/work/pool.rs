@@ -2,7 +2,7 @@
 
 use super::command::{CommandResult, Job};
 use super::error_output::ErrorOutput;
-use super::troubles::Task;
+use super::retries::Task;
 use highwater_broker::runtime::os::ProcessSignal;
 use highwater_core::sync::Mutex;
 use highwater_operations::CliError;

@@ -17,16 +17,16 @@ use serde::Serialize;
 use std::time::Duration;
 
 /// The minimum age at which a transaction is reported as blocking a group. Younger ones are normal.
-const NOTICED_AFTER_SECONDS: f64 = 2.0;
+const BLOCKING_AGE_SECONDS_MIN: f64 = 2.0;
 /// How long a transaction has to stay unknown to all coordinators to count as hanging. A coordinator may be failing over.
 const HANGING_AFTER: Duration = Duration::from_secs(1);
 
 /// An open transaction in one partition.
 #[derive(Clone, Debug, Serialize)]
-pub struct Hold {
+pub struct OpenTransaction {
     /// The partition.
     #[serde(flatten)]
-    pub place: PartitionName,
+    pub topic_partition: PartitionName,
     /// The offset of the transaction's first record.
     pub first_offset: i64,
     /// The offsets from there to the high watermark.
@@ -46,22 +46,24 @@ pub struct Hold {
 pub struct BlockingTransaction {
     /// The open transaction, as its partition knows it.
     #[serde(flatten)]
-    pub hold: Hold,
+    pub open_txn: OpenTransaction,
     /// `null` if no coordinator reported the transaction.
     pub transactional_id: Option<String>,
     /// How long it has been open, if that is known.
     pub open_seconds: Option<f64>,
 }
 
-impl Hold {
+impl OpenTransaction {
     /// Whether it belongs to this transaction of a coordinator.
-    pub(crate) fn is_of(&self, transaction: &Transaction) -> bool {
+    pub(crate) fn belongs_to(&self, transaction: &Transaction) -> bool {
         self.producer_id == transaction.producer_id
-            && transaction.partitions.binary_search(&self.place).is_ok()
+            && transaction.partitions.binary_search(&self.topic_partition).is_ok()
     }
 
-    fn is_among(&self, holds: &[Self]) -> bool {
-        holds.iter().any(|other| other.first_offset == self.first_offset && other.place == self.place)
+    fn is_among(&self, open_transactions: &[Self]) -> bool {
+        open_transactions.iter().any(|other| {
+            other.first_offset == self.first_offset && other.topic_partition == self.topic_partition
+        })
     }
 }
 
@@ -73,18 +75,21 @@ enum Unreadable {
 }
 
 /// The open transactions in those of the partitions that have a leader.
-pub async fn holds(cluster: &Client, places: &[PartitionName]) -> Result<Vec<Hold>, CliError> {
-    find(cluster, places, Unreadable::Fail).await
+pub async fn in_partitions(
+    cluster: &Client,
+    topic_partitions: &[PartitionName],
+) -> Result<Vec<OpenTransaction>, CliError> {
+    find(cluster, topic_partitions, Unreadable::Fail).await
 }
 
 async fn find(
     cluster: &Client,
-    places: &[PartitionName],
+    topic_partitions: &[PartitionName],
     unreadable: Unreadable,
-) -> Result<Vec<Hold>, CliError> {
-    let ends = offsets::ends(cluster, &places.iter().collect()).await?;
+) -> Result<Vec<OpenTransaction>, CliError> {
+    let ends = offsets::ends(cluster, &topic_partitions.iter().collect()).await?;
     let mut ends: SortedMap<PartitionName, i64> =
-        ends.into_iter().filter_map(|(place, end)| Some((place, end?))).collect();
+        ends.into_iter().filter_map(|(topic_partition, end)| Some((topic_partition, end?))).collect();
     // A partition may track thousands of producers, so describe them only where a transaction is open.
     let stable = offsets::list_readable(
         cluster,
@@ -93,18 +98,18 @@ async fn find(
         Isolation::ReadCommitted,
     )
     .await?;
-    ends.retain(|place, end| stable.get(place).is_some_and(|stable| stable < end));
+    ends.retain(|topic_partition, end| stable.get(topic_partition).is_some_and(|stable| stable < end));
     let producers = cluster.retry(|| async {
         producers(cluster, &ends, unreadable)
             .await
-            .inspect_err(|_| ends.keys().for_each(|place| cluster.forget(&place.topic)))
+            .inspect_err(|_| ends.keys().for_each(|topic_partition| cluster.forget(&topic_partition.topic)))
     });
     let producers = producers.await.map_err(|error| CliError::call("producers cannot be listed", &error))?;
-    let hold = |(place, producer): (PartitionName, ProducerState)| {
+    let open_txn = |(topic_partition, producer): (PartitionName, ProducerState)| {
         let first_offset = Some(producer.current_txn_start_offset).filter(|first| *first >= 0)?;
-        Some(Hold {
-            held_offsets: (ends.get(&place)? - first_offset).max(0),
-            place,
+        Some(OpenTransaction {
+            held_offsets: (ends.get(&topic_partition)? - first_offset).max(0),
+            topic_partition,
             first_offset,
             producer_id: producer.producer_id,
             producer_epoch: producer.producer_epoch,
@@ -112,20 +117,26 @@ async fn find(
             idle_seconds: Some(producer.last_timestamp).filter(|at| *at >= 0).map(seconds_since),
         })
     };
-    let mut holds: Vec<_> = producers.into_iter().filter_map(hold).collect();
-    holds.sort_by(|a, b| (&a.place, a.first_offset).cmp(&(&b.place, b.first_offset)));
-    Ok(holds)
+    let mut open_transactions: Vec<_> = producers.into_iter().filter_map(open_txn).collect();
+    open_transactions
+        .sort_by(|a, b| (&a.topic_partition, a.first_offset).cmp(&(&b.topic_partition, b.first_offset)));
+    Ok(open_transactions)
 }
 
 async fn producers(
     cluster: &Client,
-    places: &SortedMap<PartitionName, i64>,
+    topic_partitions: &SortedMap<PartitionName, i64>,
     unreadable: Unreadable,
 ) -> Result<Vec<(PartitionName, ProducerState)>, ClientError> {
     let mut by_leader: SortedMap<BrokerId, SortedMap<String, Vec<i32>>> = SortedMap::new();
-    for place in places.keys() {
-        let (leader, _) = cluster.leader(&place.topic, place.partition).await?;
-        by_leader.entry(leader).or_default().entry(place.topic.clone()).or_default().push(place.partition.0);
+    for topic_partition in topic_partitions.keys() {
+        let (leader, _) = cluster.leader(&topic_partition.topic, topic_partition.partition).await?;
+        by_leader
+            .entry(leader)
+            .or_default()
+            .entry(topic_partition.topic.clone())
+            .or_default()
+            .push(topic_partition.partition.0);
     }
     let mut found = Vec::new();
     for (leader, topics) in by_leader {
@@ -141,9 +152,13 @@ async fn producers(
                     continue;
                 }
                 refused(partition.error_code)?;
-                let place = PartitionName::new(&topic.name, partition.partition_index);
-                found
-                    .extend(partition.active_producers.into_iter().map(|producer| (place.clone(), producer)));
+                let topic_partition = PartitionName::new(&topic.name, partition.partition_index);
+                found.extend(
+                    partition
+                        .active_producers
+                        .into_iter()
+                        .map(|producer| (topic_partition.clone(), producer)),
+                );
             }
         }
     }
@@ -151,26 +166,34 @@ async fn producers(
 }
 
 /// Returns the state of these transactions in each partition that they block.
-pub async fn of(cluster: &Client, transactions: &[Transaction]) -> Result<Vec<Hold>, CliError> {
-    let places: SortedSet<_> =
+pub async fn of(cluster: &Client, transactions: &[Transaction]) -> Result<Vec<OpenTransaction>, CliError> {
+    let topic_partitions: SortedSet<_> =
         transactions.iter().flat_map(|transaction| transaction.partitions.clone()).collect();
-    let mut holds = holds(cluster, &Vec::from_iter(places)).await?;
-    holds.retain(|hold| transactions.iter().any(|transaction| hold.is_of(transaction)));
-    Ok(holds)
+    let mut open_transactions = in_partitions(cluster, &Vec::from_iter(topic_partitions)).await?;
+    open_transactions
+        .retain(|open_txn| transactions.iter().any(|transaction| open_txn.belongs_to(transaction)));
+    Ok(open_transactions)
 }
 
 /// Open transactions that no coordinator knows, so that nothing will ever end them.
-pub async fn hanging(cluster: &Client, places: &[PartitionName]) -> Result<Vec<Hold>, CliError> {
-    let mut suspects = holds(cluster, places).await?;
+pub async fn hanging(
+    cluster: &Client,
+    topic_partitions: &[PartitionName],
+) -> Result<Vec<OpenTransaction>, CliError> {
+    let mut suspects = in_partitions(cluster, topic_partitions).await?;
     for pause in [Duration::ZERO, HANGING_AFTER] {
         if suspects.is_empty() {
             break;
         }
         tokio::time::sleep(pause).await;
         let known = listing(cluster, false).await?;
-        suspects.retain(|hold| !known.iter().any(|transaction| hold.is_of(transaction)));
-        let still = holds(cluster, &Vec::from_iter(suspects.iter().map(|hold| hold.place.clone()))).await?;
-        suspects.retain(|hold| hold.is_among(&still));
+        suspects.retain(|open_txn| !known.iter().any(|transaction| open_txn.belongs_to(transaction)));
+        let still_open = in_partitions(
+            cluster,
+            &Vec::from_iter(suspects.iter().map(|open_txn| open_txn.topic_partition.clone())),
+        )
+        .await?;
+        suspects.retain(|open_txn| open_txn.is_among(&still_open));
     }
     Ok(suspects)
 }
@@ -180,13 +203,17 @@ pub(crate) async fn ahead_of(
     cluster: &Client,
     partitions: &[Partition],
 ) -> Result<Vec<BlockingTransaction>, CliError> {
-    let late = partitions.iter().filter(|partition| partition.lag != Some(0));
-    let late: SortedMap<_, _> =
-        late.map(|of| (PartitionName::new(&of.topic, of.partition), of.committed_offset)).collect();
+    let lagging = partitions.iter().filter(|partition| partition.lag != Some(0));
+    let lagging: SortedMap<_, _> =
+        lagging.map(|of| (PartitionName::new(&of.topic, of.partition), of.committed_offset)).collect();
     // A caller that may only describe a group's topics still sees its lag.
-    let mut ahead = find(cluster, &Vec::from_iter(late.keys().cloned()), Unreadable::Skip).await?;
-    ahead.dedup_by(|later, first| later.place == first.place);
-    ahead.retain(|hold| late.get(&hold.place).is_some_and(|committed| *committed <= Some(hold.first_offset)));
+    let mut ahead = find(cluster, &Vec::from_iter(lagging.keys().cloned()), Unreadable::Skip).await?;
+    ahead.dedup_by(|later, first| later.topic_partition == first.topic_partition);
+    ahead.retain(|open_txn| {
+        lagging
+            .get(&open_txn.topic_partition)
+            .is_some_and(|committed| *committed <= Some(open_txn.first_offset))
+    });
     if ahead.is_empty() {
         return Ok(Vec::new());
     }
@@ -196,16 +223,20 @@ pub(crate) async fn ahead_of(
         .ok()
         .and_then(Result::ok)
         .unwrap_or_default();
-    let still = holds(cluster, &Vec::from_iter(ahead.iter().map(|hold| hold.place.clone()))).await?;
-    let named = ahead.into_iter().filter(|hold| hold.is_among(&still)).map(|hold| {
-        let of = known.iter().find(|transaction| hold.is_of(transaction));
+    let still_open = in_partitions(
+        cluster,
+        &Vec::from_iter(ahead.iter().map(|open_txn| open_txn.topic_partition.clone())),
+    )
+    .await?;
+    let named = ahead.into_iter().filter(|open_txn| open_txn.is_among(&still_open)).map(|open_txn| {
+        let of = known.iter().find(|transaction| open_txn.belongs_to(transaction));
         BlockingTransaction {
             transactional_id: of.map(|of| of.transactional_id.clone()),
             open_seconds: of.and_then(|of| of.open_seconds),
-            hold,
+            open_txn,
         }
     });
     Ok(named
-        .filter(|held| held.open_seconds.is_none_or(|seconds| seconds >= NOTICED_AFTER_SECONDS))
+        .filter(|held| held.open_seconds.is_none_or(|seconds| seconds >= BLOCKING_AGE_SECONDS_MIN))
         .collect())
 }

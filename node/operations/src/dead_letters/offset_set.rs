@@ -9,14 +9,14 @@ const TEXT_MAX: usize = 4000;
 
 /// A set of offsets in one dead-letter partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sent {
+pub struct OffsetSet {
     /// The set contains every offset below this one.
     below: i64,
     /// The first and last offset of each range above `below`. Ranges neither overlap nor touch.
     ranges: SortedMap<i64, i64>,
 }
 
-impl Sent {
+impl OffsetSet {
     /// Parses a committed offset and its metadata, such as `sent 17,19-23`.
     pub(super) fn read_metadata(below: i64, metadata: &str) -> Self {
         let mut sent = Self { below: below.max(0), ranges: SortedMap::new() };
@@ -49,7 +49,7 @@ impl Sent {
         }
     }
 
-    /// Formats the set for [`Sent::read`].
+    /// Formats the set for [`OffsetSet::read`].
     pub(super) fn text(&self) -> String {
         let ranges = self.ranges().map(|(first, last)| range_text(first, last));
         ranges.collect::<Vec<_>>().join(",")
@@ -75,12 +75,12 @@ impl Sent {
     }
 
     /// Whether the set contains this offset.
-    pub fn has(&self, offset: i64) -> bool {
+    pub fn contains(&self, offset: i64) -> bool {
         let before = self.ranges.range(..=offset).next_back();
         offset < self.below || before.is_some_and(|(_, last)| offset <= *last)
     }
 
-    pub(super) fn has_all(&self, others: &Self) -> bool {
+    pub(super) fn contains_all(&self, others: &Self) -> bool {
         others.ranges().all(|(first, last)| self.next_unsent(first) > last)
     }
 
@@ -127,7 +127,7 @@ impl Sent {
     }
 
     /// The number of offsets in `start..end` that are not in the set.
-    pub(super) fn left(&self, start: i64, end: i64) -> i64 {
+    pub(super) fn count_unsent(&self, start: i64, end: i64) -> i64 {
         let start = start.max(self.below);
         let ranges = self.ranges.iter().map(|(first, last)| ((last + 1).min(end) - first.max(&start)).max(0));
         (end - start - ranges.sum::<i64>()).max(0)
@@ -145,17 +145,17 @@ mod tests {
 
     #[test]
     fn ranges_merge_into_the_prefix_when_gaps_close() {
-        let mut sent = Sent::read_metadata(3, "");
+        let mut sent = OffsetSet::read_metadata(3, "");
         for offset in [9, 5, 7, 6, 5, 1] {
             sent.add(offset);
         }
         assert_eq!(sent.metadata(), (3, "sent 5-7,9".to_owned()));
         assert_eq!((sent.text().as_str(), sent.last()), ("0-2,5-7,9", Some(9)));
         assert_eq!(
-            [2, 3, 4, 5, 7, 8, 9, 10].map(|at| sent.has(at)),
+            [2, 3, 4, 5, 7, 8, 9, 10].map(|at| sent.contains(at)),
             [true, false, false, true, true, false, true, false]
         );
-        assert_eq!((sent.left(0, 12), sent.left(6, 12), sent.left(0, 6)), (5, 3, 2));
+        assert_eq!((sent.count_unsent(0, 12), sent.count_unsent(6, 12), sent.count_unsent(0, 6)), (5, 3, 2));
         assert_eq!([0, 3, 5, 6, 9].map(|at| sent.next_unsent(at)), [3, 3, 8, 8, 10]);
         sent.add_range(3, 4);
         assert_eq!(sent.metadata(), (8, "sent 9".to_owned()));
@@ -166,34 +166,34 @@ mod tests {
     #[test]
     fn malformed_and_oversized_metadata_is_tolerated() {
         for text in ["", "somebody's own words", "sent ", "sent -", "sent 9-4,x", "sent 1-2"] {
-            assert_eq!(Sent::read_metadata(3, text).metadata(), (3, String::new()), "{text}");
+            assert_eq!(OffsetSet::read_metadata(3, text).metadata(), (3, String::new()), "{text}");
         }
-        assert!(Sent::read_metadata(0, "sent 5-9223372036854775807").has(1 << 60));
-        let mut sent = Sent::default();
+        assert!(OffsetSet::read_metadata(0, "sent 5-9223372036854775807").contains(1 << 60));
+        let mut sent = OffsetSet::default();
         (1..5000).for_each(|at| sent.add(2 * at));
         let (below, text) = sent.metadata();
         assert!(text.len() < TEXT_MAX && text.starts_with("sent 2,4,6,"), "{text}");
-        let read = Sent::read_metadata(below, &text);
-        assert!(read.has(600) && !read.has(9998));
+        let read = OffsetSet::read_metadata(below, &text);
+        assert!(read.contains(600) && !read.contains(9998));
     }
 
     #[test]
-    fn ranges_are_the_set_of_what_was_added() {
+    fn ranges_match_a_reference_set() {
         let mut random = SplitMix64::new(7);
         for _ in 0..200 {
-            let (mut sent, mut all) = (Sent::default(), highwater_core::sorted::SortedSet::new());
+            let (mut sent, mut all) = (OffsetSet::default(), highwater_core::sorted::SortedSet::new());
             for _ in 0..12 {
                 let first = (random.next_u64() % 40) as i64;
                 let last = first + (random.next_u64() % 6) as i64 - 1;
                 sent.add_range(first, last);
                 all.extend(first..=last);
             }
-            let mut read = Sent::default();
+            let mut read = OffsetSet::default();
             read.read(&sent.text());
             assert_eq!(read, sent);
-            assert!((0..50).all(|at| sent.has(at) == all.contains(&at)), "{sent:?} {all:?}");
+            assert!((0..50).all(|at| sent.contains(at) == all.contains(&at)), "{sent:?} {all:?}");
             let left = (10..50).filter(|at| !all.contains(at)).count();
-            assert_eq!(sent.left(10, 50), left as i64);
+            assert_eq!(sent.count_unsent(10, 50), left as i64);
             assert_eq!(Some(sent.next_unsent(10)), (10..60).find(|at| !all.contains(at)));
         }
     }

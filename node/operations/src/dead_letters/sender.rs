@@ -1,7 +1,7 @@
 //! Produces dead letters to their source partitions, and reports the failures.
 
-use super::memory::EntryWriter;
-use super::reading::DeadLetter;
+use super::history::EntryWriter;
+use super::reader::DeadLetter;
 use super::redrive::{Failure, RedriveSummary};
 use crate::CliError;
 use crate::client::{Client, Route};
@@ -71,27 +71,27 @@ impl RedriveSender {
     }
 
     /// Counts a redriven record.
-    pub(super) fn count(&self, letter: &DeadLetter, summary: &mut RedriveSummary) {
+    pub(super) fn count(&self, dead_letter: &DeadLetter, summary: &mut RedriveSummary) {
         summary.records += 1;
-        *summary.partitions.entry(origin(letter)).or_default() += 1;
+        *summary.partitions.entry(origin(dead_letter)).or_default() += 1;
         self.bar.inc(1);
     }
 
     /// Sends dead letters, and returns the delivered ones. Records the failures in `summary`.
     pub(super) async fn send_back(
         &mut self,
-        letters: Vec<DeadLetter>,
+        dead_letters: Vec<DeadLetter>,
         writer: &EntryWriter,
         summary: &mut RedriveSummary,
     ) -> Result<Vec<DeadLetter>, CliError> {
         let plain = self.producer.clone();
-        let (mut delivered, mut failed) = self.send(&plain, letters, writer, summary).await?;
+        let (mut delivered, mut failed) = self.send(&plain, dead_letters, writer, summary).await?;
         if failed.len() > 1 {
             // A broker rejects a whole batch. Retry each record alone to find the invalid one.
             let (again, rest) = failed.into_iter().partition(|(_, error)| is_batch_error(error));
             failed = rest;
-            for (letter, _) in again {
-                let (alone, refused) = self.send(&plain, vec![letter], writer, summary).await?;
+            for (dead_letter, _) in again {
+                let (alone, refused) = self.send(&plain, vec![dead_letter], writer, summary).await?;
                 delivered.extend(alone);
                 failed.extend(refused);
             }
@@ -99,20 +99,20 @@ impl RedriveSender {
         // A record may have fitted into its topic only because it was compressed.
         let (large, mut failed): (Vec<_>, Vec<_>) =
             failed.into_iter().partition(|(_, error)| is_too_large(error));
-        for (letter, _) in large {
+        for (dead_letter, _) in large {
             let compressing = self.compressing().await?;
-            let (alone, refused) = self.send(&compressing, vec![letter], writer, summary).await?;
+            let (alone, refused) = self.send(&compressing, vec![dead_letter], writer, summary).await?;
             delivered.extend(alone);
             failed.extend(refused);
         }
-        for (letter, error) in failed {
+        for (dead_letter, error) in failed {
             if matches!(&error, SendError::Delivery(error) if error.cause == FailureCause::TimedOut) {
-                let lane = (letter.from.topic.clone(), letter.from.partition);
+                let lane = (dead_letter.from.topic.clone(), dead_letter.from.partition);
                 self.timed_out.insert(lane, send_error_text(&error));
             }
-            record_failure(&letter, send_error_text(&error), summary);
+            record_failure(&dead_letter, send_error_text(&error), summary);
         }
-        delivered.iter().for_each(|letter| self.count(letter, summary));
+        delivered.iter().for_each(|dead_letter| self.count(dead_letter, summary));
         Ok(delivered)
     }
 
@@ -130,16 +130,16 @@ impl RedriveSender {
     async fn send(
         &mut self,
         producer: &Producer<Route>,
-        letters: Vec<DeadLetter>,
+        dead_letters: Vec<DeadLetter>,
         writer: &EntryWriter,
         summary: &mut RedriveSummary,
     ) -> Result<(Vec<DeadLetter>, Vec<Failed>), CliError> {
         let (mut in_flight, mut delivered, mut failed) = (Vec::new(), Vec::new(), Vec::new());
-        for letter in letters {
-            let partition = match self.partition_for(&letter).await {
+        for dead_letter in dead_letters {
+            let partition = match self.partition_for(&dead_letter).await {
                 Ok(partition) => partition,
-                Err(why) => {
-                    record_failure(&letter, why, summary);
+                Err(reason) => {
+                    record_failure(&dead_letter, reason, summary);
                     continue;
                 }
             };
@@ -151,20 +151,24 @@ impl RedriveSender {
             let record = NewRecord {
                 // With its original timestamp, retention could delete the record immediately.
                 timestamp: wall_time(),
-                key: letter.record.key.clone(),
-                value: letter.record.value.clone(),
-                headers: redrive_headers(letter.headers.clone(), &letter.from, letter.record_time()),
+                key: dead_letter.record.key.clone(),
+                value: dead_letter.record.value.clone(),
+                headers: redrive_headers(
+                    dead_letter.headers.clone(),
+                    &dead_letter.from,
+                    dead_letter.record_time(),
+                ),
             };
-            match producer.send(&letter.from.topic, partition, record).await {
-                Ok(sent) => in_flight.push((letter, sent)),
-                Err(error) => failed.push((letter, error)),
+            match producer.send(&dead_letter.from.topic, partition, record).await {
+                Ok(sent) => in_flight.push((dead_letter, sent)),
+                Err(error) => failed.push((dead_letter, error)),
             }
         }
         self.wait(producer, in_flight.len(), writer).await?;
-        for (letter, sent) in in_flight {
+        for (dead_letter, sent) in in_flight {
             match sent.delivered().await {
-                Ok(_) => delivered.push(letter),
-                Err(error) => failed.push((letter, error)),
+                Ok(_) => delivered.push(dead_letter),
+                Err(error) => failed.push((dead_letter, error)),
             }
         }
         Ok((delivered, failed))
@@ -174,7 +178,7 @@ impl RedriveSender {
     async fn wait(
         &self,
         producer: &Producer<Route>,
-        letters: usize,
+        record_count: usize,
         writer: &EntryWriter,
     ) -> Result<(), CliError> {
         let mut is_reported = false;
@@ -184,7 +188,7 @@ impl RedriveSender {
                 () = producer.flush() => return Ok(()),
                 () = tokio::time::sleep(CLAIM_RENEW_INTERVAL) => {
                     if self.should_report && !std::mem::replace(&mut is_reported, true) {
-                        let records = count(letters as u64, "record", "records");
+                        let records = count(record_count as u64, "record", "records");
                         note(format!("waiting for brokers to store {records} that go back"));
                     }
                     writer.write().await?;
@@ -194,10 +198,10 @@ impl RedriveSender {
     }
 
     /// Returns the source partition. If the topic no longer has it, returns `None` to partition the record by its key.
-    async fn partition_for(&mut self, letter: &DeadLetter) -> Result<Option<PartitionIndex>, String> {
-        let from = &letter.from;
-        if let Some(why) = self.timed_out.get(&(from.topic.clone(), from.partition)) {
-            return Err(why.clone());
+    async fn partition_for(&mut self, dead_letter: &DeadLetter) -> Result<Option<PartitionIndex>, String> {
+        let from = &dead_letter.from;
+        if let Some(reason) = self.timed_out.get(&(from.topic.clone(), from.partition)) {
+            return Err(reason.clone());
         }
         if !self.topics.contains_key(&from.topic) {
             let found = self.look_up(&from.topic).await;
@@ -237,17 +241,18 @@ fn is_too_large(error: &SendError) -> bool {
     matches!(error.cause, FailureCause::Refused(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
 }
 
-fn origin(letter: &DeadLetter) -> String {
-    format!("{}-{}", letter.from.topic, letter.from.partition)
+fn origin(dead_letter: &DeadLetter) -> String {
+    format!("{}-{}", dead_letter.from.topic, dead_letter.from.partition)
 }
 
-fn record_failure(letter: &DeadLetter, why: String, summary: &mut RedriveSummary) {
-    let partition = origin(letter);
-    match summary.failed.iter_mut().find(|failure| failure.partition == partition && failure.why == why) {
-        Some(failure) => failure.letters += 1,
+fn record_failure(dead_letter: &DeadLetter, reason: String, summary: &mut RedriveSummary) {
+    let partition = origin(dead_letter);
+    match summary.failed.iter_mut().find(|failure| failure.partition == partition && failure.reason == reason)
+    {
+        Some(failure) => failure.dead_letters += 1,
         None => {
-            let first = format!("{}:{}", letter.record.lane.partition, letter.record.offset);
-            summary.failed.push(Failure { partition, why, letters: 1, first });
+            let first = format!("{}:{}", dead_letter.record.lane.partition, dead_letter.record.offset);
+            summary.failed.push(Failure { partition, reason, dead_letters: 1, first });
         }
     }
 }

@@ -6,8 +6,8 @@
 //! first claim wins. The claim of a killed redrive expires.
 
 use super::ledger::{ClaimConflicts, Entry, Ledger};
-use super::reading::{topic_of, topic_partitions};
-use super::sent::Sent;
+use super::offset_set::OffsetSet;
+use super::reader::{topic_of, topic_partitions};
 use crate::CliError;
 use crate::client::{Client, Route};
 use crate::groups::commit::commit;
@@ -33,7 +33,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The redrive history of one dead-letter topic.
 #[derive(Debug)]
-pub struct Memory {
+pub struct RedriveHistory {
     cluster: Client,
     topic: String,
     topic_id: Uuid,
@@ -41,16 +41,16 @@ pub struct Memory {
     /// Reads the topic of entries, once there is one.
     consumer: Option<Consumer<Route>>,
     /// The redriven offsets that earlier releases stored as group offsets.
-    legacy: SortedMap<PartitionIndex, Sent>,
+    legacy: SortedMap<PartitionIndex, OffsetSet>,
 }
 
-impl Memory {
+impl RedriveHistory {
     /// Loads the current history.
     pub async fn open(cluster: &Client, topic: &str) -> Result<Self, CliError> {
         // The topic may have been recreated with a new id.
         cluster.forget(topic);
         let topic_id = topic_of(cluster, topic).await?.id;
-        let mut memory = Self {
+        let mut history = Self {
             cluster: cluster.clone(),
             topic: topic.to_owned(),
             topic_id,
@@ -58,24 +58,25 @@ impl Memory {
             consumer: None,
             legacy: SortedMap::new(),
         };
-        memory.refresh().await?;
-        Ok(memory)
+        history.refresh().await?;
+        Ok(history)
     }
 
     /// Reads the entries written since the last read.
     pub async fn refresh(&mut self) -> Result<(), CliError> {
         let legacy = positions(&self.cluster, REDRIVES_GROUP).await?.into_iter();
-        let legacy = legacy.filter(|(place, _)| place.topic == self.topic);
-        let read = |(place, (below, metadata)): (PartitionName, (i64, String))| {
-            (place.partition, Sent::read_metadata(below, &metadata))
+        let legacy = legacy.filter(|(topic_partition, _)| topic_partition.topic == self.topic);
+        let read = |(topic_partition, (below, metadata)): (PartitionName, (i64, String))| {
+            (topic_partition.partition, OffsetSet::read_metadata(below, &metadata))
         };
         self.legacy = legacy.map(read).collect();
         if self.consumer.is_none() && !self.try_open_consumer().await? {
             return Ok(());
         }
-        let place = PartitionName::new(REDRIVES_TOPIC, 0);
-        let ends = offsets::list(&self.cluster, std::slice::from_ref(&place), offsets::LATEST).await?;
-        let end = Offset(ends.get(&place).copied().unwrap_or(0));
+        let topic_partition = PartitionName::new(REDRIVES_TOPIC, 0);
+        let ends =
+            offsets::list(&self.cluster, std::slice::from_ref(&topic_partition), offsets::LATEST).await?;
+        let end = Offset(ends.get(&topic_partition).copied().unwrap_or(0));
         let mut last_progress = (self.position(), Instant::now());
         while self.position().is_some_and(|position| position < end) {
             self.read(None).await?;
@@ -123,16 +124,17 @@ impl Memory {
     }
 
     /// Returns the offsets that are stored only in the legacy format, which may expire after a week.
-    pub(super) fn legacy_only(&self) -> SortedMap<PartitionIndex, Sent> {
-        let is_legacy_only = |(partition, legacy): &(&PartitionIndex, &Sent)| {
-            !self.ledger.sent().get(partition).is_some_and(|sent| sent.has_all(legacy)) && !legacy.is_empty()
+    pub(super) fn legacy_only(&self) -> SortedMap<PartitionIndex, OffsetSet> {
+        let is_legacy_only = |(partition, legacy): &(&PartitionIndex, &OffsetSet)| {
+            !self.ledger.sent().get(partition).is_some_and(|sent| sent.contains_all(legacy))
+                && !legacy.is_empty()
         };
         let legacy_only = self.legacy.iter().filter(is_legacy_only);
         legacy_only.map(|(partition, legacy)| (*partition, legacy.clone())).collect()
     }
 
     /// The redriven offsets, by partition.
-    pub fn sent(&self) -> SortedMap<PartitionIndex, Sent> {
+    pub fn sent(&self) -> SortedMap<PartitionIndex, OffsetSet> {
         let mut sent = self.ledger.sent().clone();
         for (partition, legacy) in &self.legacy {
             sent.entry(*partition).or_default().add_all(legacy);
@@ -159,11 +161,11 @@ pub(super) struct EntryWriter {
 
 impl EntryWriter {
     /// Creates the redrives topic if it does not exist.
-    pub(super) async fn new(memory: &mut Memory) -> Result<Self, CliError> {
-        if memory.consumer.is_none() && !memory.try_open_consumer().await? {
-            create(&memory.cluster, &memory.topic).await?;
+    pub(super) async fn new(history: &mut RedriveHistory) -> Result<Self, CliError> {
+        if history.consumer.is_none() && !history.try_open_consumer().await? {
+            create(&history.cluster, &history.topic).await?;
             let started_at = Instant::now();
-            while !memory.try_open_consumer().await? {
+            while !history.try_open_consumer().await? {
                 if started_at.elapsed() > READ_TIMEOUT {
                     return Err(CliError::new(format!(
                         "{UNWRITTEN}: topic {REDRIVES_TOPIC} did not become available"
@@ -172,10 +174,10 @@ impl EntryWriter {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
-        let producer = Producer::new(memory.cluster.clone(), ProducerOptions::default()).await;
+        let producer = Producer::new(history.cluster.clone(), ProducerOptions::default()).await;
         let producer = producer.map_err(|error| CliError::call(UNWRITTEN, &error))?;
         let redrive = Uuid(random()?).to_string();
-        let entry = Entry::new(&memory.topic, memory.topic_id);
+        let entry = Entry::new(&history.topic, history.topic_id);
         Ok(Self { producer, redrive, number: 0, entry })
     }
 
@@ -205,14 +207,14 @@ impl EntryWriter {
     /// Claims dead letters, so that no other redrive sends them concurrently.
     pub(super) async fn claim(
         &mut self,
-        memory: &mut Memory,
-        letters: impl Iterator<Item = (PartitionIndex, i64)>,
+        history: &mut RedriveHistory,
+        positions: impl Iterator<Item = (PartitionIndex, i64)>,
     ) -> Result<ClaimConflicts, CliError> {
-        self.entry.claim(letters);
+        self.entry.claim(positions);
         let value = self.write().await?;
         let (key, started_at) = (self.key(), Instant::now());
         loop {
-            if let Some(conflicts) = memory.read(Some((&key, &value))).await? {
+            if let Some(conflicts) = history.read(Some((&key, &value))).await? {
                 // Withdraw the rejected claims, so that they do not block other redrives.
                 if self.entry.withdraw(&conflicts) {
                     self.write().await?;
@@ -245,24 +247,24 @@ impl EntryWriter {
     /// been deleted. `starts` holds the log start offsets.
     pub(super) async fn finish(
         mut self,
-        memory: &mut Memory,
+        history: &mut RedriveHistory,
         starts: &SortedMap<PartitionIndex, i64>,
     ) -> Result<(), CliError> {
-        for (partition, legacy_only) in memory.legacy_only() {
+        for (partition, legacy_only) in history.legacy_only() {
             self.entry.add_all(partition, &legacy_only);
         }
         match self.entry.is_empty() {
             true => self.put(self.key(), None).await?,
             false => self.settle().await?,
         }
-        memory.refresh().await?;
-        if !memory.legacy.is_empty() {
-            let sent = memory.sent().into_iter();
+        history.refresh().await?;
+        if !history.legacy.is_empty() {
+            let sent = history.sent().into_iter();
             let positions = sent
-                .map(|(partition, sent)| (PartitionName::new(&memory.topic, partition.0), sent.metadata()));
-            commit(&memory.cluster, REDRIVES_GROUP, &positions.collect()).await?;
+                .map(|(partition, sent)| (PartitionName::new(&history.topic, partition.0), sent.metadata()));
+            commit(&history.cluster, REDRIVES_GROUP, &positions.collect()).await?;
         }
-        for key in memory.ledger.obsolete(starts) {
+        for key in history.ledger.obsolete(starts) {
             self.put(key, None).await?;
         }
         Ok(())
@@ -270,9 +272,9 @@ impl EntryWriter {
 }
 
 /// Creates the redrives topic with the replication factor of the dead-letter topic.
-async fn create(cluster: &Client, letters: &str) -> Result<(), CliError> {
+async fn create(cluster: &Client, dead_letter_topic: &str) -> Result<(), CliError> {
     let failed = |error| CliError::call(UNWRITTEN, &error);
-    let found = cluster.refresh(Some(&[letters])).await.map_err(failed)?;
+    let found = cluster.refresh(Some(&[dead_letter_topic])).await.map_err(failed)?;
     let partitions = found.topics.iter().flat_map(|topic| &topic.partitions);
     let replicas = partitions.map(|partition| partition.replica_nodes.len()).max().unwrap_or(1);
     let config =
@@ -303,14 +305,15 @@ async fn create(cluster: &Client, letters: &str) -> Result<(), CliError> {
 }
 
 /// Returns the number of dead letters in a topic that have not been redriven, and the total number.
-pub async fn left(cluster: &Client, topic: &str) -> Result<(i64, i64), CliError> {
-    let sent = Memory::open(cluster, topic).await?.sent();
-    let places = topic_partitions(cluster, topic).await?;
-    let starts = offsets::list(cluster, &places, offsets::EARLIEST).await?;
-    let ends = offsets::list(cluster, &places, offsets::LATEST).await?;
-    let of_partition = |(place, end): (&PartitionName, &i64)| {
-        let start = starts.get(place).copied().unwrap_or(0);
-        let left = sent.get(&place.partition).map_or(end - start, |sent| sent.left(start, *end));
+pub async fn count_pending(cluster: &Client, topic: &str) -> Result<(i64, i64), CliError> {
+    let sent = RedriveHistory::open(cluster, topic).await?.sent();
+    let partitions = topic_partitions(cluster, topic).await?;
+    let starts = offsets::list(cluster, &partitions, offsets::EARLIEST).await?;
+    let ends = offsets::list(cluster, &partitions, offsets::LATEST).await?;
+    let of_partition = |(topic_partition, end): (&PartitionName, &i64)| {
+        let start = starts.get(topic_partition).copied().unwrap_or(0);
+        let left =
+            sent.get(&topic_partition.partition).map_or(end - start, |sent| sent.count_unsent(start, *end));
         (left, end - start)
     };
     let sum = |(left, all): (i64, i64), (of_left, of_all): (i64, i64)| (left + of_left, all + of_all);

@@ -2,8 +2,8 @@
 
 use super::attempts::Attempts;
 use super::command::{CommandResult, Fault};
-use super::crew::WorkerPool;
-use super::troubles::{RetryDecision, RetryQueue, Task};
+use super::pool::WorkerPool;
+use super::retries::{RetryDecision, RetryQueue, Task};
 use super::{OutcomeCounts, WorkArgs};
 use highwater_broker::runtime::os::ProcessSignal;
 use highwater_client::{AcknowledgeType, ClientError, ShareConsumer, ShareOptions, SharedRecord};

@@ -1,7 +1,7 @@
 //! Reads and filters the dead letters of a topic.
 
-use super::memory::Memory;
-use super::sent::Sent;
+use super::history::RedriveHistory;
+use super::offset_set::OffsetSet;
 use crate::CliError;
 use crate::client::Client;
 use crate::offsets::PartitionName;
@@ -30,7 +30,7 @@ pub struct Selection {
     from_topic: Option<String>,
     /// Only the record at this position in the dead-letter topic; may be repeated
     #[arg(long = "at", value_name = "PARTITION:OFFSET", value_parser = parse_position)]
-    places: Vec<(i32, i64)>,
+    positions: Vec<(i32, i64)>,
     /// Only records given up from this time on, such as 2026-11-22T19:30:00Z or '1h ago'
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = datetime::parse)]
     since: Option<Timestamp>,
@@ -46,10 +46,10 @@ pub struct Selection {
 }
 
 fn parse_position(text: &str) -> Result<(i32, i64), String> {
-    let place = text.split_once(':').and_then(|(partition, offset)| {
+    let position = text.split_once(':').and_then(|(partition, offset)| {
         Some((partition.trim().parse().ok()?, number::parse_offset(offset).ok()?))
     });
-    place.ok_or_else(|| format!("'{text}' is not PARTITION:OFFSET, such as 0:17"))
+    position.ok_or_else(|| format!("'{text}' is not PARTITION:OFFSET, such as 0:17"))
 }
 
 /// A dead letter.
@@ -65,7 +65,7 @@ pub struct DeadLetter {
 
 /// The origin and failure details of a dead letter, for `dlq show` and the web UI.
 #[derive(Debug, Serialize)]
-pub struct Story {
+pub struct DeadLetterDetails {
     /// The topic of the record that was given up.
     pub from_topic: String,
     /// That record's partition.
@@ -91,9 +91,9 @@ pub struct Story {
 
 impl DeadLetter {
     /// Returns the details for display. `sent` holds the redriven offsets of each partition.
-    pub fn story(&self, sent: &SortedMap<PartitionIndex, Sent>) -> Story {
+    pub fn details(&self, sent: &SortedMap<PartitionIndex, OffsetSet>) -> DeadLetterDetails {
         let from = &self.from;
-        Story {
+        DeadLetterDetails {
             from_topic: from.topic.clone(),
             from_partition: from.partition.0,
             from_offset: from.offset.0,
@@ -125,9 +125,9 @@ impl DeadLetter {
     }
 
     /// Whether `sent` contains this dead letter, or the first one for the same original record.
-    pub fn is_in(&self, sent: &SortedMap<PartitionIndex, Sent>) -> bool {
+    pub fn is_in(&self, sent: &SortedMap<PartitionIndex, OffsetSet>) -> bool {
         let sent = sent.get(&self.record.lane.partition);
-        sent.is_some_and(|sent| sent.has(self.record.offset.0) || sent.has(self.first()))
+        sent.is_some_and(|sent| sent.contains(self.record.offset.0) || sent.contains(self.first()))
     }
 
     /// When the group gave up on the record. Kafka writes no such header, so this falls back to the write time.
@@ -138,15 +138,15 @@ impl DeadLetter {
 
 impl Selection {
     /// Selects a group's dead letters at these partitions and offsets. `None` and an empty list each match all.
-    pub fn of(group: Option<String>, places: Vec<(i32, i64)>) -> Self {
-        Self { group, places, ..Self::default() }
+    pub fn of(group: Option<String>, positions: Vec<(i32, i64)>) -> Self {
+        Self { group, positions, ..Self::default() }
     }
 
     /// Whether any filter is set.
     pub const fn is_some(&self) -> bool {
         self.group.is_some()
             || self.from_topic.is_some()
-            || !self.places.is_empty()
+            || !self.positions.is_empty()
             || self.since.is_some()
             || self.until.is_some()
             || self.header.is_some()
@@ -155,17 +155,17 @@ impl Selection {
 
     /// The lowest and highest offset that can match in a partition; `None` if none can.
     fn bounds(&self, index: PartitionIndex) -> Option<(i64, i64)> {
-        if self.places.is_empty() {
+        if self.positions.is_empty() {
             return Some((0, i64::MAX));
         }
-        let named = self.places.iter().filter(|(partition, _)| *partition == index.0);
+        let named = self.positions.iter().filter(|(partition, _)| *partition == index.0);
         let offsets = named.map(|(_, offset)| *offset);
         offsets.clone().min().zip(offsets.max())
     }
 
-    fn is_match(&self, letter: &DeadLetter) -> bool {
-        let DeadLetter { record, from, headers } = letter;
-        let place = (record.lane.partition.0, record.offset.0);
+    fn is_match(&self, dead_letter: &DeadLetter) -> bool {
+        let DeadLetter { record, from, headers } = dead_letter;
+        let position = (record.lane.partition.0, record.offset.0);
         let has_header = |filter: &String| {
             let (name, value) = filter.split_once('=').map_or((filter.as_str(), None), |(n, v)| (n, Some(v)));
             let is_matching_header = |header: &Header| {
@@ -176,9 +176,9 @@ impl Selection {
         };
         self.group.as_ref().is_none_or(|group| *group == from.group_id)
             && self.from_topic.as_ref().is_none_or(|topic| *topic == from.topic)
-            && (self.places.is_empty() || self.places.contains(&place))
-            && self.since.is_none_or(|since| letter.given_up() >= since)
-            && self.until.is_none_or(|until| letter.given_up() < until)
+            && (self.positions.is_empty() || self.positions.contains(&position))
+            && self.since.is_none_or(|since| dead_letter.given_up() >= since)
+            && self.until.is_none_or(|until| dead_letter.given_up() < until)
             && self.header.as_ref().is_none_or(has_header)
             && self.message.as_ref().is_none_or(|text| {
                 let reason = from.reason.as_deref().unwrap_or_default();
@@ -205,7 +205,7 @@ pub(crate) async fn topic_of(cluster: &Client, topic: &str) -> Result<Arc<Topic>
 
 /// Reads the selected dead letters, up to the end offsets at the time of its creation.
 #[derive(Debug)]
-pub struct Reading<'a> {
+pub struct DeadLetterReader<'a> {
     selection: &'a Selection,
     scan: Scan,
     /// For each partition: the log start offset, the first offset to read, and the end offset.
@@ -214,12 +214,12 @@ pub struct Reading<'a> {
     pub others: u64,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> DeadLetterReader<'a> {
     /// Starts at the first offset of each partition that is not in `sent`.
     pub async fn begin(
         cluster: &Client,
         topic: &str,
-        sent: &SortedMap<PartitionIndex, Sent>,
+        sent: &SortedMap<PartitionIndex, OffsetSet>,
         selection: &'a Selection,
     ) -> Result<Self, CliError> {
         let topic = topic_of(cluster, topic).await?;
@@ -235,7 +235,7 @@ impl<'a> Reading<'a> {
                 ranges.insert(partition, start.max(first)..log.end.min(last.saturating_add(1)));
             }
         }
-        for (partition, offset) in &selection.places {
+        for (partition, offset) in &selection.positions {
             let log = bounds.get(&PartitionIndex(*partition));
             if !log.is_some_and(|(start, _, end)| (start..end).contains(&offset)) {
                 return Err(CliError::new(format!(
@@ -257,20 +257,20 @@ impl<'a> Reading<'a> {
             Some(ScanEvent::Gap(gap)) => return Err(CliError::new(gap).with_suffix("; repeat the command")),
             None => return Ok(None),
         };
-        let mut letters = Vec::from_iter(records.iter().filter_map(DeadLetter::read));
-        self.others += (records.len() - letters.len()) as u64;
-        letters.retain(|letter| self.selection.is_match(letter));
-        Ok(Some(letters))
+        let mut dead_letters = Vec::from_iter(records.iter().filter_map(DeadLetter::read));
+        self.others += (records.len() - dead_letters.len()) as u64;
+        dead_letters.retain(|dead_letter| self.selection.is_match(dead_letter));
+        Ok(Some(dead_letters))
     }
 }
 
 /// Returns the first dead letter of a topic that has not been redriven.
-pub async fn first_left(cluster: &Client, topic: &str) -> Result<Option<DeadLetter>, CliError> {
-    let sent = Memory::open(cluster, topic).await?.sent();
+pub async fn first_pending(cluster: &Client, topic: &str) -> Result<Option<DeadLetter>, CliError> {
+    let sent = RedriveHistory::open(cluster, topic).await?.sent();
     let selection = Selection::default();
-    let mut reading = Reading::begin(cluster, topic, &sent, &selection).await?;
-    while let Some(letters) = reading.next().await? {
-        if let Some(first) = letters.into_iter().find(|letter| !letter.is_in(&sent)) {
+    let mut reader = DeadLetterReader::begin(cluster, topic, &sent, &selection).await?;
+    while let Some(dead_letters) = reader.next().await? {
+        if let Some(first) = dead_letters.into_iter().find(|dead_letter| !dead_letter.is_in(&sent)) {
             return Ok(Some(first));
         }
     }

@@ -12,7 +12,7 @@ const BAR_MAX: usize = 40;
 
 /// The stats of one partition or of a whole group. They exclude finished records.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Work {
+pub struct DeliveryStats {
     /// Records that members have acquired.
     in_flight: usize,
     /// The age of the oldest acquisition lock; `null` if there is none.
@@ -29,7 +29,7 @@ pub struct Work {
     attempts: SortedMap<u16, usize>,
 }
 
-impl From<&ShareStats> for Work {
+impl From<&ShareStats> for DeliveryStats {
     fn from(stats: &ShareStats) -> Self {
         let seconds = |time: Option<Duration>| time.map(|time| time.as_secs_f64());
         Self {
@@ -44,7 +44,7 @@ impl From<&ShareStats> for Work {
     }
 }
 
-impl Work {
+impl DeliveryStats {
     /// The cells of a partition's row.
     pub fn cells(&self) -> [String; 4] {
         let seconds = |seconds: Option<f64>| seconds.map_or_else(|| "-".to_owned(), |at| duration(Some(at)));
@@ -111,7 +111,7 @@ mod tests {
             pause_remaining: seconds(40),
             deliveries: SortedMap::from([(1, 80), (3, 1)]),
         };
-        let work = Work::from(&stats);
+        let work = DeliveryStats::from(&stats);
         assert_eq!(
             work.lines(),
             "1 record in flight, the oldest for 1 min 5 s; 2 records wait for another attempt, the next in 3.0 s\n\
@@ -122,7 +122,7 @@ mod tests {
         let histogram = format!("ATTEMPTS  RECORDS\n       1       80  {bar}\n       3        1  #\n");
         assert_eq!(work.histogram(), Some(histogram));
         assert_eq!(work.cells(), ["1", "1 min 5 s", "2", "3.0 s"]);
-        let nothing = Work::default();
+        let nothing = DeliveryStats::default();
         assert_eq!((nothing.lines().as_str(), nothing.histogram()), ("0 records in flight\n", None));
         assert_eq!(nothing.cells(), ["0", "-", "0", "-"]);
     }
