@@ -1,14 +1,14 @@
-//! `docs/commands.md`: every command with its flags, from the definitions that the program itself reads.
+//! Generates `docs/commands.md` from the clap definitions of all commands and flags.
 
 use super::markdown::{code, prose, table, title};
 use clap::{Arg, ArgAction, Command, CommandFactory};
 use highwater::cli::Cli;
 use std::fmt::Write;
 
-const TAKES_ALL: &str = "text takes everything";
+const INFALLIBLE_WRITE: &str = "writing to a String cannot fail";
 
 /// Flags that every command has.
-const EVERYWHERE: [&str; 3] = ["json", "help", "version"];
+const GLOBAL_FLAGS: [&str; 3] = ["json", "help", "version"];
 
 const INTRODUCTION: &str = "
 `highwater COMMAND --help` shows the same in a terminal. Every command takes `--json`, `--help` and `--version`, so the
@@ -32,31 +32,31 @@ fn is_help(command: &Command) -> bool {
     command.get_name() == "help"
 }
 
-/// A command, and below it its own commands.
+/// Appends the section of `command`, followed by those of its subcommands.
 fn describe(page: &mut String, command: &Command, level: usize) {
     let name = command.get_bin_name().unwrap_or(command.get_name());
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     write!(page, "\n{} {name}\n\n{}.\n", "#".repeat(level), prose(about.trim_end_matches('.')))
-        .expect(TAKES_ALL);
+        .expect(INFALLIBLE_WRITE);
     if command.has_subcommands() {
         page.push_str(&contents(command));
     } else {
         let usage = command.clone().render_usage().to_string();
-        write!(page, "\n```text\n{}\n```\n", usage.trim_start_matches("Usage: ")).expect(TAKES_ALL);
+        write!(page, "\n```text\n{}\n```\n", usage.trim_start_matches("Usage: ")).expect(INFALLIBLE_WRITE);
     }
     let args: Vec<&Arg> = command
         .get_arguments()
-        .filter(|arg| !arg.is_hide_set() && !EVERYWHERE.contains(&arg.get_id().as_str()))
+        .filter(|arg| !arg.is_hide_set() && !GLOBAL_FLAGS.contains(&arg.get_id().as_str()))
         .collect();
     if !args.is_empty() {
-        let row = |arg: &&Arg| [flag(arg), explained(arg)];
+        let row = |arg: &&Arg| [flag(arg), help_text(arg)];
         page.push_str(&table(["Argument", "What it does"], args.iter().map(row)));
     }
     examples(page, command);
     command.get_subcommands().filter(|command| !is_help(command)).for_each(|c| describe(page, c, level + 1));
 }
 
-/// The commands of a command, each with a link.
+/// Returns a table that links to the subcommands of `command`.
 fn contents(command: &Command) -> String {
     let row = |command: &Command| {
         let name = command.get_bin_name().unwrap_or(command.get_name());
@@ -66,14 +66,14 @@ fn contents(command: &Command) -> String {
     table(["Command", "What it does"], command.get_subcommands().filter(|command| !is_help(command)).map(row))
 }
 
-/// What `--help` says behind the flags.
+/// Appends the text that `--help` prints after the flags.
 fn examples(page: &mut String, command: &Command) {
     if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
-        write!(page, "\n```text\n{}\n```\n", text.to_string().trim_end()).expect(TAKES_ALL);
+        write!(page, "\n```text\n{}\n```\n", text.to_string().trim_end()).expect(INFALLIBLE_WRITE);
     }
 }
 
-/// `-b`, `--bootstrap HOST:PORT`, or the name of an argument without a flag.
+/// Formats a flag, such as `-b`, `--bootstrap HOST:PORT`, or the name of a positional argument.
 fn flag(arg: &Arg) -> String {
     let names = arg.get_value_names().unwrap_or_default().iter().map(ToString::to_string);
     let value = names.collect::<Vec<_>>().join(" ");
@@ -84,7 +84,7 @@ fn flag(arg: &Arg) -> String {
     short + &code(&long)
 }
 
-/// Defaults that clap cannot know stand in brackets, as clap writes those that it knows.
+/// Converts `[default...]` to parentheses. Help texts imitate clap's brackets for defaults that clap cannot know.
 fn without_brackets(help: &str) -> String {
     match help.split_once(" [default").and_then(|(before, rest)| Some((before, rest.split_once(']')?))) {
         Some((before, (default, after))) => format!("{before} (default{default}){after}"),
@@ -92,8 +92,8 @@ fn without_brackets(help: &str) -> String {
     }
 }
 
-/// The help text, with the values that are possible, the default, and the variable that sets it.
-fn explained(arg: &Arg) -> String {
+/// Returns the help text of `arg`, with its possible values, its default and its environment variable.
+fn help_text(arg: &Arg) -> String {
     let help = arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default();
     let mut text = prose(without_brackets(&help).trim_end_matches('.')) + ".";
     let takes_value = matches!(arg.get_action(), ArgAction::Set | ArgAction::Append);
@@ -105,15 +105,15 @@ fn explained(arg: &Arg) -> String {
             None => code(value.get_name()),
         };
         write!(text, " One of {}.", possible.iter().map(value).collect::<Vec<_>>().join(", "))
-            .expect(TAKES_ALL);
+            .expect(INFALLIBLE_WRITE);
     }
     let defaults: Vec<_> =
         arg.get_default_values().iter().map(|value| code(&value.to_string_lossy())).collect();
     if takes_value && !defaults.is_empty() && !arg.is_hide_default_value_set() {
-        write!(text, " Default: {}.", defaults.join(" ")).expect(TAKES_ALL);
+        write!(text, " Default: {}.", defaults.join(" ")).expect(INFALLIBLE_WRITE);
     }
     if let Some(variable) = arg.get_env() {
-        write!(text, " Variable: {}.", code(&variable.to_string_lossy())).expect(TAKES_ALL);
+        write!(text, " Variable: {}.", code(&variable.to_string_lossy())).expect(INFALLIBLE_WRITE);
     }
     text
 }

@@ -1,17 +1,17 @@
 //! `docs/configuration.md`: every setting of brokers, topics, groups and client metrics.
 //!
-//! Settings with effect come first, each kind of resource by itself and ordered by what the settings are for.
+//! Implemented settings come first, grouped by resource type and then by category.
 
+use super::categories::{Categories, find_category};
 use super::markdown::{code, prose, table, title};
-use super::subjects::{Subjects, subject};
 use highwater_core::config::{
     BROKER, CLIENT_METRICS, GROUP, SettingDefinition, SettingType, SupportLevel, TOPIC, UpdateMode,
     ValidValues, topic_synonyms,
 };
 use std::fmt::Write;
 
-/// What settings are for. A setting that fits none comes last.
-const JOBS: Subjects = &[
+/// A setting that matches no category comes last, under [`OTHERS`].
+const CATEGORIES: Categories = &[
     (
         "Node and cluster",
         "node. broker. process. controlled. highwater.broker. highwater.peer. request. inter. initial. server.",
@@ -70,7 +70,7 @@ const GROUPS: &str = "
 They belong to one group and change at any time: `highwater group alter`.
 ";
 
-const WITHOUT: &str = "
+const WITHOUT_EFFECT: &str = "
 Kafka has these settings, and files that set them are accepted. Here they change nothing yet, and the broker warns about
 each one that is set. The descriptions say what Kafka uses them for. Where a broker would be unsafe without the effect,
 it refuses any value but the default.
@@ -85,25 +85,33 @@ pub(crate) fn page() -> String {
     page.push_str(INTRODUCTION);
     page.push_str("\n## Brokers\n");
     let has_effect = |d: &&SettingDefinition| d.class == SupportLevel::Implemented;
-    by_job(&mut page, BROKER.definitions().filter(has_effect), broker_table);
-    write!(page, "\n## Topics\n{TOPICS}").expect(TAKES_ALL);
-    by_job(&mut page, TOPIC.definitions().filter(has_effect), topic_table);
+    append_by_category(&mut page, BROKER.definitions().filter(has_effect), broker_table);
+    write!(page, "\n## Topics\n{TOPICS}").expect(INFALLIBLE_WRITE);
+    append_by_category(&mut page, TOPIC.definitions().filter(has_effect), topic_table);
     write!(page, "\n## Groups\n{GROUPS}{}", plain_table(&sorted(GROUP.definitions().filter(has_effect))))
-        .expect(TAKES_ALL);
+        .expect(INFALLIBLE_WRITE);
 
-    write!(page, "\n## Settings without effect\n{WITHOUT}").expect(TAKES_ALL);
-    let has_none = |d: &&SettingDefinition| d.class != SupportLevel::Implemented;
-    by_job(&mut page, BROKER.definitions().filter(has_none), broker_table);
-    write!(page, "\n### Settings of topics\n{}", topic_table(&sorted(TOPIC.definitions().filter(has_none))))
-        .expect(TAKES_ALL);
-    write!(page, "\n### Settings of groups\n{}", plain_table(&sorted(GROUP.definitions().filter(has_none))))
-        .expect(TAKES_ALL);
+    write!(page, "\n## Settings without effect\n{WITHOUT_EFFECT}").expect(INFALLIBLE_WRITE);
+    let has_no_effect = |d: &&SettingDefinition| d.class != SupportLevel::Implemented;
+    append_by_category(&mut page, BROKER.definitions().filter(has_no_effect), broker_table);
+    write!(
+        page,
+        "\n### Settings of topics\n{}",
+        topic_table(&sorted(TOPIC.definitions().filter(has_no_effect)))
+    )
+    .expect(INFALLIBLE_WRITE);
+    write!(
+        page,
+        "\n### Settings of groups\n{}",
+        plain_table(&sorted(GROUP.definitions().filter(has_no_effect)))
+    )
+    .expect(INFALLIBLE_WRITE);
     let subscriptions = plain_table(&sorted(CLIENT_METRICS.definitions()));
-    write!(page, "\n### Settings of client metrics\n{SUBSCRIPTIONS}{subscriptions}").expect(TAKES_ALL);
+    write!(page, "\n### Settings of client metrics\n{SUBSCRIPTIONS}{subscriptions}").expect(INFALLIBLE_WRITE);
     page
 }
 
-const TAKES_ALL: &str = "text takes everything";
+const INFALLIBLE_WRITE: &str = "writing to a String cannot fail";
 
 type Definitions = Vec<&'static SettingDefinition>;
 
@@ -113,28 +121,28 @@ fn sorted(definitions: impl Iterator<Item = &'static SettingDefinition>) -> Defi
     definitions
 }
 
-/// A heading and a table for each job that has settings here.
-fn by_job(
+/// Appends a heading and a table for each category that occurs in `definitions`.
+fn append_by_category(
     page: &mut String,
     definitions: impl Iterator<Item = &'static SettingDefinition>,
     table: fn(&Definitions) -> String,
 ) {
     let definitions = sorted(definitions);
-    let titles = JOBS.iter().map(|(title, _)| *title).chain([OTHERS]);
+    let titles = CATEGORIES.iter().map(|(title, _)| *title).chain([OTHERS]);
     for title in titles {
-        let of_job: Definitions = definitions.iter().copied().filter(|d| job(d) == title).collect();
-        if !of_job.is_empty() {
-            write!(page, "\n### {title}\n{}", table(&of_job)).expect(TAKES_ALL);
+        let in_category: Definitions = definitions.iter().copied().filter(|d| category(d) == title).collect();
+        if !in_category.is_empty() {
+            write!(page, "\n### {title}\n{}", table(&in_category)).expect(INFALLIBLE_WRITE);
         }
     }
 }
 
 const OTHERS: &str = "Other settings";
 
-/// What a setting is for. One of a topic is for the same as the broker's setting that stands in for it.
-fn job(definition: &SettingDefinition) -> &'static str {
+/// Returns the category of a setting. A topic setting has the category of its broker synonym.
+fn category(definition: &SettingDefinition) -> &'static str {
     let name = topic_synonyms(definition.name).first().map_or(definition.name, |synonym| synonym.name);
-    subject(JOBS, name).unwrap_or(OTHERS)
+    find_category(CATEGORIES, name).unwrap_or(OTHERS)
 }
 
 fn broker_table(definitions: &Definitions) -> String {
@@ -168,10 +176,11 @@ fn description(definition: &SettingDefinition) -> String {
     prose(definition.doc) + refused
 }
 
-/// The type, and which of its values are allowed.
+/// Describes the type of a setting and its valid values.
 fn values(definition: &SettingDefinition) -> String {
     let kind = definition.kind.to_string().to_lowercase();
-    let words = |words: &[&str]| words.iter().map(|word| code(word)).collect::<Vec<_>>().join(", ");
+    let code_list =
+        |code_list: &[&str]| code_list.iter().map(|word| code(word)).collect::<Vec<_>>().join(", ");
     match definition.valid {
         ValidValues::Any => kind,
         ValidValues::AtLeast(min) => format!("{kind} from {min}"),
@@ -180,11 +189,11 @@ fn values(definition: &SettingDefinition) -> String {
         ValidValues::OneOf(allowed) | ValidValues::OneOfIgnoringCase(allowed)
             if definition.kind == SettingType::List =>
         {
-            format!("{kind} of {}", words(allowed))
+            format!("{kind} of {}", code_list(allowed))
         }
-        // Names of classes would leave no room for the description, which has them.
+        // Class names would make this column too wide, and the description already lists them.
         ValidValues::OneOf([first, ..]) if first.starts_with("org.") => kind,
-        ValidValues::OneOf(allowed) | ValidValues::OneOfIgnoringCase(allowed) => words(allowed),
+        ValidValues::OneOf(allowed) | ValidValues::OneOfIgnoringCase(allowed) => code_list(allowed),
         ValidValues::NonEmpty => format!("{kind}, not empty"),
         ValidValues::GzipLevel => format!("{kind} from 1 to 9, or -1"),
         ValidValues::ThrottledReplicas => format!("{kind} of `PARTITION:BROKER`, or `*`"),
@@ -205,24 +214,24 @@ fn default(definition: &SettingDefinition) -> String {
             None => code(text),
         },
         _ if text.is_empty() => "empty".to_owned(),
-        // A long list may break after its commas, for the sake of the other columns.
+        // Let a long list wrap after its commas, so that the other columns keep their width.
         _ => text.split(',').map(code).collect::<Vec<_>>().join(", "),
     }
 }
 
-/// A large number in a larger unit, if it is a whole number of those.
+/// Formats a duration or size in the largest unit that divides it evenly, if there is one.
 fn readable(name: &str, number: i64) -> Option<String> {
     const TIMES: &[(i64, &str)] = &[(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute")];
     const SIZES: &[(i64, &str)] = &[(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
-    let of = |units: &[(i64, &'static str)]| {
+    let in_units = |units: &[(i64, &'static str)]| {
         let (size, unit) = *units.iter().find(|(size, _)| number >= *size && number % size == 0)?;
         Some((number / size, unit))
     };
     if name.ends_with(".ms") || name.ends_with(".millis") {
-        of(TIMES).map(|(count, unit)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" }))
+        in_units(TIMES).map(|(count, unit)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" }))
     } else {
         (name.contains("bytes") && number >= 64 << 10)
-            .then(|| of(SIZES))
+            .then(|| in_units(SIZES))
             .flatten()
             .map(|(count, unit)| format!("{count} {unit}"))
     }

@@ -1,36 +1,34 @@
-//! The little Markdown that the pages need.
+//! Markdown formatting for the generated pages.
 
 use highwater_core::config::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 use std::fmt::Write;
 
-/// A page's first lines: its title, and how it is made.
+/// Returns a page's title, followed by the command that regenerates the page.
 pub(crate) fn title(title: &str) -> String {
-    format!("# {title}\n\nThis page is generated. To write it anew: `{}`\n", super::UPDATE)
+    format!("# {title}\n\nThis page is generated. To regenerate it: `{}`\n", super::UPDATE_COMMAND)
 }
 
-/// A table with these columns.
 pub(crate) fn table<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
     let mut text = format!("\n| {} |\n|{}\n", columns.join(" | "), " --- |".repeat(N));
     for row in rows {
-        writeln!(text, "| {} |", row.join(" | ")).expect("text takes everything");
+        writeln!(text, "| {} |", row.join(" | ")).expect("writing to a String cannot fail");
     }
     text
 }
 
-/// Text as it is, in the type of code.
+/// Formats `text` as inline code.
 pub(crate) fn code(text: &str) -> String {
-    // In a table a bar ends the cell, even within code.
+    // In a table, a pipe ends the cell even inside inline code.
     format!("`{}`", text.replace('|', "\\|"))
 }
 
-/// A sentence. Code is what stands between backticks, and each word that is to be written as it is; nothing else in it is
-/// markup.
+/// Formats spans in backticks and literals (see [`is_literal`]) as code, and escapes all other text.
 pub(crate) fn prose(text: &str) -> String {
     let spans = text.split('`').enumerate();
-    spans.map(|(at, span)| if at % 2 == 1 { code(span) } else { words(span) }).collect()
+    spans.map(|(index, span)| if index % 2 == 1 { code(span) } else { format_words(span) }).collect()
 }
 
-fn words(text: &str) -> String {
+fn format_words(text: &str) -> String {
     let word = |word: &str| {
         let name = word.trim_end_matches(['.', ',', ';', ':', ')']);
         if is_literal(name) { format!("{}{}", code(name), &word[name.len()..]) } else { escaped(word) }

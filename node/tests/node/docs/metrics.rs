@@ -1,8 +1,8 @@
-//! The metrics on `docs/metrics.md`: what a broker that has done a little of everything shows at `/metrics`.
+//! Generates the tables of `docs/metrics.md` from `/metrics` of a broker that has used every feature.
 
+use super::categories::{Categories, find_category};
 use super::markdown::{code, prose, table};
-use super::subjects::{Subjects, subject};
-use crate::broker::harness::{PATIENCE, Serve};
+use crate::broker::harness::{Serve, TEST_TIMEOUT};
 use crate::broker::schemas::register_one;
 use crate::http::client::Http;
 use crate::launcher::program;
@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-const SUBJECTS: Subjects = &[
+const CATEGORIES: Categories = &[
     (
         "Clients",
         "highwater_requests highwater_produce highwater_fetch highwater_connections highwater_accept \
@@ -45,31 +45,32 @@ const SUBJECTS: Subjects = &[
     ("Process", "process_ highwater_build highwater_log_lines highwater_metrics"),
 ];
 
-/// Labels with more values than a table has room for.
-const OPEN_LABELS: [&str; 8] = ["api", "cluster", "group", "mirror", "route", "status", "topic", "version"];
+/// Labels with too many values to list in a table.
+const UNBOUNDED_LABELS: [&str; 8] =
+    ["api", "cluster", "group", "mirror", "route", "status", "topic", "version"];
 
-/// A histogram has a series with each of these behind its name.
+/// A histogram has one series for each of these name suffixes.
 const HISTOGRAM_SUFFIXES: [&str; 3] = ["_bucket", "_count", "_sum"];
 
 /// The label of a histogram's buckets.
 const BUCKET_LABEL: &str = "le";
 
-/// Every metric that a node can show.
-pub(super) static METRICS: LazyLock<Vec<Metric>> = LazyLock::new(|| read(&page()));
+/// Every metric that a node can export.
+pub(super) static METRICS: LazyLock<Vec<Metric>> = LazyLock::new(|| parse(&scrape()));
 
-pub(crate) fn part() -> String {
+pub(crate) fn section() -> String {
     let metrics = &*METRICS;
     assert_complete(metrics);
-    let mut part = String::new();
-    for (title, _) in SUBJECTS {
-        let of_subject = metrics.iter().filter(|metric| metric.subject() == *title).map(Metric::row);
-        let rows = table(["Metric", "Type", "Labels", "Meaning"], of_subject);
-        write!(part, "\n### {title}\n{rows}").expect("text takes everything");
+    let mut section = String::new();
+    for (title, _) in CATEGORIES {
+        let in_category = metrics.iter().filter(|metric| metric.category() == *title).map(Metric::row);
+        let rows = table(["Metric", "Type", "Labels", "Meaning"], in_category);
+        write!(section, "\n### {title}\n{rows}").expect("writing to a String cannot fail");
     }
-    part
+    section
 }
 
-/// A broker does not show a metric whose condition it does not meet, so this compares with the names in the source.
+/// Asserts that `metrics` includes every name in the source code. A broker exports some metrics only conditionally.
 fn assert_complete(metrics: &[Metric]) {
     let dir = super::root().join("node/admin/src/metrics");
     let modules = std::fs::read_dir(&dir).expect("the sources can be listed");
@@ -80,25 +81,28 @@ fn assert_complete(metrics: &[Metric]) {
     let is_name = |text: &&str| text.starts_with("highwater_") && text.chars().all(is_in_name);
     let names: Vec<_> = source.split('"').filter(is_name).collect();
     assert!(!names.is_empty(), "the metrics have moved to another file");
-    // A counter is shown with `_total` behind its name.
-    let is_shown = |name: &str| metrics.iter().any(|metric| metric.name.starts_with(name));
-    let missing: Vec<_> = names.into_iter().filter(|name| !is_shown(name)).collect();
-    assert!(missing.is_empty(), "let the broker in `page` meet the conditions of these metrics: {missing:?}");
+    // The exported name of a counter has the suffix `_total`.
+    let is_exported = |name: &str| metrics.iter().any(|metric| metric.name.starts_with(name));
+    let missing: Vec<_> = names.into_iter().filter(|name| !is_exported(name)).collect();
+    assert!(
+        missing.is_empty(),
+        "let the broker in `scrape` meet the conditions of these metrics: {missing:?}"
+    );
 }
 
-/// One metric as the page shows it.
+/// A metric family, parsed from `/metrics`.
 #[derive(Debug, Default)]
 pub(super) struct Metric {
-    /// As queries write it, which for some types is longer than what the page declares.
+    /// The name in queries. For some types it is longer than the name in the `# TYPE` line.
     name: String,
     kind: String,
     help: String,
-    /// Each with its values.
+    /// The name of each label, with its observed values.
     labels: Vec<(String, BTreeSet<String>)>,
 }
 
 impl Metric {
-    /// Whether a query finds this metric under that name.
+    /// Whether this metric has a series called `name`.
     pub(super) fn has_series(&self, name: &str) -> bool {
         match name.strip_prefix(&self.name) {
             Some(suffix) if self.is_histogram() => HISTOGRAM_SUFFIXES.contains(&suffix),
@@ -113,9 +117,9 @@ impl Metric {
         (is_bucket && label == BUCKET_LABEL) || self.labels.iter().any(|(name, _)| name == label)
     }
 
-    /// All values that a label can have; `None` if there is no such list.
+    /// Returns all possible values of `label`, or `None` if they cannot be enumerated.
     pub(super) fn values(&self, label: &str) -> Option<&BTreeSet<String>> {
-        if OPEN_LABELS.contains(&label) {
+        if UNBOUNDED_LABELS.contains(&label) {
             return None;
         }
         self.labels.iter().find(|(name, _)| name == label).map(|(_, values)| values)
@@ -125,26 +129,28 @@ impl Metric {
         self.kind == "histogram"
     }
 
-    fn subject(&self) -> &'static str {
-        subject(SUBJECTS, &self.name).unwrap_or_else(|| panic!("{} belongs under no heading", self.name))
+    fn category(&self) -> &'static str {
+        find_category(CATEGORIES, &self.name)
+            .unwrap_or_else(|| panic!("{} belongs under no heading", self.name))
     }
 
     fn row(&self) -> [String; 4] {
-        assert!(!self.name.is_empty(), "a metric shows no value: {self:?}");
-        let label = |(name, values): &(String, BTreeSet<String>)| match OPEN_LABELS.contains(&name.as_str()) {
-            true => code(name),
-            false => {
-                let values: Vec<_> = values.iter().map(|value| code(value)).collect();
-                format!("{}: {}", code(name), values.join(", "))
-            }
-        };
+        assert!(!self.name.is_empty(), "a metric has no sample: {self:?}");
+        let label =
+            |(name, values): &(String, BTreeSet<String>)| match UNBOUNDED_LABELS.contains(&name.as_str()) {
+                true => code(name),
+                false => {
+                    let values: Vec<_> = values.iter().map(|value| code(value)).collect();
+                    format!("{}: {}", code(name), values.join(", "))
+                }
+            };
         let labels: Vec<_> = self.labels.iter().map(label).collect();
         [code(&self.name), self.kind.clone(), labels.join("; "), prose(&self.help) + "."]
     }
 
-    /// Adds a line with a value, such as `name{label="value"} 1`.
+    /// Adds a sample line, such as `name{label="value"} 1`.
     fn add(&mut self, sample: &str) {
-        let (series, _) = sample.rsplit_once(' ').expect("a value behind the name");
+        let (series, _) = sample.rsplit_once(' ').expect("a value follows the name");
         let (name, labels) = series.split_once('{').unwrap_or((series, ""));
         if self.is_histogram() {
             let name = HISTOGRAM_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix));
@@ -152,7 +158,7 @@ impl Metric {
         } else {
             name.clone_into(&mut self.name);
         }
-        // No value here has a comma or a quote in it.
+        // No label value in this scrape contains a comma or a quote.
         for (label, value) in labels.trim_end_matches('}').split(',').filter_map(|pair| pair.split_once('='))
         {
             if label == BUCKET_LABEL {
@@ -167,11 +173,12 @@ impl Metric {
     }
 }
 
-/// The metrics of a page in OpenMetrics' text form.
-fn read(page: &str) -> Vec<Metric> {
+/// Parses the OpenMetrics text format.
+fn parse(page: &str) -> Vec<Metric> {
     let mut metrics: Vec<Metric> = Vec::new();
     for line in page.lines().filter(|line| *line != "# EOF") {
-        let declared = |what: &str| line.strip_prefix(what)?.split_once(' ').map(|(_, rest)| rest.to_owned());
+        let declared =
+            |prefix: &str| line.strip_prefix(prefix)?.split_once(' ').map(|(_, rest)| rest.to_owned());
         if let Some(help) = declared("# HELP ") {
             metrics.push(Metric { help, ..Metric::default() });
             continue;
@@ -185,12 +192,12 @@ fn read(page: &str) -> Vec<Metric> {
     metrics
 }
 
-/// What a broker shows that has a topic, groups, a schema, a certificate, an object store, a mirror and a finished check of its segments. Without these, some
-/// metrics would have no labels, and others would be absent.
-fn page() -> String {
+/// Scrapes a broker that has a topic, groups, a schema, a certificate, an object store, a mirror and a completed scrub.
+/// Without these, some metrics would have no labels, and others would be absent.
+fn scrape() -> String {
     let dir = tempfile::tempdir().expect("a directory can be made");
     let dir = dir.path();
-    succeed(&mut command(dir, "secure init ."));
+    run_ok(&mut command(dir, "secure init ."));
     let settings = dir.join("node-1.properties").display().to_string();
     let broker = Serve::at(&dir.join("data"))
         .args([&settings, "--admin", "127.0.0.1:0", "--schemas", "127.0.0.1:0", "--http", "127.0.0.1:0"])
@@ -200,55 +207,58 @@ fn page() -> String {
         .set(&format!("highwater.tiering.url=file://{}", dir.join("store").display()))
         .set("highwater.tiering.backup=true")
         .start();
-    let client = |words: &str| {
-        let mut client = command(dir, words);
+    let client = |args: &str| {
+        let mut client = command(dir, args);
         client.env("HIGHWATER_BOOTSTRAP", broker.address().to_string());
         client.env("HIGHWATER_COMMAND_CONFIG", "admin.properties");
         client
     };
     register_one(
         &broker,
-        &std::fs::read_to_string(dir.join("admin.properties")).expect("the settings are there"),
+        &std::fs::read_to_string(dir.join("admin.properties")).expect("the settings file exists"),
     );
-    assert_eq!(Http::at(broker.told("http").expect("the port is open")).get("/topics").status, 401);
-    succeed(&mut client("topic create docs"));
-    succeed(&mut client("produce docs --raw --file ca.pem"));
-    succeed(&mut client("consume docs --group readers --from earliest"));
+    assert_eq!(Http::at(broker.ready_value("http").expect("the port is open")).get("/topics").status, 401);
+    run_ok(&mut client("topic create docs"));
+    run_ok(&mut client("produce docs --raw --file ca.pem"));
+    run_ok(&mut client("consume docs --group readers --from earliest"));
     let source = Serve::ephemeral().start();
     source.command("topic create copied");
-    succeed(&mut client(&format!("mirror create old --from {} --interval 100ms --wait", source.address())));
-    let mut cooks =
+    run_ok(&mut client(&format!("mirror create old --from {} --interval 100ms --wait", source.address())));
+    let mut workers =
         client("work docs --group cooks --from-beginning -- sleep 5").spawn().expect("the command starts");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     let page = loop {
-        let (status, page) = broker.page("/metrics");
+        let (status, page) = broker.admin_get("/metrics");
         assert_eq!(status, 200, "{page}");
-        // While they work, there are figures of their group.
+        // The share group has metrics only while its workers run.
         let are_working = page.contains("highwater_share_group_in_flight_records{");
-        let is_saved =
+        let is_backed_up =
             page.contains("highwater_store_bytes{") && page.contains("highwater_store_backup_last");
-        let is_copied = page.contains("highwater_mirror_lag_seconds{")
+        let is_mirrored = page.contains("highwater_mirror_lag_seconds{")
             && page.contains("highwater_mirror_last_sync_timestamp_seconds{");
-        if are_working && is_saved && is_copied && page.contains("highwater_scrub_last_pass") {
+        if are_working && is_backed_up && is_mirrored && page.contains("highwater_scrub_last_pass") {
             break page;
         }
-        assert!(cooks.try_wait().expect("it is our child").is_none(), "they have ended");
+        assert!(
+            workers.try_wait().expect("the child process can be awaited").is_none(),
+            "the workers exited early"
+        );
         assert!(Instant::now() < deadline, "some metrics do not appear:\n{page}");
         std::thread::sleep(Duration::from_millis(50));
     };
-    cooks.kill().expect("it was running");
-    cooks.wait().expect("it is our child");
+    workers.kill().expect("it was running");
+    workers.wait().expect("the child process can be awaited");
     broker.stop_cleanly();
     page
 }
 
-/// A command of the program that runs in this directory.
-fn command(dir: &Path, words: &str) -> Command {
+/// Builds a `highwater` command that runs in `dir`.
+fn command(dir: &Path, args: &str) -> Command {
     let mut command = program();
-    command.args(words.split(' ')).current_dir(dir).stdin(Stdio::null()).stdout(Stdio::null());
+    command.args(args.split(' ')).current_dir(dir).stdin(Stdio::null()).stdout(Stdio::null());
     command
 }
 
-fn succeed(command: &mut Command) {
+fn run_ok(command: &mut Command) {
     assert!(command.status().expect("the command starts").success(), "{command:?}");
 }

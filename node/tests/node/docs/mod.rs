@@ -1,9 +1,10 @@
-//! The reference pages in `docs/`, generated from what the program itself knows.
+//! Generates the reference pages in `docs/` from the program's own definitions.
 //!
-//! `UPDATE_DOCS=1 cargo test -p highwater --test node docs::` writes the pages anew; without the variable the tests fail
-//! where a page is not current. A generated page has no text of its own beyond its introduction: descriptions belong to
-//! the settings' tables and the commands' definitions. Other pages are written by hand and have one generated part.
+//! `UPDATE_DOCS=1 cargo test -p highwater --test node docs::` regenerates the pages. Without the variable, the tests
+//! fail if a page is out of date. A generated page has no text of its own except its introduction: descriptions belong
+//! in the definitions of the settings and commands. Some other pages contain one generated section.
 
+mod categories;
 mod commands;
 mod configuration;
 mod links;
@@ -14,12 +15,11 @@ mod metrics;
 mod monitoring;
 mod readme;
 mod requests;
-mod subjects;
 
 use std::path::{Path, PathBuf};
 
-/// What writes the pages anew.
-const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p highwater --test node docs::";
+/// The command that regenerates the pages.
+const UPDATE_COMMAND: &str = "UPDATE_DOCS=1 cargo test -p highwater --test node docs::";
 
 #[test]
 fn every_setting_is_on_the_configuration_page() {
@@ -33,44 +33,42 @@ fn every_command_is_on_the_commands_page() {
 
 #[test]
 fn every_request_is_on_the_compatibility_page() {
-    check_part("kafka-compatibility.md", &requests::part());
+    check_section("kafka-compatibility.md", &requests::section());
 }
 
-/// Other systems tell less of a process.
+/// Other operating systems provide fewer process metrics.
 #[cfg(target_os = "linux")]
 #[test]
 fn every_metric_is_on_the_metrics_page() {
-    check_part("metrics.md", &metrics::part());
+    check_section("metrics.md", &metrics::section());
 }
 
-/// Between these lines stands the generated part of a page that is otherwise written by hand.
-const PART_BEGINS: &str =
-    "<!-- Generated. To write it anew: UPDATE_DOCS=1 cargo test -p highwater --test node docs:: -->\n";
-const PART_ENDS: &str = "\n<!-- End of the generated part. -->\n";
+/// `SECTION_START` and `SECTION_END` enclose the generated section of a page.
+const SECTION_START: &str =
+    "<!-- Generated. To regenerate it: UPDATE_DOCS=1 cargo test -p highwater --test node docs:: -->\n";
+const SECTION_END: &str = "\n<!-- End of the generated part. -->\n";
 
-/// As [`check`], for the generated part of a page.
-fn check_part(name: &str, part: &str) {
-    let written = std::fs::read_to_string(path(name)).expect("the page is there");
-    let around = written
-        .split_once(PART_BEGINS)
-        .and_then(|(before, rest)| Some((before, rest.split_once(PART_ENDS)?.1)));
+/// Like [`check`], but only for the generated section of a page.
+fn check_section(name: &str, section: &str) {
+    let existing = std::fs::read_to_string(path(name)).expect("the page exists");
+    let around = existing
+        .split_once(SECTION_START)
+        .and_then(|(before, rest)| Some((before, rest.split_once(SECTION_END)?.1)));
     let Some((before, after)) = around else {
-        panic!(
-            "docs/{name} lacks the lines between which its generated part stands:\n{PART_BEGINS}{PART_ENDS}"
-        )
+        panic!("docs/{name} lacks the markers around its generated section:\n{SECTION_START}{SECTION_END}")
     };
-    check(name, &[before, PART_BEGINS, part, PART_ENDS, after].concat());
+    check(name, &[before, SECTION_START, section, SECTION_END, after].concat());
 }
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace is around the crate")
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is inside the workspace")
 }
 
 fn path(name: &str) -> PathBuf {
     root().join("docs").join(name)
 }
 
-/// All pages for users and for contributors.
+/// Returns the paths of all pages for users and contributors.
 fn manual() -> Vec<PathBuf> {
     let entries = |folder| std::fs::read_dir(root().join(folder)).expect("the folder can be listed");
     let entries = ["docs", "docs/internals"].into_iter().flat_map(entries);
@@ -78,18 +76,19 @@ fn manual() -> Vec<PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
 }
 
-/// Writes a page, or fails if it differs from what would be written.
+/// Asserts that the file `name` equals `page`. With `UPDATE_DOCS`, writes the file instead.
 fn check(name: &str, page: &str) {
     let path = path(name);
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, page).expect("docs/ can be written");
         return;
     }
-    let written = std::fs::read_to_string(&path).unwrap_or_default();
-    let same = written.lines().zip(page.lines()).take_while(|(written, now)| written == now).count();
+    let existing = std::fs::read_to_string(&path).unwrap_or_default();
+    let equal_lines =
+        existing.lines().zip(page.lines()).take_while(|(existing, generated)| existing == generated).count();
     assert!(
-        written == page,
-        "docs/{name} is not current from line {} on; to write it anew: {UPDATE}",
-        same + 1
+        existing == page,
+        "docs/{name} is out of date from line {}; to regenerate it: {UPDATE_COMMAND}",
+        equal_lines + 1
     );
 }

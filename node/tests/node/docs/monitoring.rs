@@ -1,31 +1,31 @@
-//! The alert rules and the dashboard in `deploy/` ask only for what a node shows. A query of a metric that is not there is no
-//! error to Prometheus: the alert would just never fire.
+//! Checks that the alert rules and the dashboard in `deploy/` query only metrics that a node exports. Prometheus
+//! reports no error for an unknown metric, so such an alert would never fire.
 //!
-//! Whether the queries parse, and when the alerts fire, is for `promtool` to say (`.ci/monitoring`).
+//! `promtool` checks that the queries parse and when the alerts fire (`.ci/monitoring`).
 
 use super::links::anchors;
 use super::metrics::{METRICS, Metric};
 use super::{path, root};
 use serde_json::Value;
 
-/// Prometheus adds these to all that it scrapes.
+/// Prometheus adds these labels to every series that it scrapes.
 const TARGET_LABELS: [&str; 2] = ["job", "instance"];
 
 /// Prometheus' own metric for each target.
 const UP: &str = "up";
 
-/// Words of PromQL that stand without parentheses.
+/// PromQL keywords that can appear without parentheses.
 const KEYWORDS: [&str; 11] =
     ["and", "or", "unless", "bool", "offset", "sum", "min", "max", "avg", "count", "topk"];
 
-/// Words of PromQL before a list of labels.
+/// PromQL keywords that precede a list of labels.
 const GROUPINGS: [&str; 6] = ["by", "without", "on", "ignoring", "group_left", "group_right"];
 
 #[test]
-fn every_alert_asks_for_what_a_node_shows() {
+fn every_alert_queries_only_exported_metrics() {
     for alert in alerts() {
-        let in_summary = alert.field("summary").split("$labels.").skip(1).map(|rest| split_word(rest).0);
-        assert_eq!(faults(alert.field("expr"), in_summary), [""; 0], "{}", alert.name);
+        let in_summary = alert.field("summary").split("$labels.").skip(1).map(|rest| split_token(rest).0);
+        assert_eq!(query_errors(alert.field("expr"), in_summary), [""; 0], "{}", alert.name);
     }
 }
 
@@ -59,7 +59,7 @@ fn every_alert_has_a_test_in_which_it_fires_and_one_in_which_it_does_not() {
 }
 
 #[test]
-fn every_query_of_the_dashboard_asks_for_what_a_node_shows() {
+fn the_dashboard_queries_only_exported_metrics() {
     let dashboard: Value = serde_json::from_str(&read("deploy/grafana/highwater.json")).expect("JSON");
     let panels = dashboard["panels"].as_array().expect("a list of panels");
     assert!(!panels.is_empty());
@@ -74,9 +74,9 @@ fn every_query_of_the_dashboard_asks_for_what_a_node_shows() {
         }
         for target in panel["targets"].as_array().expect("a panel has queries") {
             let legend = target["legendFormat"].as_str().unwrap_or_default();
-            let in_legend = legend.split("{{").skip(1).map(|rest| split_word(rest).0);
+            let in_legend = legend.split("{{").skip(1).map(|rest| split_token(rest).0);
             let query = target["expr"].as_str().expect("a query");
-            assert_eq!(faults(query, in_legend), [""; 0], "{}", panel["title"]);
+            assert_eq!(query_errors(query, in_legend), [""; 0], "{}", panel["title"]);
         }
     }
     let variables = dashboard["templating"]["list"].as_array().expect("a list of variables");
@@ -84,13 +84,13 @@ fn every_query_of_the_dashboard_asks_for_what_a_node_shows() {
         let call = variable["query"].as_str().and_then(|query| query.strip_prefix("label_values("));
         let arguments = call.and_then(|call| call.strip_suffix(')')?.rsplit_once(", "));
         let (query, label) = arguments.expect("label_values(query, label)");
-        assert_eq!(faults(query, [label]), [""; 0], "{}", variable["name"]);
+        assert_eq!(query_errors(query, [label]), [""; 0], "{}", variable["name"]);
     }
 }
 
 #[test]
-fn a_query_of_what_no_node_shows_is_found_out() {
-    for (query, fault) in [
+fn unknown_metrics_and_labels_in_a_query_are_detected() {
+    for (query, error) in [
         ("rate(highwater_produced_bytes[5m])", "no metric highwater_produced_bytes"),
         ("up + higwater_disk_full", "no metric higwater_disk_full"),
         ("highwater_produce_duration_seconds", "no metric highwater_produce_duration_seconds"),
@@ -98,16 +98,16 @@ fn a_query_of_what_no_node_shows_is_found_out() {
         (r#"highwater_brokers{state=~"active|dead"}"#, "highwater_brokers has no state dead"),
         ("sum by (le) (highwater_fetch_duration_seconds_sum)", "nothing in the query has the label le"),
     ] {
-        assert_eq!(faults(query, []), [fault]);
+        assert_eq!(query_errors(query, []), [error]);
     }
-    assert_eq!(faults("highwater_disk_full", ["group"]), ["nothing in the query has the label group"]);
+    assert_eq!(query_errors("highwater_disk_full", ["group"]), ["nothing in the query has the label group"]);
 }
 
 fn read(file: &str) -> String {
-    std::fs::read_to_string(root().join(file)).expect("the file is there")
+    std::fs::read_to_string(root().join(file)).expect("the file exists")
 }
 
-/// One rule of the file, which has each field on one line.
+/// A rule in `alerts.yml`. Each field must be on a single line.
 struct Alert {
     name: String,
     fields: String,
@@ -124,7 +124,7 @@ impl Alert {
 
 fn alerts() -> Vec<Alert> {
     let alert = |rule: &str| {
-        let (name, fields) = split_word(rule);
+        let (name, fields) = split_token(rule);
         Alert { name: name.to_owned(), fields: fields.to_owned() }
     };
     let alerts: Vec<_> = read("deploy/prometheus/alerts.yml").split("- alert: ").skip(1).map(alert).collect();
@@ -132,62 +132,63 @@ fn alerts() -> Vec<Alert> {
     alerts
 }
 
-/// The name or number at the beginning of a text, and the rest.
-fn split_word(text: &str) -> (&str, &str) {
-    text.split_at(text.find(|c| !is_in_word(c)).unwrap_or(text.len()))
+/// Splits `text` after its leading identifier or number.
+fn split_token(text: &str) -> (&str, &str) {
+    text.split_at(text.find(|c| !is_token_char(c)).unwrap_or(text.len()))
 }
 
-const fn is_in_word(c: char) -> bool {
+const fn is_token_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | '$')
 }
 
-/// What a query, or the text that shows its labels, asks for in vain.
-fn faults<'a>(query: &'a str, shown_labels: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    let mut faults = Vec::new();
-    let mut labels: Vec<&str> = shown_labels.into_iter().collect();
+/// Returns an error for each unknown metric, label or label value in `query`. `template_labels` are the labels that the
+/// query's summary or legend refers to.
+fn query_errors<'a>(query: &'a str, template_labels: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+    let mut errors = Vec::new();
+    let mut labels: Vec<&str> = template_labels.into_iter().collect();
     let mut found: Vec<(&str, &Metric)> = Vec::new();
     let mut rest = query;
-    while let Some(start) = rest.find(is_in_word) {
-        let word;
-        (word, rest) = split_word(&rest[start..]);
-        let is_number_or_variable = word.starts_with(|c: char| c.is_ascii_digit() || c == '$');
-        if GROUPINGS.contains(&word) {
+    while let Some(start) = rest.find(is_token_char) {
+        let token;
+        (token, rest) = split_token(&rest[start..]);
+        let is_number_or_variable = token.starts_with(|c: char| c.is_ascii_digit() || c == '$');
+        if GROUPINGS.contains(&token) {
             let list;
             (list, rest) = enclosed(rest, '(', ')');
             labels.extend(list.split(',').map(str::trim).filter(|label| !label.is_empty()));
             continue;
         }
         let is_function = rest.starts_with('(');
-        if is_number_or_variable || is_function || KEYWORDS.contains(&word) {
+        if is_number_or_variable || is_function || KEYWORDS.contains(&token) {
             continue;
         }
         let matchers;
         (matchers, rest) = enclosed(rest, '{', '}');
-        let metric = METRICS.iter().find(|metric| metric.has_series(word));
-        if metric.is_none() && word != UP {
-            faults.push(format!("no metric {word}"));
+        let metric = METRICS.iter().find(|metric| metric.has_series(token));
+        if metric.is_none() && token != UP {
+            errors.push(format!("no metric {token}"));
             continue;
         }
-        faults.extend(matchers.split(',').filter_map(|matcher| matcher_fault(word, metric, matcher.trim())));
-        found.extend(metric.map(|metric| (word, metric)));
+        errors.extend(matchers.split(',').filter_map(|matcher| matcher_error(token, metric, matcher.trim())));
+        found.extend(metric.map(|metric| (token, metric)));
     }
     for label in labels {
         let is_of_metric = found.iter().any(|(series, metric)| metric.has_label(series, label));
         if !is_of_metric && !TARGET_LABELS.contains(&label) {
-            faults.push(format!("nothing in the query has the label {label}"));
+            errors.push(format!("nothing in the query has the label {label}"));
         }
     }
-    faults
+    errors
 }
 
-/// What stands in the brackets with which a text begins, if it does, and the rest.
+/// If `text` starts with `open`, returns the content of the brackets and the text after them.
 fn enclosed(text: &str, open: char, close: char) -> (&str, &str) {
     text.trim_start().strip_prefix(open).and_then(|inside| inside.split_once(close)).unwrap_or(("", text))
 }
 
-/// What is wrong with one `label="value"` of a series.
-fn matcher_fault(series: &str, metric: Option<&Metric>, matcher: &str) -> Option<String> {
-    let (label, condition) = split_word(matcher);
+/// Validates one `label="value"` matcher of a series.
+fn matcher_error(series: &str, metric: Option<&Metric>, matcher: &str) -> Option<String> {
+    let (label, condition) = split_token(matcher);
     if label.is_empty() || TARGET_LABELS.contains(&label) {
         return None;
     }
@@ -195,6 +196,6 @@ fn matcher_fault(series: &str, metric: Option<&Metric>, matcher: &str) -> Option
         return Some(format!("{series} has no label {label}"));
     };
     let values = metric.values(label)?;
-    let mut asked = condition.trim_matches(['=', '!', '~', '"']).split('|');
-    asked.find(|value| !values.contains(*value)).map(|value| format!("{series} has no {label} {value}"))
+    let mut queried = condition.trim_matches(['=', '!', '~', '"']).split('|');
+    queried.find(|value| !values.contains(*value)).map(|value| format!("{series} has no {label} {value}"))
 }

@@ -1,10 +1,10 @@
-//! The requests on `docs/kafka-compatibility.md`, from the table that the broker itself answers ApiVersions with.
+//! Generates the request table of `docs/kafka-compatibility.md` from the table that the broker uses for ApiVersions.
 
 use super::markdown::table;
 use highwater_protocol::schema::VersionRange;
 use highwater_protocol::{API_TABLE, Api, ApiKey};
 
-pub(crate) fn part() -> String {
+pub(crate) fn section() -> String {
     let mut served: Vec<(&Api, VersionRange)> =
         API_TABLE.iter().filter_map(|api| Some((api, api.advertised?))).collect();
     served.sort_by_key(|(api, _)| api.key);
@@ -20,7 +20,7 @@ pub(crate) fn part() -> String {
     )
 }
 
-/// The versions that are served, and those that are announced beyond them.
+/// Formats the supported versions, and the advertised versions if they differ.
 fn versions(served: VersionRange, advertised: VersionRange) -> String {
     let text = |VersionRange { min, max }| match min == max {
         true => min.to_string(),
