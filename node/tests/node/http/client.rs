@@ -11,9 +11,9 @@ pub(crate) const JSON: &str = "application/vnd.kafka.json.v2+json";
 pub(crate) const BINARY: &str = "application/vnd.kafka.binary.v2+json";
 pub(crate) const AVRO: &str = "application/vnd.kafka.avro.v2+json";
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A port, and the headers of each request to it.
+/// A server address, and the headers to send with each request.
 #[derive(Clone, Debug)]
 pub(crate) struct Http {
     address: String,
@@ -21,7 +21,7 @@ pub(crate) struct Http {
 }
 
 impl Http {
-    /// Takes a URL or `HOST:PORT`.
+    /// Accepts a URL or `HOST:PORT`.
     pub(crate) fn at(url: &str) -> Self {
         let address = url.trim_start_matches("http://").trim_end_matches('/');
         Self { address: address.to_owned(), headers: vec![("Host".to_owned(), address.to_owned())] }
@@ -93,8 +93,8 @@ impl Http {
     fn try_connect(&self) -> io::Result<TcpStream> {
         let stream = TcpStream::connect(&self.address)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         Ok(stream)
     }
 
@@ -119,7 +119,7 @@ impl Http {
     }
 }
 
-/// A line without its end. One that is cut off is an error.
+/// Reads a line and strips its terminator. An unterminated line is an error.
 fn read_line(reader: &mut impl BufRead) -> io::Result<String> {
     let mut line = String::new();
     reader.read_line(&mut line)?;
@@ -135,7 +135,7 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    /// Reads one response, and nothing behind it.
+    /// Reads exactly one response, and leaves any later bytes unread.
     pub(crate) fn read(connection: &mut impl BufRead) -> Self {
         Self::read_head(connection).and_then(|head| head.with_body(connection)).unwrap()
     }
@@ -154,7 +154,7 @@ impl Reply {
         Ok(self)
     }
 
-    /// The body that follows this head, as it arrives.
+    /// Returns a streaming reader for the body that follows this response head.
     pub(crate) fn body_of<R>(&self, connection: R) -> Body<R> {
         let bytes_left = self.header("content-length").map_or(0, |length| length.parse().unwrap());
         Body { connection, bytes_left, has_more_chunks: self.header("transfer-encoding") == Some("chunked") }
@@ -172,14 +172,14 @@ impl Reply {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// The JSON of a success, or null if it has no body.
+    /// Asserts a 2xx status, and returns the JSON body, or null if the body is empty.
     #[track_caller]
     pub(crate) fn ok(&self) -> Value {
         assert!((200..300).contains(&self.status), "{self:?}");
         if self.body.is_empty() { Value::Null } else { self.json() }
     }
 
-    /// The status and the error code.
+    /// Asserts an error status, and returns it with the body's `error_code`.
     #[track_caller]
     pub(crate) fn refusal(&self) -> (u16, i64) {
         assert!(self.status >= 400, "{self:?}");
@@ -192,7 +192,7 @@ impl Reply {
     }
 }
 
-/// The body of a response, without the framing of its chunks. One that is cut off is an error.
+/// A response body with chunked encoding removed. A truncated body is an error.
 #[derive(Debug)]
 pub(crate) struct Body<R> {
     connection: R,
@@ -230,11 +230,11 @@ impl Event {
     }
 }
 
-/// An open stream.
+/// An open stream of server-sent events.
 #[derive(Debug)]
 pub(crate) struct Events {
     lines: BufReader<Body<BufReader<TcpStream>>>,
-    /// What a browser would send as `Last-Event-ID`.
+    /// The id that a browser would send as `Last-Event-ID`.
     pub(crate) last_id: Option<String>,
 }
 
@@ -244,7 +244,8 @@ fn fields<'a>(block: &'a str, name: &str) -> Vec<&'a str> {
 }
 
 impl Events {
-    /// The lines up to the next empty one. `None` when the stream ends or breaks; a part of a block is dropped, as in a browser.
+    /// Reads up to the next empty line. Returns `None` when the stream ends or fails, and drops an incomplete block, as
+    /// a browser does.
     pub(crate) fn next_block(&mut self) -> Option<String> {
         let mut lines = Vec::new();
         loop {
@@ -254,7 +255,7 @@ impl Events {
                 Err(error) => {
                     let is_fault =
                         matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::InvalidData);
-                    assert!(!is_fault, "the stream is silent, or no UTF-8: {error}");
+                    assert!(!is_fault, "the stream timed out or is not UTF-8: {error}");
                     return None;
                 }
             }
@@ -266,11 +267,11 @@ impl Events {
         Some(block)
     }
 
-    /// The next block with data.
+    /// Returns the next event, skipping blocks without data.
     pub(crate) fn next_event(&mut self) -> Option<Event> {
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
-            assert!(began.elapsed() < PATIENCE, "the stream has only heartbeats");
+            assert!(started.elapsed() < TIMEOUT, "the stream has only heartbeats");
             let block = self.next_block()?;
             let data = fields(&block, "data");
             if !data.is_empty() {

@@ -1,4 +1,4 @@
-//! Records over HTTP: the port of a real process, and the functions of `highwater-rest` behind it.
+//! Records over HTTP: tests against a real process, and unit tests of `highwater-rest`.
 
 pub(crate) mod client;
 mod events;
@@ -6,6 +6,6 @@ mod failover;
 mod fencing;
 mod formats;
 mod instances;
+mod permissions;
 mod port;
-mod rights;
 mod write;

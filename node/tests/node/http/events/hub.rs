@@ -1,4 +1,5 @@
-//! The hub against modelled logs, with late answers, elections, retention and little memory in random order.
+//! Tests `StreamHub` against model logs, with randomly ordered responses, elections and retention, and with small
+//! caches.
 
 use highwater_core::batch::Record;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -12,12 +13,12 @@ use std::time::Duration;
 const TOPIC: TopicId = TopicId([1; 16]);
 const PAGE_BYTES: usize = 100;
 
-/// A partition. The timestamps tell records apart that had the same offset.
+/// A model partition. Random timestamps distinguish records that had the same offset.
 #[derive(Default)]
 struct Log {
     records: Vec<Record>,
     start: usize,
-    /// Where each earlier epoch ends.
+    /// The end offset of each earlier leader epoch.
     epoch_ends: Vec<usize>,
 }
 
@@ -33,7 +34,7 @@ impl Log {
             .then(|| RecordPage::new(TOPIC, from, from.plus(records.len() as i64), records, PAGE_BYTES))
     }
 
-    /// The new leader lacks the last `lost` records.
+    /// Elects a new leader that lacks the last `lost` records.
     fn elect(&mut self, lost: usize) {
         let end = self.records.len().saturating_sub(lost).max(self.start);
         self.records.truncate(end);
@@ -53,42 +54,42 @@ fn without_fingerprint(position: StreamPosition) -> StreamPosition {
     }
 }
 
-/// A client, which knows only the events that it got.
-struct Follower {
+/// A model client, whose state derives only from the events that it received.
+struct Subscriber {
     id: StreamId,
     key: Option<usize>,
     last_id: StreamCursor,
-    /// By partition and offset. `None` is an offset of a gap.
+    /// Received records by partition and offset. `None` marks an offset in a reported gap.
     seen: BTreeMap<(i32, i64), Option<Timestamp>>,
-    /// It does nothing until it is woken.
-    sleeps: bool,
+    /// Whether the stream is idle until the hub wakes it.
+    is_idle: bool,
 }
 
-impl Follower {
+impl Subscriber {
     /// Returns false if the connection broke after `events_max` records.
     fn step(&mut self, hub: &mut StreamHub, events_max: usize) -> bool {
         match hub.next_step(self.id, 400).unwrap() {
             StreamStep::Records { partition, records, mut cursor } => {
                 for (record, fingerprint) in records.iter().take(events_max) {
-                    let place = (partition.0, record.offset.0);
+                    let position = (partition.0, record.offset.0);
                     assert_eq!(
-                        self.seen.range(place..(partition.0 + 1, 0)).next(),
+                        self.seen.range(position..(partition.0 + 1, 0)).next(),
                         None,
                         "out of order, or twice"
                     );
-                    self.seen.insert(place, Some(record.timestamp));
+                    self.seen.insert(position, Some(record.timestamp));
                     cursor.advance(partition, record.offset, *fingerprint);
                     self.last_id = cursor.clone();
                 }
                 return records.len() <= events_max;
             }
             StreamStep::Gap(OffsetGap { partition, to, cause: GapCause::Truncated, .. }) => {
-                self.seen.retain(|place, _| place.0 != partition.0 || place.1 < to.0);
+                self.seen.retain(|position, _| position.0 != partition.0 || position.1 < to.0);
             }
             StreamStep::Gap(gap) => {
-                self.seen.extend((gap.from.0..gap.to.0).map(|at| ((gap.partition.0, at), None)));
+                self.seen.extend((gap.from.0..gap.to.0).map(|offset| ((gap.partition.0, offset), None)));
             }
-            StreamStep::CaughtUp | StreamStep::Waiting => self.sleeps = true,
+            StreamStep::CaughtUp | StreamStep::Waiting => self.is_idle = true,
             StreamStep::Scanned | StreamStep::Blocked => return true,
         }
         self.last_id = hub.cursor(self.id).unwrap();
@@ -102,24 +103,24 @@ impl Follower {
                 let is_followed = self.key.is_none_or(|key| record.key == Some(key.to_string().into()));
                 match seen.remove(&(partition, record.offset.0)) {
                     Some(None) => assert!(record.offset < offset(log.start), "a gap hides {record:?}"),
-                    shown => {
-                        assert_eq!(shown.flatten(), is_followed.then_some(record.timestamp), "{record:?}");
+                    received => {
+                        assert_eq!(received.flatten(), is_followed.then_some(record.timestamp), "{record:?}");
                     }
                 }
             }
         }
-        assert!(seen.is_empty(), "no gap has taken back {seen:?}");
+        assert!(seen.is_empty(), "no gap event retracted {seen:?}");
     }
 }
 
-/// An answer on its way.
+/// An in-flight response.
 type Delivery = Box<dyn FnOnce(&mut StreamHub)>;
 
-struct World {
+struct Model {
     hub: StreamHub,
     logs: Vec<Log>,
-    followers: Vec<Follower>,
-    /// Readers and workers, by the effects that started them.
+    subscribers: Vec<Subscriber>,
+    /// Readers and workers: the effect that started each, and its in-flight responses.
     tasks: Vec<(HubEffect, Vec<Delivery>)>,
     random: SplitMix64,
     now: Instant,
@@ -127,12 +128,12 @@ struct World {
     jobs: usize,
 }
 
-impl World {
+impl Model {
     fn new(seed: u64, memory: usize, page_records: usize) -> Self {
         Self {
             hub: StreamHub::new(PageCacheLimits { live_bytes: memory, backlog_bytes: memory }),
             logs: vec![Log::default(), Log::default()],
-            followers: Vec::new(),
+            subscribers: Vec::new(),
             tasks: Vec::new(),
             random: SplitMix64::new(seed),
             now: Instant::ZERO,
@@ -183,26 +184,26 @@ impl World {
 
     fn follow(&mut self, key: Option<usize>) {
         let id = self.open(key, &StreamCursor::default());
-        self.followers.push(Follower {
+        self.subscribers.push(Subscriber {
             id,
             key,
             last_id: StreamCursor::default(),
             seen: BTreeMap::new(),
-            sleeps: false,
+            is_idle: false,
         });
     }
 
-    fn reconnect(&mut self, at: usize) {
-        self.hub.close(self.followers[at].id);
+    fn reconnect(&mut self, index: usize) {
+        self.hub.close(self.subscribers[index].id);
         let scope = IdScope::new("c", "t", TOPIC, &PartitionSelection::default());
         let partitions = Vec::from_iter(PartitionSelection::default().partitions(self.logs.len()));
-        let id = scope.encode_id(&self.followers[at].last_id);
+        let id = scope.encode_id(&self.subscribers[index].last_id);
         let last_id = scope.decode_id(&id, &partitions).unwrap().unwrap();
-        self.followers[at].id = self.open(self.followers[at].key, &last_id);
-        self.followers[at].sleeps = false;
+        self.subscribers[index].id = self.open(self.subscribers[index].key, &last_id);
+        self.subscribers[index].is_idle = false;
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance_time(&mut self, time: Duration) {
         self.now = self.now + time;
         self.hub.set_time(self.now);
         self.hub.tick();
@@ -213,29 +214,29 @@ impl World {
                 task => self.tasks.push((task, Vec::new())),
             }
         }
-        for follower in &mut self.followers {
-            follower.sleeps &= !woken.contains(&follower.id.serial);
+        for subscriber in &mut self.subscribers {
+            subscriber.is_idle &= !woken.contains(&subscriber.id.serial);
         }
     }
 
-    /// A task delivers an answer, or sends its next request.
-    fn work(&mut self, at: usize) {
-        let (task, mut answers) = self.tasks.remove(at);
-        let answers = match (answers.pop(), task) {
+    /// Lets one task deliver a response, or send its next request.
+    fn run_task(&mut self, index: usize) {
+        let (task, mut responses) = self.tasks.remove(index);
+        let responses = match (responses.pop(), task) {
             (Some(deliver), _) => {
                 deliver(&mut self.hub);
-                Some(answers)
+                Some(responses)
             }
             (None, HubEffect::StartReader(id)) => self
                 .hub
                 .assignment(id)
                 .map(|all| all.into_iter().map(|(source, head)| self.read(source, head)).collect()),
             (None, HubEffect::StartWorker(queue)) => {
-                self.hub.next_job(queue).map(|job| vec![self.answer(job)])
+                self.hub.next_job(queue).map(|job| vec![self.execute_job(job)])
             }
-            (None, HubEffect::Wake(_)) => unreachable!("it is no task"),
+            (None, HubEffect::Wake(_)) => unreachable!("a wake-up is not a task"),
         };
-        self.tasks.extend(answers.map(|answers| (task, answers)));
+        self.tasks.extend(responses.map(|responses| (task, responses)));
     }
 
     fn log(&self, source: &PartitionSource) -> Option<&Log> {
@@ -254,10 +255,10 @@ impl World {
         })
     }
 
-    fn answer(&mut self, job: LeaderJob) -> Delivery {
+    fn execute_job(&mut self, job: LeaderJob) -> Delivery {
         self.jobs += 1;
         let count = self.page_records + self.below(self.page_records);
-        let answer = match (self.log(&job.source), job.query) {
+        let reply = match (self.log(&job.source), job.query) {
             (None, _) => LeaderReply::Failed(ErrorCode::FencedLeaderEpoch),
             (Some(log), LeaderQuery::Records(from)) => {
                 log.page(from, count).map_or(LeaderReply::Offset(offset(log.start)), LeaderReply::Page)
@@ -273,53 +274,53 @@ impl World {
             }
             (Some(_), LeaderQuery::Offset { .. }) => unreachable!("all streams begin at an offset"),
         };
-        Box::new(move |hub| hub.finish_job(&job, answer))
+        Box::new(move |hub| hub.finish_job(&job, reply))
     }
 
     fn random_step(&mut self) {
         let partition = self.below(self.logs.len());
-        let follower = self.below(self.followers.len());
-        let few = self.below(4);
+        let subscriber = self.below(self.subscribers.len());
+        let small_number = self.below(4);
         match self.below(200) {
             0 => self.logs[partition].elect(0),
-            1 => self.logs[partition].elect(2 * few),
+            1 => self.logs[partition].elect(2 * small_number),
             2 => {
                 self.logs[partition].start +=
-                    (self.logs[partition].records.len() - self.logs[partition].start) * few / 3;
+                    (self.logs[partition].records.len() - self.logs[partition].start) * small_number / 3;
             }
             3 if self.logs.len() < 4 => self.logs.push(Log::default()),
             4 => {
-                // All move to a node that has read nothing yet.
+                // All subscribers move to a node with an empty cache.
                 self.hub.remove_topic(TOPIC);
                 self.publish_metadata();
-                (0..self.followers.len()).for_each(|at| self.reconnect(at));
+                (0..self.subscribers.len()).for_each(|index| self.reconnect(index));
             }
-            5..8 => self.reconnect(follower),
+            5..8 => self.reconnect(subscriber),
             8..16 => self.publish_metadata(),
-            16..45 => self.write(few),
+            16..45 => self.write(small_number),
             45..130 if !self.tasks.is_empty() => {
                 let task = self.below(self.tasks.len());
-                self.work(task);
+                self.run_task(task);
             }
-            _ if self.followers[follower].sleeps => {}
+            _ if self.subscribers[subscriber].is_idle => {}
             _ => {
-                if !self.followers[follower].step(&mut self.hub, 1 + few) {
-                    self.reconnect(follower);
+                if !self.subscribers[subscriber].step(&mut self.hub, 1 + small_number) {
+                    self.reconnect(subscriber);
                 }
             }
         }
-        self.pass(Duration::from_millis(10));
+        self.advance_time(Duration::from_millis(10));
     }
 
-    /// Runs until all streams sleep at the ends of the logs, and checks what they have shown.
+    /// Runs until all streams are idle at the log ends, and checks the records that they received.
     fn settle(&mut self) {
         self.publish_metadata();
         let ends = Vec::from_iter(
             self.logs.iter().map(|log| StreamPosition::at(offset(log.records.len()), log.leadership().epoch)),
         );
         for _ in 0..10_000 {
-            self.pass(Duration::from_millis(5));
-            let is_at_end = |it: &Follower| {
+            self.advance_time(Duration::from_millis(5));
+            let is_at_end = |it: &Subscriber| {
                 self.hub
                     .cursor(it.id)
                     .unwrap()
@@ -330,14 +331,14 @@ impl World {
             };
             let has_workers = self.tasks.iter().any(|(task, _)| matches!(task, HubEffect::StartWorker(_)));
             if !has_workers
-                && self.followers.iter().all(|it| it.sleeps)
-                && self.followers.iter().all(is_at_end)
+                && self.subscribers.iter().all(|it| it.is_idle)
+                && self.subscribers.iter().all(is_at_end)
             {
-                return self.followers.iter().for_each(|it| it.assert_has_seen(&self.logs));
+                return self.subscribers.iter().for_each(|it| it.assert_has_seen(&self.logs));
             }
-            self.work(0);
-            for follower in self.followers.iter_mut().filter(|it| !it.sleeps) {
-                follower.step(&mut self.hub, usize::MAX);
+            self.run_task(0);
+            for subscriber in self.subscribers.iter_mut().filter(|it| !it.is_idle) {
+                subscriber.step(&mut self.hub, usize::MAX);
             }
         }
         panic!("the streams do not catch up");
@@ -345,101 +346,101 @@ impl World {
 }
 
 #[test]
-fn each_stream_shows_each_record_once_and_in_order_or_names_the_gap() {
+fn each_stream_delivers_each_record_once_in_order_or_reports_a_gap() {
     for seed in 0..90 {
         println!("seed {seed}");
-        let mut world = World::new(seed, [1, 2000, 1 << 20][seed as usize % 3], 4);
-        world.publish_metadata();
+        let mut model = Model::new(seed, [1, 2000, 1 << 20][seed as usize % 3], 4);
+        model.publish_metadata();
         for key in [None, None, Some(0), Some(0), Some(1), Some(99)] {
-            world.follow(key);
+            model.follow(key);
         }
         for _ in 0..3 {
-            (0..400).for_each(|_| world.random_step());
-            world.settle();
+            (0..400).for_each(|_| model.random_step());
+            model.settle();
         }
     }
 }
 
 #[test]
 fn ten_thousand_streams_catch_up_together_and_then_cost_no_fetches() {
-    let mut world = World::new(1, 1 << 20, 100);
-    (0..10).for_each(|key| world.write(key));
-    world.publish_metadata();
-    (0..10_000).for_each(|key| world.follow(Some(key)));
-    world.settle();
-    assert!((2..=8).contains(&world.jobs), "{} jobs", world.jobs);
+    let mut model = Model::new(1, 1 << 20, 100);
+    (0..10).for_each(|key| model.write(key));
+    model.publish_metadata();
+    (0..10_000).for_each(|key| model.follow(Some(key)));
+    model.settle();
+    assert!((2..=8).contains(&model.jobs), "{} jobs", model.jobs);
 
-    world.jobs = 0;
-    world.write(7);
-    (0..20).for_each(|_| world.work(0));
-    world.pass(Duration::ZERO);
-    assert_eq!(Vec::from_iter(world.followers.iter().filter(|it| !it.sleeps).map(|it| it.key)), [Some(7)]);
-    world.settle();
-    assert_eq!(world.jobs, 0);
+    model.jobs = 0;
+    model.write(7);
+    (0..20).for_each(|_| model.run_task(0));
+    model.advance_time(Duration::ZERO);
+    assert_eq!(Vec::from_iter(model.subscribers.iter().filter(|it| !it.is_idle).map(|it| it.key)), [Some(7)]);
+    model.settle();
+    assert_eq!(model.jobs, 0);
 }
 
 #[test]
-fn a_search_for_a_key_is_charged_and_its_stuck_workers_hold_up_no_live_stream() {
-    let mut world = World::new(1, 1 << 20, 100);
-    (0..10).for_each(|key| world.write(key));
-    world.publish_metadata();
-    world.follow(Some(99));
-    world.settle();
-    assert_eq!(world.hub.take_searched_bytes(world.followers[0].id), 2 * PAGE_BYTES);
+fn a_key_search_is_charged_and_its_stuck_workers_block_no_live_stream() {
+    let mut model = Model::new(1, 1 << 20, 100);
+    (0..10).for_each(|key| model.write(key));
+    model.publish_metadata();
+    model.follow(Some(99));
+    model.settle();
+    assert_eq!(model.hub.take_searched_bytes(model.subscribers[0].id), 2 * PAGE_BYTES);
 
-    world.logs[0].elect(0);
-    world.logs[0].elect(0);
-    world.pass(Duration::from_secs(60));
+    model.logs[0].elect(0);
+    model.logs[0].elect(0);
+    model.advance_time(Duration::from_secs(60));
     for _ in 0..10 {
-        let replay = world.open(None, &StreamCursor::default());
-        assert!(matches!(world.hub.next_step(replay, 1), Ok(StreamStep::Blocked)));
+        let replay = model.open(None, &StreamCursor::default());
+        assert!(matches!(model.hub.next_step(replay, 1), Ok(StreamStep::Blocked)));
     }
-    // Their workers never answer.
-    world.hub.take_effects();
-    world.write(99);
-    (0..10).for_each(|key| world.write(key));
-    world.settle();
-    assert_eq!(world.hub.take_searched_bytes(world.followers[0].id), 0, "catching up again is free");
+    // Drop the effects, so that the workers of these replays never respond.
+    model.hub.take_effects();
+    model.write(99);
+    (0..10).for_each(|key| model.write(key));
+    model.settle();
+    assert_eq!(model.hub.take_searched_bytes(model.subscribers[0].id), 0, "catching up again is free");
 }
 
 #[test]
-fn only_a_node_in_contact_with_its_cluster_doubts_an_id_of_an_unknown_epoch() {
-    let mut world = World::new(1, 1 << 20, 100);
-    world.logs.truncate(1);
-    (0..5).for_each(|key| world.write(key));
-    world.publish_metadata();
-    world.follow(None);
-    world.followers[0].last_id =
+fn only_a_connected_node_verifies_an_id_with_an_unknown_epoch() {
+    let mut model = Model::new(1, 1 << 20, 100);
+    model.logs.truncate(1);
+    (0..5).for_each(|key| model.write(key));
+    model.publish_metadata();
+    model.follow(None);
+    model.subscribers[0].last_id =
         StreamCursor(vec![(PartitionIndex(0), StreamPosition::at(Offset(3), LeaderEpoch(9)))]);
-    world.reconnect(0);
+    model.reconnect(0);
     for _ in 0..20 {
-        world.hub.mark_disconnected();
-        world.pass(Duration::from_secs(1));
-        world.work(0);
-        world.followers[0].step(&mut world.hub, 1);
+        model.hub.mark_disconnected();
+        model.advance_time(Duration::from_secs(1));
+        model.run_task(0);
+        model.subscribers[0].step(&mut model.hub, 1);
     }
-    assert_eq!(world.jobs, 0);
-    world.settle();
+    assert_eq!(model.jobs, 0);
+    model.settle();
 }
 
 #[test]
 fn streams_miss_no_record_of_restored_logs_that_reuse_offsets_and_epochs() {
     for seed in 0..30 {
-        let mut world = World::new(seed, [1, 1 << 20][seed as usize % 2], 4);
-        world.publish_metadata();
-        [None, Some(0), Some(99)].into_iter().for_each(|key| world.follow(key));
-        (0..20).for_each(|key| world.write(key % 2));
-        world.settle();
-        for follower in &mut world.followers {
-            follower.step(&mut world.hub, usize::MAX);
+        let mut model = Model::new(seed, [1, 1 << 20][seed as usize % 2], 4);
+        model.publish_metadata();
+        [None, Some(0), Some(99)].into_iter().for_each(|key| model.follow(key));
+        (0..20).for_each(|key| model.write(key % 2));
+        model.settle();
+        for subscriber in &mut model.subscribers {
+            subscriber.step(&mut model.hub, usize::MAX);
         }
 
-        world.hub = World::new(seed, [1, 1 << 20][seed as usize % 2], 4).hub;
-        world.tasks.clear();
-        world.logs.iter_mut().for_each(|log| log.records.truncate(3));
-        (0..seed as usize).for_each(|key| world.write(key % 2));
-        world.publish_metadata();
-        (0..world.followers.len()).for_each(|index| world.reconnect(index));
-        world.settle();
+        model.hub = Model::new(seed, [1, 1 << 20][seed as usize % 2], 4).hub;
+        model.tasks.clear();
+        model.logs.iter_mut().for_each(|log| log.records.truncate(3));
+        (0..seed as usize).for_each(|key| model.write(key % 2));
+        model.publish_metadata();
+        (0..model.subscribers.len()).for_each(|index| model.reconnect(index));
+        model.settle();
     }
 }

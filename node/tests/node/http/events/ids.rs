@@ -18,12 +18,12 @@ fn partitions(count: usize) -> Vec<PartitionIndex> {
     PartitionSelection::default().partitions(count).collect()
 }
 
-fn cursor(places: impl IntoIterator<Item = StreamPosition>) -> StreamCursor {
-    StreamCursor((0..).map(PartitionIndex).zip(places).collect())
+fn cursor(positions: impl IntoIterator<Item = StreamPosition>) -> StreamCursor {
+    StreamCursor((0..).map(PartitionIndex).zip(positions).collect())
 }
 
 #[test]
-fn an_id_keeps_its_form_and_is_only_valid_whole_and_where_it_was_made() {
+fn an_id_has_a_stable_encoding_and_is_valid_only_intact_and_in_its_scope() {
     // Clients keep ids across upgrades.
     const ID: &str = "AUWc_8IEAAEDA_3__________wEO8___________AQP3YgwV";
     let far = StreamPosition::at(Offset(i64::MAX), LeaderEpoch(7));
@@ -48,7 +48,7 @@ fn an_id_keeps_its_form_and_is_only_valid_whole_and_where_it_was_made() {
 }
 
 #[test]
-fn fingerprints_keep_their_form_and_never_make_an_id_too_long() {
+fn fingerprints_have_a_stable_encoding_and_never_make_an_id_too_long() {
     // A change to the hash would send every stored id back to the start of the log.
     const ID: &str = "AUWc_8IDAwMSAg0BAAA1sibpz8U";
     let record = Record {
@@ -83,7 +83,7 @@ fn the_id_of_the_largest_stream_fits_into_a_header() {
 }
 
 #[test]
-fn a_stream_that_resumes_or_begins_in_the_recent_past_is_no_search_of_history() {
+fn a_resumed_or_recent_start_is_not_a_history_search() {
     let searches = |query: &str, id| {
         let at = |text: &str| text.strip_prefix('@')?.parse().ok().map(Timestamp);
         StreamRequest::parse(&QueryParameters::parse(query), id, at)

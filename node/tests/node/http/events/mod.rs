@@ -1,14 +1,14 @@
-//! Server-sent events. `hub` and `ids` need no process; `../failover` kills nodes under streams.
+//! Server-sent events. `hub` and `ids` need no process; `../failover` kills nodes while streams are open.
 
-mod crowds;
-mod cut_off;
 mod hub;
 mod ids;
+mod limits;
+mod outages;
 mod reading;
 
 use super::client::{Event, Events, Http, JSON};
 use crate::broker::client::Client;
-use crate::broker::harness::{Broker, PATIENCE, Serve};
+use crate::broker::harness::{Broker, Serve, TEST_TIMEOUT};
 use crate::retry::Retry;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -32,7 +32,7 @@ impl Node {
     async fn of(serve: Serve) -> Self {
         let broker = serve.args(["--http", "127.0.0.1:0", "--admin", "127.0.0.1:0"]).start();
         let kafka = Client::connect(broker.address()).await;
-        Self { http: Http::at(broker.told("http").unwrap()), kafka, broker }
+        Self { http: Http::at(broker.ready_value("http").unwrap()), kafka, broker }
     }
 
     fn write(&self, partition: i32, key: &str, value: impl Into<Value>) {
@@ -43,7 +43,7 @@ impl Node {
         self.http.post("/topics/t", JSON, json!({ "records": records }).to_string()).ok();
     }
 
-    /// A stream whose first id has arrived.
+    /// Opens a stream, and waits for its first event id.
     fn follow(&self, query: &str) -> Events {
         let mut events = self.http.events(&format!("{PATH}?{query}"));
         assert_eq!(events.next_event().unwrap().name, "position");
@@ -57,28 +57,28 @@ impl Node {
     }
 
     fn metric(&self, name: &str) -> u64 {
-        let (_, page) = self.broker.page("/metrics");
+        let (_, page) = self.broker.admin_get("/metrics");
         let prefix = format!("highwater_http_{name} ");
         page.lines().find_map(|line| line.strip_prefix(&prefix)).expect(name).parse::<f64>().unwrap() as u64
     }
 }
 
 #[track_caller]
-fn until(what: &str, is_there: impl FnMut() -> bool) {
-    Retry::within(PATIENCE).interval_ms(20).until(what, is_there);
+fn until(description: &str, condition: impl FnMut() -> bool) {
+    Retry::within(TEST_TIMEOUT).interval_ms(20).until(description, condition);
 }
 
-/// The next event of this name. Only those that depend on the machine's speed may come before it.
+/// Returns the next event called `name`. Only timing-dependent status events may precede it.
 #[track_caller]
 fn next(events: &mut Events, name: &str) -> Event {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
-        let event = events.next_event().expect("the stream goes on");
+        let event = events.next_event().expect("the stream is still open");
         if event.name == name {
             return event;
         }
-        assert!(matches!(&*event.name, "position" | "waiting" | "resumed"), "{event:?} in place of {name}");
-        assert!(Instant::now() < deadline, "no event {name} comes");
+        assert!(matches!(&*event.name, "position" | "waiting" | "resumed"), "{event:?} instead of {name}");
+        assert!(Instant::now() < deadline, "timed out waiting for a {name} event");
     }
 }
 

@@ -1,4 +1,4 @@
-//! What one stream shows, from where, and what it says when the topic changes under it.
+//! A single stream: its filters, its start position, and its events when the topic changes.
 
 use super::*;
 use highwater_client::{
@@ -13,16 +13,16 @@ async fn produce(node: &Node, partition: i32, records: &[(i64, &str, &[u8])]) {
     for (time, key, value) in records {
         batch.push(Timestamp(*time), Some(key.as_bytes()), Some(value), &[]);
     }
-    let answer = node.kafka.produce("t", partition, batch.build().bytes().clone()).await.unwrap();
-    assert!(!answer.error_code.is_error(), "{answer:?}");
+    let response = node.kafka.produce("t", partition, batch.build().bytes().clone()).await.unwrap();
+    assert!(!response.error_code.is_error(), "{response:?}");
 }
 
 async fn delete_before(node: &Node, offset: i64) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions }];
-    let answer =
+    let response =
         node.kafka.connection.send(&DeleteRecordsRequest { topics, timeout_ms: 30_000 }).await.unwrap();
-    assert_eq!(answer.topics[0].partitions[0].low_watermark, offset);
+    assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
 }
 
 #[tokio::test]
@@ -35,7 +35,7 @@ async fn a_key_is_followed_in_every_partition_with_and_without_quotes() {
     assert_eq!(value(&mut events), 1);
     produce(&node, 1, &[(1, "a bc", b"0"), (1, "a b", b"2"), (1, "c", b"3")]).await;
     assert_eq!(value(&mut events), 2);
-    // From the middle of a compressed batch, and whatever the URL says.
+    // The id resumes in the middle of a compressed batch, and overrides `from`.
     assert_eq!(value(&mut node.resume("key=a+b&key=c&from=earliest", &events)), 3);
     assert_eq!(value(&mut node.follow(&format!("last_event_id={}", events.last_id.as_ref().unwrap()))), 3);
     assert_eq!(value(&mut events), 3);
@@ -51,7 +51,7 @@ async fn a_key_is_followed_in_every_partition_with_and_without_quotes() {
 }
 
 #[tokio::test]
-async fn a_stream_begins_where_it_is_told_to() {
+async fn a_stream_starts_at_the_requested_position() {
     /// 2025-11-22T19:33:20Z
     const TIME: i64 = 1_763_840_000_000;
     let node = Node::start(2, &[]).await;
@@ -82,7 +82,7 @@ async fn a_stream_begins_where_it_is_told_to() {
         assert_eq!(value(&mut events), first, "from={from}");
     }
     let mut ahead = node.follow("from=5");
-    until("word of the shorter partition", || {
+    until("a waiting event for the shorter partition", || {
         next(&mut ahead, "waiting").data.contains("1 has not reached offset 5")
     });
     let mut events = node.follow("partition=0&from=0");
@@ -139,7 +139,7 @@ async fn a_stream_ends_with_its_topic_and_reads_a_new_one_from_the_start() {
 }
 
 #[tokio::test]
-async fn only_committed_records_are_shown_and_an_open_transaction_is_named() {
+async fn only_committed_records_are_delivered_and_an_open_transaction_is_reported() {
     let node = Node::start(1, &["transaction.state.log.num.partitions=1"]).await;
     let mut live = node.follow("");
     let cluster =
@@ -159,7 +159,9 @@ async fn only_committed_records_are_shown_and_an_open_transaction_is_named() {
     let mut aborted = producer.begin().await.unwrap();
     aborted.send("t", Some(PartitionIndex(0)), record("0")).await.unwrap().delivered().await.unwrap();
     node.write(0, "k", 1);
-    until("word of the transaction", || next(&mut live, "waiting").data.contains("open transaction"));
+    until("a waiting event for the transaction", || {
+        next(&mut live, "waiting").data.contains("open transaction")
+    });
     aborted.abort().await.unwrap();
     let mut committed = producer.begin().await.unwrap();
     committed.send("t", Some(PartitionIndex(0)), record("2")).await.unwrap();
@@ -193,7 +195,7 @@ async fn bad_requests_are_refused_with_a_status() {
 }
 
 #[tokio::test]
-async fn a_stream_goes_back_when_its_node_returns_from_an_older_disk() {
+async fn a_stream_rewinds_when_its_node_restarts_from_an_older_disk() {
     let dir = tempfile::tempdir().unwrap();
     let [disk, copy] = ["disk", "copy"].map(|name| dir.path().join(name));
     let node = Node::of(Serve::at(&disk)).await;
@@ -209,7 +211,8 @@ async fn a_stream_goes_back_when_its_node_returns_from_an_older_disk() {
     let node = Node::of(Serve::at(&copy)).await;
     node.write(0, "k", "new");
     let mut events = node.resume("", &events);
-    // A single node keeps its leader epoch through a restart, so nothing tells where the two logs part.
+    // A single node keeps its leader epoch across a restart, so the stream cannot find the offset where the logs
+    // diverge.
     assert_eq!(
         next(&mut events, "gap").json(),
         json!({ "partition": 0, "from": 3, "to": 0, "reason": "truncated" })

@@ -1,6 +1,6 @@
 //! The manual's web page in Chromium, behind a load balancer.
 
-use super::{Addresses, Record, assert_shows, create_topic, post, stored, until};
+use super::{Addresses, Record, assert_received, create_topic, post, stored, until};
 use crate::cluster::harness::DevCluster;
 use crate::page::browser::Browser;
 use std::io::{BufRead, BufReader, Write, copy};
@@ -15,18 +15,18 @@ fn listen() -> (TcpListener, String) {
     (listener, address)
 }
 
-/// Answers every request with the page.
+/// Responds to every request with `page`.
 fn serve_page(listener: &TcpListener, page: &str) {
     for mut socket in listener.incoming().flatten() {
-        let answer = format!("HTTP/1.0 200 OK\r\nContent-Type: text/html\r\n\r\n{page}");
+        let response = format!("HTTP/1.0 200 OK\r\nContent-Type: text/html\r\n\r\n{page}");
         spawn(move || {
             BufReader::new(&socket).lines().map_while(Result::ok).find(String::is_empty);
-            socket.write_all(answer.as_bytes())
+            socket.write_all(response.as_bytes())
         });
     }
 }
 
-/// Joins each connection to the first node that accepts it.
+/// Proxies each connection to the first node that accepts it.
 fn balance(listener: &TcpListener, addresses: &Addresses) {
     for client in listener.incoming().flatten() {
         let Some(node) = (0..3).find_map(|turn| TcpStream::connect(addresses.at(turn)).ok()) else {
@@ -35,7 +35,7 @@ fn balance(listener: &TcpListener, addresses: &Addresses) {
         for ends in [[&client, &node], [&node, &client]] {
             let [mut from, mut to] = ends.map(|end| end.try_clone().expect("a descriptor is free"));
             spawn(move || {
-                // However one side ends, the other one must learn of it.
+                // Shut down the other side after both EOF and errors.
                 let _ = copy(&mut from, &mut to);
                 to.shutdown(Shutdown::Both)
             });
@@ -51,34 +51,37 @@ fn the_page_of_the_manual_misses_nothing_when_its_node_dies() {
     let cluster = DevCluster::start(&["--set", &format!("highwater.http.origins=http://{site_address}")]);
     let addresses = Addresses::of(&cluster);
     create_topic(&cluster, &addresses);
-    let page =
-        MANUAL.split("<<'END'\n").nth(1).and_then(|rest| rest.split("\nEND").next()).expect("it has a page");
+    let page = MANUAL
+        .split("<<'END'\n")
+        .nth(1)
+        .and_then(|rest| rest.split("\nEND").next())
+        .expect("the manual contains a web page");
     let page = page.replace("127.0.0.1:8082", &balancer_address);
     spawn(move || serve_page(&site, &page));
     let nodes = addresses.clone();
     spawn(move || balance(&balancer, &nodes));
-    let ride = |value: &str| {
+    let post_positions = |value: &str| {
         for key in ["rider-8", "rider-7"] {
             until("a 200", || post(&addresses.at(2), key, value).is_some());
         }
     };
-    let shows = |value: &str| format!("document.body.innerText.includes('{value}')");
+    let page_contains = |value: &str| format!("document.body.innerText.includes('{value}')");
 
     browser.open(&format!("http://{site_address}/"));
     browser.until("events.readyState === EventSource.OPEN");
     browser.value(
         "shown = []; events.addEventListener('message', (event) => shown.push(JSON.parse(event.data)))",
     );
-    ride("before");
-    browser.until(&shows("before"));
+    post_positions("before");
+    browser.until(&page_contains("before"));
     cluster.node("kill", 1);
-    ride("after a kill");
-    browser.until(&shows("after a kill"));
+    post_positions("after a kill");
+    browser.until(&page_contains("after a kill"));
     cluster.node("start", 1);
-    cluster.whole();
+    cluster.wait_in_sync();
     addresses.refresh(&cluster);
     cluster.node("stop", 2);
-    ride("after a stop");
+    post_positions("after a stop");
 
     // With this media type the browser sends a preflight first.
     let request = format!(
@@ -90,9 +93,9 @@ fn the_page_of_the_manual_misses_nothing_when_its_node_dies() {
     let mut log = stored(&cluster);
     log.retain(|record| record.key == "rider-7");
     browser.until(&format!("shown.length >= {}", log.len()));
-    let shown = browser.value("shown");
-    assert_shows(
-        shown.as_array().expect("a list").iter().map(|record| Record::new(record, record)).collect(),
+    let received = browser.value("shown");
+    assert_received(
+        received.as_array().expect("a list").iter().map(|record| Record::new(record, record)).collect(),
         &log,
     );
 }

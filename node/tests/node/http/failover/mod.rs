@@ -3,7 +3,7 @@
 mod browser;
 
 use super::client::{Http, JSON};
-use crate::cluster::harness::{DevCluster, PATIENCE};
+use crate::cluster::harness::{DevCluster, TEST_TIMEOUT};
 use crate::retry::Retry;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ const KILLS: i32 = 10;
 const PARTITIONS: i32 = 3;
 const PAUSE: Duration = Duration::from_millis(40);
 const FOLLOWED_KEY: &str = "rider-1";
-/// The value with which each partition ends.
+/// The value of the final record in each partition.
 const LAST: &str = "last";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,17 +28,17 @@ struct Record {
 }
 
 impl Record {
-    fn new(place: &Value, content: &Value) -> Self {
+    fn new(position: &Value, content: &Value) -> Self {
         Self {
-            partition: place["partition"].as_i64().expect("a partition"),
-            offset: place["offset"].as_i64().expect("an offset"),
+            partition: position["partition"].as_i64().expect("a partition"),
+            offset: position["offset"].as_i64().expect("an offset"),
             key: content["key"].as_str().expect("a key").to_owned(),
             value: content["value"].as_str().expect("a value").to_owned(),
         }
     }
 }
 
-/// The addresses at which the nodes serve records. A node that restarts may get another one.
+/// The HTTP addresses of the nodes. A node's address may change when it restarts.
 #[derive(Clone, Default)]
 struct Addresses(Arc<highwater_core::sync::Mutex<Vec<String>>>);
 
@@ -53,13 +53,13 @@ impl Addresses {
         *self.0.lock() = (1..=3).map(|node| cluster.http_address(node)).collect();
     }
 
-    /// The nodes take turns.
-    fn at(&self, turn: usize) -> String {
-        self.0.lock()[turn % 3].clone()
+    /// Selects a node round-robin.
+    fn at(&self, attempt: usize) -> String {
+        self.0.lock()[attempt % 3].clone()
     }
 }
 
-/// Posts a record for each partition. Nothing is returned after a 503, or without an answer.
+/// Posts one record to each partition. Returns `None` after a 503, or if no response arrives.
 fn post(address: &str, key: &str, value: &str) -> Option<Vec<Record>> {
     let records =
         (0..PARTITIONS).map(|partition| json!({ "partition": partition, "key": key, "value": value }));
@@ -70,24 +70,30 @@ fn post(address: &str, key: &str, value: &str) -> Option<Vec<Record>> {
     if reply.status == 503 {
         return None;
     }
-    let answer = reply.ok();
-    Some(records.iter().enumerate().map(|(at, record)| Record::new(&answer["offsets"][at], record)).collect())
+    let response = reply.ok();
+    Some(
+        records
+            .iter()
+            .enumerate()
+            .map(|(index, record)| Record::new(&response["offsets"][index], record))
+            .collect(),
+    )
 }
 
 #[track_caller]
-fn until(what: &str, is_there: impl FnMut() -> bool) {
-    Retry::within(PATIENCE).interval_ms(40).until(what, is_there);
+fn until(description: &str, condition: impl FnMut() -> bool) {
+    Retry::within(TEST_TIMEOUT).interval_ms(40).until(description, condition);
 }
 
 /// Creates `riders`, and waits until all nodes know it.
 fn create_topic(cluster: &DevCluster, addresses: &Addresses) {
     cluster.cli(&["topic", "create", "riders", "--partitions", &PARTITIONS.to_string()]);
     until("the topic", || {
-        (0..3).all(|turn| Http::at(&addresses.at(turn)).get("/topics/riders").status == 200)
+        (0..3).all(|attempt| Http::at(&addresses.at(attempt)).get("/topics/riders").status == 200)
     });
 }
 
-/// The topic, partition after partition, as Kafka's protocol shows it.
+/// Reads the topic over the Kafka protocol, sorted by partition and offset.
 fn stored(cluster: &DevCluster) -> Vec<Record> {
     let format = r#"{"partition":%p,"offset":%o,"key":%k,"value":%v}\n"#;
     let printed = cluster.cli(&["consume", "riders", "--from", "earliest", "--format", format]);
@@ -97,10 +103,14 @@ fn stored(cluster: &DevCluster) -> Vec<Record> {
     records
 }
 
-fn assert_shows(mut shown: Vec<Record>, expected: &[Record]) {
-    shown.sort_by_key(|record| record.partition);
-    for at in 0..shown.len().max(expected.len()) {
-        assert_eq!(shown.get(at), expected.get(at), "the stream (left) differs from the log (right)");
+fn assert_received(mut received: Vec<Record>, expected: &[Record]) {
+    received.sort_by_key(|record| record.partition);
+    for index in 0..received.len().max(expected.len()) {
+        assert_eq!(
+            received.get(index),
+            expected.get(index),
+            "the stream (left) differs from the log (right)"
+        );
     }
 }
 
@@ -110,7 +120,7 @@ struct Progress {
     is_stopped: AtomicBool,
 }
 
-/// A writer or a stream on a thread of its own, which stops with this guard.
+/// A writer or a stream reader on its own thread. Dropping it signals the thread to stop.
 struct Client {
     progress: Arc<Progress>,
     thread: Option<JoinHandle<Vec<Record>>>,
@@ -122,12 +132,12 @@ impl Client {
         Self { progress: progress.clone(), thread: Some(spawn(move || work(&progress))) }
     }
 
-    /// Posts to each node in turn, and repeats no value. It collects the records that got 200.
+    /// Posts unique values to the nodes round-robin, and collects the acknowledged records.
     fn writer(addresses: Addresses, rider: usize) -> Self {
         Self::start(move |progress| {
             let mut acknowledged = Vec::new();
-            for turn in (rider..usize::MAX).take_while(|_| !progress.is_stopped.load(Relaxed)) {
-                let posted = post(&addresses.at(turn), &format!("rider-{rider}"), &turn.to_string());
+            for attempt in (rider..usize::MAX).take_while(|_| !progress.is_stopped.load(Relaxed)) {
+                let posted = post(&addresses.at(attempt), &format!("rider-{rider}"), &attempt.to_string());
                 acknowledged.extend(posted.unwrap_or_default());
                 progress.records.store(acknowledged.len(), Relaxed);
                 sleep(PAUSE);
@@ -136,16 +146,16 @@ impl Client {
         })
     }
 
-    /// Resumes on the next node whenever its connection ends, until each partition has shown [`LAST`].
-    fn stream(addresses: Addresses, first_turn: usize, query: &str) -> Self {
+    /// Resumes on the next node whenever the connection ends, until each partition has delivered [`LAST`].
+    fn stream(addresses: Addresses, first_attempt: usize, query: &str) -> Self {
         let path = format!("/topics/riders/events?from=earliest{query}");
         Self::start(move |progress| {
-            let mut shown = Vec::new();
+            let mut received = Vec::new();
             let mut ended = BTreeSet::new();
             let mut last_id: Option<String> = None;
-            for turn in (first_turn..usize::MAX).take_while(|_| !progress.is_stopped.load(Relaxed)) {
+            for attempt in (first_attempt..usize::MAX).take_while(|_| !progress.is_stopped.load(Relaxed)) {
                 sleep(PAUSE);
-                let mut http = Http::at(&addresses.at(turn));
+                let mut http = Http::at(&addresses.at(attempt));
                 if let Some(id) = &last_id {
                     http = http.with_header("Last-Event-ID", id);
                 }
@@ -159,16 +169,16 @@ impl Client {
                     if record.value == LAST {
                         ended.insert(record.partition);
                     } else {
-                        shown.push(record);
+                        received.push(record);
                     }
                     if ended.len() == PARTITIONS as usize {
-                        return shown;
+                        return received;
                     }
-                    progress.records.store(shown.len(), Relaxed);
+                    progress.records.store(received.len(), Relaxed);
                 }
                 last_id = events.last_id.take().or(last_id);
             }
-            shown
+            received
         })
     }
 
@@ -197,43 +207,44 @@ impl Drop for Client {
 }
 
 #[test]
-fn through_ten_kills_of_leaders_each_200_holds_and_each_stream_shows_each_record_once() {
+fn acknowledged_records_survive_ten_leader_kills_and_streams_deliver_each_once() {
     let cluster = DevCluster::start(&[]);
     let addresses = Addresses::of(&cluster);
     create_topic(&cluster, &addresses);
     let writers = [0, 1, 2].map(|rider| Client::writer(addresses.clone(), rider));
-    let whole = [0, 1].map(|turn| Client::stream(addresses.clone(), turn, ""));
+    let unfiltered = [0, 1].map(|attempt| Client::stream(addresses.clone(), attempt, ""));
     let keyed = Client::stream(addresses.clone(), 2, &format!("&key={FOLLOWED_KEY}"));
-    let all_go_on = || writers.iter().chain(&whole).chain([&keyed]).for_each(Client::wait_for_more);
+    let wait_for_progress =
+        || writers.iter().chain(&unfiltered).chain([&keyed]).for_each(Client::wait_for_more);
 
     for kill in 0..KILLS {
-        all_go_on();
+        wait_for_progress();
         let leader = cluster.leader("riders", kill % PARTITIONS);
         cluster.node("kill", leader);
-        // Every second node is back before the others have missed it.
+        // In every second round, the node restarts before the others detect its failure.
         if kill % 2 == 0 {
-            all_go_on();
+            wait_for_progress();
         }
         cluster.node("start", leader);
-        cluster.whole();
+        cluster.wait_in_sync();
         addresses.refresh(&cluster);
     }
 
-    all_go_on();
+    wait_for_progress();
     let acknowledged = writers.map(Client::stop).concat();
     until("the last records", || post(&addresses.at(0), FOLLOWED_KEY, LAST).is_some());
-    until("the end of the streams", || whole.iter().chain([&keyed]).all(Client::has_ended));
+    until("the end of the streams", || unfiltered.iter().chain([&keyed]).all(Client::has_ended));
     let mut log = stored(&cluster);
     log.retain(|record| record.value != LAST);
     for record in &acknowledged {
-        assert!(log.binary_search(record).is_ok(), "{record:?} got 200, and is not there");
+        assert!(log.binary_search(record).is_ok(), "{record:?} was acknowledged, but is not in the log");
     }
     let distinct =
         BTreeSet::from_iter(log.iter().map(|record| (record.partition, &record.key, &record.value)));
     assert_eq!(distinct.len(), log.len(), "a record was posted once and stored twice");
-    for stream in whole {
-        assert_shows(stream.stop(), &log);
+    for stream in unfiltered {
+        assert_received(stream.stop(), &log);
     }
     log.retain(|record| record.key == FOLLOWED_KEY);
-    assert_shows(keyed.stop(), &log);
+    assert_received(keyed.stop(), &log);
 }

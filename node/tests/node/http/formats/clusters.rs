@@ -1,4 +1,4 @@
-//! Test clusters and `dev` have the port, and hand out its address.
+//! Test clusters and `dev` open the HTTP port and publish its address.
 
 use super::next_record;
 use crate::cluster::harness::DevCluster;
@@ -29,26 +29,26 @@ fn a_stream_of_a_test_cluster_resumes_at_the_same_address_when_its_node_dies() {
 }
 
 #[test]
-fn the_command_of_a_test_is_told_the_address() {
-    let ran = program()
+fn a_test_command_gets_the_address_in_its_environment() {
+    let output = program()
         .args(["test", "--", "sh", "-c", "echo $REST_PROXY_URL $SCHEMA_REGISTRY_URL"])
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&ran.stdout);
-    let (records, schemas) = said.trim().split_once(' ').expect("two addresses");
-    assert!(records.starts_with("http://127.0.0.1:") && records != schemas, "{ran:?}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let (records, schemas) = stdout.trim().split_once(' ').expect("two addresses");
+    assert!(records.starts_with("http://127.0.0.1:") && records != schemas, "{output:?}");
 }
 
 #[test]
-fn an_id_that_a_node_has_seen_needs_no_leader_of_the_registry() {
+fn a_cached_schema_id_needs_no_registry_leader() {
     let cluster = Cluster::start_with(Options { nodes: 3, ..Default::default() }).unwrap();
     cluster.create_topic("t", 1).unwrap();
     let http = Http::at(cluster.rest_proxy());
     http.post("/topics/t", AVRO, r#"{"value_schema":"\"int\"","records":[{"value":1}]}"#).ok();
-    // Only the schema can tell that this does not fit, and the answer needs no leader of the topic.
-    let misfit =
+    // Rejecting this value requires the schema, but not the topic's leader.
+    let post_invalid =
         || http.post("/topics/t", AVRO, r#"{"value_schema_id":1,"records":[{"value":"x"}]}"#).refusal();
-    assert_eq!(misfit(), (422, 42203));
+    assert_eq!(post_invalid(), (422, 42203));
     if cluster.leader("__schemas", 0).unwrap() == 1 {
         cluster.cut(1).unwrap();
         assert_ne!(cluster.leader("__schemas", 0).unwrap(), 1);
@@ -56,27 +56,30 @@ fn an_id_that_a_node_has_seen_needs_no_leader_of_the_registry() {
     }
     cluster.kill(2).unwrap();
     cluster.kill(3).unwrap();
-    assert_eq!(misfit(), (422, 42203));
+    assert_eq!(post_invalid(), (422, 42203));
 }
 
 #[test]
-fn the_nodes_of_dev_count_up_from_a_chosen_port() {
+fn dev_nodes_use_consecutive_http_ports() {
     let first = cluster_ports();
     let cluster = DevCluster::start(&["--set", &format!("highwater.http.listener=127.0.0.1:{first}")]);
     assert!(cluster.ready().contains(&format!(" http=http://127.0.0.1:{first} ")), "{}", cluster.ready());
     Http::at(&format!("127.0.0.1:{}", first + 2)).get("/topics").ok();
-    assert!(cluster.verb(&["status"]).contains(&format!("http://127.0.0.1:{}", first + 1)));
-    assert!(!cluster.said().contains("is set again"), "{}", cluster.said());
+    assert!(cluster.dev_node(&["status"]).contains(&format!("http://127.0.0.1:{}", first + 1)));
+    assert!(!cluster.log().contains("is set again"), "{}", cluster.log());
 }
 
 #[test]
-fn dev_refuses_ports_that_its_nodes_cannot_all_have() {
+fn dev_rejects_an_unusable_http_port_range() {
     let clients = cluster_ports();
-    for (port, why) in [(clients + 2, "are for clients"), (65535, "the last port")] {
+    for (port, reason) in [(clients + 2, "are for clients"), (65535, "the last port")] {
         let dir = tempfile::tempdir().unwrap();
         let mut dev = program();
         dev.args(format!("dev --port {clients} --set highwater.http.listener=127.0.0.1:{port}").split(' '));
-        let ran = dev.current_dir(&dir).output().unwrap();
-        assert!(!ran.status.success() && String::from_utf8_lossy(&ran.stderr).contains(why), "{ran:?}");
+        let output = dev.current_dir(&dir).output().unwrap();
+        assert!(
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(reason),
+            "{output:?}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! The JSON of Avro's and Protobuf's specifications, which programs for Confluent's proxy speak.
+//! The standard JSON encodings of Avro and Protobuf, which clients of Confluent's REST Proxy use.
 
 use highwater_schema::{Schema, SchemaType};
 
@@ -10,7 +10,7 @@ fn record_of(field_type: &str) -> Schema {
 }
 
 #[test]
-fn avro_is_given_in_its_standard_form_and_also_taken_in_the_plain_one() {
+fn avro_decodes_to_standard_json_and_also_accepts_plain_json() {
     let lookalike = r#"[{"type":"record","name":"A","fields":[{"name":"int","type":"int"}]},"int"]"#;
     let cases: [(&str, &str, &str, &[u8]); 7] = [
         (r#"["null","string"]"#, r#"{"string":"a"}"#, r#""a""#, b"\x02\x02a"),
@@ -31,7 +31,7 @@ fn avro_is_given_in_its_standard_form_and_also_taken_in_the_plain_one() {
 }
 
 #[test]
-fn a_decimal_in_quotes_is_not_taken_for_its_bytes() {
+fn a_quoted_decimal_is_not_interpreted_as_bytes() {
     for text in ["12.30", "-12,5", "100", "1,000.00", "", "above the precision"] {
         let refusal =
             record_of(DECIMAL).encode_standard(&format!(r#"{{"f":"{text}"}}"#)).unwrap_err().to_string();
@@ -74,14 +74,14 @@ fn standard_json_validates_uuids() {
 }
 
 #[test]
-fn a_time_that_is_too_exact_is_told_so() {
+fn a_timestamp_with_excess_precision_is_rejected() {
     let schema = record_of(r#"{"type":"long","logicalType":"timestamp-millis"}"#);
     let refusal = schema.encode_standard(r#"{"f":"2024-05-31T10:00:00.1239Z"}"#).unwrap_err().to_string();
     assert!(refusal.contains("at most 3 digits"), "{refusal}");
 }
 
 #[test]
-fn protobuf_has_its_json_names_and_its_empty_fields() {
+fn protobuf_uses_json_names_and_includes_default_values() {
     let text = r#"syntax = "proto3"; package p;
         message M { int64 rider_id = 1; double lat = 2; repeated M stops = 3; map<string, int32> tags = 4; optional bool late = 5; M next = 6; }"#;
     let schema = Schema::parse(SchemaType::Protobuf, text, &[]).unwrap();

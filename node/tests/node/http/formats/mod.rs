@@ -11,12 +11,16 @@ use super::client::Events;
 use serde_json::Value;
 
 fn next_record(events: &mut Events) -> Value {
-    let deadline = std::time::Instant::now() + crate::broker::harness::PATIENCE;
+    let deadline = std::time::Instant::now() + crate::broker::harness::TEST_TIMEOUT;
     loop {
-        let event = events.next_event().expect("the stream goes on");
+        let event = events.next_event().expect("the stream is still open");
         if event.name == "message" {
             return event.json();
         }
-        assert!(std::time::Instant::now() < deadline, "no record comes, only {}", event.data);
+        assert!(
+            std::time::Instant::now() < deadline,
+            "timed out waiting for a record; last event: {}",
+            event.data
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! What a browser reads in a named format, it can write back and use as a key filter.
+//! A browser can write back any data that it reads in a named format, and can use that data as a key filter.
 
 use super::next_record;
 use crate::broker::harness::{Broker, Serve};
@@ -11,7 +11,7 @@ const UUID: &str = r#""550E8400-e29b-41d4-a716-446655440000""#;
 
 fn start() -> (Broker, Http) {
     let broker = Serve::ephemeral().args(["--http", "127.0.0.1:0", "--schemas", "127.0.0.1:0"]).start();
-    let http = Http::at(broker.told("http").unwrap());
+    let http = Http::at(broker.ready_value("http").unwrap());
     (broker, http)
 }
 

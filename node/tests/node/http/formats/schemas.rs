@@ -26,8 +26,8 @@ fn position(more_fields: &str) -> String {
 impl User {
     fn of(broker: &Broker) -> Self {
         Self {
-            records: Http::at(broker.told("http").unwrap()),
-            registry: Http::at(broker.told("schemas").unwrap()),
+            records: Http::at(broker.ready_value("http").unwrap()),
+            registry: Http::at(broker.ready_value("schemas").unwrap()),
         }
     }
 
@@ -60,7 +60,7 @@ impl User {
 }
 
 #[test]
-fn each_kind_is_stored_as_a_serializer_stores_it_and_is_read_back() {
+fn each_schema_type_round_trips_in_the_serializer_wire_format() {
     let broker = serve().start();
     let user = User::of(&broker);
     user.registry.request("PUT", "/config", Some(("application/json", br#"{"compatibility":"NONE"}"#))).ok();
@@ -82,7 +82,7 @@ fn each_kind_is_stored_as_a_serializer_stores_it_and_is_read_back() {
 }
 
 #[test]
-fn version_3_names_a_schema_in_each_of_its_ways() {
+fn version_3_supports_every_way_to_select_a_schema() {
     let broker = serve().start();
     let user = User::of(&broker);
     let check = |mut value: Value, subject: &str, version: i32| {
@@ -124,12 +124,12 @@ fn a_refused_request_leaves_neither_records_nor_a_schema() {
     let broker = serve().start();
     broker.command("topic create t");
     let user = User::of(&broker);
-    let misfit = user.v2(AVRO, &json!({"value_schema": position(""), "records": [{"value": {"rider": 7}}, {"value": {"rider": "x"}}]}));
-    assert_eq!(misfit.refusal(), (422, 42203));
+    let mismatch = user.v2(AVRO, &json!({"value_schema": position(""), "records": [{"value": {"rider": 7}}, {"value": {"rider": "x"}}]}));
+    assert_eq!(mismatch.refusal(), (422, 42203));
     assert!(
-        misfit.message().contains("records[1].value") && misfit.message().contains("rider"),
+        mismatch.message().contains("records[1].value") && mismatch.message().contains("rider"),
         "{}",
-        misfit.body
+        mismatch.body
     );
     assert_eq!(user.registry.get("/subjects").ok(), json!([]));
 
@@ -236,16 +236,16 @@ fn references_are_followed_in_their_context_and_bad_records_block_no_reader() {
     user.v2(AVRO, &json!({"value_schema_id": id, "records": [{"value": trip}]})).ok();
 
     let mut events = user.records.events("/topics/t/events?from=earliest");
-    for (bytes, why) in bad.iter().zip(["Schema 99 not found", "do not fit schema 3"]) {
+    for (bytes, reason) in bad.iter().zip(["Schema 99 not found", "do not fit schema 3"]) {
         let record = next_record(&mut events);
         assert_eq!([&record["value"], &record["value_encoding"]], [&json!(bytes), &json!("base64")]);
-        assert!(record["value_error"].as_str().unwrap().contains(why), "{record}");
+        assert!(record["value_error"].as_str().unwrap().contains(reason), "{record}");
     }
     assert_eq!(next_record(&mut events)["value"], trip);
 }
 
 #[test]
-fn a_cached_schema_is_shown_only_to_those_who_may_read_its_subject() {
+fn a_cached_schema_requires_read_permission_on_its_subject() {
     let broker = serve()
         .listen("SASL_PLAINTEXT://127.0.0.1:0")
         .set("sasl.enabled.mechanisms=PLAIN")
@@ -261,7 +261,7 @@ fn a_cached_schema_is_shown_only_to_those_who_may_read_its_subject() {
     root.v3(&value).ok();
     assert_eq!(ada.v3(&value).status, 403);
     ada.v3(&json!({"type": "AVRO", "schema": "\"int\"", "data": 1})).ok();
-    broker.says("POST /subjects/t-value/versions");
+    broker.wait_for_log("POST /subjects/t-value/versions");
     let is_audit_of_ada =
         |line: &str| ["/subjects/t-value", "User:ada", "via=\"HTTP\""].iter().all(|part| line.contains(part));
     assert!(broker.log().lines().any(is_audit_of_ada), "{}", broker.log());

@@ -1,4 +1,4 @@
-//! The parts without IO: stored records as JSON, keys with schemas, and the bounds on memory.
+//! Sans-IO tests: rendering stored records as JSON, keys with schemas, and memory limits.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -41,8 +41,8 @@ fn a_record_keeps_its_digits_and_its_headers() {
 }
 
 #[test]
-fn any_bytes_give_one_line_from_which_they_can_be_told() {
-    let pieces: [&[u8]; 14] = [
+fn any_bytes_render_as_one_unambiguous_line() {
+    let fragments: [&[u8]; 14] = [
         b"[",
         b"]",
         b"{\"a\":",
@@ -60,7 +60,8 @@ fn any_bytes_give_one_line_from_which_they_can_be_told() {
     ];
     let mut random = SplitMix64::new(1);
     let mut draw = |count: usize| random.next_u64() as usize % count;
-    let drawn = (0..5000).map(|_| (0..draw(7)).flat_map(|_| pieces[draw(pieces.len())]).copied().collect());
+    let drawn =
+        (0..5000).map(|_| (0..draw(7)).flat_map(|_| fragments[draw(fragments.len())]).copied().collect());
     let deep: Vec<u8> = ["[".repeat(50_000), "]".repeat(50_000)].concat().into();
     for bytes in drawn.chain([deep]) {
         let as_json = serde_json::from_slice::<Value>(&bytes).ok();
@@ -89,7 +90,7 @@ fn encoding(kind: SchemaType, schema: &str, json: String, count: usize) -> PartE
 }
 
 #[test]
-fn a_string_with_a_schema_is_known_by_its_text() {
+fn the_text_of_a_schema_framed_string_is_extracted() {
     for (kind, schema) in [(SchemaType::Avro, r#""string""#), (SchemaType::Json, "{}")] {
         for text in (1..300).map(|length| "k".repeat(length)) {
             let mut encoding = encoding(kind, schema, format!("\"{text}\""), 1);
@@ -148,7 +149,7 @@ fn bytes_that_do_not_fit_a_named_format_arrive_as_base64_with_the_reason() {
 }
 
 #[test]
-fn the_cache_is_bounded_and_keeps_what_is_used() {
+fn the_cache_is_bounded_and_retains_recently_used_entries() {
     let mut cache = GenerationalCache::new(1 << 20);
     for number in 0..100 {
         cache.insert(number, number, 100 << 10);

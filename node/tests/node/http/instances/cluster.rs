@@ -8,56 +8,56 @@ use std::io::{BufReader, Write};
 fn any_node_serves_an_instance_while_its_own_node_lives() {
     let cluster = DevCluster::start(&[
         "--set=offsets.topic.num.partitions=1",
-        // No session ends during the test.
+        // No session may expire during the test.
         "--set=group.consumer.session.timeout.ms=600000",
         "--set=group.consumer.max.session.timeout.ms=600000",
     ]);
     let at = |node| Http::at(&cluster.http_address(node));
     cluster.cli(&["topic", "create", "t", "--partitions", "3"]);
     until("the topic", || (1..=3).all(|node| at(node).get("/topics/t").status == 200));
-    one_of_three_gets_a_name(&[1, 2, 3].map(at));
+    assert_one_concurrent_creation_wins(&[1, 2, 3].map(at));
 
-    // This creates the topic of offsets.
+    // This creates `__consumer_offsets`.
     Instance::subscriber(&at(1), &json!({})).delete();
     let coordinator = cluster.leader("__consumer_offsets", 0);
-    let home = coordinator % 3 + 1;
-    let third = home % 3 + 1;
-    let reader = Instance::subscriber(&at(home), &json!({"name": "a"})).through(&at(third));
+    let owner = coordinator % 3 + 1;
+    let third = owner % 3 + 1;
+    let reader = Instance::subscriber(&at(owner), &json!({"name": "a"})).through(&at(third));
     for node in 1..=3 {
         let value = i64::from(node);
-        write(&at(home), "t", node - 1, value..value + 1);
+        write(&at(owner), "t", node - 1, value..value + 1);
         // This forwarded poll is never reported as received, so the next one repeats its record.
         assert_eq!(reader.poll(&format!("timeout=20000&poll={node}&received=0")), [value]);
         assert_eq!(reader.through(&at(node)).read(1), [value]);
     }
 
-    (0..3).for_each(|partition| write(&at(home), "t", partition, 7..8));
+    (0..3).for_each(|partition| write(&at(owner), "t", partition, 7..8));
     cluster.node("kill", coordinator);
     assert_eq!(reader.read(3), [7, 7, 7]);
     until("the commit", || reader.post("offsets", &json!({})).status == 200);
     assert_eq!(reader.committed(2), Some(2));
     cluster.node("start", coordinator);
-    cluster.whole();
+    cluster.wait_in_sync();
 
-    // A node that comes back gives its instance up for the one that was created meanwhile.
-    let unreplaced = Instance::create(&at(home), &json!({}));
-    cluster.node("pause", home);
+    // A node that resumes drops its instance in favour of the one that was created during its pause.
+    let unreplaced = Instance::create(&at(owner), &json!({}));
+    cluster.node("pause", owner);
     until("the loss of the instance", || reader.get("subscription").status == 404);
     let successor = Instance::create(&at(third), &json!({"name": "a"}));
     let topics = json!({"topics": ["later", "t"]});
     until("the subscription", || successor.post("subscription", &topics).status == 204);
     until("the partitions", || successor.assigned() == 3);
-    // A request that waits at the paused node reaches neither the old instance, nor one that was reported as gone.
+    // A request queued at the paused node must reach neither the replaced instance nor one that was reported as gone.
     let waiting = [&successor, &unreplaced].map(|instance| {
-        let mut stream = at(home).connect();
+        let mut stream = at(owner).connect();
         write!(stream, "GET {}/subscription HTTP/1.1\r\nHost: localhost\r\n\r\n", instance.path).unwrap();
         BufReader::new(stream)
     });
-    cluster.node("resume", home);
+    cluster.node("resume", owner);
     let [replaced, gone] = waiting.map(|mut stream| Reply::read(&mut stream));
     assert!(replaced.status == 503 || replaced.json() == topics, "{replaced:?}");
     assert!(matches!(gone.status, 404 | 503), "{gone:?}");
-    until("the successor", || successor.through(&at(home)).get("subscription").json() == topics);
+    until("the successor", || successor.through(&at(owner)).get("subscription").json() == topics);
     until("the end of the other", || unreplaced.get("subscription").refusal() == (404, 40403));
 }
 
@@ -76,7 +76,7 @@ fn with_nothing_to_commit_a_deletion_needs_no_coordinator() {
 }
 
 #[test]
-fn a_successor_goes_back_to_where_an_unclean_election_has_cut_the_log() {
+fn a_successor_rewinds_to_the_truncation_point_of_an_unclean_election() {
     let cluster = DevCluster::start(&["--set=offsets.topic.num.partitions=1"]);
     let create =
         "topic create t --partitions 1 -r 2 -c min.insync.replicas=1 -c unclean.leader.election.enable=true";
@@ -91,7 +91,7 @@ fn a_successor_goes_back_to_where_an_unclean_election_has_cut_the_log() {
     cluster.node("stop", follower);
     write(&http, "t", 0, 2..5);
     reader.read(5);
-    reader.tell("offsets", &offset(0, 3));
+    reader.post_ok("offsets", &offset(0, 3));
     reader.delete();
 
     cluster.node("kill", leader);
@@ -102,13 +102,13 @@ fn a_successor_goes_back_to_where_an_unclean_election_has_cut_the_log() {
 }
 
 #[test]
-fn latest_includes_what_is_written_as_a_missing_leader_returns() {
+fn latest_includes_records_written_while_an_offline_leader_restarts() {
     let cluster = DevCluster::start(&["--set=offsets.topic.num.partitions=1"]);
     cluster.cli(&["topic", "create", "t", "--partitions", "1", "-r", "1", "-c", "min.insync.replicas=1"]);
     let leader = cluster.leader("t", 0);
     write(&Http::at(&cluster.http_address(leader)), "t", 0, 0..1);
     let http = Http::at(&cluster.http_address(leader % 3 + 1));
-    // This creates the topic of offsets.
+    // This creates `__consumer_offsets`.
     Instance::subscriber(&http, &json!({"auto.commit.enable": false})).delete();
     cluster.node("stop", leader);
     let reader = Instance::subscriber(&http, &json!({"auto.offset.reset": "latest"}));
@@ -120,7 +120,7 @@ fn latest_includes_what_is_written_as_a_missing_leader_returns() {
     assert_eq!(reader.read(1), [1]);
 }
 
-fn one_of_three_gets_a_name(nodes: &[Http; 3]) {
+fn assert_one_concurrent_creation_wins(nodes: &[Http; 3]) {
     for round in 0..10 {
         let create =
             |http: &Http| http.post("/consumers/race", V2, json!({ "name": round }).to_string()).status;

@@ -13,25 +13,25 @@ fn an_automatic_commit_waits_for_the_next_poll_or_the_deletion() {
     reader.read(1);
     assert_eq!(reader.committed(0), Some(2));
 
-    let outsider = Instance::create(&http, &json!({}));
-    assert_eq!(outsider.post("offsets", &offset(0, 9)).refusal(), (409, 40903));
+    let non_member = Instance::create(&http, &json!({}));
+    assert_eq!(non_member.post("offsets", &offset(0, 9)).refusal(), (409, 40903));
     reader.delete();
-    assert_eq!(outsider.committed(0), Some(3));
+    assert_eq!(non_member.committed(0), Some(3));
 }
 
 #[test]
-fn an_idle_instance_ends_and_its_last_answer_is_delivered_again() {
+fn an_idle_instance_expires_and_its_last_response_is_redelivered() {
     let (broker, http) = start(&serve().set("highwater.http.consumer.idle.ms=4000"));
     write(&http, "t", 0, 0..2);
     let first = Instance::subscriber(&http, &json!({}));
     first.read(2);
-    broker.says("an idle consumer instance ends");
+    broker.wait_for_log("an idle consumer instance ends");
     assert_eq!(first.get("records").refusal(), (404, 40403));
     assert_eq!(Instance::subscriber(&http, &json!({})).read(2), [0, 1]);
 }
 
 #[test]
-fn a_partition_moves_only_when_its_records_are_done() {
+fn a_partition_is_reassigned_only_after_its_records_are_processed() {
     let (_broker, http) = start(&serve());
     write(&http, "t", 0, 0..1);
     write(&http, "t", 1, 1..2);

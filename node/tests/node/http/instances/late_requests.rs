@@ -18,7 +18,7 @@ fn requests_to_a_deleted_instance_do_not_reach_its_successor() {
     assert_eq!(new.committed(0), None);
 
     let by_name = Instance { http, path: "/consumers/g/instances/a".into() };
-    by_name.tell("offsets", &json!({}));
+    by_name.post_ok("offsets", &json!({}));
     assert_eq!(new.committed(0), Some(3));
 }
 
@@ -32,7 +32,7 @@ fn a_commit_does_not_cover_the_poll_that_it_interrupts() {
         let abandoned = scope.spawn(|| reader.poll("timeout=60000"));
         // The poll commits its start position, reads the records, and then waits for more.
         until("the poll", || observer.committed(0) == Some(0));
-        reader.tell("offsets", &json!({}));
+        reader.post_ok("offsets", &json!({}));
         assert_eq!(observer.committed(0), Some(0));
         assert!(abandoned.join().unwrap().is_empty());
     });
@@ -88,15 +88,15 @@ fn an_implicit_commit_moves_behind_an_explicit_one_only_after_a_seek() {
     let offsets = |offset: i64| json!({"offsets": [{"topic": "t", "partition": 0, "offset": offset}]});
     let reader = Instance::subscriber(&http, &json!({"auto.commit.enable": true}));
     assert_eq!(reader.poll("timeout=20000&poll=1&received=0"), [0, 1, 2]);
-    reader.tell("offsets", &offsets(2));
+    reader.post_ok("offsets", &offsets(2));
     reader.post("offsets?received=0", &json!({})).ok();
     assert_eq!(reader.committed(0), Some(3));
     reader.delete();
 
     let successor = Instance::subscriber(&http, &json!({}));
     assert_eq!(successor.committed(0), Some(3));
-    successor.tell("offsets", &offsets(2));
-    successor.tell("positions", &offsets(1));
-    successor.tell("offsets", &json!({}));
+    successor.post_ok("offsets", &offsets(2));
+    successor.post_ok("positions", &offsets(1));
+    successor.post_ok("offsets", &json!({}));
     assert_eq!(successor.committed(0), Some(1));
 }

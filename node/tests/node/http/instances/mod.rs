@@ -7,7 +7,7 @@ mod progress;
 mod reading;
 
 use super::client::{Http, JSON, Reply, V2};
-use crate::broker::harness::{Broker, PATIENCE, Serve};
+use crate::broker::harness::{Broker, Serve, TEST_TIMEOUT};
 use crate::retry::Retry;
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -20,18 +20,18 @@ fn serve() -> Serve {
 fn start(serve: &Serve) -> (Broker, Http) {
     let broker = serve.start();
     broker.command("topic create t --partitions 2");
-    let http = Http::at(broker.told("http").unwrap());
+    let http = Http::at(broker.ready_value("http").unwrap());
     (broker, http)
 }
 
 #[track_caller]
-fn until(what: &str, is_there: impl FnMut() -> bool) {
-    Retry::within(PATIENCE).until(what, is_there);
+fn until(description: &str, condition: impl FnMut() -> bool) {
+    Retry::within(TEST_TIMEOUT).until(description, condition);
 }
 
 /// Repeats a request while the status is 503. After the deadline it returns that reply, so the caller reports it.
 fn retry_unavailable(request: impl Fn() -> Reply) -> Reply {
-    let result = Retry::within(PATIENCE).try_run(|| {
+    let result = Retry::within(TEST_TIMEOUT).try_run(|| {
         let reply = request();
         if reply.status == 503 { Err(reply) } else { Ok(reply) }
     });
@@ -64,7 +64,7 @@ struct Instance {
 }
 
 impl Instance {
-    /// It reads JSON from the beginning, unless `settings` say otherwise.
+    /// Creates an instance that reads JSON from the earliest offset, unless `settings` override that.
     #[track_caller]
     fn create(http: &Http, settings: &Value) -> Self {
         let mut all = json!({"format": "json", "auto.offset.reset": "earliest"});
@@ -77,15 +77,15 @@ impl Instance {
             }
             reply.status != 503
         });
-        let made = reply.ok();
-        let uri = made["base_uri"].as_str().unwrap();
+        let created = reply.ok();
+        let uri = created["base_uri"].as_str().unwrap();
         Self { http: http.clone(), path: uri[uri.find("/consumers/").unwrap()..].to_owned() }
     }
 
     #[track_caller]
     fn subscriber(http: &Http, settings: &Value) -> Self {
         let instance = Self::create(http, settings);
-        instance.tell("subscription", &json!({"topics": ["t"]}));
+        instance.post_ok("subscription", &json!({"topics": ["t"]}));
         instance
     }
 
@@ -102,7 +102,7 @@ impl Instance {
     }
 
     #[track_caller]
-    fn tell(&self, route: &str, body: &Value) {
+    fn post_ok(&self, route: &str, body: &Value) {
         let reply = self.post(route, body);
         assert_eq!(reply.status, if route == "offsets" { 200 } else { 204 }, "{}", reply.body);
     }
@@ -112,7 +112,7 @@ impl Instance {
         assert_eq!(self.http.delete(&self.path).status, 204);
     }
 
-    /// The values of one poll; none after a 503.
+    /// Polls once and returns the values. A 503 counts as an empty poll.
     #[track_caller]
     fn poll(&self, query: &str) -> Vec<i64> {
         let reply = self.get(&format!("records?{query}"));
@@ -122,7 +122,7 @@ impl Instance {
         reply.ok().as_array().unwrap().iter().map(|record| record["value"].as_i64().unwrap()).collect()
     }
 
-    /// At least `count` values, sorted.
+    /// Polls until at least `count` values have arrived, and returns them sorted.
     #[track_caller]
     fn read(&self, count: usize) -> Vec<i64> {
         let mut values = Vec::new();
@@ -138,7 +138,7 @@ impl Instance {
         retry_unavailable(|| self.get("assignments")).ok()["partitions"].as_array().unwrap().len()
     }
 
-    /// The group's offset in a partition of `t`.
+    /// Returns the group's committed offset in a partition of `t`.
     fn committed(&self, partition: i32) -> Option<i64> {
         let body = partitions(&[partition]).to_string();
         let path = format!("{}/offsets", self.path);

@@ -1,4 +1,4 @@
-//! What an instance decides, without a node.
+//! Sans-IO tests of an instance's positions and commits.
 
 use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::client::consumer::{Position, read_committed_within};
@@ -15,7 +15,7 @@ const fn position(offset: Offset) -> Position {
 }
 
 #[test]
-fn lost_answers_and_rebalances_neither_skip_nor_repeat_a_record() {
+fn lost_responses_and_rebalances_neither_skip_nor_repeat_a_record() {
     let mut progress = InstanceProgress::default();
     let [mut received, mut done, mut committed] = [Offset(0); 3];
     for step in 0..10_000 {
@@ -37,7 +37,7 @@ fn lost_answers_and_rebalances_neither_skip_nor_repeat_a_record() {
             }
         }
         if let Some((_, offset)) = progress.done_and_uncommitted().pop() {
-            assert!(offset <= done, "step {step} commits a record in hand");
+            assert!(offset <= done, "step {step} commits an unprocessed record");
             committed = offset;
             progress.partition_mut(PARTITION).unwrap().record_commit(offset);
         }

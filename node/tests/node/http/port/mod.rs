@@ -1,4 +1,4 @@
-//! What all routes share: routing, bodies, origins and connections.
+//! Behaviour common to all routes: routing, bodies, origins and connections.
 
 mod bodies;
 mod connections;
@@ -20,7 +20,7 @@ fn serve() -> Serve {
 fn start(serve: &Serve) -> (Broker, Http) {
     let broker = serve.start();
     broker.command("topic create t --partitions 1");
-    let http = Http::at(broker.told("http").unwrap());
+    let http = Http::at(broker.ready_value("http").unwrap());
     http.post("/topics/t", JSON, RECORD).ok();
     (broker, http)
 }
@@ -29,17 +29,17 @@ fn records_stored(http: &Http) -> i64 {
     http.get("/topics/t/partitions/0/offsets").ok()["end_offset"].as_i64().unwrap()
 }
 
-/// The head of a request that writes to `t`. `more` are whole lines.
-fn post_head(length: usize, more: &str) -> String {
+/// Returns the head of a request that writes to `t`. Each line of `extra_headers` must end with CRLF.
+fn post_head(length: usize, extra_headers: &str) -> String {
     format!(
-        "POST /topics/t HTTP/1.1\r\nHost: h\r\nContent-Type: {JSON}\r\nContent-Length: {length}\r\n{more}\r\n"
+        "POST /topics/t HTTP/1.1\r\nHost: h\r\nContent-Type: {JSON}\r\nContent-Length: {length}\r\n{extra_headers}\r\n"
     )
 }
 
 /// A connection on which a test writes the bytes itself.
-struct Raw(BufReader<TcpStream>);
+struct RawConnection(BufReader<TcpStream>);
 
-impl Raw {
+impl RawConnection {
     fn open(http: &Http, first: &str) -> Self {
         let mut raw = Self(BufReader::new(http.connect()));
         raw.send(first);
@@ -55,8 +55,8 @@ impl Raw {
         Reply::read(&mut self.0)
     }
 
-    /// All that comes until the node closes the connection.
-    fn rest(self) -> String {
+    /// Reads until the node closes the connection.
+    fn read_to_end(self) -> String {
         std::io::read_to_string(self.0).unwrap()
     }
 }

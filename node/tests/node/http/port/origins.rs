@@ -1,18 +1,18 @@
-//! Which web pages get in.
+//! Origin checks and CORS.
 
 use super::{JSON, RECORD, records_stored, serve, start};
 
-const GRANT: &str = "access-control-allow-origin";
+const ALLOW_ORIGIN: &str = "access-control-allow-origin";
 
 #[test]
-fn only_pages_of_named_origins_get_in() {
+fn only_configured_origins_are_allowed() {
     let (_broker, http) =
         start(&serve().set("highwater.http.origins=HTTPS://App.test:443/, http://[::1]:3000"));
     let browser = http.with_header("User-Agent", "Mozilla/5.0");
     for origin in ["http://app.test", "https://app.test:8443", "https://app.test.other.test", "null", ""] {
         let page = browser.with_header("Origin", origin);
         for reply in [page.post("/topics/t", JSON, RECORD), page.request("OPTIONS", "/topics/t", None)] {
-            assert_eq!((reply.status, reply.header(GRANT)), (403, None), "{origin}");
+            assert_eq!((reply.status, reply.header(ALLOW_ORIGIN)), (403, None), "{origin}");
             assert!(reply.message().contains("highwater.http.origins"));
         }
     }
@@ -20,19 +20,22 @@ fn only_pages_of_named_origins_get_in() {
 
     for origin in ["https://app.test", "http://[::1]:3000"] {
         let page = browser.with_header("Origin", origin);
-        let wanted = "authorization,last-event-id";
-        let preflight =
-            page.with_header("Access-Control-Request-Headers", wanted).request("OPTIONS", "/topics/t", None);
-        assert_eq!(preflight.header("access-control-allow-headers"), Some(wanted));
+        let requested = "authorization,last-event-id";
+        let preflight = page.with_header("Access-Control-Request-Headers", requested).request(
+            "OPTIONS",
+            "/topics/t",
+            None,
+        );
+        assert_eq!(preflight.header("access-control-allow-headers"), Some(requested));
         for (reply, status) in
             [(preflight, 204), (page.post("/topics/t", JSON, RECORD), 200), (page.get("/x"), 404)]
         {
-            assert_eq!((reply.status, reply.header(GRANT)), (status, Some(origin)));
+            assert_eq!((reply.status, reply.header(ALLOW_ORIGIN)), (status, Some(origin)));
             assert_eq!(reply.header("access-control-allow-credentials"), None);
         }
     }
 
-    for (what, headers, status) in [
+    for (description, headers, status) in [
         ("a typed address", &[("Sec-Fetch-Site", "none")][..], 200),
         (
             "the site's own proxy",
@@ -45,7 +48,7 @@ fn only_pages_of_named_origins_get_in() {
         ("a foreign name of this machine", &[("Host", "other.test")], 403),
     ] {
         let page = headers.iter().fold(browser.clone(), |page, (name, value)| page.with_header(name, value));
-        assert_eq!(page.get("/topics").status, status, "{what}");
+        assert_eq!(page.get("/topics").status, status, "{description}");
     }
     let node_js = http.with_header("Sec-Fetch-Mode", "cors").with_header("Host", "container");
     node_js.get("/topics").ok();
@@ -59,17 +62,17 @@ fn only_pages_of_named_origins_get_in() {
 }
 
 #[test]
-fn no_page_gets_in_by_default_and_all_with_a_warning() {
+fn no_origin_is_allowed_by_default_and_a_wildcard_logs_a_warning() {
     let (_closed, http) = start(&serve());
     assert_eq!(http.with_header("Origin", "http://localhost").get("/topics").status, 403);
     let (open, http) = start(&serve().set("highwater.http.origins=*"));
-    assert_eq!(http.with_header("Origin", "null").get("/topics").header(GRANT), Some("null"));
-    open.says("any web page can read and write");
+    assert_eq!(http.with_header("Origin", "null").get("/topics").header(ALLOW_ORIGIN), Some("null"));
+    open.wait_for_log("any web page can read and write");
 }
 
 #[test]
-fn an_entry_that_no_browser_sends_is_refused_at_the_start() {
+fn an_invalid_origin_is_rejected_at_startup() {
     let wrong = ["localhost:3000", "https://app.test/map", "https://*.app.test", "http://a http://b"];
-    let (_, said) = serve().set(&format!("highwater.http.origins={}", wrong.join(","))).refused();
-    assert!(wrong.iter().all(|entry| said.contains(&format!("'{entry}' is no origin"))), "{said}");
+    let (_, stderr) = serve().set(&format!("highwater.http.origins={}", wrong.join(","))).start_and_fail();
+    assert!(wrong.iter().all(|entry| stderr.contains(&format!("'{entry}' is no origin"))), "{stderr}");
 }

@@ -5,7 +5,7 @@ use crate::http::client::{AVRO, BINARY, JSON, V2};
 use highwater_rest::{ConsumerRoute, EmbeddedFormat, InstanceAction, QueryParameters, Route, media};
 
 #[test]
-fn paths_are_read_as_tools_write_them() {
+fn paths_are_normalised_and_percent_decoded() {
     for path in ["/topics/a.b", "//topics/a.b", "/topics/a%2Eb/"] {
         assert_eq!(Route::parse("POST", path), Ok(Route::Produce { topic: "a.b".into(), partition: None }));
     }
@@ -31,7 +31,7 @@ fn paths_are_read_as_tools_write_them() {
 }
 
 #[test]
-fn a_query_holds_bytes_and_is_never_shown() {
+fn query_values_are_bytes_and_never_appear_in_diagnostics() {
     let query = QueryParameters::parse("key=a+b%2B%ff=&&n=-7&key&access%5Ftoken=secret");
     assert_eq!(Vec::from_iter(query.all("key")), [&b"a b+\xff="[..], b""]);
     assert_eq!([query.number("n"), query.number("absent")], [Ok(Some(-7)), Ok(None)]);
@@ -46,13 +46,13 @@ fn media_types_may_have_parameters_and_any_case() {
     assert_eq!(format(Some(BINARY)), Ok(EmbeddedFormat::Binary));
     assert_eq!([None, Some(V2), Some("text/plain; application/json")].map(format), [Err(415); 3]);
 
-    let takes_json = |accept: &str| media::accepts_records(Some(accept), EmbeddedFormat::Json);
-    assert!(takes_json("text/html, *; q=.2, */*; q=.2") && takes_json(&format!("{AVRO}, {JSON};q=0.1")));
-    assert!(!takes_json(&format!("{AVRO}, {JSON}; q=0.0")));
+    let accepts_json = |accept: &str| media::accepts_records(Some(accept), EmbeddedFormat::Json);
+    assert!(accepts_json("text/html, *; q=.2, */*; q=.2") && accepts_json(&format!("{AVRO}, {JSON};q=0.1")));
+    assert!(!accepts_json(&format!("{AVRO}, {JSON}; q=0.0")));
 }
 
 #[test]
-fn clients_of_version_1_are_sent_to_the_type_that_stores_the_same_bytes() {
+fn a_version_1_media_type_is_rejected_with_its_version_2_equivalent() {
     for (old, new) in
         [(".v1", BINARY), ("", BINARY), (".binary.v1", BINARY), (".json.v1", JSON), (".avro.v1", AVRO)]
     {
@@ -83,7 +83,10 @@ fn responses_have_the_headers_and_links_that_clients_need() {
         ("X-Forwarded-Prefix", "/rest/", "https://a.test/rest"),
         ("Forwarded", "for=x;Host=\"c.test:81\";proto=http, host=inner", "http://c.test:81"),
     ] {
-        let made = proxied.with_header(name, value).post("/consumers/g", V2, "{}").ok();
-        assert!(made["base_uri"].as_str().unwrap().starts_with(&format!("{base}/consumers/g/")), "{made}");
+        let created = proxied.with_header(name, value).post("/consumers/g", V2, "{}").ok();
+        assert!(
+            created["base_uri"].as_str().unwrap().starts_with(&format!("{base}/consumers/g/")),
+            "{created}"
+        );
     }
 }

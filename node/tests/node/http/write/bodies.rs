@@ -1,4 +1,4 @@
-//! Bodies and answers, without a node.
+//! Sans-IO tests of request parsing and response building.
 
 use super::below;
 use bytes::Bytes;
@@ -37,36 +37,36 @@ fn json_is_stored_as_jackson_writes_it_but_with_every_digit() {
 }
 
 #[test]
-fn damaged_json_is_taken_exactly_if_a_second_parser_takes_it() {
+fn mutated_json_is_accepted_exactly_if_serde_json_accepts_it() {
     let intact =
         Vec::from_iter(r#"[{"a": [0, -1.5e+1, true], "é\n": null}, "🛵\u00e9\\", [], {}, false]"#.chars());
     let mut random = SplitMix64::new(63);
-    let mut taken = 0;
+    let mut accepted = 0;
     for _ in 0..10_000 {
         let mut text = intact.clone();
         for _ in 0..2 {
-            let at = below(&mut random, text.len());
+            let index = below(&mut random, text.len());
             let other = intact[below(&mut random, intact.len())];
             match below(&mut random, 3) {
-                0 => text[at] = other,
-                1 => text.insert(at, other),
-                _ => _ = text.remove(at),
+                0 => text[index] = other,
+                1 => text.insert(index, other),
+                _ => _ = text.remove(index),
             }
         }
         let text = String::from_iter(text);
-        let ours = stored_value(EmbeddedFormat::Json, &text)
+        let actual = stored_value(EmbeddedFormat::Json, &text)
             .ok()
             .map(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
-        let theirs =
+        let reference =
             serde_json::from_str::<serde::de::IgnoredAny>(&text).map(|_| serde_json::from_str(&text).ok());
-        assert_eq!(ours, theirs.ok(), "{text}");
-        taken += usize::from(ours.is_some());
+        assert_eq!(actual, reference.ok(), "{text}");
+        accepted += usize::from(actual.is_some());
     }
-    assert!(taken > 100, "only {taken} texts were valid");
+    assert!(accepted > 100, "only {accepted} texts were valid");
 }
 
 #[test]
-fn a_body_that_is_cut_off_anywhere_is_refused() {
+fn a_body_truncated_at_any_byte_is_rejected() {
     let body = "\u{feff}{\"records\": [{\"key\": \"\\u00e9é\", \"value\": [1.5, null], \"partition\": 1}]}"
         .as_bytes();
     assert!(v2::parse(body, EmbeddedFormat::Json, None, NOW).is_ok());
@@ -79,10 +79,10 @@ fn a_body_that_is_cut_off_anywhere_is_refused() {
 }
 
 #[test]
-fn a_refusal_names_the_place() {
+fn a_parse_error_reports_its_location() {
     let deep = format!(r#"{{"value":{}"#, "[".repeat(100_000));
     let many = "{},".repeat(RECORDS_MAX) + "{}";
-    for (record, status, beginning) in [
+    for (record, status, prefix) in [
         ("{},\n{\"vaule\": 1}", 422, "records[1].vaule (line 2, column 10): unknown field"),
         (r#"{"value":1,"value":2}"#, 422, "records[0].value (line 1, column 32): the field is there twice"),
         (r#"{"partition":1.5}"#, 422, "records[0].partition"),
@@ -98,12 +98,12 @@ fn a_refusal_names_the_place() {
         (&many, 413, "records[100000]"),
     ] {
         let problem = draft(EmbeddedFormat::Json, record).unwrap_err();
-        assert!(problem.status == status && problem.message.starts_with(beginning), "{problem:?}");
+        assert!(problem.status == status && problem.message.starts_with(prefix), "{problem:?}");
     }
 }
 
 #[test]
-fn fields_are_taken_as_libraries_write_them() {
+fn fields_are_accepted_in_the_encodings_of_common_libraries() {
     for base64 in [r#""/+8=""#, r#""/+8""#, r#""\/+8\u003d\n""#] {
         assert_eq!(stored_value(EmbeddedFormat::Binary, base64).unwrap(), &b"\xff\xef"[..]);
     }
@@ -117,14 +117,14 @@ fn fields_are_taken_as_libraries_write_them() {
 }
 
 #[test]
-fn a_stream_has_the_same_records_however_it_is_cut_into_pieces() {
+fn a_stream_yields_the_same_records_for_any_chunk_size() {
     let records = [r#"{"a":"}\"{\\"}"#, "{\n\"b\": {}\n}", "{not json}", "{}"];
     let stream = format!("\u{feff}{}{}\r\n {}\n{}\n", records[0], records[1], records[2], records[3]);
     for size in 1..=stream.len() {
         let mut splitter = RecordSplitter::new(20);
         let mut found = Vec::new();
-        for mut piece in stream.as_bytes().chunks(size).map(Bytes::copy_from_slice) {
-            while let Some(record) = splitter.split(&mut piece).unwrap() {
+        for mut chunk in stream.as_bytes().chunks(size).map(Bytes::copy_from_slice) {
+            while let Some(record) = splitter.split(&mut chunk).unwrap() {
                 found.push(String::from_utf8(record).unwrap());
             }
         }

@@ -1,4 +1,4 @@
-//! Writing records, and the answers about topics.
+//! Producing records, and the topic metadata routes.
 
 mod bodies;
 mod queues;
@@ -6,7 +6,7 @@ mod requests;
 mod streams;
 
 use super::client::{Http, JSON, Reply};
-use crate::cluster::harness::plain;
+use crate::cluster::harness::program_without_stdin;
 use highwater_core::random::SplitMix64;
 use highwater_test::{Cluster, Options};
 use serde_json::{Value, json};
@@ -15,12 +15,12 @@ fn below(random: &mut SplitMix64, end: usize) -> usize {
     (random.next_u64() % end as u64) as usize
 }
 
-struct Site {
+struct Fixture {
     cluster: Cluster,
     http: Http,
 }
 
-impl Site {
+impl Fixture {
     fn start(nodes: i32, settings: &[(&str, &str)]) -> Self {
         let settings = settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         let cluster = Cluster::start_with(Options { nodes, settings, ..Options::default() }).unwrap();
@@ -36,13 +36,14 @@ impl Site {
         format!("/v3/clusters/{}/topics/{topic}/records", clusters["data"][0]["cluster_id"].as_str().unwrap())
     }
 
-    fn cli(&self, words: &[&str]) -> String {
-        let ran = plain().args(words).args(["-b", &self.cluster.bootstrap()]).output().unwrap();
-        assert!(ran.status.success(), "{ran:?}");
-        String::from_utf8(ran.stdout).unwrap()
+    fn cli(&self, args: &[&str]) -> String {
+        let output =
+            program_without_stdin().args(args).args(["-b", &self.cluster.bootstrap()]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
     }
 
-    /// A line for each record, as Kafka's protocol shows it.
+    /// Consumes `topic` over the Kafka protocol, and returns one line per record.
     fn stored(&self, topic: &str, format: &str) -> Vec<String> {
         let printed =
             self.cli(&["consume", topic, "--from", "earliest", "--format", &format!("{format}\\n")]);

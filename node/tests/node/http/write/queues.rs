@@ -1,4 +1,4 @@
-//! The producer's decisions, against logs that check sequences with the broker's own code.
+//! Tests `ProduceQueues` against model logs that check sequence numbers with the broker's own code.
 
 use super::below;
 use bytes::Bytes;
@@ -50,18 +50,18 @@ impl Log {
 
 /// A topic with three partitions.
 #[derive(Default)]
-struct World {
+struct Model {
     queues: ProduceQueues,
     now: Instant,
     logs: [Log; 3],
-    /// −1 is none.
+    /// The leader of each partition, or -1 if it has none.
     leaders: [i32; 3],
     producer_ids: i64,
-    under_way: Vec<OutgoingProduce>,
-    answers: BTreeMap<Token, Vec<RecordOutcome>>,
+    in_flight: Vec<OutgoingProduce>,
+    outcomes: BTreeMap<Token, Vec<RecordOutcome>>,
 }
 
-impl World {
+impl Model {
     fn submit(&mut self, records: &[(usize, impl AsRef<[u8]>)], memory_bytes: usize) -> Token {
         let records = Vec::from_iter(records.iter().map(|(partition, value)| {
             let value = Some(Bytes::copy_from_slice(value.as_ref()));
@@ -78,7 +78,7 @@ impl World {
         self.queues.submit(submission, self.now, self.now + TIMEOUT)
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance_time(&mut self, time: Duration) {
         let leaders = |partition: TopicPartition| match self.leaders[partition.partition.0 as usize] {
             -1 => LeaderStatus::Leaderless,
             id => LeaderStatus::Leader(BrokerId(id)),
@@ -91,41 +91,41 @@ impl World {
             self.producer_ids += 1;
             self.queues.set_producer_id(ProducerId(self.producer_ids));
         }
-        self.under_way.extend(self.queues.take_sendable(&leaders));
-        self.answers.extend(self.queues.take_completed());
+        self.in_flight.extend(self.queues.take_sendable(&leaders));
+        self.outcomes.extend(self.queues.take_completed());
     }
 
     fn append(&mut self, attempt: &BatchAttempt) -> BatchReply {
         self.logs[attempt.partition.partition.0 as usize].append(&attempt.bytes)
     }
 
-    fn deliver(&mut self, shipment: OutgoingProduce) {
-        let replies = shipment.attempts.iter().map(|attempt| self.append(attempt)).collect();
-        self.queues.handle_replies(shipment, replies, self.now);
+    fn deliver(&mut self, request: OutgoingProduce) {
+        let replies = request.attempts.iter().map(|attempt| self.append(attempt)).collect();
+        self.queues.handle_replies(request, replies, self.now);
     }
 
-    fn break_connection(&mut self, shipment: OutgoingProduce) {
+    fn break_connection(&mut self, request: OutgoingProduce) {
         let replies =
-            vec![BatchReply::Failed(ErrorCode::NetworkException, "lost".into()); shipment.attempts.len()];
-        self.queues.handle_replies(shipment, replies, self.now);
+            vec![BatchReply::Failed(ErrorCode::NetworkException, "lost".into()); request.attempts.len()];
+        self.queues.handle_replies(request, replies, self.now);
     }
 
-    /// Delivers all that can be sent after one tick.
+    /// Advances one tick, and delivers requests until none can be sent.
     fn drive(&mut self) {
-        self.pass(TICK_INTERVAL);
-        while let Some(shipment) = self.under_way.pop() {
-            self.deliver(shipment);
-            self.pass(Duration::ZERO);
+        self.advance_time(TICK_INTERVAL);
+        while let Some(request) = self.in_flight.pop() {
+            self.deliver(request);
+            self.advance_time(Duration::ZERO);
         }
     }
 }
 
 #[test]
-fn outcomes_tell_the_truth_through_lost_late_and_refused_batches() {
+fn outcomes_match_the_log_despite_lost_late_and_rejected_batches() {
     let mut seen = [0; 3];
     for seed in 0..100 {
         let random = &mut SplitMix64::new(seed);
-        let mut world = World::default();
+        let mut model = Model::default();
         let mut sent = Vec::new();
         let mut late = Vec::new();
         for step in 0..300 {
@@ -135,39 +135,39 @@ fn outcomes_tell_the_truth_through_lost_late_and_refused_batches() {
                         let mark = if below(random, 20) == 0 { "!" } else { "" };
                         (below(random, 3), Bytes::from(format!("{step:03}.{index}{mark}")))
                     }));
-                    sent.push((world.submit(&records, 0), records));
+                    sent.push((model.submit(&records, 0), records));
                 }
-                2 => world.leaders[below(random, 3)] = below(random, 3) as i32 - 1,
-                3 => world.pass(TIMEOUT / 3),
-                4 if !late.is_empty() => _ = world.append(&late.remove(below(random, late.len()))),
-                _ if world.under_way.is_empty() => {}
+                2 => model.leaders[below(random, 3)] = below(random, 3) as i32 - 1,
+                3 => model.advance_time(TIMEOUT / 3),
+                4 if !late.is_empty() => _ = model.append(&late.remove(below(random, late.len()))),
+                _ if model.in_flight.is_empty() => {}
                 choice => {
-                    let shipment = world.under_way.remove(below(random, world.under_way.len()));
+                    let request = model.in_flight.remove(below(random, model.in_flight.len()));
                     if choice == 5 {
-                        late.extend(shipment.attempts.clone());
-                        world.break_connection(shipment);
+                        late.extend(request.attempts.clone());
+                        model.break_connection(request);
                     } else {
-                        world.deliver(shipment);
+                        model.deliver(request);
                     }
                 }
             }
-            world.pass(Duration::ZERO);
+            model.advance_time(Duration::ZERO);
         }
-        world.pass(TIMEOUT);
+        model.advance_time(TIMEOUT);
         assert!(
-            world.logs.iter().all(|log| log.values.is_sorted_by(|a, b| a < b)),
-            "seed {seed}: once, in order"
+            model.logs.iter().all(|log| log.values.is_sorted_by(|a, b| a < b)),
+            "seed {seed}: records are duplicated or out of order"
         );
         for (token, records) in sent {
-            for ((partition, value), outcome) in records.iter().zip(&world.answers[&token]) {
-                let found = world.logs[*partition].values.iter().position(|stored| stored == value);
-                let (kind, is_true) = match outcome {
+            for ((partition, value), outcome) in records.iter().zip(&model.outcomes[&token]) {
+                let found = model.logs[*partition].values.iter().position(|stored| stored == value);
+                let (kind, is_accurate) = match outcome {
                     RecordOutcome::Stored(stored) => (0, found == Some(stored.offset.0 as usize)),
                     RecordOutcome::Rejected(_) => (1, value.ends_with(b"!")),
                     RecordOutcome::Skipped => (2, found.is_none()),
                     RecordOutcome::Unknown(_) => continue,
                 };
-                assert!(is_true, "seed {seed}: {value:?} is at {found:?}, and got {outcome:?}");
+                assert!(is_accurate, "seed {seed}: {value:?} is at {found:?}, and got {outcome:?}");
                 seen[kind] += 1;
             }
         }
@@ -176,114 +176,114 @@ fn outcomes_tell_the_truth_through_lost_late_and_refused_batches() {
 }
 
 #[test]
-fn a_record_that_the_leader_refuses_harms_no_other_caller_in_its_batch() {
-    let mut world = World::default();
-    world.submit(&[(0, "a")], 0);
-    let bad = world.submit(&[(0, "b!"), (0, "c")], 0);
-    world.submit(&[(0, "d")], 0);
-    world.drive();
-    assert_eq!(world.logs[0].values, ["a", "d"]);
-    assert!(matches!(world.answers[&bad][..], [RecordOutcome::Rejected(_), RecordOutcome::Skipped]));
+fn a_rejected_record_does_not_fail_other_callers_in_its_batch() {
+    let mut model = Model::default();
+    model.submit(&[(0, "a")], 0);
+    let bad = model.submit(&[(0, "b!"), (0, "c")], 0);
+    model.submit(&[(0, "d")], 0);
+    model.drive();
+    assert_eq!(model.logs[0].values, ["a", "d"]);
+    assert!(matches!(model.outcomes[&bad][..], [RecordOutcome::Rejected(_), RecordOutcome::Skipped]));
 }
 
 #[test]
-fn a_partition_without_a_leader_keeps_a_bounded_share_and_delays_no_other() {
-    let mut world = World { leaders: [-1, 0, 0], ..World::default() };
-    let tokens = ["a", "b", "c"].map(|value| world.submit(&[(0, value)], STALLED_BYTES_MAX / 2));
-    world.submit(&[(1, "healthy")], 0);
-    world.drive();
-    assert_eq!(world.logs[1].values, ["healthy"]);
+fn a_leaderless_partition_uses_bounded_memory_and_delays_no_other() {
+    let mut model = Model { leaders: [-1, 0, 0], ..Model::default() };
+    let tokens = ["a", "b", "c"].map(|value| model.submit(&[(0, value)], STALLED_BYTES_MAX / 2));
+    model.submit(&[(1, "healthy")], 0);
+    model.drive();
+    assert_eq!(model.logs[1].values, ["healthy"]);
 
-    world.pass(Duration::from_secs(2));
+    model.advance_time(Duration::from_secs(2));
     assert_eq!(
-        world.answers[&tokens[0]],
+        model.outcomes[&tokens[0]],
         [RecordOutcome::Unknown("partition 0 of topic t: it has no leader".into())]
     );
-    world.leaders[0] = 1;
-    world.drive();
-    assert_eq!(world.logs[0].values, ["b", "c"]);
+    model.leaders[0] = 1;
+    model.drive();
+    assert_eq!(model.logs[0].values, ["b", "c"]);
 }
 
 #[test]
-fn a_batch_goes_to_the_new_leader_although_the_old_one_never_answers() {
-    let mut world = World::default();
-    world.submit(&[(0, "a")], 0);
-    world.pass(TICK_INTERVAL);
-    world.under_way.clear();
-    world.leaders[0] = 1;
-    world.drive();
-    assert_eq!(world.logs[0].values, ["a"]);
+fn a_batch_is_resent_to_the_new_leader_if_the_old_one_never_responds() {
+    let mut model = Model::default();
+    model.submit(&[(0, "a")], 0);
+    model.advance_time(TICK_INTERVAL);
+    model.in_flight.clear();
+    model.leaders[0] = 1;
+    model.drive();
+    assert_eq!(model.logs[0].values, ["a"]);
 }
 
 #[test]
 pub(crate) fn a_late_reply_does_not_acknowledge_a_newer_batch() {
-    let mut world = World::default();
-    world.submit(&[(0, "abandoned")], 0);
-    world.pass(TICK_INTERVAL);
-    let late = world.under_way.remove(0);
-    world.pass(TIMEOUT);
-    let newer = world.submit(&[(0, "newer")], 0);
-    world.pass(TICK_INTERVAL);
-    assert_eq!(world.under_way.len(), 1);
-    world.deliver(late);
-    world.pass(Duration::ZERO);
-    assert!(!world.answers.contains_key(&newer));
+    let mut model = Model::default();
+    model.submit(&[(0, "abandoned")], 0);
+    model.advance_time(TICK_INTERVAL);
+    let late = model.in_flight.remove(0);
+    model.advance_time(TIMEOUT);
+    let newer = model.submit(&[(0, "newer")], 0);
+    model.advance_time(TICK_INTERVAL);
+    assert_eq!(model.in_flight.len(), 1);
+    model.deliver(late);
+    model.advance_time(Duration::ZERO);
+    assert!(!model.outcomes.contains_key(&newer));
 }
 
 #[test]
 pub(crate) fn an_abandoned_batch_is_fenced_by_its_successor() {
-    let mut world = World::default();
-    world.submit(&[(0, "abandoned")], 0);
-    world.pass(TICK_INTERVAL);
-    let late = world.under_way.remove(0);
-    world.pass(TIMEOUT);
-    world.submit(&[(0, "newer")], 0);
-    world.drive();
+    let mut model = Model::default();
+    model.submit(&[(0, "abandoned")], 0);
+    model.advance_time(TICK_INTERVAL);
+    let late = model.in_flight.remove(0);
+    model.advance_time(TIMEOUT);
+    model.submit(&[(0, "newer")], 0);
+    model.drive();
     assert!(matches!(
-        world.append(&late.attempts[0]),
+        model.append(&late.attempts[0]),
         BatchReply::Failed(ErrorCode::InvalidProducerEpoch, _)
     ));
-    assert_eq!(world.logs[0].values, ["newer"]);
+    assert_eq!(model.logs[0].values, ["newer"]);
 }
 
 #[test]
 fn a_batch_that_failed_is_retried_apart_from_healthy_partitions() {
-    let mut world = World::default();
-    world.submit(&[(0, "a")], 0);
-    world.pass(TICK_INTERVAL);
-    let first = world.under_way.remove(0);
-    world.break_connection(first);
-    world.submit(&[(1, "b")], 0);
-    world.pass(TICK_INTERVAL);
-    assert_ne!(world.under_way[0].link, world.under_way[1].link);
+    let mut model = Model::default();
+    model.submit(&[(0, "a")], 0);
+    model.advance_time(TICK_INTERVAL);
+    let first = model.in_flight.remove(0);
+    model.break_connection(first);
+    model.submit(&[(1, "b")], 0);
+    model.advance_time(TICK_INTERVAL);
+    assert_ne!(model.in_flight[0].link, model.in_flight[1].link);
 }
 
 #[test]
-fn writing_goes_on_after_a_leader_has_lost_batches_and_after_the_last_epoch() {
-    let mut world = World::default();
-    let write = |world: &mut World, value: &str| {
-        world.submit(&[(0, value)], 0);
-        while !world.queues.is_empty() {
-            world.drive();
+fn producing_continues_after_log_truncation_and_producer_epoch_exhaustion() {
+    let mut model = Model::default();
+    let write = |model: &mut Model, value: &str| {
+        model.submit(&[(0, value)], 0);
+        while !model.queues.is_empty() {
+            model.drive();
         }
     };
-    write(&mut world, "a");
-    let behind = Log { values: world.logs[0].values.clone(), producers: world.logs[0].producers.clone() };
-    write(&mut world, "lost");
-    world.logs[0] = behind;
-    write(&mut world, "b");
-    (0..i16::MAX).for_each(|_| write(&mut world, "!"));
-    write(&mut world, "c");
-    assert_eq!(world.logs[0].values, ["a", "b", "c"]);
-    assert_eq!(world.producer_ids, 2);
+    write(&mut model, "a");
+    let behind = Log { values: model.logs[0].values.clone(), producers: model.logs[0].producers.clone() };
+    write(&mut model, "lost");
+    model.logs[0] = behind;
+    write(&mut model, "b");
+    (0..i16::MAX).for_each(|_| write(&mut model, "!"));
+    write(&mut model, "c");
+    assert_eq!(model.logs[0].values, ["a", "b", "c"]);
+    assert_eq!(model.producer_ids, 2);
 }
 
 #[test]
 fn a_single_request_waits_for_an_election_however_large_it_is() {
-    let mut world = World { leaders: [-1, 0, 0], ..World::default() };
-    world.submit(&[(0, "a")], 2 * STALLED_BYTES_MAX);
-    world.pass(Duration::from_secs(2));
-    world.leaders[0] = 1;
-    world.drive();
-    assert_eq!(world.logs[0].values, ["a"]);
+    let mut model = Model { leaders: [-1, 0, 0], ..Model::default() };
+    model.submit(&[(0, "a")], 2 * STALLED_BYTES_MAX);
+    model.advance_time(Duration::from_secs(2));
+    model.leaders[0] = 1;
+    model.drive();
+    assert_eq!(model.logs[0].values, ["a"]);
 }

@@ -1,6 +1,6 @@
 //! Version 3: single records and streams of them.
 
-use super::Site;
+use super::Fixture;
 use crate::http::client::Reply;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
@@ -13,10 +13,10 @@ fn record(n: usize) -> String {
     json!({ "value": { "type": "JSON", "data": n } }).to_string()
 }
 
-/// Begins a request in chunks. An empty chunk ends it.
-fn open(site: &Site, topic: &str, chunks: &[&str]) -> TcpStream {
-    let path = site.v3_path(topic);
-    let mut connection = site.http.connect();
+/// Starts a chunked request. An empty chunk ends it.
+fn open(fixture: &Fixture, topic: &str, chunks: &[&str]) -> TcpStream {
+    let path = fixture.v3_path(topic);
+    let mut connection = fixture.http.connect();
     write!(connection, "POST {path} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n")
         .unwrap();
     send(&connection, chunks);
@@ -33,10 +33,10 @@ fn fields(reply: &Reply, name: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_report_tells_what_is_stored() {
-    let site = Site::start(1, &[]);
-    site.cluster.create_topic("t", 2).unwrap();
-    site.cluster.create_topic_with("stamped", 2, &[("message.timestamp.type", "LogAppendTime")]).unwrap();
+fn a_delivery_report_describes_the_stored_record() {
+    let fixture = Fixture::start(1, &[]);
+    fixture.cluster.create_topic("t", 2).unwrap();
+    fixture.cluster.create_topic_with("stamped", 2, &[("message.timestamp.type", "LogAppendTime")]).unwrap();
     let time = "2026-01-01T00:00:00.250Z";
     let sent = json!({
         "partition_id": 1,
@@ -44,8 +44,8 @@ fn a_report_tells_what_is_stored() {
         "key": { "type": "STRING", "data": "rider" },
         "value": { "type": "BINARY", "data": "aGk=" },
     });
-    let post = |path: &str| site.http.post(path, PLAIN_JSON, sent.to_string());
-    let path = site.v3_path("t");
+    let post = |path: &str| fixture.http.post(path, PLAIN_JSON, sent.to_string());
+    let path = fixture.v3_path("t");
     let expected = json!({
         "error_code": 200,
         "cluster_id": path.split('/').nth(3),
@@ -57,15 +57,15 @@ fn a_report_tells_what_is_stored() {
         "value": { "type": "BINARY", "size": 2 },
     });
     assert_eq!(post(&path).ok(), expected);
-    assert!(post(&site.v3_path("stamped")).ok()["timestamp"].as_str() > Some(time));
+    assert!(post(&fixture.v3_path("stamped")).ok()["timestamp"].as_str() > Some(time));
     assert_eq!(post("/v3/clusters/other/topics/t/records").status, 404);
-    assert_eq!(site.stored("t", "%p %k %v"), ["1 rider hi"]);
+    assert_eq!(fixture.stored("t", "%p %k %v"), ["1 rider hi"]);
 }
 
 #[test]
 fn a_request_that_stores_nothing_does_not_get_200() {
-    let site = Site::start(1, &[("auto.create.topics.enable", "false")]);
-    site.cluster.create_topic("t", 1).unwrap();
+    let fixture = Fixture::start(1, &[("auto.create.topics.enable", "false")]);
+    fixture.cluster.create_topic("t", 1).unwrap();
     let good = record(0);
     for (topic, body, status) in [
         ("t", BAD, 400),
@@ -76,23 +76,23 @@ fn a_request_that_stores_nothing_does_not_get_200() {
         ("t", " ", 422),
         ("absent", &good, 404),
     ] {
-        assert_eq!(site.http.post(&site.v3_path(topic), PLAIN_JSON, body).status, status, "{body}");
+        assert_eq!(fixture.http.post(&fixture.v3_path(topic), PLAIN_JSON, body).status, status, "{body}");
         assert_eq!(
-            Reply::read(&mut BufReader::new(open(&site, topic, &[body, ""]))).status,
+            Reply::read(&mut BufReader::new(open(&fixture, topic, &[body, ""]))).status,
             status,
             "{body}"
         );
     }
-    let cut_off = good.repeat(1500) + &good[..9];
-    assert_eq!(site.http.post(&site.v3_path("t"), PLAIN_JSON, cut_off).status, 400);
-    assert!(site.stored("t", "%v").is_empty());
+    let truncated = good.repeat(1500) + &good[..9];
+    assert_eq!(fixture.http.post(&fixture.v3_path("t"), PLAIN_JSON, truncated).status, 400);
+    assert!(fixture.stored("t", "%v").is_empty());
 }
 
 #[test]
 fn a_stream_reports_each_record_before_the_next_is_sent() {
-    let site = Site::start(1, &[]);
-    site.cluster.create_topic("t", 1).unwrap();
-    let connection = open(&site, "t", &[BAD]);
+    let fixture = Fixture::start(1, &[]);
+    fixture.cluster.create_topic("t", 1).unwrap();
+    let connection = open(&fixture, "t", &[BAD]);
     let mut reader = BufReader::new(&connection);
     let head = Reply::read_head(&mut reader).unwrap();
     assert_eq!(head.status, 200);
@@ -106,52 +106,52 @@ fn a_stream_reports_each_record_before_the_next_is_sent() {
     send(&connection, &["{", ""]);
     assert!(reports.next().unwrap()["message"].as_str().unwrap().starts_with("record 5: the body ends"));
     assert_eq!(reports.next(), None);
-    assert_eq!(site.stored("t", "%v"), ["1", "2"]);
+    assert_eq!(fixture.stored("t", "%v"), ["1", "2"]);
 }
 
 #[test]
 fn a_long_body_keeps_its_order_for_a_client_that_reads_only_at_the_end() {
     const RECORDS: usize = 2500;
-    let site = Site::start(1, &[]);
-    site.cluster.create_topic("t", 1).unwrap();
+    let fixture = Fixture::start(1, &[]);
+    fixture.cluster.create_topic("t", 1).unwrap();
     let records = Vec::from_iter((0..2 * RECORDS).map(record));
-    let whole = site.http.post(&site.v3_path("t"), PLAIN_JSON, records[..RECORDS].join("\n"));
+    let whole = fixture.http.post(&fixture.v3_path("t"), PLAIN_JSON, records[..RECORDS].join("\n"));
     let chunks = Vec::from_iter(records[RECORDS..].iter().map(String::as_str).chain([""]));
-    let chunked = Reply::read(&mut BufReader::new(open(&site, "t", &chunks)));
+    let chunked = Reply::read(&mut BufReader::new(open(&fixture, "t", &chunks)));
     assert_eq!(
         [fields(&whole, "offset"), fields(&chunked, "offset")].concat(),
         Vec::from_iter(0..2 * RECORDS)
     );
-    assert_eq!(site.stored("t", "%v"), Vec::from_iter((0..2 * RECORDS).map(|n| n.to_string())));
+    assert_eq!(fixture.stored("t", "%v"), Vec::from_iter((0..2 * RECORDS).map(|n| n.to_string())));
 }
 
 #[test]
 fn only_a_valid_record_creates_its_topic() {
-    let site = Site::start(1, &[]);
-    let post = |body: &str| site.http.post(&site.v3_path("new"), PLAIN_JSON, body);
+    let fixture = Fixture::start(1, &[]);
+    let post = |body: &str| fixture.http.post(&fixture.v3_path("new"), PLAIN_JSON, body);
     assert_eq!(post(BAD).status, 400);
     assert!(post(r#"{"value": {"data": 1}}"#).message().contains("need the type JSON"));
-    assert_eq!(site.http.get("/topics/new").status, 404);
+    assert_eq!(fixture.http.get("/topics/new").status, 404);
     assert_eq!(fields(&post(&format!("{BAD}{}", record(1))), "error_code"), [400, 200]);
 }
 
 #[test]
-fn a_body_with_a_length_is_answered_when_all_its_records_are_done() {
-    let site = Site::start(1, &[]);
-    site.cluster.create_topic("t", 1).unwrap();
-    let reply = site.http.post(&site.v3_path("t"), PLAIN_JSON, BAD.repeat(1200) + &record(1));
+fn a_body_with_content_length_gets_its_response_after_all_records_complete() {
+    let fixture = Fixture::start(1, &[]);
+    fixture.cluster.create_topic("t", 1).unwrap();
+    let reply = fixture.http.post(&fixture.v3_path("t"), PLAIN_JSON, BAD.repeat(1200) + &record(1));
     assert_eq!((reply.status, reply.header("transfer-encoding")), (200, None));
     assert_eq!(fields(&reply, "error_code")[1199..], [400, 200]);
 }
 
 #[test]
 fn a_client_that_reads_only_at_the_end_learns_where_its_stream_has_failed() {
-    // The reports and the rest of the body each exceed what sockets buffer.
+    // Both the delivery reports and the rest of the request body overflow the socket buffers.
     const RECORDS: usize = 20_000;
     let topic = "t".repeat(200);
-    let site = Site::start(1, &[]);
-    site.cluster.create_topic(&topic, 1).unwrap();
-    let connection = open(&site, &topic, &[&"{}".repeat(RECORDS), "]", &"{}".repeat(16 << 20), ""]);
+    let fixture = Fixture::start(1, &[]);
+    fixture.cluster.create_topic(&topic, 1).unwrap();
+    let connection = open(&fixture, &topic, &[&"{}".repeat(RECORDS), "]", &"{}".repeat(16 << 20), ""]);
     let reply = Reply::read(&mut BufReader::new(connection));
     let (stored, last) = reply.body.trim_end().rsplit_once('\n').unwrap();
     assert_eq!(stored.lines().count(), RECORDS);

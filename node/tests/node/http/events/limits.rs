@@ -1,4 +1,4 @@
-//! Many streams, and slow ones.
+//! Limits on concurrent streams and on slow clients.
 
 use super::*;
 
@@ -6,25 +6,29 @@ use super::*;
 async fn streams_share_their_fetches_and_are_limited() {
     const STREAMS: usize = 100;
     let node = Node::start(3, &[&format!("highwater.http.max.streams={STREAMS}")]).await;
-    let began = Instant::now();
+    let started = Instant::now();
     let mut streams = Vec::from_iter((0..STREAMS).map(|n| node.follow(&format!("key=k{n}"))));
     node.write_all(&Vec::from_iter((0..STREAMS).map(|n| json!({ "key": format!("k{n}"), "value": n }))));
     for (n, events) in streams.iter_mut().enumerate() {
         assert_eq!(value(events), n);
     }
     let fetches = node.metric("stream_fetches_total");
-    // The shared fetch ends four times a second without records.
-    assert!(fetches < 20 + 4 * began.elapsed().as_secs(), "{fetches} fetches");
+    // An idle shared fetch completes four times per second.
+    assert!(fetches < 20 + 4 * started.elapsed().as_secs(), "{fetches} fetches");
 
     assert_eq!(node.http.get(PATH).status, 503);
-    assert_eq!(node.resume("", &streams[0]).next_event(), None, "a browser is told to come again");
+    assert_eq!(
+        node.resume("", &streams[0]).next_event(),
+        None,
+        "a browser must get an empty stream, so that it retries"
+    );
     drop(streams);
     until("the streams' end", || node.metric("streams") == 0 && node.http.try_events(PATH).is_ok());
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_delays_nobody_and_misses_nothing() {
-    // More than the sockets hold.
+async fn a_stalled_client_delays_no_other_stream_and_misses_no_record() {
+    // Enough data to overflow the socket buffers.
     const RECORDS: u8 = 10;
     let text = |n| char::from(b'a' + n).to_string().repeat(900_000);
     // The test client's timestamps are old, so the first retention check would delete the records of a slow run.
@@ -41,7 +45,7 @@ async fn a_client_that_does_not_read_delays_nobody_and_misses_nothing() {
 }
 
 #[test]
-fn large_events_of_clients_that_do_not_read_give_way() {
+fn large_events_of_stalled_clients_are_evicted() {
     use highwater_core::ids::TopicId;
     use highwater_rest::events::{FRAGMENT_BYTES, OutgoingEvents, StreamId};
     let at = |seconds| highwater_core::time::Instant::ZERO + Duration::from_secs(seconds);

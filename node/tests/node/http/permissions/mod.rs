@@ -6,8 +6,8 @@ mod quotas;
 mod tokens;
 
 use super::client::{AVRO, BINARY, Events, Http, JSON, Reply, V2};
-use crate::broker::client::{Client, accept, patiently};
-use crate::broker::harness::{Broker, PATIENCE, Serve};
+use crate::broker::client::{Client, accept, with_retries};
+use crate::broker::harness::{Broker, Serve, TEST_TIMEOUT};
 use highwater_client::Login;
 use highwater_protocol::Request;
 use highwater_protocol::messages::*;
@@ -31,12 +31,12 @@ fn serve() -> Serve {
 
 const USERS: &str = "listener.name.sasl_plaintext.plain.sasl.jaas.config";
 
-fn stranger(broker: &Broker) -> Http {
-    Http::at(broker.told("http").unwrap())
+fn anonymous(broker: &Broker) -> Http {
+    Http::at(broker.ready_value("http").unwrap())
 }
 
 fn http(broker: &Broker, user: &str) -> Http {
-    stranger(broker).basic(user, &format!("{user}-pw"))
+    anonymous(broker).basic(user, &format!("{user}-pw"))
 }
 
 async fn connect(broker: &Broker, user: &str) -> Client {
@@ -49,13 +49,13 @@ async fn connect(broker: &Broker, user: &str) -> Client {
     client
 }
 
-async fn ask<R: Request>(client: &Client, request: R) -> R::Response {
+async fn send<R: Request>(client: &Client, request: R) -> R::Response {
     client.connection.send(&request).await.unwrap()
 }
 
-fn as_root(broker: &Broker, words: &str) -> String {
+fn as_root(broker: &Broker, args: &str) -> String {
     let login = "-X sasl.mechanism=PLAIN -X sasl.username=root -X sasl.password=root-pw";
-    broker.command(&format!("{words} -X security.protocol=SASL_PLAINTEXT {login}"))
+    broker.command(&format!("{args} -X security.protocol=SASL_PLAINTEXT {login}"))
 }
 
 fn post(http: &Http, topic: &str, records: &Value) -> Reply {
@@ -69,13 +69,13 @@ fn v3_path(broker: &Broker, topic: &str) -> String {
 
 /// The next record's value, or the status with which the stream ends.
 fn next_value(events: &mut Events) -> Result<Value, i64> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
-        let event = events.next_event().expect("a stream says why it ends");
+        let event = events.next_event().expect("a stream sends its error before it ends");
         match event.name.as_str() {
             "message" => return Ok(event.json()["value"].take()),
             "refused" => return Err(event.json()["error_code"].as_i64().unwrap() / 100),
-            _ => assert!(Instant::now() < deadline, "the stream goes on without records"),
+            _ => assert!(Instant::now() < deadline, "timed out waiting for a record"),
         }
     }
 }
@@ -84,11 +84,11 @@ fn next_value(events: &mut Events) -> Result<Value, i64> {
 fn instance(http: &Http, group: &str) -> Result<String, Reply> {
     let settings =
         json!({ "format": "binary", "auto.offset.reset": "earliest", "auto.commit.enable": "false" });
-    let made = http.post(&format!("/consumers/{group}"), V2, settings.to_string());
-    if made.status != 200 {
-        return Err(made);
+    let created = http.post(&format!("/consumers/{group}"), V2, settings.to_string());
+    if created.status != 200 {
+        return Err(created);
     }
-    Ok(format!("/consumers/{group}/instances/{}", made.json()["instance_id"].as_str().unwrap()))
+    Ok(format!("/consumers/{group}/instances/{}", created.json()["instance_id"].as_str().unwrap()))
 }
 
 fn first_partition(topic: &str) -> String {

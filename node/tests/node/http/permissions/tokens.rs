@@ -1,4 +1,4 @@
-//! A token that is bound to a key meets no other key, at any port.
+//! A token that is bound to a record key gives no access to other keys, on any port.
 
 use super::*;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
@@ -11,7 +11,7 @@ fn signing_key() -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap()
 }
 
-/// Of the super user, so that only the claims limit it.
+/// Signs a token for the super user, so that only `claims` restrict it.
 fn token(mut claims: Value) -> String {
     claims["sub"] = "root".into();
     claims.as_object_mut().unwrap().entry("exp").or_insert(u32::MAX.into());
@@ -36,7 +36,7 @@ fn published_keys() -> NamedTempFile {
     file_with(&json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": public }] }).to_string())
 }
 
-/// A broker with the topic `t`, and the file of the provider's keys.
+/// Starts a broker with the topic `t`. Also returns the identity provider's JWKS file.
 fn start(serve: Serve) -> (Broker, NamedTempFile) {
     let keys = published_keys();
     let broker = serve
@@ -66,11 +66,11 @@ fn each_stored_key_has_one_name() {
 }
 
 #[test]
-fn a_bound_token_writes_and_follows_its_key_alone() {
+fn a_bound_token_writes_and_streams_only_its_key() {
     let (broker, _keys) = start(serve());
     let root = http(&broker, "root");
-    let rider = stranger(&broker).bearer(&bound("r7"));
-    let mut live = stranger(&broker).events(&format!("/topics/t/events?access_token={}", bound("r7")));
+    let rider = anonymous(&broker).bearer(&bound("r7"));
+    let mut live = anonymous(&broker).events(&format!("/topics/t/events?access_token={}", bound("r7")));
     let v3_path = v3_path(&broker, "t");
     let v3 = |key: &Value, value: i32| {
         let record =
@@ -100,8 +100,8 @@ fn a_bound_token_writes_and_follows_its_key_alone() {
     for events in [&mut live, &mut late] {
         assert_eq!([(); 3].map(|()| next_value(events).unwrap()), [1, 2, 3]);
     }
-    post(&stranger(&broker).bearer(&bound(7)), "t", &json!([{ "key": 7, "value": 1 }])).ok();
-    let as_long = stranger(&broker).bearer(&bound(7)).get("/topics/t/events?key_format=long&key=7");
+    post(&anonymous(&broker).bearer(&bound(7)), "t", &json!([{ "key": 7, "value": 1 }])).ok();
+    let as_long = anonymous(&broker).bearer(&bound(7)).get("/topics/t/events?key_format=long&key=7");
     assert!(as_long.status == 403 && as_long.message().contains("key_format=long"));
 
     for path in [
@@ -122,10 +122,10 @@ fn a_bound_token_writes_and_follows_its_key_alone() {
         let body = json!({ "key_schema": "\"string\"", "value_schema": "\"int\"", "records": [{ "key": key, "value": 4 }] });
         http.post("/topics/t", AVRO, body.to_string()).status
     };
-    assert_eq!(avro(&rider, "r7"), 403, "it registers no schema");
+    assert_eq!(avro(&rider, "r7"), 403, "a bound token must not register a schema");
     assert_eq!([avro(&root, "r8"), avro(&rider, "r8"), avro(&rider, "r7")], [200, 403, 200]);
     assert_eq!(next_value(&mut live), Ok(json!(4)));
-    broker.says("cannot write another key");
+    broker.wait_for_log("cannot write another key");
 
     let body = json!({ "key_schema": "\"long\"", "records": [{ "key": 7 }] });
     let id = root.post("/topics/numbers", AVRO, body.to_string()).ok()["key_schema_id"].as_u64().unwrap();
@@ -135,12 +135,12 @@ fn a_bound_token_writes_and_follows_its_key_alone() {
 }
 
 #[test]
-fn a_bound_token_opens_no_other_port_and_only_it_may_stand_in_a_url() {
-    let (broker, _keys) = start(serve().under(&["env", "HIGHWATER_LOG=debug"]));
-    let web_ui = Http::at(broker.told("admin").unwrap());
+fn bound_tokens_work_on_no_other_port_and_only_they_are_accepted_in_a_url() {
+    let (broker, _keys) = start(serve().wrapped_in(&["env", "HIGHWATER_LOG=debug"]));
+    let web_ui = Http::at(broker.ready_value("admin").unwrap());
     let log_in =
         |token: &str| web_ui.post("/api/login", "application/json", json!({ "token": token }).to_string());
-    let opened_by = |token: &str| {
+    let accepted_by = |token: &str| {
         let file = file_with(token);
         let login = format!(
             "-X sasl.mechanism=OAUTHBEARER -X sasl.oauthbearer.token.endpoint.url=file:{}",
@@ -150,16 +150,16 @@ fn a_bound_token_opens_no_other_port_and_only_it_may_stand_in_a_url() {
             broker
                 .command(&format!("acl list -X security.protocol=SASL_PLAINTEXT {login}"))
                 .contains("no rules"),
-            Http::at(broker.told("schemas").unwrap()).bearer(token).get("/subjects").status == 200,
+            Http::at(broker.ready_value("schemas").unwrap()).bearer(token).get("/subjects").status == 200,
             web_ui.bearer(token).get("/api/about").status == 200,
             log_in(token).status == 200,
-            stranger(&broker).bearer(token).get("/topics").status == 200,
+            anonymous(&broker).bearer(token).get("/topics").status == 200,
         ]
     };
     let unbound = token(json!({}));
-    assert_eq!(opened_by(&unbound), [true; 5]);
+    assert_eq!(accepted_by(&unbound), [true; 5]);
     for key in [json!("r7"), Value::Null, json!(""), json!(["r7"])] {
-        assert_eq!(opened_by(&bound(key.clone())), [false; 5], "{key}");
+        assert_eq!(accepted_by(&bound(key.clone())), [false; 5], "{key}");
     }
     let unnamed = json!({ "name": null, "color": null, "id": null });
     let login_form = json!({ "user": true, "token": true, "admin": false, "cluster": unnamed });
@@ -168,8 +168,8 @@ fn a_bound_token_opens_no_other_port_and_only_it_may_stand_in_a_url() {
     assert_eq!(web_ui.with_header("Cookie", &cookie).get("/api/about").ok()["user"], "User:root");
 
     let by_url = |http: Http, token: &str| http.get(&format!("/topics/t/events?access_token={token}")).status;
-    assert_eq!(by_url(stranger(&broker), &unbound), 401);
-    assert_eq!(by_url(stranger(&broker), &format!("{}A", bound("r7"))), 401);
+    assert_eq!(by_url(anonymous(&broker), &unbound), 401);
+    assert_eq!(by_url(anonymous(&broker), &format!("{}A", bound("r7"))), 401);
     assert_eq!(by_url(http(&broker, "root"), &bound("r7")), 400);
     let log = broker.stop().1;
     assert!(log.contains("authentication failed") && !log.contains("eyJ"), "{log}");
@@ -180,17 +180,17 @@ fn streams_are_limited_for_each_key_and_end_with_their_token() {
     const PATH: &str = "/topics/t/events";
     let (broker, _keys) =
         start(serve().set("highwater.http.max.streams=3").set("highwater.http.max.streams.per.user=1"));
-    let customer = |key: &str| stranger(&broker).bearer(&bound(key));
+    let customer = |key: &str| anonymous(&broker).bearer(&bound(key));
     let _open = ["r1", "r2"].map(|key| customer(key).events(PATH));
     assert_eq!(customer("r1").get(PATH).status, 429);
 
-    // On a busy machine a token can expire on its way.
+    // On a busy machine, a token can expire before its request arrives.
     let expiring =
-        |seconds: i64| stranger(&broker).bearer(&token(json!({ "exp": Clock::wall().0 / 1000 + seconds })));
+        |seconds: i64| anonymous(&broker).bearer(&token(json!({ "exp": Clock::wall().0 / 1000 + seconds })));
     let mut events =
         [2, 8, 30].into_iter().find_map(|seconds| expiring(seconds).try_events(PATH).ok()).unwrap();
     assert_eq!(next_value(&mut events), Err(401));
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     let _third = loop {
         if let Ok(events) = customer("r3").try_events(PATH) {
             break events;
@@ -202,9 +202,9 @@ fn streams_are_limited_for_each_key_and_end_with_their_token() {
 }
 
 #[tokio::test]
-async fn a_bound_token_has_no_other_spelling_or_partition_and_a_share_of_its_quota() {
+async fn a_bound_token_cannot_choose_key_encoding_or_partition_and_gets_a_quota_share() {
     let (broker, _keys) = start(serve().set("quota.window.num=60"));
-    let rider = |key: &str| stranger(&broker).bearer(&bound(key));
+    let rider = |key: &str| anonymous(&broker).bearer(&bound(key));
     let v3_path = v3_path(&broker, "t");
     for spelling in ["\0\0\0\0\x01\x028", "\0abcd\"8\"", r#""\u0038""#].map(|key| BASE64_STANDARD.encode(key))
     {
@@ -222,10 +222,10 @@ async fn a_bound_token_has_no_other_spelling_or_partition_and_a_share_of_its_quo
 
     quotas::set_default(&connect(&broker, "root").await, "producer_byte_rate", Some(100.0)).await;
     assert_eq!([write("a", 100_000), write("a", 1), write("b", 1), write("b", 1)], [200, 429, 200, 200]);
-    let why = |key: &str| post(&rider(key), "t", &json!([{ "key": key }])).message();
-    assert!(why("a").starts_with("The key \"a\" has exceeded its quarter"));
+    let error_message = |key: &str| post(&rider(key), "t", &json!([{ "key": key }])).message();
+    assert!(error_message("a").starts_with("The key \"a\" has exceeded its quarter"));
     assert_eq!(["c", "d", "e", "f"].map(|key| write(key, 100_000)), [200, 200, 200, 429]);
-    assert!(why("f").starts_with("User:root has exceeded"));
+    assert!(error_message("f").starts_with("User:root has exceeded"));
 
     quotas::set_default(&connect(&broker, "root").await, "producer_byte_rate", Some(200.0)).await;
     let admitted = (0..30).take_while(|key| write(&key.to_string(), 1000) == 200).count();
@@ -233,21 +233,21 @@ async fn a_bound_token_has_no_other_spelling_or_partition_and_a_share_of_its_quo
 }
 
 #[test]
-fn the_schema_decides_whose_key_some_bytes_are() {
+fn the_key_schema_determines_which_bound_token_matches_a_record() {
     let (broker, _keys) = start(serve());
     let root = http(&broker, "root");
-    let rider = stranger(&broker).bearer(&bound(2));
+    let rider = anonymous(&broker).bearer(&bound(2));
     let pair =
         r#"{"type":"record","name":"K","fields":[{"name":"a","type":"int"},{"name":"b","type":"int"}]}"#;
     let [long, pair, string] =
         [("long", "\"long\""), ("pair", pair), ("string", "\"string\"")].map(|(subject, schema)| {
-            let registry = Http::at(broker.told("schemas").unwrap()).basic("root", "root-pw");
-            let made = registry.post(
+            let registry = Http::at(broker.ready_value("schemas").unwrap()).basic("root", "root-pw");
+            let created = registry.post(
                 &format!("/subjects/{subject}/versions"),
                 "application/json",
                 json!({ "schema": schema }).to_string(),
             );
-            [0, 0, 0, 0, u8::try_from(made.ok()["id"].as_u64().unwrap()).unwrap()]
+            [0, 0, 0, 0, u8::try_from(created.ok()["id"].as_u64().unwrap()).unwrap()]
         });
     let write = |http: &Http, key: &[u8], id: Option<[u8; 5]>, value: &str| {
         let headers = Vec::from_iter(
@@ -270,9 +270,9 @@ fn the_schema_decides_whose_key_some_bytes_are() {
 #[test]
 fn the_operator_can_demand_the_claim_for_a_user() {
     let (broker, _keys) = start(serve().set("highwater.oauth.bound.users=riders; User:root"));
-    post(&stranger(&broker).bearer(&bound("r7")), "t", &json!([{ "key": "r7", "value": 1 }])).ok();
+    post(&anonymous(&broker).bearer(&bound("r7")), "t", &json!([{ "key": "r7", "value": 1 }])).ok();
     for (port, path) in [("http", "/topics"), ("schemas", "/subjects")] {
-        let reply = Http::at(broker.told(port).unwrap()).bearer(&token(json!({}))).get(path);
+        let reply = Http::at(broker.ready_value(port).unwrap()).bearer(&token(json!({}))).get(path);
         assert_eq!(reply.status, 401);
         assert!(reply.message().contains("lacks the claim highwater_key"));
     }
@@ -282,7 +282,7 @@ fn the_operator_can_demand_the_claim_for_a_user() {
 fn a_withdrawn_key_ends_streams_and_a_new_key_works_at_once() {
     let (broker, keys) = start(serve());
     let published = std::fs::read(&keys).unwrap();
-    let client = stranger(&broker).bearer(&token(json!({})));
+    let client = anonymous(&broker).bearer(&token(json!({})));
     let mut events = client.events("/topics/t/events");
 
     std::fs::write(&keys, r#"{"keys": []}"#).unwrap();
@@ -299,14 +299,14 @@ fn a_withdrawn_key_ends_streams_and_a_new_key_works_at_once() {
 #[test]
 fn a_missing_issuer_is_a_health_finding() {
     let (broker, _keys) = start(serve());
-    broker.says("accepts OAuth tokens of any issuer");
+    broker.wait_for_log("accepts OAuth tokens of any issuer");
     assert!(as_root(&broker, "cluster nodes --json").contains("unverified_issuer"));
 }
 
 #[test]
 fn removing_a_mechanism_ends_only_its_streams() {
     let (broker, _keys) = start(serve());
-    let mut by_token = stranger(&broker).bearer(&token(json!({}))).events("/topics/t/events");
+    let mut by_token = anonymous(&broker).bearer(&token(json!({}))).events("/topics/t/events");
     let mut by_password = http(&broker, "root").events("/topics/t/events?from=earliest");
     as_root(&broker, "config set --broker 1 listener.name.sasl_plaintext.sasl.enabled.mechanisms=PLAIN");
     assert_eq!(next_value(&mut by_token), Err(401));
@@ -338,19 +338,19 @@ fn token_only_node(keys: &NamedTempFile) -> Serve {
 fn a_node_without_keys_starts_but_its_http_port_is_not_ready() {
     let keys = file_with(r#"{"keys": []}"#);
     let broker = token_only_node(&keys).start();
-    broker.says("broker users with a token");
-    assert_eq!(["/readyz", "/readyz/http"].map(|path| broker.page(path).0), [200, 503]);
-    assert!(broker.page("/metrics").1.contains("\nhighwater_credential_reload_errors 1\n"));
+    broker.wait_for_log("broker users with a token");
+    assert_eq!(["/readyz", "/readyz/http"].map(|path| broker.admin_get(path).0), [200, 503]);
+    assert!(broker.admin_get("/metrics").1.contains("\nhighwater_credential_reload_errors 1\n"));
 }
 
 #[test]
 fn the_bound_users_of_one_broker_apply_on_all() {
     let keys = published_keys();
-    let [voter] = crate::ports::lasting_addresses();
+    let [voter] = crate::ports::stable_addresses();
     let node = || token_only_node(&keys).set(&format!("controller.quorum.voters=1@{voter}"));
     let lenient = node().args(["--peer-listen", &voter]).start();
     lenient.command("topic create t --partitions 1");
-    let unbound = stranger(&lenient).bearer(&token(json!({})));
+    let unbound = anonymous(&lenient).bearer(&token(json!({})));
     let mut events = unbound.events("/topics/t/events");
     let _strict = node()
         .args(["--node-id", "2", "--peer-listen", "127.0.0.1:0"])
@@ -359,5 +359,5 @@ fn the_bound_users_of_one_broker_apply_on_all() {
         .start();
     assert_eq!(next_value(&mut events), Err(401));
     assert!(unbound.get("/topics").message().contains("on broker 2"));
-    post(&stranger(&lenient).bearer(&bound("r7")), "t", &json!([{ "key": "r7", "value": 1 }])).ok();
+    post(&anonymous(&lenient).bearer(&bound("r7")), "t", &json!([{ "key": "r7", "value": 1 }])).ok();
 }

@@ -1,10 +1,10 @@
-//! Streams on a node that has lost a leader, or the rest of its cluster.
+//! Streams on a node that cannot reach a partition leader or the rest of its cluster.
 
 use super::*;
 use crate::cluster::harness::DevCluster;
 
 #[test]
-fn new_streams_begin_where_others_stand_and_none_is_reset() {
+fn an_isolated_node_starts_new_streams_at_the_live_position_and_resets_none() {
     let cluster = DevCluster::start(&[]);
     let http = Http::at(&cluster.http_address(1));
     let create_and_follow = || {
@@ -22,7 +22,7 @@ fn new_streams_begin_where_others_stand_and_none_is_reset() {
     cluster.cli(&["topic", "delete", "t"]);
     next(&mut old, "refused");
     let mut live = create_and_follow();
-    // Both at once, so that no election follows.
+    // Kill both other nodes at once, so that no election follows.
     let killed = std::process::Command::new("kill")
         .arg("-KILL")
         .args(cluster.pids()[1..].iter().map(|pid| pid.trim()))
@@ -35,7 +35,7 @@ fn new_streams_begin_where_others_stand_and_none_is_reset() {
 }
 
 #[test]
-fn a_stream_that_opens_without_a_leader_counts_back_from_that_moment() {
+fn a_stream_opened_without_a_leader_starts_relative_to_its_opening_time() {
     let cluster = DevCluster::start(&[]);
     cluster.cli(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"]);
     let leader = cluster.leader("t", 0);
@@ -48,7 +48,7 @@ fn a_stream_that_opens_without_a_leader_counts_back_from_that_moment() {
     cluster.node("start", leader);
     http.post("/topics/t", JSON, r#"{"records":[{"value":2},{"value":3}]}"#).ok();
     for (mut events, first) in streams {
-        // The place in the first id is only looked up now, after the new records.
+        // The node resolves the position in the first id only now, after the new records were written.
         let id = next(&mut events, "position").id.unwrap();
         assert_eq!(value(&mut http.with_header("Last-Event-ID", &id).events(PATH)), first);
         assert_eq!(value(&mut events), first);

@@ -1,14 +1,14 @@
-//! Quotas slow down their own user, and nobody else.
+//! A quota throttles only the user who exceeds it.
 
 use super::*;
 
-/// Sets a quota for each user, or removes it.
+/// Sets or removes the default user quota.
 pub(super) async fn set_default(root: &Client, key: &str, value: Option<f64>) {
     let entity = EntityData { entity_type: "user".to_owned(), entity_name: None };
     let op = OpData { key: key.to_owned(), value: value.unwrap_or(0.0), remove: value.is_none() };
     let entry = AlterClientQuotasRequestEntryData { entity: vec![entity], ops: vec![op] };
-    let answer = ask(root, AlterClientQuotasRequest { entries: vec![entry], ..Default::default() }).await;
-    accept(answer.entries[0].error_code).unwrap();
+    let response = send(root, AlterClientQuotasRequest { entries: vec![entry], ..Default::default() }).await;
+    accept(response.entries[0].error_code).unwrap();
 }
 
 async fn open_to_all() -> (Broker, Client) {
@@ -18,13 +18,13 @@ async fn open_to_all() -> (Broker, Client) {
     (broker, root)
 }
 
-/// Minutes' worth of the quotas below.
+/// Returns a record that uses up several minutes of the quotas in these tests.
 fn large(key: &str) -> Value {
     json!([{ "key": key, "value": "x".repeat(100_000) }])
 }
 
 #[tokio::test]
-async fn a_writer_above_its_quota_is_refused_and_the_shared_producer_goes_on() {
+async fn a_writer_above_its_quota_is_rejected_without_blocking_the_shared_producer() {
     let (broker, root) = open_to_all().await;
     let [ada, bob] = ["ada", "bob"].map(|user| http(&broker, user));
     let small = json!([{ "value": 1 }]);
@@ -49,19 +49,19 @@ async fn a_reader_above_its_quota_waits_and_misses_nothing() {
     let (broker, root) = open_to_all().await;
     let [ada, bob] = ["ada", "bob"].map(|user| http(&broker, user));
     set_default(&root, "consumer_byte_rate", Some(100.0)).await;
-    let mut adas = ada.events("/topics/t/events");
-    let mut bobs = bob.events("/topics/t/events?key=b");
+    let mut ada_events = ada.events("/topics/t/events");
+    let mut bob_events = bob.events("/topics/t/events?key=b");
     post(&ada, "t", &large("a")).ok();
-    assert!(next_value(&mut adas).unwrap().is_string());
+    assert!(next_value(&mut ada_events).unwrap().is_string());
     post(&ada, "t", &json!([{ "key": "b", "value": 2 }])).ok();
-    assert_eq!(next_value(&mut bobs), Ok(json!(2)));
+    assert_eq!(next_value(&mut bob_events), Ok(json!(2)));
 
     let path = instance(&ada, "team").unwrap();
     ada.post(&format!("{path}/assignments"), V2, first_partition("t")).ok();
     assert!(!ada.get(&format!("{path}/records?timeout=500")).body.contains("offset"));
     for _ in 0..3 {
-        assert!(!adas.next_block().unwrap().contains(r#""value""#));
+        assert!(!ada_events.next_block().unwrap().contains(r#""value""#));
     }
     set_default(&root, "consumer_byte_rate", None).await;
-    assert_eq!(next_value(&mut adas), Ok(json!(2)));
+    assert_eq!(next_value(&mut ada_events), Ok(json!(2)));
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::launcher::program;
-use crate::ports::lasting_addresses;
+use crate::ports::stable_addresses;
 
 const OWN_USERS: &str = "listener.name.http.plain.sasl.jaas.config=M required user_app=app-pw;";
 
@@ -14,7 +14,7 @@ fn plaintext_node() -> Serve {
 fn own_sasl_settings_replace_those_of_the_client_listeners() {
     for node in [plaintext_node().set("listener.name.http.sasl.enabled.mechanisms=PLAIN"), serve()] {
         let broker = node.set(OWN_USERS).start();
-        let callers = [http(&broker, "app"), http(&broker, "root"), stranger(&broker)];
+        let callers = [http(&broker, "app"), http(&broker, "root"), anonymous(&broker)];
         assert_eq!(callers.map(|caller| caller.get("/topics").status), [200, 401, 401]);
     }
 }
@@ -22,10 +22,10 @@ fn own_sasl_settings_replace_those_of_the_client_listeners() {
 #[test]
 fn incomplete_sasl_settings_close_the_port() {
     let broker = plaintext_node().set(OWN_USERS).start();
-    broker.says("the HTTP port admits nobody");
-    assert_eq!(broker.page("/readyz/http").0, 503);
+    broker.wait_for_log("the HTTP port admits nobody");
+    assert_eq!(broker.admin_get("/readyz/http").0, 503);
     assert_eq!(
-        [http(&broker, "app"), stranger(&broker)].map(|caller| caller.get("/topics").status),
+        [http(&broker, "app"), anonymous(&broker)].map(|caller| caller.get("/topics").status),
         [401, 401]
     );
 }
@@ -33,8 +33,8 @@ fn incomplete_sasl_settings_close_the_port() {
 #[test]
 fn an_open_port_refuses_tokens_and_ignores_passwords() {
     let broker = plaintext_node().start();
-    assert_eq!(stranger(&broker).bearer("a.b.c").get("/topics").status, 401);
-    assert_eq!(stranger(&broker).get("/topics/t/events?access_token=a.b.c").status, 401);
+    assert_eq!(anonymous(&broker).bearer("a.b.c").get("/topics").status, 401);
+    assert_eq!(anonymous(&broker).get("/topics/t/events?access_token=a.b.c").status, 401);
     assert_eq!(http(&broker, "proxy").get("/topics").status, 200);
 }
 
@@ -42,7 +42,7 @@ fn an_open_port_refuses_tokens_and_ignores_passwords() {
 fn an_ineffective_dynamic_setting_is_logged() {
     let broker = plaintext_node().start();
     broker.command("config set --broker 1 listener.name.other.sasl.enabled.mechanisms=SCRAM-SHA-512");
-    broker.says("listener.name.other.sasl.enabled.mechanisms has no effect");
+    broker.wait_for_log("listener.name.other.sasl.enabled.mechanisms has no effect");
 }
 
 #[test]
@@ -54,30 +54,35 @@ fn an_inapplicable_dynamic_setting_is_refused() {
         ("http.sasl.enabled.mechanisms=OAUTHBEARER", "without OAUTHBEARER"),
         ("http.ssl.client.auth=required", "has no TLS"),
     ] {
-        let words = format!("config set --broker 1 listener.name.{setting} -b {}", broker.address());
-        let output = program().args(words.split(' ')).output().unwrap();
+        let args = format!("config set --broker 1 listener.name.{setting} -b {}", broker.address());
+        let output = program().args(args.split(' ')).output().unwrap();
         assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
     }
 }
 
 #[test]
 fn open_ports_close_when_a_secured_broker_joins() {
-    let [voter] = lasting_addresses();
+    let [voter] = stable_addresses();
     let node = || plaintext_node().set(&format!("controller.quorum.voters=1@{voter}"));
     let open = node().args(["--peer-listen", &voter]).set("highwater.http.stream.heartbeat.ms=200").start();
     open.command("topic create t --partitions 1");
-    let mut events = stranger(&open).events("/topics/t/events");
+    let mut events = anonymous(&open).events("/topics/t/events");
     let _secured = node()
         .args(["--node-id", "2", "--peer-listen", "127.0.0.1:0"])
         .set("process.roles=broker")
         .set("listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT")
         .set("sasl.enabled.mechanisms=SCRAM-SHA-512")
         .start();
-    open.says("the HTTP port refuses anonymous callers, because broker 2 requires authentication");
+    open.wait_for_log("the HTTP port refuses anonymous callers, because broker 2 requires authentication");
     assert_eq!(next_value(&mut events), Err(500), "the error code of status 503 is 500xx");
-    assert_eq!(post(&stranger(&open), "t", &json!([{ "value": 1 }])).status, 503);
-    assert_eq!(instance(&stranger(&open), "g").unwrap_err().status, 503);
-    assert!(Http::at(open.told("schemas").unwrap()).get("/subjects").message().contains("broker 2 requires"));
-    assert_eq!(open.page("/readyz/http").0, 503);
-    assert_eq!(open.page("/api/topics").0, 403);
+    assert_eq!(post(&anonymous(&open), "t", &json!([{ "value": 1 }])).status, 503);
+    assert_eq!(instance(&anonymous(&open), "g").unwrap_err().status, 503);
+    assert!(
+        Http::at(open.ready_value("schemas").unwrap())
+            .get("/subjects")
+            .message()
+            .contains("broker 2 requires")
+    );
+    assert_eq!(open.admin_get("/readyz/http").0, 503);
+    assert_eq!(open.admin_get("/api/topics").0, 403);
 }
