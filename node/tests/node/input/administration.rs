@@ -1,14 +1,14 @@
-//! What operators did with Kafka's own tools: settings of running brokers, levels of features, offsets in files.
+//! Equivalents of Kafka's admin tools: dynamic settings, feature levels, and offset files.
 
 use super::harness::Broker;
 
 #[test]
-fn settings_of_running_brokers_are_changed_read_and_taken_back() {
+fn dynamic_settings_are_set_read_and_unset() {
     let broker = Broker::start();
     let changed = broker.run("config set log.retention.ms=3600000 max.connections=500");
     assert!(changed.ok().contains("all brokers changed: log.retention.ms=3600000, max.connections=500"));
-    let value = |words: &str| -> (String, String) {
-        let settings = broker.run(&format!("config get {words} --json")).json();
+    let value = |args: &str| -> (String, String) {
+        let settings = broker.run(&format!("config get {args} --json")).json();
         let setting = &settings["settings"][0];
         (setting["value"].to_string(), setting["set_for"].as_str().unwrap_or_default().to_owned())
     };
@@ -30,20 +30,20 @@ fn settings_of_running_brokers_are_changed_read_and_taken_back() {
 }
 
 #[test]
-fn a_setting_that_cannot_be_changed_so_is_answered_with_the_way() {
+fn an_invalid_config_change_suggests_the_remedy() {
     let broker = Broker::start();
-    broker.run("config set log.dirs=/data").tells(1, &["HIGHWATER_LOG_DIRS", "restart the broker"]);
-    broker.run("config set retention.ms=5").tells(1, &["--topic TOPIC", "log.retention.ms"]);
-    broker.run("config set log.retention.mss=5").tells(1, &["did you mean log.retention.ms?"]);
-    broker.run("config set log.retention.ms=soon").tells(1, &["log.retention.ms"]);
-    broker.run("config set --broker 9 log.retention.ms=5").tells(1, &["cluster nodes"]);
+    broker.run("config set log.dirs=/data").assert_exit(1, &["HIGHWATER_LOG_DIRS", "restart the broker"]);
+    broker.run("config set retention.ms=5").assert_exit(1, &["--topic TOPIC", "log.retention.ms"]);
+    broker.run("config set log.retention.mss=5").assert_exit(1, &["did you mean log.retention.ms?"]);
+    broker.run("config set log.retention.ms=soon").assert_exit(1, &["log.retention.ms"]);
+    broker.run("config set --broker 9 log.retention.ms=5").assert_exit(1, &["cluster nodes"]);
     let dry = broker.run("config set log.retention.ms=5 --dry-run");
     assert!(dry.ok().contains("could be changed"), "{}", dry.out);
     assert!(!broker.run("config get").ok().contains("log.retention.ms"));
 }
 
 #[test]
-fn levels_of_features_are_shown_and_changed() {
+fn feature_levels_are_listed_and_changed() {
     let broker = Broker::start();
     let level = || {
         let features = broker.run("cluster features --json").json();
@@ -59,14 +59,14 @@ fn levels_of_features_are_shown_and_changed() {
     assert_eq!(level(), 0);
     let raised = broker.run("cluster features upgrade");
     assert_eq!(raised.ok(), "share.version went from level 0 to 1\n");
-    broker.run("cluster features upgrade share.version=9").tells(1, &["knows the levels from 0 to 1"]);
+    broker.run("cluster features upgrade share.version=9").assert_exit(1, &["knows the levels from 0 to 1"]);
     broker
         .run("cluster features downgrade highwater.metadata.version=1")
-        .tells(1, &["records that need level"]);
+        .assert_exit(1, &["records that need level"]);
 }
 
 #[test]
-fn offsets_go_into_a_file_and_come_back() {
+fn offsets_are_exported_to_a_file_and_imported() {
     let broker = Broker::start();
     broker.run("topic create t --partitions 2").ok();
     broker.run_with("produce t --partition 1", b"1\n2\n3\n").ok();
@@ -74,7 +74,7 @@ fn offsets_go_into_a_file_and_come_back() {
     let exported = broker.run("group reset-offsets g --all-topics --to-current --export");
     assert_eq!((exported.ok(), exported.err.as_str()), ("t,0,0\nt,1,3\n", ""));
     broker.run("group reset-offsets g --all-topics --to-earliest --execute").ok();
-    // As a spreadsheet saves it
+    // The format in which a spreadsheet saves the file.
     let text =
         format!("sep=;\r\nPartition;Topic;Offset;Note;\r\n{}", "1;t;3;\"by hand; twice\";\r\n0;t;0;;\r\n");
     let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -86,11 +86,11 @@ fn offsets_go_into_a_file_and_come_back() {
     let file = broker.file("offsets.csv", b"topic;partition\nt;1\n");
     broker
         .run(&format!("group reset-offsets g --from-file {file}"))
-        .tells(2, &["line 1 names no column OFFSET, only topic, partition"]);
+        .assert_exit(2, &["line 1 names no column OFFSET, only topic, partition"]);
 }
 
 #[test]
-fn a_share_group_is_moved_as_others_are() {
+fn reset_offsets_works_for_share_groups() {
     let broker = Broker::start();
     broker.run("topic create t").ok();
     broker.run_with("produce t", b"1\n2\n3\n").ok();

@@ -25,7 +25,7 @@ fn keys_and_values_have_their_own_formats() {
     broker.run_with(&format!("produce t -K : {formats} --dry-run"), b"1:00").ok();
     broker
         .run_with(&format!("produce t -K : {formats}"), b"258:00FF\r\nx:00")
-        .tells(1, &["line 2", "format long"]);
+        .assert_exit(1, &["line 2", "format long"]);
     assert_eq!(broker.run("consume t --json").json()["key"], "\0\0\0\0\0\0\u{1}\u{2}");
     assert_eq!(
         broker.run(&format!("consume t {formats} --key-contains 258 --format %k=%v")).ok(),
@@ -36,12 +36,12 @@ fn keys_and_values_have_their_own_formats() {
         broker.run(&format!("consume t {formats} --json")).ok().replace("decoded\":258", "decoded\":7");
     broker
         .run_with("produce copy --from-json", edited.as_bytes())
-        .tells(1, &["was 258, and is 7", "--key-format long"]);
+        .assert_exit(1, &["was 258, and is 7", "--key-format long"]);
     broker.run_with("produce copy --from-json --key-format long", edited.as_bytes()).ok();
     assert_eq!(broker.run(&format!("consume copy {formats} --format %k=%v")).ok(), "7=00ff");
 
     let load = |line: &str| broker.run_with("produce copy --from-json --value-format long", line.as_bytes());
-    load(r#"{"value":"12"}"#).tells(1, &["no value_decoded"]);
+    load(r#"{"value":"12"}"#).assert_exit(1, &["no value_decoded"]);
     load(r#"{"value":"12","value_format":"long","value_undecoded":"it has 2 bytes"}"#).ok();
     assert_eq!(broker.run("consume copy copy --tail 1").ok(), "12\n");
 }
@@ -79,7 +79,7 @@ fn conditions_compare_decimals_times_and_unions_by_value() {
     let standard = broker.run("consume t --avro-json standard").out;
     let load =
         |flags: &str| broker.run_with(&format!("produce copy --schema t-value{flags}"), standard.as_bytes());
-    load("").tells(1, &["--avro-json standard"]);
+    load("").assert_exit(1, &["--avro-json standard"]);
     load(" --avro-json standard").ok();
     assert_eq!(
         broker.run("consume copy --value-format hex").ok(),
@@ -96,8 +96,8 @@ fn a_load_keeps_the_type_of_each_record() {
     }
     let edited = broker.run("consume t --json").ok().replace("amount\":5", "amount\":6");
     let load = |flags: &str| broker.run_with(&format!("produce copy --from-json {flags}"), edited.as_bytes());
-    load("--schema t-Charged --dry-run").tells(1, &["line 2", "Refunded", "--keep-schemas"]);
-    load("--keep-schemas --schema t-Charged --dry-run").tells(1, &["line 2"]);
+    load("--schema t-Charged --dry-run").assert_exit(1, &["line 2", "Refunded", "--keep-schemas"]);
+    load("--keep-schemas --schema t-Charged --dry-run").assert_exit(1, &["line 2"]);
     load("--keep-schemas").ok();
     assert_eq!(broker.run("consume copy --value-format hex").ok(), "00000000010c\n00000000020c\n");
 }
@@ -108,7 +108,7 @@ fn a_load_sends_only_committed_records() {
     let dump = br#"{"value":"a","transaction":"aborted"}
         {"value":{"item":"Funghi"}}
         {"value":"c","transaction":"open"}"#;
-    broker.run_with("produce t --from-json", dump).tells(1, &["line 3", "read_committed"]);
+    broker.run_with("produce t --from-json", dump).assert_exit(1, &["line 3", "read_committed"]);
     assert_eq!(broker.run("consume t").ok(), "{\"item\":\"Funghi\"}\n");
 }
 
@@ -122,7 +122,9 @@ async fn a_schema_rule_stops_a_write() {
         Cluster::new(Route::Advertised(Default::default()), &broker.address, ClusterOptions::default())
             .unwrap();
     Registry::of_cluster(client).register("t-value", &definition, false).await.unwrap();
-    broker.run_with("produce t --schema t-value", b"\"4111\"").tells(1, &["hide (ENCRYPT)", "--skip-rules"]);
+    broker
+        .run_with("produce t --schema t-value", b"\"4111\"")
+        .assert_exit(1, &["hide (ENCRYPT)", "--skip-rules"]);
     assert_eq!(broker.run("consume t").ok(), "");
     broker.run_with("produce t --schema t-value --skip-rules", b"\"4111\"").ok();
 }
@@ -132,7 +134,7 @@ fn a_dry_run_applies_the_rules_of_the_topic() {
     let broker = start();
     broker.run("topic create keyed __consumer_offsets --config cleanup.policy=compact").ok();
     broker.run_with("produce keyed -K : --key-format json --dry-run", br#"{"id":1}:v"#).ok();
-    broker.run_with("produce keyed -K : --dry-run", b"k:v\nv").tells(1, &["line 2", "needs a key"]);
-    broker.run_with("produce __consumer_offsets -K : --dry-run", b"k:v").tells(1, &["internal topic"]);
+    broker.run_with("produce keyed -K : --dry-run", b"k:v\nv").assert_exit(1, &["line 2", "needs a key"]);
+    broker.run_with("produce __consumer_offsets -K : --dry-run", b"k:v").assert_exit(1, &["internal topic"]);
     assert_eq!(broker.run("consume keyed").ok(), "");
 }

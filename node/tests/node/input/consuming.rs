@@ -1,9 +1,9 @@
-//! Which records `consume` prints, and what a group keeps when the output fails.
+//! Which records `consume` prints, and which offsets its group commits when the output fails.
 
-use super::harness::{Broker, Ran, ran};
+use super::harness::{Broker, CommandOutput, run_to_exit};
 use std::process::Command;
 
-/// Its topic `t` has the numbers from 0, as many as asked for.
+/// Starts a broker whose topic `t` contains the numbers `0..records`.
 fn broker_with(records: u32) -> Broker {
     let broker =
         Broker::with(&["--listen", "127.0.0.1:0", "--set", "group.initial.rebalance.delay.ms=0"], &[]);
@@ -13,58 +13,58 @@ fn broker_with(records: u32) -> Broker {
     broker
 }
 
-fn shell(broker: &Broker, line: &str) -> Ran {
+fn shell(broker: &Broker, line: &str) -> CommandOutput {
     let mut shell = Command::new("bash");
     shell.args(["-o", "pipefail", "-c", line]);
     shell.env("HW", env!("CARGO_BIN_EXE_highwater")).env("HIGHWATER_BOOTSTRAP", &broker.address);
-    ran(shell, b"")
+    run_to_exit(shell, b"")
 }
 
 #[test]
-fn a_group_gets_again_what_did_not_reach_the_reader() {
+fn records_that_did_not_reach_the_pipe_reader_are_redelivered() {
     let broker = broker_with(50_000);
     let headed = shell(&broker, "$HW consume t -g g | head -3");
-    headed.tells(0, &["gets the records since its last commit again", "--count"]);
+    headed.assert_exit(0, &["gets the records since its last commit again", "--count"]);
     assert_eq!(broker.run("consume t -g g -n 1").ok(), "0\n");
-    // These fit into the pipe, so that no write fails.
-    shell(&broker, "$HW consume t -g g -n 100 | read -r line").tells(0, &["again"]);
+    // These records fit into the pipe buffer, so no write fails.
+    shell(&broker, "$HW consume t -g g -n 100 | read -r line").assert_exit(0, &["again"]);
     shell(&broker, "$HW consume t -g g -n 100 | sleep 3").ok();
-    shell(&broker, "$HW consume t -g g 1</dev/null").tells(1, &["standard output"]);
+    shell(&broker, "$HW consume t -g g 1</dev/null").assert_exit(1, &["standard output"]);
     assert_eq!(shell(&broker, "$HW consume t -g g -n 2 | head -2").ok(), "1\n2\n");
     assert_eq!(broker.run("consume t -g g --until 5").ok(), "3\n4\n");
-    broker.run("consume t -g g --contains 7").tells(2, &["not printed"]);
+    broker.run("consume t -g g --contains 7").assert_exit(2, &["not printed"]);
     assert_eq!(broker.run("consume t -g g -n 1").ok(), "5\n");
 }
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_full_disk_costs_no_record() {
+fn a_full_output_disk_loses_no_record() {
     let broker = broker_with(2);
-    shell(&broker, "$HW consume t -g g >/dev/full").tells(1, &["No space left"]);
+    shell(&broker, "$HW consume t -g g >/dev/full").assert_exit(1, &["No space left"]);
     assert_eq!(broker.run("consume t -g g").ok(), "0\n1\n");
     shell(&broker, "LC_ALL=C $HW work t -g w --from-beginning --reject --idle 10 -- cat >/dev/full")
-        .tells(1, &["No space left", "0 given up", "went back"]);
+        .assert_exit(1, &["No space left", "0 given up", "went back"]);
 }
 
 #[test]
 fn a_closed_pipe_does_not_hide_that_records_were_not_delivered() {
     let broker = broker_with(0);
     broker.run("topic alter t --config max.message.bytes=100").ok();
-    shell(&broker, "printf %0200d 1 | $HW produce t | true").tells(1, &["not delivered"]);
+    shell(&broker, "printf %0200d 1 | $HW produce t | true").assert_exit(1, &["not delivered"]);
 }
 
 #[test]
-fn a_group_whose_records_were_deleted_goes_on_with_the_oldest() {
+fn a_group_whose_records_were_deleted_resumes_at_the_log_start() {
     let broker = broker_with(10);
     broker.run("consume t -g g -n 2").ok();
     broker.run("topic trim t --before-offset 6 --execute").ok();
     let read = broker.run("consume t -g g --follow -n 1");
-    read.tells(0, &["offsets 2 to 5 of t-0"]);
+    read.assert_exit(0, &["offsets 2 to 5 of t-0"]);
     assert_eq!(read.out, "6\n");
 }
 
 #[test]
-fn reading_keeps_to_its_span_and_its_filter() {
+fn consume_respects_its_range_and_filter() {
     let broker = Broker::start();
     broker.run("topic create t --partitions 2 --config retention.ms=-1").ok();
     let line = |(day, partition): (i64, i32)| {
@@ -91,28 +91,29 @@ fn reading_keeps_to_its_span_and_its_filter() {
     }
     assert!(!broker.run("consume t --from 3 --until 1").err.contains("outside of the log"));
     broker.run_with("produce t --raw", b"\0\0\0\0\x07x").ok();
-    broker.run("consume t --where day=1").tells(1, &["1 record that could not be decoded"]);
+    broker.run("consume t --where day=1").assert_exit(1, &["1 record that could not be decoded"]);
     assert_eq!(broker.run("consume t --where day=1 --raw").ok(), "{\"day\":1}\n");
 }
 
 #[test]
-fn a_log_that_changes_under_its_reader_leaves_no_silent_gap() {
+fn trimming_or_recreating_a_topic_during_a_read_is_reported() {
     let broker = broker_with(0);
-    // More than one fetch brings. The full pipe holds the command within the first.
+    // These records need several fetches. The full pipe blocks the command while it prints the first one.
     let fill = "seq -f %010000g 300 | $HW produce t";
     let during = |flags: &str, change: &str| {
         shell(&broker, &format!("{fill}; $HW consume t {flags} | (read -r line; {change}; wc -l)"))
     };
-    during("", "$HW topic trim t --before-offset 250 --execute").tells(1, &["to 249 of t-0", "--skip-lost"]);
+    during("", "$HW topic trim t --before-offset 250 --execute")
+        .assert_exit(1, &["to 249 of t-0", "--skip-lost"]);
     during("-g g", &format!("$HW topic delete t; $HW topic create t; {fill}; {fill}"))
-        .tells(1, &["created anew"]);
+        .assert_exit(1, &["created anew"]);
     assert_eq!(broker.run("consume t -g g -n 1 --format %o").ok(), "0");
 }
 
 #[test]
 fn a_closed_output_commits_no_record() {
     let broker = broker_with(3);
-    shell(&broker, "$HW consume t -g g >&-").tells(1, &["standard output"]);
+    shell(&broker, "$HW consume t -g g >&-").assert_exit(1, &["standard output"]);
     assert_eq!(broker.run("consume t -g g").ok(), "0\n1\n2\n");
 }
 
@@ -123,14 +124,14 @@ fn until_warns_of_earlier_timestamps_after_its_position() {
     let record = |minutes: i64| format!("{{\"timestamp\":{},\"value\":{minutes}}}\n", now - minutes * 60_000);
     broker.run_with("produce t --from-json", [50, 5, 90, 45].map(record).concat().as_bytes()).ok();
     let by_position = broker.run("consume t --from -1h --until -30m");
-    by_position.tells(0, &["--by-timestamp"]);
+    by_position.assert_exit(0, &["--by-timestamp"]);
     assert_eq!(by_position.out, "50\n");
     assert_eq!(broker.run("consume t --from -1h --until -30m --by-timestamp").ok(), "50\n45\n");
-    broker.run(&format!("consume t --until {now}")).tells(0, &["a time is @"]);
+    broker.run(&format!("consume t --until {now}")).assert_exit(0, &["a time is @"]);
 }
 
 #[test]
-fn followers_read_new_partitions_from_their_start() {
+fn follow_reads_new_partitions_from_their_start() {
     let broker = broker_with(1);
     let add_partition =
         |index: i32| format!("$HW topic alter t -p {} && echo new | $HW produce t -p {index}", index + 1);

@@ -1,6 +1,6 @@
 //! A dry run predicts the real run and changes nothing, and a command with an invalid change applies none.
 
-use super::harness::{Broker, Ran};
+use super::harness::{Broker, CommandOutput};
 use std::path::Path;
 
 /// The commands whose output makes up the state of the cluster.
@@ -138,11 +138,11 @@ impl Fixture {
         fixture
     }
 
-    fn run(&self, command: &str) -> Ran {
+    fn run(&self, command: &str) -> CommandOutput {
         self.broker.run(&command.replace("DIR", &self.dir))
     }
 
-    fn dry_run(&self, command: &str) -> Ran {
+    fn dry_run(&self, command: &str) -> CommandOutput {
         println!("{command}");
         self.run(&format!("{} --dry-run --json", command.trim_end_matches(" --execute")))
     }
@@ -159,8 +159,8 @@ impl Fixture {
     fn assert_refused(&self, commands: impl IntoIterator<Item = (&'static str, &'static str)>) {
         let before = self.state();
         for (command, error) in commands {
-            self.dry_run(command).tells(1, &[error]);
-            self.run(command).tells(1, &[error]);
+            self.dry_run(command).assert_exit(1, &[error]);
+            self.run(command).assert_exit(1, &[error]);
             assert_eq!(self.state(), before, "{command}");
         }
     }
@@ -178,9 +178,9 @@ fn only_the_real_run_changes_the_state() {
         assert_eq!(after != before, CHANGES.contains(command), "{command}");
         before = after;
     }
-    fixture.dry_run("cluster drain 1").tells(1, &["would still lead"]);
+    fixture.dry_run("cluster drain 1").assert_exit(1, &["would still lead"]);
     assert_eq!(fixture.state(), before);
-    fixture.run("cluster drain 1 --wait 0").tells(1, &["still leads"]);
+    fixture.run("cluster drain 1 --wait 0").assert_exit(1, &["still leads"]);
     fixture.dry_run("cluster undrain 1").ok();
     assert!(fixture.run("config get").ok().contains("drained"));
 }
@@ -203,5 +203,5 @@ fn validation_respects_permissions_that_the_broker_does_not_report() {
     let deny_alter = "acl deny -u * -o alter --cluster";
     fixture.dry_run(deny_alter).ok();
     fixture.run(deny_alter).ok();
-    fixture.dry_run(deny_alter).tells(1, &["CLUSTER_AUTHORIZATION_FAILED"]);
+    fixture.dry_run(deny_alter).assert_exit(1, &["CLUSTER_AUTHORIZATION_FAILED"]);
 }

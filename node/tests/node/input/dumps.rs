@@ -9,7 +9,7 @@ const DUMP: &str = r#"{"topic":"t","partition":1,"offset":0,"timestamp":5000,"ke
 "#;
 
 #[test]
-fn a_loaded_dump_is_dumped_the_same() {
+fn a_dump_round_trips_unchanged() {
     let broker = Broker::start();
     broker.run("topic create t --partitions 2 --config retention.ms=-1").ok();
     let saved = format!("\u{feff}{}\r\n", DUMP.replace('\n', "\r\n"));
@@ -21,15 +21,17 @@ fn a_loaded_dump_is_dumped_the_same() {
     broker.run("topic create narrow").ok();
     broker
         .run_with("produce narrow --from-json", DUMP.as_bytes())
-        .tells(1, &["partition 1", "--repartition"]);
-    broker.run_with("produce narrow --from-json --repartition", DUMP.as_bytes()).tells(0, &["retention.ms"]);
+        .assert_exit(1, &["partition 1", "--repartition"]);
+    broker
+        .run_with("produce narrow --from-json --repartition", DUMP.as_bytes())
+        .assert_exit(0, &["retention.ms"]);
 }
 
 #[test]
-fn a_line_that_is_no_record_ends_the_load() {
+fn an_invalid_line_stops_the_load() {
     let broker = Broker::start();
     broker.run("topic create t").ok();
-    for (line, why) in [
+    for (line, reason) in [
         (r#"{"key":"7"}"#, "no value"),
         (r#"{"kye":"7","value":"a"}"#, "kye"),
         (r#"{"value":"a","value_base64":"YQ=="}"#, "both"),
@@ -38,13 +40,15 @@ fn a_line_that_is_no_record_ends_the_load() {
         ("[0,0,null,null,null]", "not a JSON object"),
     ] {
         let input = format!("{{\"value\":\"a\"}}\n\n{line}\n{{\"value\":\"b\"}}\n");
-        broker.run_with("produce t --from-json", input.as_bytes()).tells(1, &["line 3", why, "--skip 2"]);
+        broker
+            .run_with("produce t --from-json", input.as_bytes())
+            .assert_exit(1, &["line 3", reason, "--skip 2"]);
     }
     assert_eq!(broker.run("consume t").ok(), "a\n".repeat(6));
 }
 
 #[test]
-fn records_with_schemas_keep_their_bytes_or_are_encoded_anew() {
+fn records_with_schemas_keep_their_bytes_or_are_reencoded() {
     let start = |subjects: &[(&str, &str)]| {
         let broker = Broker::with(&["--listen", "127.0.0.1:0", "--schemas", "127.0.0.1:0"], &[]);
         broker.run("topic create t").ok();
@@ -64,17 +68,21 @@ fn records_with_schemas_keep_their_bytes_or_are_encoded_anew() {
     let copy = source.run("consume t --json --from 1 --where cents=950");
     assert_eq!(copy.ok(), dump.replace("\"offset\":0", "\"offset\":1"));
     let edited = [": 950.0}", ":1}"].map(|cents| dump.replace(":950}", cents)).concat();
-    source.run_with("produce t --from-json", edited.as_bytes()).tells(1, &["line 2", "edited"]);
+    source.run_with("produce t --from-json", edited.as_bytes()).assert_exit(1, &["line 2", "edited"]);
 
     let other = start(&[("u-value", "grams"), ("t-value", "cents")]);
     other.run_with("produce t --from-json --schema t-value", dump.as_bytes()).ok();
     assert_eq!(other.run("consume t").ok(), "{\"cents\":950}\n");
-    other.run_with("produce t --from-json", dump.as_bytes()).tells(1, &["schema 1", "--schema SUBJECT"]);
-    start(&[]).run_with("produce t --from-json", dump.as_bytes()).tells(0, &["schema 1", "schema import"]);
+    other
+        .run_with("produce t --from-json", dump.as_bytes())
+        .assert_exit(1, &["schema 1", "--schema SUBJECT"]);
+    start(&[])
+        .run_with("produce t --from-json", dump.as_bytes())
+        .assert_exit(0, &["schema 1", "schema import"]);
 }
 
 #[test]
-fn a_protobuf_record_that_is_encoded_anew_stays_its_message() {
+fn a_reencoded_protobuf_record_keeps_its_message_type() {
     let broker = Broker::with(&["--listen", "127.0.0.1:0", "--schemas", "127.0.0.1:0"], &[]);
     broker.run("topic create t").ok();
     let schema = br#"syntax="proto3"; message Created { string id=1; } message Cancelled { string id=1; }"#;

@@ -1,4 +1,4 @@
-//! What operators see of groups.
+//! The output of `group describe` and `group list`.
 
 use super::harness::{Broker, command};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 #[test]
-fn a_group_tells_its_last_rebalances_with_their_causes() {
+fn describe_lists_recent_rebalances_with_their_causes() {
     let broker = Broker::start();
     broker.run("topic create t").ok();
     broker.run_with("produce t", b"1\n").ok();
@@ -45,24 +45,24 @@ fn a_classic_group_names_the_member_that_it_waits_for() {
     let broker =
         Broker::with(&["--listen", "127.0.0.1:0", "--set", "group.initial.rebalance.delay.ms=0"], &[]);
     broker.run("topic create t").ok();
-    let join_and_die_at = |state: &str| {
+    let join_and_kill_in_state = |state: &str| {
         let mut member = command(&["consume", "t", "-g", "g", "-f", "-b", &broker.address]).spawn().unwrap();
-        let mut looks = (0..2000).map(|_| broker.run("group describe g --json"));
-        let look = looks.find(|look| look.out.contains(&format!(r#""state":"{state}""#)));
+        let mut polls = (0..2000).map(|_| broker.run("group describe g --json"));
+        let output = polls.find(|output| output.out.contains(&format!(r#""state":"{state}""#)));
         member.kill().unwrap();
         member.wait().unwrap();
-        look.expect("the group gets there").json()["groups"][0].clone()
+        output.expect("the group reaches the state").json()["groups"][0].clone()
     };
-    let stable = join_and_die_at("Stable");
+    let stable = join_and_kill_in_state("Stable");
     assert_eq!(stable["waits_for"], serde_json::json!([]));
     let dead = stable["members"][0]["member"].as_str().unwrap();
-    let waiting = join_and_die_at("PreparingRebalance");
+    let waiting = join_and_kill_in_state("PreparingRebalance");
     let [sentence] = waiting["waits_for"].as_array().unwrap().as_slice() else { panic!("{waiting}") };
     assert!(sentence.as_str().unwrap().contains(&format!("{dead} at 127.0.0.1 to join again")), "{sentence}");
 }
 
 #[test]
-fn more_groups_cost_a_listing_no_more_metadata() {
+fn listing_groups_sends_a_bounded_number_of_metadata_requests() {
     let broker = Broker::with(&["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"], &[]);
     let page = broker.ready.split_whitespace().find_map(|word| word.strip_prefix("page=http://")).unwrap();
     let page = page.trim_end_matches('/');
@@ -79,6 +79,6 @@ fn more_groups_cost_a_listing_no_more_metadata() {
     }
     let before = requests();
     assert_eq!(broker.run("group list --json").json()["groups"][19]["topics"][0]["topic"], "t");
-    let asked = requests() - before;
-    assert!(asked <= 8, "{asked} requests for metadata");
+    let request_count = requests() - before;
+    assert!(request_count <= 8, "{request_count} requests for metadata");
 }

@@ -1,4 +1,4 @@
-//! Input as people bring it: files of other systems, the words of other tools, variables of container images.
+//! Real-world input: files from other systems, the flags of other tools, and the variables of container images.
 
 pub(crate) mod harness;
 
@@ -9,14 +9,16 @@ mod deleting;
 mod dry_runs;
 mod dumps;
 mod groups;
-mod habits;
 mod mirrored_schemas;
 mod naming;
 mod object_store;
+mod other_tools;
 mod records;
 mod schema_import;
 mod schemas;
 mod settings;
 mod testing;
 mod testing_access;
+mod testing_errors;
+mod testing_reports;
 mod times;

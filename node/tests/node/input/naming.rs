@@ -1,10 +1,10 @@
-//! How people name topics and brokers: with typos, before the command, or not at all.
+//! Misspelt topic names, and bootstrap addresses that precede the command or are omitted.
 
-use super::harness::{Broker, command, ran, run};
+use super::harness::{Broker, command, run, run_to_exit};
 use std::fs::{self, File};
 
 #[test]
-fn a_misspelt_topic_gets_the_nearest_name() {
+fn a_misspelt_topic_suggests_the_closest_name() {
     let broker = Broker::start();
     broker.run("topic create users").ok();
     for line in [
@@ -25,25 +25,26 @@ fn a_misspelt_topic_gets_the_nearest_name() {
     ] {
         let refused = broker.run(line);
         assert!(refused.err.contains("did you mean users?"), "{line}: {}", refused.err);
-        refused.tells(1, &["there is no topic uesrs"]);
+        refused.assert_exit(1, &["there is no topic uesrs"]);
     }
     assert!(!broker.run("consume invoices").err.contains("did you mean"));
 }
 
 #[test]
-fn the_brokers_may_be_named_before_the_command() {
+fn the_bootstrap_flag_may_precede_the_command() {
     let broker = Broker::start();
-    let at = &broker.address;
-    run(&format!("-b {at} topic create list --config retention.ms=-1")).ok();
-    for line in [format!("topic -b{at} list"), format!("--json --bootstrap-server={at} topic list")] {
+    let address = &broker.address;
+    run(&format!("-b {address} topic create list --config retention.ms=-1")).ok();
+    for line in [format!("topic -b{address} list"), format!("--json --bootstrap-server={address} topic list")]
+    {
         assert!(run(&line).ok().contains("list"), "{line}");
     }
-    run(&format!("-b {at} consume --topic list --from-beginning")).ok();
-    run(&format!("-b {at} topc list")).tells(2, &["'topc'"]);
-    run(&format!("-b {at} random-uuid")).tells(2, &["'-b'"]);
+    run(&format!("-b {address} consume --topic list --from-beginning")).ok();
+    run(&format!("-b {address} topc list")).assert_exit(2, &["'topc'"]);
+    run(&format!("-b {address} random-uuid")).assert_exit(2, &["'-b'"]);
 }
 
-/// The README's test kills a real first node. Here the files of a second node stand for the process behind them.
+/// The README test kills a real first node. This test fakes the second node of `dev` by writing its state files.
 #[test]
 fn a_dead_first_node_of_dev_never_leads_to_another_cluster() {
     let port = crate::ports::cluster_ports();
@@ -51,20 +52,20 @@ fn a_dead_first_node_of_dev_never_leads_to_another_cluster() {
     let second = Broker::with(&["--listen", &format!("127.0.0.1:{}", port + 1)], &[]);
     second.run("topic create on-second").ok();
     let dir = tempfile::tempdir().unwrap();
-    let place = dir.path().join("highwater-dev/2");
-    fs::create_dir_all(&place).unwrap();
-    fs::write(place.join("../dev.json"), format!(r#"{{"nodes":2,"port":{port}}}"#)).unwrap();
-    fs::write(place.join("out"), &second.ready).unwrap();
-    fs::write(place.join("pid"), std::process::id().to_string()).unwrap();
+    let node_dir = dir.path().join("highwater-dev/2");
+    fs::create_dir_all(&node_dir).unwrap();
+    fs::write(node_dir.join("../dev.json"), format!(r#"{{"nodes":2,"port":{port}}}"#)).unwrap();
+    fs::write(node_dir.join("out"), &second.ready).unwrap();
+    fs::write(node_dir.join("pid"), std::process::id().to_string()).unwrap();
     let list = || {
         let mut list = command(&["topic", "list"]);
         list.env("HIGHWATER_BOOTSTRAP", &first).current_dir(dir.path());
-        ran(list, b"")
+        run_to_exit(list, b"")
     };
-    // Without the lock, node 2 is dead and a stranger has its port.
-    list().tells(1, &["no broker reached"]);
-    let held = File::open(place.join("pid")).unwrap();
-    held.lock().unwrap();
+    // An unlocked pid file means that node 2 is dead, and that an unrelated process has its port.
+    list().assert_exit(1, &["no broker reached"]);
+    let pid_file = File::open(node_dir.join("pid")).unwrap();
+    pid_file.lock().unwrap();
     assert!(list().ok().contains("on-second"));
     let _on_first_port = Broker::with(&["--listen", &first], &[]);
     assert!(!list().ok().contains("on-second"));

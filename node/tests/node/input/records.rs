@@ -1,4 +1,4 @@
-//! What `produce` makes of files.
+//! How `produce` and `cluster reassign` parse input files.
 
 use super::harness::Broker;
 
@@ -25,12 +25,12 @@ fn a_file_has_the_same_records_in_every_encoding() {
         assert_eq!(values(&broker, topic), expect, "{topic}");
     }
     let unmarked: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    broker.run_with("produce plain", &unmarked).tells(1, &["UTF-16LE", "iconv"]);
+    broker.run_with("produce plain", &unmarked).assert_exit(1, &["UTF-16LE", "iconv"]);
     assert_eq!(values(&broker, "plain").len(), 2, "nothing of it was sent");
 }
 
 #[test]
-fn bytes_stay_as_they_are_where_that_is_asked_for() {
+fn raw_mode_and_custom_delimiters_preserve_bytes() {
     let broker = Broker::start();
     broker.run("topic create t").ok();
     broker.run_with("produce t -D \\x1e", b"\xef\xbb\xbfa\r\n\x1eb").ok();
@@ -40,24 +40,24 @@ fn bytes_stay_as_they_are_where_that_is_asked_for() {
     assert_eq!(read, expect);
     broker
         .run_with("produce t -K :", b"a:1\n\nb\n")
-        .tells(0, &["1 empty record was sent", "1 line has no key separator"]);
-    broker.run_with("produce t", b"a\rb").tells(0, &["carriage returns", "--delimiter"]);
+        .assert_exit(0, &["1 empty record was sent", "1 line has no key separator"]);
+    broker.run_with("produce t", b"a\rb").assert_exit(0, &["carriage returns", "--delimiter"]);
 }
 
 #[test]
-fn a_record_that_is_too_large_is_named_and_the_others_arrive() {
+fn an_oversized_record_is_reported_and_the_others_are_delivered() {
     let broker = Broker::start();
     broker.run("topic create t --config max.message.bytes=1000").ok();
     let lines: String = (0..100).map(|i| format!("line {i}\n")).collect();
     let input = format!("{lines}{}\nlast\n", "x".repeat(5000));
     broker
         .run_with("produce t", input.as_bytes())
-        .tells(1, &["1 record was not delivered", "line 101 of the input", "max.message.bytes=1000"]);
+        .assert_exit(1, &["1 record was not delivered", "line 101 of the input", "max.message.bytes=1000"]);
     assert_eq!(values(&broker, "t").len(), 101);
 }
 
 #[test]
-fn a_plan_is_read_with_all_that_kafkas_tool_prints_around_it() {
+fn a_reassignment_plan_is_extracted_from_the_output_of_kafkas_tool() {
     let broker = Broker::start();
     broker.run("topic create t --partitions 2").ok();
     let plan = |replica: i32| {
@@ -78,18 +78,20 @@ fn a_plan_is_read_with_all_that_kafkas_tool_prints_around_it() {
     let piped = broker.run_with("cluster reassign --dry-run --json --file -", text.as_bytes()).json();
     assert_eq!(piped, moves);
     let latin = broker.file("latin.json", b"{\"partitions\":[{\"topic\":\"caf\xe9\"}]}");
-    broker.run(&format!("cluster reassign --file {latin}")).tells(2, &["latin.json", "not UTF-8", "line 1"]);
+    broker
+        .run(&format!("cluster reassign --file {latin}"))
+        .assert_exit(2, &["latin.json", "not UTF-8", "line 1"]);
 }
 
 #[test]
-fn an_input_that_breaks_off_says_how_much_of_it_arrived() {
+fn truncated_input_reports_how_many_records_were_delivered() {
     let broker = Broker::start();
     broker.run("topic create t").ok();
     let mut utf16: Vec<u8> = "\u{feff}a\nb\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-    // More than is read at once, and then half a character
+    // More data than one read returns, followed by half a UTF-16 code unit.
     utf16.extend("c\n".repeat(100_000).encode_utf16().flat_map(u16::to_le_bytes));
     utf16.push(b'd');
     let broken = broker.run_with("produce t", &utf16);
-    broken.tells(1, &["damaged UTF-16", "records of the input reached t before that"]);
+    broken.assert_exit(1, &["damaged UTF-16", "records of the input reached t before that"]);
     assert!(!values(&broker, "t").is_empty());
 }

@@ -9,8 +9,9 @@ use std::process::Stdio;
 
 const PLACE: &str = r#"{"type":"record","name":"Place","fields":[{"name":"city","type":"string"}]}"#;
 
-/// A registry with a gap in its ids, a reference against the order of names, a deleted version, a level, a mode and a context.
-pub(super) fn lived_in() -> Broker {
+/// Starts a registry with an id gap, a reference to a subject that sorts later, a deleted version, compatibility
+/// levels, a mode and a context.
+pub(super) fn populated_registry() -> Broker {
     let source = broker();
     register(&source, "gone", "\"long\"");
     source.run("schema delete gone --permanent").ok();
@@ -32,13 +33,13 @@ pub(super) fn export(broker: &Broker) -> Value {
 
 #[test]
 fn a_copy_equals_its_source_and_a_second_run_changes_nothing() {
-    let (source, target) = (lived_in(), broker());
+    let (source, target) = (populated_registry(), broker());
     let import = format!("schema import --from {} --json", url(&source));
     let empty = export(&target);
     assert_eq!(target.run(&format!("{import} --dry-run")).json()["registered"], 5);
     assert_eq!(export(&target), empty);
 
-    // As an import leaves it that was killed halfway.
+    // Create the state that an interrupted import leaves.
     let mut part = export(&source);
     part["subjects"] = json!({ "orders-value": { "mode": "IMPORT", "versions": [part["subjects"]["orders-value"]["versions"][0]] } });
     part["subjects"]["orders-value"]["versions"][0]["deleted"] = false.into();
@@ -49,22 +50,26 @@ fn a_copy_equals_its_source_and_a_second_run_changes_nothing() {
     assert_eq!(export(&target), export(&source));
     let again = target.run(&import).json();
     assert_eq!([&again["registered"], &again["deleted"], &again["configured"]], [0, 0, 0]);
-    assert_eq!(register(&target, "new-value", "\"double\"")["id"], 6, "new ids lie above the imported ones");
+    assert_eq!(
+        register(&target, "new-value", "\"double\"")["id"],
+        6,
+        "new ids are higher than the imported ones"
+    );
 }
 
 #[test]
-fn taken_ids_are_told_and_a_context_has_room() {
-    let (source, target) = (lived_in(), broker());
+fn conflicting_ids_are_reported_and_a_context_avoids_them() {
+    let (source, target) = (populated_registry(), broker());
     source.run("schema delete :.test:orders-value --permanent").ok();
     register(&target, "own", "\"float\"");
-    // It gets id 2, which the source has given to the same subject for another schema.
+    // This schema gets id 2, which the source uses for a different schema of the same subject.
     register(&target, "z/place", &PLACE.replace("city", "town"));
     let file = source.file("schemas.json", source.run("schema export").ok().as_bytes());
 
     let import = format!("schema import --from {file}");
     target
         .run(&import)
-        .tells(1, &["z/place: version 1 (id 2) is another schema", "a-value: version 1 uses z/place"]);
+        .assert_exit(1, &["z/place: version 1 (id 2) is another schema", "a-value: version 1 uses z/place"]);
     let names = export(&target)["subjects"].as_object().unwrap().keys().cloned().collect::<Vec<_>>();
     assert_eq!(names, ["orders-value", "own", "z/place"]);
 
@@ -77,7 +82,7 @@ fn taken_ids_are_told_and_a_context_has_room() {
 }
 
 #[test]
-fn a_follower_copies_what_changes_later() {
+fn import_with_follow_copies_later_changes() {
     let (source, target) = (broker(), broker());
     register(&source, "orders-value", &order(&[ITEM]));
     register(&source, "scratch", "\"int\"");
@@ -100,7 +105,7 @@ fn a_follower_copies_what_changes_later() {
     );
 }
 
-/// Imports a file with one version for each subject, after a dry run that must tell the same.
+/// Imports a file with one version per subject, and asserts that a preceding dry run reports the same result.
 #[track_caller]
 fn import_as_previewed(target: &Broker, versions: &Value) -> Value {
     let mut file = json!({ "format": 1, "contexts": {}, "subjects": {} });
@@ -109,20 +114,20 @@ fn import_as_previewed(target: &Broker, versions: &Value) -> Value {
         file["subjects"][name]["versions"][0]["version"] = 1.into();
     }
     let [previewed, done] = [" --dry-run", ""].map(|flag| {
-        let ran =
+        let output =
             target.run_with(&format!("schema import --from - --json{flag}"), file.to_string().as_bytes());
-        let mut told: Value = serde_json::from_str(&ran.out).expect(&ran.err);
-        assert_eq!(ran.code == Some(0), told["failed"] == json!({}));
-        told["is_dry_run"].take();
-        assert_eq!(told["dry_run"].take(), !flag.is_empty());
-        told
+        let mut report: Value = serde_json::from_str(&output.out).expect(&output.err);
+        assert_eq!(output.code == Some(0), report["failed"] == json!({}));
+        report["is_dry_run"].take();
+        assert_eq!(report["dry_run"].take(), !flag.is_empty());
+        report
     });
     assert_eq!(previewed, done);
     done
 }
 
 #[test]
-fn the_id_of_a_schema_that_is_left_out_stays_free_for_it() {
+fn the_id_of_a_skipped_schema_stays_reserved() {
     let target = broker();
     let references = json!([{ "name": "Place", "subject": "place", "version": 1 }]);
     let mut versions = json!({
@@ -147,13 +152,13 @@ fn an_id_that_the_source_has_deleted_permanently_is_not_assigned_again() {
     source.run("schema delete :.emptied:gone --permanent").ok();
     target
         .run_with("schema import --from -", export(&source).to_string().as_bytes())
-        .tells(0, &["ids above"]);
+        .assert_exit(0, &["ids above"]);
     assert_eq!(register(&target, ":.emptied:new", "\"float\"")["id"], 200_001);
     assert_eq!(register(&target, "new", "\"float\"")["id"], 200_001);
 }
 
 #[test]
-fn a_dry_run_finds_each_id_and_guid_with_two_meanings() {
+fn a_dry_run_finds_every_id_and_guid_conflict() {
     let target = broker();
     register(&target, "own", "\"int\"");
     let guid = target.run("schema show own --json").json()["guid"].take();
@@ -222,7 +227,7 @@ fn inherited_settings_stay_inherited_and_replaced_ones_are_named() {
     configure(&target, "", &json!({ "compatibility": "FORWARD", "compatibilityGroup": "g" }));
     target.run("schema mode --set READONLY_OVERRIDE").ok();
     for flag in [" --dry-run", ""] {
-        target.run(&format!("schema import --from {}{flag}", url(&source))).tells(
+        target.run(&format!("schema import --from {}{flag}", url(&source))).assert_exit(
             0,
             &[
                 "FORWARD -> NONE",
@@ -242,7 +247,7 @@ fn inherited_settings_stay_inherited_and_replaced_ones_are_named() {
 }
 
 #[test]
-fn a_subject_differs_if_what_it_references_does() {
+fn a_subject_conflicts_if_its_reference_conflicts() {
     let target = broker();
     let references = json!([{ "name": "Place", "subject": "place", "version": 1 }]);
     let mut versions = json!({ "place": { "id": 1, "schema": PLACE } });

@@ -1,6 +1,6 @@
 //! `highwater schema`, and records with schemas in `produce`, `consume` and `dlq show`.
 
-use super::harness::{Broker, command, ran, run};
+use super::harness::{Broker, command, run, run_to_exit};
 use highwater_client::{NewRecord, Producer, ProducerOptions};
 use highwater_core::batch::Header;
 use highwater_core::time::Timestamp;
@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(super) const ITEM: &str = r#"{"name": "item", "type": "string"}"#;
 pub(super) const TIP: &str = r#"{"name": "tip", "type": "int", "default": 0}"#;
 
-/// An Avro record with these fields, a line for each.
+/// Returns an Avro record schema with one field per line.
 pub(super) fn order(fields: &[&str]) -> String {
     format!("{{\"type\": \"record\", \"name\": \"Order\", \"fields\": [\n{}\n]}}\n", fields.join(",\n"))
 }
@@ -25,7 +25,7 @@ pub(super) fn broker() -> Broker {
     Broker::with(&["--listen", "127.0.0.1:0", "--schemas", "127.0.0.1:0"], &[])
 }
 
-/// Where its registry answers over HTTP.
+/// Returns the URL of the broker's schema registry.
 pub(super) fn url(broker: &Broker) -> &str {
     let url = broker.ready.split_whitespace().find_map(|word| word.strip_prefix("schemas="));
     url.expect("the ready line names the registry")
@@ -37,7 +37,7 @@ pub(super) fn register(broker: &Broker, flags: &str, schema: &str) -> Value {
     broker.run_with(&format!("schema register {flags} - --json"), schema.as_bytes()).json()
 }
 
-/// A command that ends with its guard.
+/// A child process that is killed on drop.
 pub(super) struct Background(pub(super) Child);
 
 impl Drop for Background {
@@ -52,7 +52,7 @@ fn lines(text: &str) -> Vec<Value> {
 }
 
 #[test]
-fn check_compares_two_files_however_they_were_saved() {
+fn check_compares_two_files_in_any_text_encoding() {
     let dir = tempfile::tempdir().unwrap();
     let file = |name: &str, bytes: &[u8]| {
         std::fs::write(dir.path().join(name), bytes).unwrap();
@@ -82,15 +82,15 @@ fn check_compares_two_files_however_they_were_saved() {
     let old_mac = file("mac.proto", proto.replace('\n', "\r").as_bytes());
     run(&format!("schema check {} {old_mac}", file("a.proto", proto.as_bytes()))).ok();
 
-    let spoiling = file("spoiling.avsc", order(&[&price(4)]).as_bytes());
-    let verdict = run(&format!("schema check {old} {spoiling} --json")).json();
+    let rescaled = file("spoiling.avsc", order(&[&price(4)]).as_bytes());
+    let verdict = run(&format!("schema check {old} {rescaled} --json")).json();
     assert_eq!((&verdict["is_compatible"], &verdict["warnings"][0]["path"]), (&json!(true), &json!("price")));
-    run(&format!("schema check {old} {spoiling} --strict")).tells(1, &["1 warning"]);
-    let misfit = order(&[&price(2), r#"{"name": "tip", "type": "int", "default": null}"#]);
-    let checked = run(&format!("schema check {old} {}", file("misfit.avsc", misfit.as_bytes())));
+    run(&format!("schema check {old} {rescaled} --strict")).assert_exit(1, &["1 warning"]);
+    let mismatch = order(&[&price(2), r#"{"name": "tip", "type": "int", "default": null}"#]);
+    let checked = run(&format!("schema check {old} {}", file("misfit.avsc", mismatch.as_bytes())));
     assert!(checked.code == Some(1) && checked.out.contains("not of type int"), "{}", checked.out);
     let broken = file("broken.avsc", order(&[ITEM, "{"]).as_bytes());
-    run(&format!("schema check {old} {broken}")).tells(1, &["broken.avsc", "line 4"]);
+    run(&format!("schema check {old} {broken}")).assert_exit(1, &["broken.avsc", "line 4"]);
 }
 
 #[test]
@@ -106,9 +106,11 @@ fn a_subject_is_registered_checked_shown_and_deleted() {
     let breaking = broker.file("new.avsc", order(&[ITEM, r#"{"name": "tip", "type": "int"}"#]).as_bytes());
     let checked = broker.run(&format!("schema check orders-value {breaking}"));
     assert!(checked.code == Some(1) && checked.out.contains("version 1 of orders-value"), "{}", checked.out);
-    broker.run(&format!("schema register orders-value {breaking}")).tells(1, &["give `tip` a default"]);
+    broker.run(&format!("schema register orders-value {breaking}")).assert_exit(1, &["give `tip` a default"]);
     assert!(broker.run(&format!("schema check new-value {breaking}")).ok().contains("no versions yet"));
-    broker.run(&format!("schema check mistyped.avsc {breaking}")).tells(2, &["neither a file nor a subject"]);
+    broker
+        .run(&format!("schema check mistyped.avsc {breaking}"))
+        .assert_exit(2, &["neither a file nor a subject"]);
 
     broker.run("schema level orders-value --set forward-transitive").ok();
     broker.run(&format!("schema register orders-value {breaking}")).ok();
@@ -127,12 +129,12 @@ fn a_subject_is_registered_checked_shown_and_deleted() {
     broker.run("schema delete orders-value 2").ok();
     assert_eq!(broker.run("schema show orders-value --json").json()["deleted_versions"], json!([2]));
     assert_eq!(broker.run("schema delete orders-value --permanent --json").json()["deleted"], json!([1, 2]));
-    broker.run("schema show orders-value").tells(1, &["highwater schema list"]);
+    broker.run("schema show orders-value").assert_exit(1, &["highwater schema list"]);
     broker.run("schema delete orders-value --if-exists").ok();
 }
 
 #[test]
-fn json_goes_in_and_comes_out_in_each_type() {
+fn json_round_trips_through_each_schema_type() {
     let broker = broker();
     register(
         &broker,
@@ -157,14 +159,14 @@ fn json_goes_in_and_comes_out_in_each_type() {
         let produce = format!("produce {topic} -K : --key-schema key --schema {topic}-value{flags}");
         broker.run_with(&produce, format!("{line}\n").as_bytes()).ok();
         assert_eq!(broker.run(&format!("consume {topic} --format %k:%v\\n")).ok(), line);
-        let misfit =
+        let mismatch =
             broker.run_with(&produce, format!("{line}\n{{\"id\":1}}:{{\"to\":7}}\n{line}").as_bytes());
-        misfit.tells(1, &["line 3", "`to`", "--skip 2", "1 record of the input reached"]);
+        mismatch.assert_exit(1, &["line 3", "`to`", "--skip 2", "1 record of the input reached"]);
     }
 }
 
 #[test]
-fn programs_still_get_the_bytes() {
+fn machine_readable_formats_keep_the_raw_bytes() {
     let broker = broker();
     assert_eq!(register(&broker, "orders-value", &order(&[ITEM]))["id"], 1);
     broker.run("topic create orders").ok();
@@ -175,7 +177,7 @@ fn programs_still_get_the_bytes() {
 
     let read = broker.run("consume orders");
     assert_eq!(read.ok(), format!("{{\"item\":\"tea\"}}\n{too_long}\n{unknown}\n{number}\n"));
-    read.tells(0, &["at 1 is shown as bytes: the bytes do not fit schema 1", "has no schema 99"]);
+    read.assert_exit(0, &["at 1 is shown as bytes: the bytes do not fit schema 1", "has no schema 99"]);
     assert_eq!(read.err.lines().count(), 2, "{}", read.err);
     for (flags, expected) in [
         ("--raw", format!("{fitting}\n")),
@@ -200,7 +202,7 @@ fn programs_still_get_the_bytes() {
 fn a_guid_in_a_header_names_the_schema() {
     let cluster = highwater_test::Cluster::start().unwrap();
     let run = |line: &str, input: &[u8]| {
-        ran(command(&Vec::from_iter(line.split(' ').chain(["-b", &cluster.bootstrap()]))), input)
+        run_to_exit(command(&Vec::from_iter(line.split(' ').chain(["-b", &cluster.bootstrap()]))), input)
     };
     run("schema register any -", order(&[ITEM]).as_bytes()).ok();
     let guid = run("schema show any --json", b"").json()["guid"].take();
@@ -232,24 +234,25 @@ fn a_dead_letter_is_decoded() {
         command(&["work", "orders", "-g", "shop", "-b", &broker.address, "--from-beginning", "--reject"]);
     let _work =
         Background(work.args(["--", "false"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    let has_letter = (0..600).any(|_| {
+    let has_dead_letter = (0..600).any(|_| {
         std::thread::sleep(Duration::from_millis(100));
         !broker.run("dlq show dlq.shop").out.is_empty()
     });
-    assert!(has_letter);
+    assert!(has_dead_letter);
     assert!(broker.run("dlq show dlq.shop").ok().contains("{\"item\":\"tea\"}"));
-    let letter = broker.run("dlq show dlq.shop --json").json();
+    let dead_letter = broker.run("dlq show dlq.shop --json").json();
     assert_eq!(
-        (&letter["value"], &letter["value_decoded"]),
+        (&dead_letter["value"], &dead_letter["value_decoded"]),
         (&json!("\0\0\0\0\x01\x06tea"), &json!({ "item": "tea" }))
     );
 }
 
-/// A registry that knows `"string"` as id 7, or that answers every request with `status`. It tells the head of each request.
-fn other_registry(status: Option<u16>) -> (String, mpsc::Receiver<String>) {
+/// Starts a mock registry that serves `"string"` as id 7, or fails every request with `status`. Returns its address,
+/// and a channel that receives the head of each request.
+fn mock_registry(status: Option<u16>) -> (String, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (tell, requests) = mpsc::channel();
+    let (sender, requests) = mpsc::channel();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let head =
@@ -260,7 +263,7 @@ fn other_registry(status: Option<u16>) -> (String, mpsc::Receiver<String>) {
                 None => (404, json!({ "error_code": 40403, "message": "Schema not found" })),
                 Some(status) => (status, json!("no registry's words")),
             };
-            if tell.send(head).is_err() {
+            if sender.send(head).is_err() {
                 return;
             }
             let body = body.to_string();
@@ -275,7 +278,7 @@ fn other_registry(status: Option<u16>) -> (String, mpsc::Receiver<String>) {
 }
 
 #[test]
-fn another_registry_is_asked_seldom_and_its_password_shows_nowhere() {
+fn lookups_in_an_external_registry_are_bounded_and_its_password_is_redacted() {
     let broker = Broker::start();
     broker.run("topic create orders").ok();
     let named = "\0\0\0\0\x07\x06tea\n".repeat(100);
@@ -283,22 +286,22 @@ fn another_registry_is_asked_seldom_and_its_password_shows_nowhere() {
         ('0'..='z').flat_map(|a| ('0'..='9').map(move |b| format!("\0\0\0{a}{b}\n"))).collect();
     broker.run_with("produce orders", format!("{named}{binary}").as_bytes()).ok();
 
-    let (address, requests) = other_registry(None);
+    let (address, requests) = mock_registry(None);
     let url = format!("http://ann:secret@{address}");
     let read = broker.run(&format!("consume orders --schema-registry {url}"));
     assert_eq!(read.ok(), "\"tea\"\n".repeat(100) + &binary);
     assert!(read.err.contains(&address) && !read.err.contains("secret"), "{}", read.err);
-    let asked: Vec<_> = requests.try_iter().collect();
-    assert!(asked.len() < 200, "{} requests for 750 unknown ids", asked.len());
-    assert_eq!(asked.iter().filter(|head| head.contains("/ids/7?")).count(), 1);
-    assert!(asked.iter().all(|head| head.contains("Basic YW5uOnNlY3JldA==")));
+    let received: Vec<_> = requests.try_iter().collect();
+    assert!(received.len() < 200, "{} requests for 750 unknown ids", received.len());
+    assert_eq!(received.iter().filter(|head| head.contains("/ids/7?")).count(), 1);
+    assert!(received.iter().all(|head| head.contains("Basic YW5uOnNlY3JldA==")));
 
-    // A script of an earlier release may run with this variable, and copy what it reads.
+    // A script written for an earlier release may run with this variable set, and rely on getting the raw bytes.
     let with_variable = |flags: &str| {
         let mut consume =
             command(&Vec::from_iter(format!("consume orders -b {} {flags}", broker.address).split(' ')));
         consume.env("SCHEMA_REGISTRY_URL", &url);
-        ran(consume, b"")
+        run_to_exit(consume, b"")
     };
     let copied = with_variable("-n 100");
     assert!(copied.ok() == named && copied.err.contains("--decode asks"), "{}", copied.err);
@@ -306,15 +309,15 @@ fn another_registry_is_asked_seldom_and_its_password_shows_nowhere() {
     assert_eq!(with_variable("-n 1 --json").json()["value_decoded"], "tea");
     assert!(!with_variable("--help").ok().contains("secret"));
 
-    let (address, requests) = other_registry(Some(503));
+    let (address, requests) = mock_registry(Some(503));
     let file = broker.file(
         "client.properties",
         format!("schema.registry.url={address}\nbearer.auth.token=t\n").as_bytes(),
     );
     let read = broker.run(&format!("consume orders -n 100 --decode --config {file}"));
     assert!(read.ok() == named && read.err.contains("HTTP status 503"), "{}", read.err);
-    let asked: Vec<_> = requests.try_iter().collect();
-    assert!(asked.len() < 10 && asked[0].contains("Bearer t"), "{asked:?}");
+    let received: Vec<_> = requests.try_iter().collect();
+    assert!(received.len() < 10 && received[0].contains("Bearer t"), "{received:?}");
 }
 
 #[test]
@@ -325,7 +328,7 @@ fn the_timeline_of_a_failed_test_shows_records_as_json() {
                     echo '{"cents": 424242}' | $0 produce orders --schema orders-value && exit 7"#;
     let mut test = command(&["test", "--", "sh", "-c", script, env!("CARGO_BIN_EXE_highwater")]);
     test.current_dir(dir.path());
-    ran(test, b"").tells(7, &[]);
+    run_to_exit(test, b"").assert_exit(7, &[]);
     let timeline = std::fs::read_to_string(dir.path().join("highwater-test/timeline.html")).unwrap();
     assert!(timeline.contains(":424242}"), "the number is there only if the record was decoded");
 }
@@ -334,7 +337,7 @@ fn the_timeline_of_a_failed_test_shows_records_as_json() {
 fn a_schema_of_another_topic_is_called_a_guess() {
     let cluster = highwater_test::Cluster::start().unwrap();
     let run = |line: &str, input: &[u8]| {
-        ran(command(&Vec::from_iter(line.split(' ').chain(["-b", &cluster.bootstrap()]))), input)
+        run_to_exit(command(&Vec::from_iter(line.split(' ').chain(["-b", &cluster.bootstrap()]))), input)
     };
     for subject in ["counts-eu-key", "counts-shop.Count"] {
         run(&format!("schema register {subject} -"), b"\"long\"").ok();
@@ -343,7 +346,7 @@ fn a_schema_of_another_topic_is_called_a_guess() {
     // The key is 25,264,641 as Kafka's `LongSerializer` writes it.
     run("produce counts -K |", b"\0\0\0\0\x01\x81\x82\x01|\0\0\0\0\x01\x02").ok();
     let read = run("consume counts --json", b"");
-    read.tells(0, &["the key of counts-", "is a guess", "--raw"]);
+    read.assert_exit(0, &["the key of counts-", "is a guess", "--raw"]);
     assert_eq!(read.json()["key_schema"]["is_guess"], true);
     assert_eq!(read.json()["value_schema"].get("is_guess"), None);
     let timeline = cluster.timeline();
@@ -355,8 +358,8 @@ fn a_schema_of_another_topic_is_called_a_guess() {
 
     run("schema register :.other:counts-value -", b"\"int\"").ok();
     run("produce counts -K |", b"\0\0\0\0\x01\x02|\0\0\0\0\x01\x02").ok();
-    let is_doubted = |value: &String| value.contains("differs between contexts");
-    assert!(cluster.timeline().records.iter().filter_map(|it| it.value.as_ref()).any(is_doubted));
+    let is_ambiguous = |value: &String| value.contains("differs between contexts");
+    assert!(cluster.timeline().records.iter().filter_map(|it| it.value.as_ref()).any(is_ambiguous));
 }
 
 #[test]
@@ -368,14 +371,14 @@ fn an_import_path_registers_the_imports_unless_one_file_is_refused() {
         std::fs::write(dir.path().join(name), format!("syntax = 'proto3'; {body}")).unwrap();
     };
     let with_path =
-        |words: &str| broker.run(&format!("schema {words} order.proto -I {}", dir.path().display()));
+        |args: &str| broker.run(&format!("schema {args} order.proto -I {}", dir.path().display()));
     let imports = "import 'shop/item.proto'; import 'shop/money.proto'; import 'google/protobuf/any.proto';";
     write("order.proto", &format!("{imports} message Order {{ Item item = 1; Money tip = 2; }}"));
     write("shop/item.proto", "import 'shop/money.proto'; message Item { Money price = 1; }");
-    with_path("register orders-value").tells(1, &["item.proto imports \"shop/money.proto\""]);
-    for (import, why) in [("shop/item.proto", "cycle"), ("shop/../order.proto", "below a directory")] {
+    with_path("register orders-value").assert_exit(1, &["item.proto imports \"shop/money.proto\""]);
+    for (import, reason) in [("shop/item.proto", "cycle"), ("shop/../order.proto", "below a directory")] {
         write("shop/money.proto", &format!("import '{import}';"));
-        with_path("register orders-value").tells(1, &[why]);
+        with_path("register orders-value").assert_exit(1, &[reason]);
     }
     write("shop/money.proto", "message Money { int64 cents = 1; }");
     with_path("check orders-value").ok();
@@ -390,7 +393,7 @@ fn an_import_path_registers_the_imports_unless_one_file_is_refused() {
     write("shop/money.proto", "message Money { int64 cents = 1; string currency = 2; }");
     write("shop/item.proto", "message Item { bool price = 1; }");
     assert_eq!(with_path("check new-value").code, Some(1));
-    with_path("register new-value").tells(1, &["may not follow version 1 of shop/item.proto"]);
+    with_path("register new-value").assert_exit(1, &["may not follow version 1 of shop/item.proto"]);
     assert_eq!(broker.run("schema show shop/money.proto --json").json()["version"], 1);
 
     write("shop/item.proto", "import 'shop/money.proto'; message Item { Money price = 1; }");
@@ -402,13 +405,13 @@ fn an_import_path_registers_the_imports_unless_one_file_is_refused() {
 #[test]
 fn a_record_gets_the_context_of_its_topic_and_a_choice_of_two_is_a_guess() {
     let broker = broker();
-    let holder =
+    let register_referrer =
         |subject: &str| register(&broker, &format!("{subject} --reference Order=part"), r#"["Order"]"#);
     for context in ["dev", "prod"] {
         register(&broker, &format!(":.{context}:part"), &order(&[&TIP.replace("tip", context)]));
     }
-    holder(":.dev:other");
-    holder(":.prod:t-value");
+    register_referrer(":.dev:other");
+    register_referrer(":.prod:t-value");
     let shown = broker.run("schema show :.prod:t-value --json").json();
     let guid = SchemaId::Guid(parse_guid(shown["guid"].as_str().unwrap()).unwrap());
     broker.run("topic create t").ok();
@@ -418,28 +421,30 @@ fn a_record_gets_the_context_of_its_topic_and_a_choice_of_two_is_a_guess() {
     let right = "{\"prod\":1}\n".repeat(2);
     assert_eq!(broker.run("consume t").ok(), right);
 
-    holder(":.dev:t-value");
+    register_referrer(":.dev:t-value");
     let read = broker.run("consume t --json");
-    read.tells(0, &["is a guess", ":.dev:t-value and :.prod:t-value"]);
+    read.assert_exit(0, &["is a guess", ":.dev:t-value and :.prod:t-value"]);
     assert_eq!(read.out.matches("\"is_guess\":true").count(), 2);
     let chosen = broker.run(&format!("consume t --schema-registry {}/contexts/prod", url(&broker)));
     assert_eq!((chosen.out, chosen.err), (right, String::new()));
 }
 
 #[test]
-fn protobuf_tells_of_later_messages_and_keeps_the_groups_of_a_descriptor() {
+fn protobuf_warns_about_non_default_messages_and_preserves_descriptor_groups() {
     let broker = broker();
-    // What protoc makes of `message M {} message N { repeated group G = 1 { optional int32 a = 2; } }`.
+    // The protoc descriptor of `message M {} message N { repeated group G = 1 { optional int32 a = 2; } }`.
     register(&broker, "t-value", "Cgd4LnByb3RvIgMKAU0iJAoBThIPCgFnGAEgAygKMgQuTi5HGg4KAUcSCQoBYRgCIAEoBQ==");
     broker.run("topic create t").ok();
     let line = "{\"g\":[{\"@group\":true,\"a\":1}]}\n";
-    broker.run_with("produce t --schema t-value --message N", line.as_bytes()).tells(0, &["N.g", "@group"]);
+    broker
+        .run_with("produce t --schema t-value --message N", line.as_bytes())
+        .assert_exit(0, &["N.g", "@group"]);
     assert_eq!(
         broker.run("consume t --raw").ok().trim_end_matches('\n'),
         "\0\0\0\0\x01\x02\x02\x0b\x10\x01\x0c"
     );
     let read = broker.run("consume t");
-    read.tells(0, &["message N", "--message"]);
+    read.assert_exit(0, &["message N", "--message"]);
     assert_eq!(read.out, line);
 }
 
@@ -455,11 +460,11 @@ fn two_checkouts_are_compared_with_their_own_imports() {
     });
     let [old, new] = dirs.each_ref().map(|dir| dir.path().display().to_string());
     let check = |path: &str| {
-        ran(
+        run_to_exit(
             command(&["schema", "check", &format!("{old}/a.proto"), &format!("{new}/a.proto"), "-I", path]),
             b"",
         )
     };
     assert!(check(&format!("{old}:{new}")).out.contains("may not follow"));
-    check(&new).tells(0, &["not compared", "b.proto"]);
+    check(&new).assert_exit(0, &["not compared", "b.proto"]);
 }

@@ -1,6 +1,6 @@
-//! Settings in files and variables that were made for Kafka.
+//! Configuration files and environment variables that were written for Kafka.
 
-use super::harness::{Broker, command, ran, run};
+use super::harness::{Broker, command, run, run_to_exit};
 use serde_json::Value;
 
 fn setting(explained: &Value, name: &str) -> Option<String> {
@@ -22,7 +22,7 @@ fn a_properties_file_is_read_as_java_reads_it() {
         assert!(value.starts_with("3 by "), "{bytes:x?}: {value}");
     }
     std::fs::write(&path, b"\0\x01\x02").unwrap();
-    run(&format!("config explain -c {file}")).tells(2, &["a.properties", "zero byte"]);
+    run(&format!("config explain -c {file}")).assert_exit(2, &["a.properties", "zero byte"]);
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn variables_of_kafkas_images_are_settings() {
     let mut explain = command(&["config", "explain", "--changed", "--json"]);
     explain.env("KAFKA_NODE_ID", "7").env("KAFKA_CFG_NUM_PARTITIONS", "12").env("KAFKA_HEAP_OPTS", "-Xmx1G");
     explain.env("KAFKA_LOG_RETENTION_HOURS", "24").env("HIGHWATER_LOG_RETENTION_HOURS", "48");
-    let explained = ran(explain, b"").json();
+    let explained = run_to_exit(explain, b"").json();
     assert_eq!(setting(&explained, "node.id").as_deref(), Some("7 by $KAFKA_NODE_ID"));
     assert_eq!(setting(&explained, "num.partitions").as_deref(), Some("12 by $KAFKA_CFG_NUM_PARTITIONS"));
     let hours = setting(&explained, "log.retention.hours");
@@ -39,7 +39,7 @@ fn variables_of_kafkas_images_are_settings() {
 }
 
 #[test]
-fn a_broker_takes_a_file_as_kafkas_script_does() {
+fn serve_accepts_the_arguments_of_kafka_server_start() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
     std::fs::write(
@@ -53,7 +53,7 @@ fn a_broker_takes_a_file_as_kafkas_script_does() {
 }
 
 #[test]
-fn clients_are_told_the_name_of_the_machine_where_no_host_is_advertised() {
+fn an_empty_advertised_host_defaults_to_the_hostname() {
     let advertised = ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://:19092");
     let broker = Broker::with(&["--set", "listeners=PLAINTEXT://127.0.0.1:0"], &[advertised]);
     let nodes = broker.run("cluster nodes --json").json();
@@ -61,7 +61,7 @@ fn clients_are_told_the_name_of_the_machine_where_no_host_is_advertised() {
     assert!(address.ends_with(":19092") && !address.starts_with(':'), "{address}");
 }
 
-/// Apache's image formats with `CLUSTER_ID`, which is nothing to whoever runs no image.
+/// Apache's image formats storage with `CLUSTER_ID`. Without other variables of an image, the broker ignores it.
 #[test]
 fn a_new_cluster_has_the_id_that_an_image_gives_it() {
     let id = ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw");
@@ -95,7 +95,7 @@ fn explain_refuses_what_serve_refuses() {
     assert!(setting(&explained, "node.id").expect("it is known").starts_with("3 by "), "{explained}");
 }
 
-/// As `kafka-storage format -t ID -c server.properties`.
+/// The equivalent of `kafka-storage format -t ID -c server.properties`.
 #[test]
 fn a_file_with_voters_is_enough_to_format_a_directory() {
     let dir = tempfile::tempdir().unwrap();
@@ -108,19 +108,19 @@ fn a_file_with_voters_is_enough_to_format_a_directory() {
         run(&format!("format -t MkU3OEVBNTcwNTJENDM2Qk -c {file} --data-dir {data} --json")).json();
     assert_eq!(formatted["initial_controllers"], serde_json::json!(["1@127.0.0.1:9093"]));
     run(&format!("format -t MkU3OEVBNTcwNTJENDM2Qk --data-dir {data}2"))
-        .tells(2, &["--standalone", "controller.quorum.voters"]);
+        .assert_exit(2, &["--standalone", "controller.quorum.voters"]);
 }
 
 /// `docker run -e HIGHWATER_ADVERTISED_LISTENERS=.. image serve --listen ..`
 #[test]
-fn a_container_tells_the_address_that_it_has_from_outside() {
+fn a_container_advertises_its_external_address() {
     let advertised = ("HIGHWATER_ADVERTISED_LISTENERS", "PLAINTEXT://broker.example:9092");
     let broker = Broker::with(&["--listen", "127.0.0.1:0"], &[advertised]);
     assert!(broker.ready.contains(" advertised=broker.example:9092"), "{}", broker.ready);
 }
 
 #[test]
-fn a_flag_that_takes_the_place_of_listeners_says_which() {
+fn the_listen_flag_warns_about_the_listeners_that_it_overrides() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
     let text = "listeners=PLAINTEXT://:9092,OUTSIDE://:9094\n\
@@ -139,7 +139,7 @@ fn a_flag_that_takes_the_place_of_listeners_says_which() {
 #[test]
 fn a_file_of_another_program_starts_no_broker() {
     let dir = tempfile::tempdir().unwrap();
-    for (name, text, what) in [
+    for (name, text, description) in [
         ("redpanda.yaml", "redpanda:\n  data_directory: /var/lib/redpanda/data\n", "it is YAML"),
         ("compose.yaml", "services:\n  kafka:\n    image: apache/kafka\n", "a compose file"),
         ("settings.json", "{\"log.dirs\": \"/data\"}", "it is JSON"),
@@ -147,12 +147,12 @@ fn a_file_of_another_program_starts_no_broker() {
     ] {
         let file = dir.path().join(name);
         std::fs::write(&file, text).unwrap();
-        run(&format!("serve {}", file.display())).tells(2, &[name, what]);
+        run(&format!("serve {}", file.display())).assert_exit(2, &[name, description]);
     }
 }
 
 #[test]
-fn names_in_toml_may_begin_each_other() {
+fn a_toml_key_may_be_a_prefix_of_another() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.toml");
     std::fs::write(&file, "[max]\nconnections = 7\nconnections.per.ip = 5\n").unwrap();
@@ -161,5 +161,5 @@ fn names_in_toml_may_begin_each_other() {
         assert!(setting(&explained, name).is_some_and(|set| set.starts_with(value)), "{explained}");
     }
     std::fs::write(&file, "log = 1\nlog.dirs = '/data'\n").unwrap();
-    run(&format!("serve {}", file.display())).tells(2, &["Unknown broker config name: log"]);
+    run(&format!("serve {}", file.display())).assert_exit(2, &["Unknown broker config name: log"]);
 }

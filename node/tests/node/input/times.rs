@@ -1,4 +1,4 @@
-//! Times and offsets, also those that no record has.
+//! Timestamps and offsets as positions, including those outside the log.
 
 use super::harness::Broker;
 use std::time::{Duration, SystemTime};
@@ -22,32 +22,32 @@ fn reading_begins_at_a_time_in_seconds() {
     assert_eq!((read.ok(), read.err.as_str()), ("1\n2\n3\n", ""));
     let read = broker.run(&format!("consume t --from @{}", now_seconds() + hour));
     assert_eq!(read.ok(), "");
-    read.tells(0, &["there is no record from 2"]);
+    read.assert_exit(0, &["there is no record from 2"]);
     assert_eq!(broker.run_words(&["consume", "t", "--from", "1h ago"], b"").ok(), "1\n2\n3\n");
     assert_eq!(broker.run("consume t --from -2").ok(), "2\n3\n");
 }
 
 #[test]
-fn an_offset_outside_of_the_log_is_told() {
+fn an_out_of_range_offset_is_reported() {
     let broker = with_records(b"1\n2\n3\n");
     let read = broker.run("consume t --from 400");
     assert_eq!(read.ok(), "");
-    read.tells(0, &["offset 400 is outside of the log: t-0 has 0 to 3"]);
-    broker.run("consume t --from 1763840000").tells(0, &["a time is @1763840000"]);
+    read.assert_exit(0, &["offset 400 is outside of the log: t-0 has 0 to 3"]);
+    broker.run("consume t --from 1763840000").assert_exit(0, &["a time is @1763840000"]);
     let reset = "group reset-offsets g --topic t";
     broker
         .run(&format!("{reset} --to-offset 400"))
-        .tells(0, &["offset 400", "the nearest is 3", "--execute"]);
+        .assert_exit(0, &["offset 400", "the nearest is 3", "--execute"]);
     let json = broker.run(&format!("{reset} --to-offset 400 --json")).json();
     assert_eq!(
         (&json["partitions"][0]["new_offset"], &json["partitions"][0]["outside_offset"]),
         (&3.into(), &400.into())
     );
-    broker.run(&format!("{reset} --to-datetime 2100-01-01")).tells(0, &["no record from 2100-01-01"]);
+    broker.run(&format!("{reset} --to-datetime 2100-01-01")).assert_exit(0, &["no record from 2100-01-01"]);
 }
 
 #[test]
-fn a_group_goes_where_kafkas_tool_would_send_it() {
+fn reset_offsets_matches_kafkas_tool() {
     let broker = with_records(b"1\n2\n3\n");
     let new_offset = |flags: &str| {
         let reset = broker.run(&format!("group reset-offsets g {flags} --execute --json")).json();
@@ -60,5 +60,5 @@ fn a_group_goes_where_kafkas_tool_would_send_it() {
     let listed = broker.run("group list --json").json();
     assert_eq!((&listed["groups"][0]["group"], &listed["groups"][0]["lag"]), (&"g".into(), &1.into()));
     let wrong = broker.file("wrong.csv", b"t;0\n");
-    broker.run(&format!("group reset-offsets g --from-file {wrong}")).tells(2, &["wrong.csv: line 1"]);
+    broker.run(&format!("group reset-offsets g --from-file {wrong}")).assert_exit(2, &["wrong.csv: line 1"]);
 }

@@ -1,4 +1,4 @@
-//! The words of kcat, rpk and Kafka's own tools.
+//! Flags that users know from kcat, rpk and Kafka's own tools.
 
 use super::harness::{Broker, run, run_words};
 
@@ -18,9 +18,9 @@ fn records_are_read_and_written_as_with_other_tools() {
 }
 
 #[test]
-fn another_word_for_the_same_is_told() {
-    run("consume bikes --property print.key=true").tells(2, &["--property", "tip: --format"]);
-    run("topic --create --topic bikes").tells(2, &["highwater topic create NAME"]);
-    run("topic list --bootstrap SSL://a:9093").tells(2, &["--bootstrap", "asks for SSL"]);
-    run_words(&["topic", "list", "--bootstrap", ""]).tells(2, &["no broker is named"]);
+fn an_unsupported_flag_of_another_tool_suggests_the_equivalent() {
+    run("consume bikes --property print.key=true").assert_exit(2, &["--property", "tip: --format"]);
+    run("topic --create --topic bikes").assert_exit(2, &["highwater topic create NAME"]);
+    run("topic list --bootstrap SSL://a:9093").assert_exit(2, &["--bootstrap", "asks for SSL"]);
+    run_words(&["topic", "list", "--bootstrap", ""]).assert_exit(2, &["no broker is named"]);
 }
