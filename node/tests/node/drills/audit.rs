@@ -1,44 +1,45 @@
-//! The first oracle: nothing is lost unless a command named that loss. It reads all of a healthy cluster, and compares it with the
-//! ledger.
+//! The first oracle: the cluster loses nothing unless a command reported that loss. Reads the whole state of a healthy
+//! cluster, and compares it with the ledger.
 
 use super::drill::{Drill, highwater};
-use super::failure::{Checked, Failure, Oracle};
-use super::ledger::{Found, Key};
+use super::failure::{DrillResult, Failure, Oracle};
+use super::ledger::{Key, ObservedState};
 use super::migration;
-use super::shell::Ran;
+use super::shell::CommandOutput;
 use super::views::{items, text};
 
-/// Each reads one kind of key. A new kind of key gets a reader here.
-const READERS: [fn(&mut Drill, &mut Found) -> Checked; 5] = [topics, offsets, schemas, settings, acls];
+/// One reader for each kind of [`Key`]. Add a reader when you add a variant.
+const READERS: [fn(&mut Drill, &mut ObservedState) -> DrillResult; 5] =
+    [topics, offsets, schemas, settings, acls];
 
-pub(super) fn audit(drill: &mut Drill) -> Checked {
-    // A broker may answer from metadata that are a moment old, but what is lost does not come back.
+pub(super) fn audit(drill: &mut Drill) -> DrillResult {
+    // Retry, because a broker may serve slightly stale metadata. Real data loss fails every attempt.
     drill.retry(drill.staleness_max, |drill| {
-        let found = drill.retry(drill.patience, read_all)?;
+        let found = drill.retry(drill.timeout, read_all)?;
         drill.ledger.compare(&found)
     })
 }
 
-fn read_all(drill: &mut Drill) -> Checked<Found> {
-    let mut found = Found::new();
+fn read_all(drill: &mut Drill) -> DrillResult<ObservedState> {
+    let mut found = ObservedState::new();
     for reader in READERS {
         reader(drill, &mut found)?;
     }
     Ok(found)
 }
 
-fn unreadable(line: &str, ran: &Ran) -> Failure {
-    let detail = format!("{line}  # exit {}\n{}", ran.code, ran.stderr);
-    Failure::new(Oracle::ThereIsAWayOut, "a healthy cluster cannot be read", detail)
+fn unreadable(line: &str, output: &CommandOutput) -> Failure {
+    let detail = format!("{line}  # exit {}\n{}", output.code, output.stderr);
+    Failure::new(Oracle::Recoverability, "a healthy cluster cannot be read", detail)
 }
 
-fn read(drill: &mut Drill, words: &str) -> Checked<Ran> {
-    let line = highwater(words);
-    let ran = drill.shell.run(&line);
-    if ran.is_ok() { Ok(ran) } else { Err(unreadable(&line, &ran)) }
+fn read(drill: &mut Drill, args: &str) -> DrillResult<CommandOutput> {
+    let line = highwater(args);
+    let output = drill.shell.run(&line);
+    if output.is_ok() { Ok(output) } else { Err(unreadable(&line, &output)) }
 }
 
-fn topics(drill: &mut Drill, found: &mut Found) -> Checked {
+fn topics(drill: &mut Drill, found: &mut ObservedState) -> DrillResult {
     for topic in items(&read(drill, "topic list --json")?.json()["topics"]) {
         let name = text(&topic["name"]);
         if name.starts_with(migration::PREFIX) {
@@ -50,41 +51,41 @@ fn topics(drill: &mut Drill, found: &mut Found) -> Checked {
     Ok(())
 }
 
-fn records(drill: &mut Drill, topic: &str, found: &mut Found) -> Checked {
-    // The manual's way to read a log that is damaged. The ledger still tells whether a record may be missing.
+fn records(drill: &mut Drill, topic: &str, found: &mut ObservedState) -> DrillResult {
+    // The manual prescribes `--skip-lost` for a damaged log. The ledger still decides whether a record may be missing.
     let is_damaged = drill.damaged.iter().any(|(_, partition)| partition.starts_with(topic));
     let skip = if is_damaged { " --skip-lost" } else { "" };
-    let words = format!("consume {topic} --from earliest --format '%p %v\\n'{skip} | cut -d' ' -f1,2");
-    let printed = read(drill, &words)?.stdout;
+    let args = format!("consume {topic} --from earliest --format '%p %v\\n'{skip} | cut -d' ' -f1,2");
+    let printed = read(drill, &args)?.stdout;
     for line in printed.lines() {
         let (partition, text) = line.split_once(' ').expect("the format has a space");
         let partition = partition.parse().expect("the format begins with a number");
-        let times = printed.lines().filter(|other| *other == line).count();
+        let count = printed.lines().filter(|other| *other == line).count();
         found.insert(
             Key::Record { topic: topic.to_owned(), partition, text: text.to_owned() },
-            times.to_string(),
+            count.to_string(),
         );
     }
     Ok(())
 }
 
-fn offsets(drill: &mut Drill, found: &mut Found) -> Checked {
+fn offsets(drill: &mut Drill, found: &mut ObservedState) -> DrillResult {
     let keys: Vec<Key> = drill.ledger.keys().cloned().collect();
     for key in keys {
         let Key::Offset { group } = &key else { continue };
         let line = highwater(&format!("group describe {group} --json"));
-        let ran = drill.shell.run(&line);
-        if !ran.is_ok() && !ran.said().contains("there is no group") {
-            return Err(unreadable(&line, &ran));
+        let output = drill.shell.run(&line);
+        if !output.is_ok() && !output.combined().contains("there is no group") {
+            return Err(unreadable(&line, &output));
         }
-        if let Some(offset) = ran.json()["groups"][0]["partitions"][0]["committed_offset"].as_i64() {
+        if let Some(offset) = output.json()["groups"][0]["partitions"][0]["committed_offset"].as_i64() {
             found.insert(key, offset.to_string());
         }
     }
     Ok(())
 }
 
-fn schemas(drill: &mut Drill, found: &mut Found) -> Checked {
+fn schemas(drill: &mut Drill, found: &mut ObservedState) -> DrillResult {
     for subject in items(&read(drill, "schema list --json")?.json()["subjects"]) {
         if text(&subject["subject"]).contains(migration::PREFIX) {
             continue;
@@ -94,18 +95,18 @@ fn schemas(drill: &mut Drill, found: &mut Found) -> Checked {
     Ok(())
 }
 
-fn settings(drill: &mut Drill, found: &mut Found) -> Checked {
+fn settings(drill: &mut Drill, found: &mut ObservedState) -> DrillResult {
     let keys: Vec<Key> = drill.ledger.keys().cloned().collect();
     for key in keys {
         let Key::Setting { topic, name } = &key else { continue };
-        let (whose, set_for) = match topic {
+        let (scope_flag, set_for) = match topic {
             Some(topic) if !found.contains_key(&Key::Topic(topic.clone())) => continue,
             Some(topic) => (format!(" --topic {topic}"), "topic"),
             None => (String::new(), "all brokers"),
         };
-        let json = read(drill, &format!("config get {name}{whose} --json"))?.json();
+        let json = read(drill, &format!("config get {name}{scope_flag} --json"))?.json();
         let set = items(&json["settings"]).iter().filter(|setting| setting["set_for"] == set_for);
-        // Brokers that disagree give several values, which no ledger admits.
+        // Brokers that disagree yield several values, which the ledger never allows.
         let values: Vec<String> = set.map(|setting| text(&setting["value"])).collect();
         if !values.is_empty() {
             found.insert(key, values.join(" and "));
@@ -114,7 +115,7 @@ fn settings(drill: &mut Drill, found: &mut Found) -> Checked {
     Ok(())
 }
 
-fn acls(drill: &mut Drill, found: &mut Found) -> Checked {
+fn acls(drill: &mut Drill, found: &mut ObservedState) -> DrillResult {
     for rule in items(&read(drill, "acl list --json")?.json()["rules"]) {
         let user = text(&rule["principal"]).trim_start_matches("User:").to_owned();
         // A copy of `orders` retains the rules that the topic had at that time.
@@ -127,7 +128,7 @@ fn acls(drill: &mut Drill, found: &mut Found) -> Checked {
 }
 
 /// Checks that a topic which was just restored from `original` has the same ACLs.
-pub(super) fn compare_acls(drill: &mut Drill, original: &str, copy: &str) -> Checked {
+pub(super) fn compare_acls(drill: &mut Drill, original: &str, copy: &str) -> DrillResult {
     let listed = read(drill, "acl list --json")?.json();
     let [expected, found] = [original, copy].map(|topic| {
         let rules = items(&listed["rules"]).iter().filter(|rule| rule["name"] == topic);
@@ -137,7 +138,7 @@ pub(super) fn compare_acls(drill: &mut Drill, original: &str, copy: &str) -> Che
         return Ok(());
     }
     Err(Failure::new(
-        Oracle::SuccessIsTrue,
+        Oracle::NoFalseSuccess,
         "a copy lacks the ACLs of its original",
         format!("{found:?}, not {expected:?}"),
     ))

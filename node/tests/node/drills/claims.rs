@@ -1,74 +1,79 @@
-//! The second oracle: success is true. These are the claims of `/syncz` and of the commands that change a cluster. Those about data
-//! go into the ledger.
+//! The second oracle: a command that reports success has succeeded. This module checks `/syncz` and the commands that
+//! change the cluster. The ledger covers the commands that change data.
 
-use super::copies::Copies;
+use super::copies::SegmentSnapshot;
 use super::drill::Drill;
-use super::failure::{Checked, Failure, Oracle};
+use super::failure::{DrillResult, Failure, Oracle};
 use super::ledger::{Key, Ledger};
 use super::store;
 use super::views::{self, Partition};
 use std::fmt::Debug;
 
-/// The last command has ended with exit code 0, so what `look` sees must soon be as `holds` says.
+/// Checks the effect of the last command, which exited with 0: the result of `observe` must soon satisfy `is_expected`.
 pub(super) fn confirm<T: Debug>(
     drill: &mut Drill,
-    look: impl Fn(&mut Drill) -> Option<T>,
-    holds: impl Fn(&T) -> bool,
-) -> Checked {
+    observe: impl Fn(&mut Drill) -> Option<T>,
+    is_expected: impl Fn(&T) -> bool,
+) -> DrillResult {
     let command = drill.commands.last().cloned().unwrap_or_default();
-    drill.retry(drill.staleness_max, |drill| match look(drill) {
-        Some(seen) if !holds(&seen) => {
+    drill.retry(drill.staleness_max, |drill| match observe(drill) {
+        Some(seen) if !is_expected(&seen) => {
             let detail = format!("{command}\nafterwards: {seen:?}");
-            Err(Failure::new(Oracle::SuccessIsTrue, "a command has not done what it was asked", detail))
+            Err(Failure::new(Oracle::NoFalseSuccess, "a successful command did not take effect", detail))
         }
-        // A cluster that does not answer contradicts nothing.
+        // A cluster that does not respond is no evidence of a violation.
         _ => Ok(()),
     })
 }
 
-/// `Ok` if `/syncz` answers 200 on all nodes, else what the first other one says.
+/// Checks that `/syncz` returns 200 on all nodes. The error is the output of the first node that fails.
 pub(super) fn syncz(drill: &mut Drill) -> Result<(), String> {
     for node in drill.nodes() {
-        let ran = drill.shell.run(&format!("syncz {node}"));
-        if !ran.is_ok() {
-            return Err(format!("/syncz of node {node}: {}", ran.stderr));
+        let output = drill.shell.run(&format!("syncz {node}"));
+        if !output.is_ok() {
+            return Err(format!("/syncz of node {node}: {}", output.stderr));
         }
     }
     Ok(())
 }
 
-/// The cluster has just claimed that all replicas are in sync, so the files of each must hold every acknowledged record. Those of
-/// a tiered topic may be in the store instead.
-pub(super) fn replicas_are_complete(drill: &mut Drill) -> Checked {
+/// Verifies the cluster's claim that all replicas are in sync: the files of each must contain every acknowledged
+/// record. Records of a tiered topic may be in the store instead.
+pub(super) fn confirm_replicas_complete(drill: &mut Drill) -> DrillResult {
     let Some(partitions) = views::partitions(drill, "orders pairs") else { return Ok(()) };
     let copies = drill.copies();
-    // A move that ends meanwhile deletes a replica with every right.
+    // A reassignment that completed during the read may legitimately have deleted a replica.
     if views::partitions(drill, "orders pairs").as_ref() != Some(&partitions) {
         return Ok(());
     }
     for mut partition in partitions {
         let name = partition.name();
-        let counts =
+        let is_checkable =
             |node: &i64| drill.running.contains(node) && !drill.damaged.contains(&(*node, name.clone()));
-        partition.isr.retain(counts);
+        partition.isr.retain(is_checkable);
         let is_tiered = drill.store.tiered.contains(&partition.topic);
-        let pieces = if is_tiered { store::pieces(&drill.shell) } else { String::new() };
-        is_complete(&partition, &drill.ledger, &copies, &pieces)?;
+        let chunks = if is_tiered { store::chunks(&drill.shell) } else { String::new() };
+        check_partition(&partition, &drill.ledger, &copies, &chunks)?;
     }
     Ok(())
 }
 
-fn is_complete(partition: &Partition, ledger: &Ledger, copies: &Copies, pieces: &str) -> Checked {
-    let is_here = |key: &&Key| matches!(key, Key::Record { topic, partition: index, .. } if *topic == partition.topic && *index == partition.index);
-    for key in ledger.owed().filter(is_here).filter(|key| !key.is_marked_in(pieces)) {
+fn check_partition(
+    partition: &Partition,
+    ledger: &Ledger,
+    copies: &SegmentSnapshot,
+    chunks: &str,
+) -> DrillResult {
+    let is_in_partition = |key: &&Key| matches!(key, Key::Record { topic, partition: index, .. } if *topic == partition.topic && *index == partition.index);
+    for key in ledger.required_keys().filter(is_in_partition).filter(|key| !key.has_marker_in(chunks)) {
         let holders = copies.holders(key);
         let lacking = partition.isr.iter().find(|node| !holders.contains(&(**node, partition.name())));
         let Some(node) = lacking else { continue };
         let detail = format!("node {node} lacks {key:?}; {partition:?}");
         if holders.is_empty() {
-            return Err(Failure::new(Oracle::NothingIsLost, "something acknowledged is gone", detail));
+            return Err(Failure::new(Oracle::NoDataLoss, "acknowledged data is lost", detail));
         }
-        return Err(Failure::new(Oracle::SuccessIsTrue, "a replica in sync lacks a record", detail));
+        return Err(Failure::new(Oracle::NoFalseSuccess, "a replica in sync lacks a record", detail));
     }
     Ok(())
 }

@@ -1,188 +1,191 @@
-//! One running drill: its cluster, its ledger, and the few things that all steps do. The steps are in `steps/`.
+//! A running drill: its cluster, its ledger, and the operations that the steps in `steps/` share.
 
-use super::copies::{Copies, Harm, Replica};
-use super::failure::{Checked, Failure, Oracle};
-use super::http::Http;
+use super::copies::{DiskFault, Replica, SegmentSnapshot};
+use super::failure::{DrillResult, Failure, Oracle};
+use super::http::HttpState;
 use super::ledger::{Key, Ledger, Value};
 use super::migration::Migration;
 use super::options::Options;
-use super::plan::{Dice, Shape};
-use super::shell::{Ran, Shell};
+use super::plan::{ClusterConfig, Rng};
+use super::recovery;
+use super::shell::{CommandOutput, Shell};
 use super::store::Store;
-use super::views::listed;
-use super::way_out;
+use super::views::join_ids;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// Seconds that a command gets if it should succeed. One that runs out of them has promised nothing, so no verdict depends on this.
+/// The timeout of a command that should succeed. A command that times out has acknowledged nothing, so no oracle
+/// depends on this value.
 const COMMAND_SECONDS: u32 = 8;
 
-/// The same while nodes are stopped, so that it may well wait for ever.
+/// The timeout while a node is stopped or a disk is full, when a command may block indefinitely.
 const COMMAND_SECONDS_SHORT: u32 = 3;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
 
-/// `highwater` with a time limit.
-pub(super) fn highwater(words: &str) -> String {
-    highwater_within(COMMAND_SECONDS, words)
+/// Returns a `highwater` command line with the default timeout.
+pub(super) fn highwater(args: &str) -> String {
+    highwater_within(COMMAND_SECONDS, args)
 }
 
-pub(super) fn highwater_within(seconds: u32, words: &str) -> String {
-    format!("timeout -k1 {seconds} highwater {words}")
+pub(super) fn highwater_within(seconds: u32, args: &str) -> String {
+    format!("timeout -k1 {seconds} highwater {args}")
 }
 
-/// How the runs of one command have ended.
+/// The combined outcome of all runs of one command.
 pub(super) struct Outcome {
     /// The last run with exit code 0.
-    pub(super) success: Option<Ran>,
-    /// Whether a run has left it open what the cluster does with its request.
-    pub(super) is_doubtful: bool,
+    pub(super) success: Option<CommandOutput>,
+    /// Whether a run failed or was interrupted, so that its request may or may not take effect.
+    pub(super) is_indeterminate: bool,
 }
 
 pub(super) struct Drill {
     pub(super) shell: Shell,
-    pub(super) shape: Shape,
+    pub(super) config: ClusterConfig,
     pub(super) ledger: Ledger,
     pub(super) has_mounts: bool,
-    /// How long anything may take that must happen.
-    pub(super) patience: Duration,
-    /// How long a broker may go on answering from old metadata.
+    /// How long to wait for anything that must eventually happen.
+    pub(super) timeout: Duration,
+    /// How long a broker may serve stale metadata.
     pub(super) staleness_max: Duration,
-    /// The commands that changed something, for a person to paste.
+    /// The commands that changed state. A failure report prints them as a reproduction script.
     pub(super) commands: Vec<String>,
     pub(super) running: BTreeSet<i64>,
-    /// The setting in which a node differs from the others.
-    pub(super) odd_settings: BTreeMap<i64, String>,
+    /// For each node, the setting in which it differs from the others.
+    pub(super) setting_overrides: BTreeMap<i64, String>,
     /// Whether `min.insync.replicas` has been 1 anywhere.
     pub(super) has_weak_min_isr: bool,
-    /// Whether the cluster was found healthy, and no node or disk was touched since.
-    pub(super) is_whole: bool,
-    /// Nodes whose disks were harmed since the cluster was last found healthy.
-    pub(super) harmed: BTreeSet<i64>,
-    pub(super) full: BTreeSet<i64>,
+    /// Whether the last health check passed, and no step has touched a node or disk since.
+    pub(super) is_healthy: bool,
+    /// Nodes that have had a disk fault since the last successful health check.
+    pub(super) faulty_disks: BTreeSet<i64>,
+    pub(super) full_disks: BTreeSet<i64>,
     /// Replicas with a flipped bit in a segment, which their nodes may not have noticed yet.
     pub(super) damaged: BTreeSet<Replica>,
-    /// Partitions for which the way out may be an unclean election.
-    pub(super) stranded: BTreeSet<String>,
-    /// Whether the only copy of the metadata was harmed.
-    pub(super) is_metadata_harmed: bool,
+    /// Partitions whose recovery may require an unclean election.
+    pub(super) unclean_candidates: BTreeSet<String>,
+    /// Whether the only copy of the metadata was damaged.
+    pub(super) is_metadata_damaged: bool,
     pub(super) store: Store,
     pub(super) migration: Migration,
-    pub(super) http: Http,
-    numbers: u64,
+    pub(super) http: HttpState,
+    last_number: u64,
 }
 
 impl Drill {
-    /// A drill whose nodes do not run yet.
-    pub(super) fn new(options: &Options, shape: Shape) -> Self {
+    /// Creates a drill without starting its nodes.
+    pub(super) fn new(options: &Options, config: ClusterConfig) -> Self {
         Self {
             shell: Shell::open(&options.program, options.has_mounts),
-            shape,
+            config,
             ledger: Ledger::default(),
             has_mounts: options.has_mounts,
-            patience: options.patience,
-            staleness_max: options.patience / 4,
+            timeout: options.timeout,
+            staleness_max: options.timeout / 4,
             commands: Vec::new(),
             running: BTreeSet::new(),
-            odd_settings: BTreeMap::new(),
-            has_weak_min_isr: shape.min_isr == 1 || shape.has_odd_file,
-            is_whole: false,
-            harmed: BTreeSet::new(),
-            full: BTreeSet::new(),
+            setting_overrides: BTreeMap::new(),
+            has_weak_min_isr: config.min_isr == 1 || config.has_min_isr_override,
+            is_healthy: false,
+            faulty_disks: BTreeSet::new(),
+            full_disks: BTreeSet::new(),
             damaged: BTreeSet::new(),
-            stranded: BTreeSet::new(),
-            is_metadata_harmed: false,
+            unclean_candidates: BTreeSet::new(),
+            is_metadata_damaged: false,
             store: Store::default(),
             migration: Migration::default(),
-            http: Http::default(),
-            numbers: 100,
+            http: HttpState::default(),
+            last_number: 100,
         }
     }
 
     pub(super) fn nodes(&self) -> Vec<i64> {
-        (1..=self.shape.nodes).collect()
+        (1..=self.config.nodes).collect()
     }
 
-    pub(super) fn pick_node(&self, dice: &mut Dice) -> i64 {
-        let any = dice.pick(&self.nodes());
-        if dice.one_in(2) { self.shape.unlucky } else { any }
+    pub(super) fn pick_node(&self, rng: &mut Rng) -> i64 {
+        let any = rng.pick(&self.nodes());
+        if rng.one_in(2) { self.config.focus_node } else { any }
     }
 
-    /// A number that this drill has not used. All have three digits, so no name with one is the beginning of another.
-    pub(super) fn fresh_number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
+    /// Returns a number that is unique in this drill. All have three digits, so no generated name is a prefix of
+    /// another.
+    pub(super) fn unique_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
     }
 
-    /// Runs a line that belongs in the list of commands.
-    pub(super) fn act(&mut self, line: &str) -> Ran {
-        let ran = self.shell.run(line);
-        let told = if ran.is_ok() { line.to_owned() } else { format!("{line}  # exit {}", ran.code) };
-        let is_retry = !ran.is_ok() && self.commands.last() == Some(&told);
+    /// Runs a shell line, and adds it to the reproduction script.
+    pub(super) fn run(&mut self, line: &str) -> CommandOutput {
+        let output = self.shell.run(line);
+        let entry = if output.is_ok() { line.to_owned() } else { format!("{line}  # exit {}", output.code) };
+        let is_retry = !output.is_ok() && self.commands.last() == Some(&entry);
         if !is_retry {
-            self.commands.push(told);
+            self.commands.push(entry);
         }
-        ran
+        output
     }
 
-    /// Runs a line that does not depend on Highwater, and so cannot fail.
-    pub(super) fn arrange(&mut self, line: &str) {
-        let ran = self.act(line);
-        assert!(ran.is_ok(), "the drill itself is broken: {line}: {}", ran.said());
+    /// Runs a setup line that does not depend on Highwater. Panics if it fails.
+    pub(super) fn run_setup(&mut self, line: &str) {
+        let output = self.run(line);
+        assert!(output.is_ok(), "the drill itself is broken: {line}: {}", output.combined());
     }
 
-    /// Runs a command that only reads; its JSON, if it succeeds.
-    pub(super) fn look(&mut self, words: &str) -> Option<serde_json::Value> {
-        let ran = self.shell.run(&highwater_within(self.command_seconds(), &format!("{words} --json")));
-        ran.is_ok().then(|| ran.json())
+    /// Runs a read-only command, and returns its JSON output if it succeeds.
+    pub(super) fn query(&mut self, args: &str) -> Option<serde_json::Value> {
+        let output = self.shell.run(&highwater_within(self.command_seconds(), &format!("{args} --json")));
+        output.is_ok().then(|| output.json())
     }
 
     pub(super) fn command_seconds(&self) -> u32 {
-        let is_well = self.running.len() == self.nodes().len() && self.full.is_empty();
-        if is_well { COMMAND_SECONDS } else { COMMAND_SECONDS_SHORT }
+        let is_available = self.running.len() == self.nodes().len() && self.full_disks.is_empty();
+        if is_available { COMMAND_SECONDS } else { COMMAND_SECONDS_SHORT }
     }
 
-    /// Runs a command as on a bad day: once or twice, and perhaps interrupted. `input` is a pipe into it, or nothing.
-    pub(super) fn order(&mut self, dice: &mut Dice, input: &str, words: &str) -> Outcome {
-        let whole = format!("{input}{}", highwater_within(self.command_seconds(), words));
-        let moment = dice.pick(&["0.02", "0.05", "0.1", "0.3"]);
-        let interrupted = format!("{input}timeout -k1 -sINT {moment} highwater {words}");
-        let lines = match dice.below(10) {
+    /// Runs a command once or twice, and sometimes interrupts it. `input` is empty, or a pipeline prefix that feeds
+    /// stdin.
+    pub(super) fn run_unreliably(&mut self, rng: &mut Rng, input: &str, args: &str) -> Outcome {
+        let uninterrupted = format!("{input}{}", highwater_within(self.command_seconds(), args));
+        let delay = rng.pick(&["0.02", "0.05", "0.1", "0.3"]);
+        let interrupted = format!("{input}timeout -k1 -sINT {delay} highwater {args}");
+        let lines = match rng.below(10) {
             0 => vec![interrupted],
-            1 => vec![interrupted, whole],
-            2 => vec![whole.clone(), whole],
-            _ => vec![whole],
+            1 => vec![interrupted, uninterrupted],
+            2 => vec![uninterrupted.clone(), uninterrupted],
+            _ => vec![uninterrupted],
         };
-        let mut outcome = Outcome { success: None, is_doubtful: false };
+        let mut outcome = Outcome { success: None, is_indeterminate: false };
         for line in lines {
-            let ran = self.act(&line);
-            outcome.is_doubtful |= !ran.is_ok();
-            if ran.is_ok() {
-                outcome.success = Some(ran);
+            let output = self.run(&line);
+            outcome.is_indeterminate |= !output.is_ok();
+            if output.is_ok() {
+                outcome.success = Some(output);
             }
         }
         outcome
     }
 
-    /// Writes into the ledger what a command has done to a key.
-    pub(super) fn enter(&mut self, outcome: &Outcome, key: Key, value: Value) {
-        if outcome.is_doubtful {
-            self.ledger.doubt(key.clone(), value.clone());
+    /// Records in the ledger that a command has set, or may have set, `key` to `value`.
+    pub(super) fn record_outcome(&mut self, outcome: &Outcome, key: Key, value: Value) {
+        if outcome.is_indeterminate {
+            self.ledger.record_indeterminate(key.clone(), value.clone());
         }
         if outcome.success.is_some() {
             self.ledger.acknowledge(key, value);
         }
     }
 
-    /// Tries until it succeeds. An attempt that began after `limit` is the last one, and its error is the answer.
+    /// Repeats `attempt` until it succeeds. Returns the error of the first attempt that started after `limit`.
     pub(super) fn retry<T, E>(
         &mut self,
         limit: Duration,
         mut attempt: impl FnMut(&mut Self) -> Result<T, E>,
     ) -> Result<T, E> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            let is_last = begun.elapsed() >= limit;
+            let is_last = started.elapsed() >= limit;
             let result = attempt(self);
             if result.is_ok() || is_last {
                 return result;
@@ -191,110 +194,115 @@ impl Drill {
         }
     }
 
-    /// Repeats a line that a healthy cluster must carry out.
-    pub(super) fn insist(&mut self, line: &str) -> Checked {
-        self.insist_on_answer(line).map(drop)
+    /// Repeats a shell line until it succeeds, as it must on a healthy cluster.
+    pub(super) fn require(&mut self, line: &str) -> DrillResult {
+        self.require_output(line).map(drop)
     }
 
-    /// The same for a line whose output is needed.
-    pub(super) fn insist_on_answer(&mut self, line: &str) -> Checked<Ran> {
-        self.retry(self.patience, |drill| {
-            let ran = drill.act(line);
-            if ran.is_ok() {
-                return Ok(ran);
+    /// Like [`Self::require`], but returns the output.
+    pub(super) fn require_output(&mut self, line: &str) -> DrillResult<CommandOutput> {
+        self.retry(self.timeout, |drill| {
+            let output = drill.run(line);
+            if output.is_ok() {
+                return Ok(output);
             }
-            let detail = format!("{line}\n{}", ran.said());
-            Err(Failure::new(Oracle::ThereIsAWayOut, "a healthy cluster refuses a command", detail))
+            let detail = format!("{line}\n{}", output.combined());
+            Err(Failure::new(Oracle::Recoverability, "a healthy cluster refuses a command", detail))
         })
     }
 
-    /// Starts a node's process, unless it runs.
+    /// Starts a node's process, unless it is already running.
     pub(super) fn launch(&mut self, node: i64) {
         if self.running.insert(node) {
-            let odd = self.odd_settings.get(&node).map(|setting| format!(" --set {setting}"));
-            let without_store = if self.store.is_forgotten_by(node) { "store= " } else { "" };
-            self.arrange(&format!("{without_store}start {node}{}", odd.unwrap_or_default()));
+            let override_flag = self.setting_overrides.get(&node).map(|setting| format!(" --set {setting}"));
+            let without_store = if self.store.is_unconfigured_on(node) { "store= " } else { "" };
+            self.run_setup(&format!("{without_store}start {node}{}", override_flag.unwrap_or_default()));
         }
     }
 
     /// Starts a node, and gives it time to join if there may be a controller.
-    pub(super) fn start(&mut self, node: i64) -> Checked {
+    pub(super) fn start(&mut self, node: i64) -> DrillResult {
         if self.running.contains(&node) {
             return Ok(());
         }
         self.launch(node);
-        let has_majority = 2 * self.running.range(1..=3).count() as i64 > self.shape.nodes.min(3);
-        self.act(&format!("ready {node} {}", if has_majority { COMMAND_SECONDS } else { 1 }));
-        way_out::revive(self, node)
+        let has_majority = 2 * self.running.range(1..=3).count() as i64 > self.config.nodes.min(3);
+        self.run(&format!("ready {node} {}", if has_majority { COMMAND_SECONDS } else { 1 }));
+        recovery::restart_if_exited(self, node)
     }
 
-    /// Ends a node with SIGTERM or with SIGKILL.
-    pub(super) fn end(&mut self, node: i64, is_killed: bool) -> Checked {
-        way_out::revive(self, node)?;
+    /// Stops a node with SIGTERM, or with SIGKILL if `is_killed` is set.
+    pub(super) fn stop(&mut self, node: i64, is_killed: bool) -> DrillResult {
+        recovery::restart_if_exited(self, node)?;
         if !self.running.remove(&node) {
             return Ok(());
         }
-        self.is_whole = false;
+        self.is_healthy = false;
         if is_killed {
-            self.arrange(&format!("crash {node}"));
-        } else if !self.act(&format!("stop {node}")).is_ok() {
-            let detail = self.last_words(node);
-            return Err(Failure::new(Oracle::ThereIsAWayOut, "a node does not end after SIGTERM", detail));
+            self.run_setup(&format!("crash {node}"));
+        } else if !self.run(&format!("stop {node}")).is_ok() {
+            let detail = self.log_tail(node);
+            return Err(Failure::new(Oracle::Recoverability, "a node does not exit after SIGTERM", detail));
         }
         Ok(())
     }
 
     /// Stops all nodes at the same moment, with SIGTERM.
-    pub(super) fn stop_all(&mut self) -> Checked {
+    pub(super) fn stop_all(&mut self) -> DrillResult {
         let nodes = Vec::from_iter(std::mem::take(&mut self.running));
-        self.is_whole = false;
-        if self.act(&format!("stop {}", listed(&nodes).replace(',', " "))).is_ok() {
+        self.is_healthy = false;
+        if self.run(&format!("stop {}", join_ids(&nodes).replace(',', " "))).is_ok() {
             return Ok(());
         }
-        let detail = nodes.iter().map(|node| self.last_words(*node)).collect();
-        Err(Failure::new(Oracle::ThereIsAWayOut, "a node does not end after SIGTERM", detail))
+        let detail = nodes.iter().map(|node| self.log_tail(*node)).collect();
+        Err(Failure::new(Oracle::Recoverability, "a node does not exit after SIGTERM", detail))
     }
 
-    /// The end of a node's log.
-    pub(super) fn last_words(&self, node: i64) -> String {
+    /// Returns the last lines of a node's log.
+    pub(super) fn log_tail(&self, node: i64) -> String {
         let log = self.shell.read(&format!("log{node}"));
         let lines: Vec<&str> = log.lines().collect();
         format!("node {node}:\n{}\n", lines[lines.len().saturating_sub(6)..].join("\n"))
     }
 
-    pub(super) fn copies(&self) -> Copies {
-        Copies::read(&self.shell, &self.nodes()).without(&self.damaged)
+    pub(super) fn copies(&self) -> SegmentSnapshot {
+        SegmentSnapshot::read(&self.shell, &self.nodes()).without(&self.damaged)
     }
 
-    /// Harms the disks of stopped nodes, and forgives what is lost beyond the guarantees. `was_whole` tells how the cluster was
-    /// when these nodes ended.
-    pub(super) fn harm(&mut self, nodes: &[i64], was_whole: bool, deed: impl FnOnce(&mut Self)) {
+    /// Runs `inject` to damage the disks of stopped nodes, and accepts the losses that the guarantees do not cover.
+    /// `was_healthy` is the state of the cluster when these nodes stopped.
+    pub(super) fn inject_disk_fault(
+        &mut self,
+        nodes: &[i64],
+        was_healthy: bool,
+        inject: impl FnOnce(&mut Self),
+    ) {
         assert!(nodes.iter().all(|node| !self.running.contains(node)));
         let before = self.copies();
-        deed(self);
-        let is_exposed = self.has_weak_min_isr && !was_whole;
-        let harm = Harm { nodes, before, after: self.copies(), is_exposed };
-        // The store brings back the end of a log, but mends no flipped bit.
-        let is_in_store = |key: &Key| self.store.saved.contains(key) && self.damaged.is_empty();
-        self.ledger.forgive(|key| harm.excuses(key) && !is_in_store(key));
-        self.stranded.extend(harm.stranded());
-        self.harmed.extend(nodes);
+        inject(self);
+        let may_be_sole_isr = self.has_weak_min_isr && !was_healthy;
+        let fault = DiskFault { nodes, before, after: self.copies(), may_be_sole_isr };
+        // The store can restore a lost log tail, but cannot repair a flipped bit.
+        let is_in_store = |key: &Key| self.store.backed_up.contains(key) && self.damaged.is_empty();
+        self.ledger.accept_loss(|key| fault.justifies_loss(key) && !is_in_store(key));
+        self.unclean_candidates.extend(fault.unclean_candidates());
+        self.faulty_disks.extend(nodes);
     }
 
     /// Gives stopped nodes empty disks.
-    pub(super) fn empty(&mut self, nodes: &[i64], was_whole: bool) {
-        self.harm(nodes, was_whole, |drill| {
+    pub(super) fn wipe_disks(&mut self, nodes: &[i64], was_healthy: bool) {
+        self.inject_disk_fault(nodes, was_healthy, |drill| {
             for node in nodes {
-                drill.arrange(&format!("empty {node}"));
-                drill.full.remove(node);
+                drill.run_setup(&format!("empty {node}"));
+                drill.full_disks.remove(node);
                 drill.damaged.retain(|(holder, _)| holder != node);
             }
         });
     }
 
-    pub(super) fn make_room(&mut self) {
-        for node in std::mem::take(&mut self.full) {
-            self.arrange(&format!("rm d{node}/other-files"));
+    pub(super) fn free_disk_space(&mut self) {
+        for node in std::mem::take(&mut self.full_disks) {
+            self.run_setup(&format!("rm d{node}/other-files"));
         }
     }
 }

@@ -1,18 +1,18 @@
-//! Why a drill fails.
+//! The oracles, and the failures that they report.
 
 use std::fmt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Oracle {
-    NothingIsLost,
-    SuccessIsTrue,
-    ThereIsAWayOut,
+    NoDataLoss,
+    NoFalseSuccess,
+    Recoverability,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Failure {
     pub(super) oracle: Oracle,
-    /// The same for all failures of one kind. The shrinker keeps to it.
+    /// Identifies the class of the failure. The shrinker accepts only attempts that fail with the same kind.
     pub(super) kind: &'static str,
     pub(super) detail: String,
 }
@@ -29,5 +29,5 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What a step or an oracle answers.
-pub(super) type Checked<T = ()> = Result<T, Failure>;
+/// The result of a step or an oracle.
+pub(super) type DrillResult<T = ()> = Result<T, Failure>;

@@ -1,6 +1,6 @@
-//! The variables that choose what is drilled. `docs/internals/drills.md` lists them.
+//! The environment variables that configure the drills. `docs/internals/drills.md` lists them.
 
-use super::plan::Draw;
+use super::plan::PlannedStep;
 use super::shell;
 use std::io::Write;
 use std::path::PathBuf;
@@ -10,60 +10,62 @@ use std::time::Duration;
 const FIXED_SEEDS: &[u64] = &[
     168,     // The files of a leader and of the controller differ in `min.insync.replicas`.
     411,     // A leader's volume is mounted again.
-    27,      // `/syncz` is asked after a disk was replaced.
+    27,      // `/syncz` is queried after a disk was replaced.
     28,      // The quorum is lost.
     10,      // All replicas of `__schemas` are lost.
     32,      // A bit flips in the metadata log.
     20,      // A leader's disk is full.
-    53,      // The last voter is to be removed.
+    53,      // A command tries to remove the last voter.
     57790,   // A cluster and a topic are restored to the wrong time, and then again.
-    58337,   // A copy of the disks runs beside the cluster, with the same store.
+    58337,   // A copy of the disks runs alongside the cluster, with the same store.
     57187,   // A new cluster is restored after a clean stop.
     57354,   // A schema is registered after a restore whose backup lacks one.
     57322,   // The only replica of a partition is lost, and the store has its records.
     580103,  // A group loses an offset at the source of a mirror.
-    580119,  // A mirror cannot take a topic of its source.
+    580119,  // A mirror cannot copy a topic of its source.
     6000346, // Each step of HTTP, on three nodes.
 ];
 
-/// Nodes use the processor also while they wait, so on two cores more drills at once take longer in all.
-const SIDE_BY_SIDE: usize = 6;
+/// Idle nodes also use CPU, so on two cores more parallel drills would increase the total time.
+const DEFAULT_JOBS: usize = 6;
 
 #[derive(Clone)]
 pub(super) struct Options {
     pub(super) program: PathBuf,
     pub(super) seeds: Vec<u64>,
-    /// Instead of those that a seed draws.
-    pub(super) steps: Option<Vec<Draw>>,
-    pub(super) side_by_side: usize,
-    pub(super) keeps_going: bool,
-    pub(super) shrinks: bool,
-    pub(super) patience: Duration,
+    /// Overrides the steps that the seed would generate.
+    pub(super) steps: Option<Vec<PlannedStep>>,
+    pub(super) jobs: usize,
+    pub(super) should_keep_going: bool,
+    pub(super) should_shrink: bool,
+    pub(super) timeout: Duration,
     pub(super) has_mounts: bool,
 }
 
 impl Options {
-    pub(super) fn from_variables() -> Self {
+    pub(super) fn from_env() -> Self {
         let program = variable("DRILL_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_highwater").to_owned());
         let steps = |text: String| {
-            let step = |word| Draw::parse(word).unwrap_or_else(|| panic!("DRILL_STEPS: {word} is no step"));
+            let step = |token| {
+                PlannedStep::parse(token).unwrap_or_else(|| panic!("DRILL_STEPS: {token} is not a step"))
+            };
             text.split_whitespace().map(step).collect()
         };
         Self {
             program: std::fs::canonicalize(&program).unwrap_or_else(|error| panic!("{program}: {error}")),
             seeds: variable("DRILL_SEEDS").map_or_else(|| FIXED_SEEDS.to_vec(), |text| seeds(&text)),
             steps: variable("DRILL_STEPS").map(steps),
-            side_by_side: variable("DRILL_JOBS").map_or(SIDE_BY_SIDE, |text| number(&text) as usize),
-            keeps_going: variable("DRILL_KEEP_GOING").is_some(),
-            shrinks: variable("DRILL_NO_SHRINK").is_none(),
-            patience: Duration::from_secs(variable("DRILL_PATIENCE").map_or(60, |text| number(&text))),
+            jobs: variable("DRILL_JOBS").map_or(DEFAULT_JOBS, |text| number(&text) as usize),
+            should_keep_going: variable("DRILL_KEEP_GOING").is_some(),
+            should_shrink: variable("DRILL_NO_SHRINK").is_none(),
+            timeout: Duration::from_secs(variable("DRILL_PATIENCE").map_or(60, |text| number(&text))),
             has_mounts: has_mounts(),
         }
     }
 }
 
-/// Prints past the test runner, which would keep the words of a test that passes to itself.
-pub(super) fn say(text: &str) {
+/// Prints directly to stderr, because the test runner captures and discards the output of a passing test.
+pub(super) fn print_uncaptured(text: &str) {
     std::io::stderr().write_all(format!("{text}\n").as_bytes()).expect("standard error is open");
 }
 
@@ -71,9 +73,9 @@ fn has_mounts() -> bool {
     if shell::can_mount() {
         return true;
     }
-    let why = "`unshare -Urm` cannot mount a tmpfs here";
-    assert!(variable("DRILL_NEEDS_MOUNTS").is_none(), "{why}, and DRILL_NEEDS_MOUNTS is set");
-    say(&format!("drills: {why}, so the steps that need namespaces are LEFT OUT"));
+    let reason = "`unshare -Urm` cannot mount a tmpfs here";
+    assert!(variable("DRILL_NEEDS_MOUNTS").is_none(), "{reason}, and DRILL_NEEDS_MOUNTS is set");
+    print_uncaptured(&format!("drills: {reason}, so the steps that need namespaces are SKIPPED"));
     false
 }
 
@@ -82,10 +84,10 @@ fn variable(name: &str) -> Option<String> {
 }
 
 fn number(text: &str) -> u64 {
-    text.trim().parse().unwrap_or_else(|_| panic!("a DRILL_ variable has '{text}' where a number belongs"))
+    text.trim().parse().unwrap_or_else(|_| panic!("a DRILL_ variable has '{text}' instead of a number"))
 }
 
-/// Such as `7,100..200`.
+/// Parses a list of seeds and ranges, such as `7,100..200`.
 fn seeds(text: &str) -> Vec<u64> {
     let range = |part: &str| match part.split_once("..") {
         Some((first, end)) => number(first)..number(end),

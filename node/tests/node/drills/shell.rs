@@ -1,6 +1,6 @@
-//! The bash that runs all commands of one drill, so that what a drill prints is what it has run.
+//! The bash process that runs all commands of a drill, so that the printed script is exactly what ran.
 //!
-//! The nodes are children of that bash. It kills them when its input ends, also if the test itself was killed.
+//! The nodes are its children. Bash kills them when its stdin closes, even if the test process was killed.
 
 use serde_json::Value;
 use std::fs::File;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 const FUNCTIONS: &str = include_str!("shell.sh");
 
-/// Gives a process mounts of its own, without any privilege.
+/// Runs a process in its own mount namespace, without privileges.
 pub(super) const UNSHARE: [&str; 2] = ["unshare", "-Urm"];
 
 /// Whether this machine lets a drill mount file systems.
@@ -23,26 +23,26 @@ pub(super) fn can_mount() -> bool {
     mount.output().is_ok_and(|ended| ended.status.success())
 }
 
-/// How a command has ended.
+/// The exit code and output of a command.
 #[derive(Clone, Debug)]
-pub(super) struct Ran {
+pub(super) struct CommandOutput {
     pub(super) code: i32,
     pub(super) stdout: String,
     pub(super) stderr: String,
 }
 
-impl Ran {
+impl CommandOutput {
     pub(super) fn is_ok(&self) -> bool {
         self.code == 0
     }
 
-    /// What it printed with `--json`, or `null`.
+    /// Parses stdout as JSON. Returns `null` if it is not JSON.
     pub(super) fn json(&self) -> Value {
         serde_json::from_str(&self.stdout).unwrap_or_default()
     }
 
-    /// Both outputs.
-    pub(super) fn said(&self) -> String {
+    /// Returns stdout followed by stderr.
+    pub(super) fn combined(&self) -> String {
         format!("{}{}", self.stdout, self.stderr)
     }
 }
@@ -52,13 +52,13 @@ pub(super) struct Shell {
     codes: BufReader<ChildStdout>,
     dir: TempDir,
     has_mounts: bool,
-    /// Every command with its time and its outputs, for whoever looks into a failure.
+    /// A log of every command with its start time and output, for debugging failures.
     trace: File,
-    begun: Instant,
+    started: Instant,
 }
 
 impl Shell {
-    /// A shell in a new directory, in which `highwater` is this program.
+    /// Starts a shell in a new directory, with `program` on the `PATH` as `highwater`.
     pub(super) fn open(program: &Path, has_mounts: bool) -> Self {
         let dir = tempfile::Builder::new().prefix("drill-").tempdir().expect("a directory");
         let bin = dir.path().join("bin");
@@ -69,13 +69,13 @@ impl Shell {
             command.args([UNSHARE[1], "bash"]);
         }
         let path = std::env::var("PATH").expect("there is a PATH");
-        // Settings of whoever runs the tests are not ours.
+        // Keep the user's environment variables from configuring the nodes.
         command.env_clear().env("PATH", format!("{}:{path}", bin.display())).current_dir(dir.path());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut bash = command.spawn().expect("bash starts");
         let codes = BufReader::new(bash.stdout.take().expect("a pipe"));
         let trace = File::create(dir.path().join("trace")).expect("a file");
-        let mut shell = Self { bash, codes, dir, has_mounts, trace, begun: Instant::now() };
+        let mut shell = Self { bash, codes, dir, has_mounts, trace, started: Instant::now() };
         shell.send(FUNCTIONS);
         shell
     }
@@ -85,24 +85,26 @@ impl Shell {
         writeln!(input, "{text}").expect("bash reads");
     }
 
-    /// Runs a line, which must bring its own time limit.
-    pub(super) fn run(&mut self, line: &str) -> Ran {
-        let seconds = self.begun.elapsed().as_secs_f64();
+    /// Runs a shell line. The line must enforce its own timeout.
+    pub(super) fn run(&mut self, line: &str) -> CommandOutput {
+        let seconds = self.started.elapsed().as_secs_f64();
         self.send(&format!("{{ {line}\n}} </dev/null >stdout 2>stderr; echo $?"));
         let mut code = String::new();
-        self.codes.read_line(&mut code).expect("bash answers");
+        self.codes.read_line(&mut code).expect("bash prints the exit code");
         let code = code.trim().parse().unwrap_or_else(|_| panic!("bash has ended at: {line}"));
-        let ran = Ran { code, stdout: self.read("stdout"), stderr: self.read("stderr") };
-        writeln!(self.trace, "[{seconds:.1} s] $ {line}  # exit {code}\n{}", ran.said()).expect("room");
-        ran
+        let output = CommandOutput { code, stdout: self.read("stdout"), stderr: self.read("stderr") };
+        writeln!(self.trace, "[{seconds:.1} s] $ {line}  # exit {code}\n{}", output.combined())
+            .expect("the trace is writable");
+        output
     }
 
-    /// A file of the shell's directory; nothing if it is not there.
+    /// Reads a file in the shell's directory. Returns an empty string if it does not exist.
     pub(super) fn read(&self, name: &str) -> String {
         String::from_utf8_lossy(&std::fs::read(self.path(name)).unwrap_or_default()).into_owned()
     }
 
-    /// The name by which this process reaches a file of the shell, also below the shell's mounts.
+    /// Returns a path through which this process can reach a file of the shell, even inside the shell's mount
+    /// namespace.
     pub(super) fn path(&self, name: &str) -> PathBuf {
         if self.has_mounts {
             return PathBuf::from(format!("/proc/{}/cwd/{name}", self.bash.id()));
@@ -110,7 +112,7 @@ impl Shell {
         self.dir.path().join(name)
     }
 
-    /// Leaves the trace and the nodes' logs behind; where they are.
+    /// Keeps the directory with the trace and the nodes' logs after the drill, and returns its path.
     pub(super) fn keep(&mut self) -> PathBuf {
         self.dir.disable_cleanup(true);
         self.dir.path().to_owned()
@@ -119,7 +121,7 @@ impl Shell {
 
 impl Drop for Shell {
     fn drop(&mut self) {
-        // Waiting closes its input first.
+        // `wait` closes stdin first, which makes bash exit.
         let _ = self.bash.wait();
     }
 }

@@ -1,5 +1,6 @@
-# The functions that the commands of a drill use. A drill reads this file into bash, and so does whoever pastes its commands.
-# Node N keeps its data in dN, and the log of its last process in logN. Nodes 11 to 14 are nodes 1 to 4 of a second cluster.
+# Functions for the commands of a drill. The drill sources this file, and so does the reproduction script of a failure.
+# Node N keeps its data in dN, and the log of its last process in logN. Nodes 11 to 14 are nodes 1 to 4 of a second
+# cluster.
 set -o pipefail
 pids=()
 
@@ -7,7 +8,7 @@ pids=()
 drill() {
   nodes=$2 flags=("${@:3}")
   cluster 0 "$1"
-  ask 0
+  use_cluster 0
   trap 'kill -KILL "${pids[@]}" 2>/dev/null; wait' EXIT
 }
 
@@ -22,8 +23,8 @@ cluster() {
   done
 }
 
-# ask C: the following commands go to this cluster.
-ask() { export HIGHWATER_BOOTSTRAP=${brokers[$1]}; }
+# use_cluster C: sends the following commands to this cluster.
+use_cluster() { export HIGHWATER_BOOTSTRAP=${brokers[$1]}; }
 
 # at_source COMMAND...: runs a command against the second cluster, which the first one mirrors.
 at_source() { HIGHWATER_BOOTSTRAP=${brokers[1]} "$@"; }
@@ -34,9 +35,9 @@ volume() {
   for n; do mount -t tmpfs -o size=40m none "d$n" || return; done
 }
 
-# start N [FLAG...]: starts a node, and does not wait. The short times are what keeps a drill short.
-# The node backs up into the directory stores/$store, if that variable is set. It runs behind the words of $prefix.
-# If $http_port is set, it serves records over HTTP, and has a second listener for the users `ops` and `rider`.
+# start N [FLAG...]: starts a node without waiting for it. Short intervals keep the drill fast. If $store is set, the
+# node backs up into stores/$store. $prefix is prepended to its command line. If $http_port is set, the node serves
+# records over HTTP, and has a second listener for the users `ops` and `rider`.
 start() {
   local n=$1 id=$(($1 % 10)) port=${ports[$1 / 10]} backup=()
   [ -z "$store" ] || backup=(
@@ -63,10 +64,10 @@ start() {
   pids[n]=$!
 }
 
-# runs N: whether the node's process is there.
+# runs N: whether the node's process is running.
 runs() { [ -n "${pids[$1]}" ] && kill -0 "${pids[$1]}" 2>/dev/null; }
 
-# ready N SECONDS: waits until the node serves. Fails if it ends, or if the time is over.
+# ready N SECONDS: waits until the node is ready. Fails if the node exits or the timeout expires.
 ready() {
   local end=$((SECONDS + $2))
   while runs "$1"; do
@@ -77,7 +78,7 @@ ready() {
   return 1
 }
 
-# stop N...: SIGTERM, for all at once. Fails, and kills a node, if it has not ended within a minute.
+# stop N...: sends SIGTERM to all these nodes at once. Kills any that still runs after a minute, and then fails.
 stop() {
   local n end=$((SECONDS + 60)) status=0
   for n; do ! runs "$n" || kill -TERM "${pids[n]}"; done
@@ -102,7 +103,7 @@ syncz() { timeout -k1 10 highwater health --sync --admin "127.0.0.1:$((ports[0] 
 # empty N: the node's disk is replaced by an empty one.
 empty() { find "d$1" -mindepth 1 -delete; }
 
-# fill N: other files take all room on the node's disk.
+# fill N: fills the node's disk with an unrelated file.
 fill() { ! cat /dev/zero >"d$1/other-files"; }
 
 # flip FILE POSITION: changes one bit.
@@ -112,7 +113,7 @@ flip() {
   printf "\\$(printf %o $((byte ^ 4)))" | dd of="$1" bs=1 seek="$2" conv=notrunc 2>/dev/null
 }
 
-# synced N: notes how long the logs of the users' topics are. What comes later is only in the page cache.
+# synced N: records the segment sizes of user topics. Later writes count as being only in the page cache.
 synced() { find "d$1" -name '*.log' ! -path '*/__*' -printf '%s %p\n' >"sizes$1"; }
 
 # remount N: the node's volume is mounted again, and has lost what was written since `synced N`.
@@ -121,29 +122,29 @@ remount() {
   while read -r size file; do
     [ -e "$file" ] && [ "$(stat -c %s "$file")" -gt "$size" ] || continue
     cp "$file" segment && truncate -s "$size" "$file" || return
-    # If the node has synced this log meanwhile, its recovery point says so, and the log keeps its end.
+    # If the node has since synced this log, the truncation contradicts its recovery point, so undo it.
     highwater log verify "${file%/*}" || cp segment "$file"
   done <"sizes$1"
-  # The old file system stays until the new one is there, which so gets another device number.
+  # Keep the old file system mounted until the new one exists, so that the new one gets another device number.
   mkdir -p old && mount --bind "d$1" old && umount "d$1" && volume "$1" && cp -a old/. "d$1" && umount old
 }
 
-# persist COMMAND...: repeats a command that fails while a node is in the middle of a write.
-persist() {
+# retry COMMAND...: repeats a command that fails while a node is in the middle of a write.
+retry() {
   local end=$((SECONDS + 30))
   until "$@"; do [ $SECONDS -lt $end ] || return 1; done
 }
 
-# unmount_store: an empty directory takes the place of the store, as when its volume is not mounted.
+# unmount_store: replaces the store with an empty directory, as if its volume were not mounted.
 unmount_store() { mv stores/main stores/away && mkdir -p stores/main; }
 
-# mount_store: the store is back, and what was written to the empty directory is out of sight.
+# mount_store: restores the store, and discards anything that was written to the empty directory.
 mount_store() {
   rm -rf stores/main
   mv -T stores/away stores/main
 }
 
-# isolate: makes a network of its own, in which the commands behind $isolated run.
+# isolate: creates a network namespace. Commands with the prefix $isolated run in it.
 isolate() {
   crash 10
   : >isolated
@@ -164,8 +165,8 @@ post() { http "$1" /topics/orders -H 'Content-Type: application/vnd.kafka.json.v
 # follow N SECONDS QUERY [ID]: prints the events of `orders`. curl leaves an empty header out, and exits with 28 when the time is over.
 follow() { http "$1" "/topics/orders/events?$3" -N --max-time "$2" -H "Last-Event-ID:$4" || [ $? = 28 ]; }
 
-# crowd [N COUNT]: closes the streams of the last call, and opens COUNT streams that nobody reads, each for a key of its own.
-crowd() {
+# idle_streams [N COUNT]: closes the streams of the last call, and opens COUNT unread streams, each for a different key.
+idle_streams() {
   local socket key login
   for socket in "${sockets[@]}"; do exec {socket}>&-; done
   sockets=() login=$(printf ops:secret | base64)
@@ -179,7 +180,7 @@ crowd() {
 # metric N NAME: the value of a metric without labels.
 metric() { curl -qsf --max-time 10 "http://127.0.0.1:$((ports[0] + 100 + $1))/metrics" | sed -n "s/^$2 //p"; }
 
-# as_rider WORD...: runs `highwater` as the user `rider`.
+# as_rider ARG...: runs `highwater` as the user `rider`.
 as_rider() {
   timeout -k1 8 highwater "$@" --bootstrap "127.0.0.1:$((http_port + 5))" \
     -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=rider -X sasl.password=secret

@@ -1,21 +1,21 @@
-//! Takes steps out of a failed drill until each of the rest is needed.
+//! Removes the steps that a drill's failure does not depend on.
 
-/// The fewest steps that still fail. Every attempt is a whole drill, so it tries long runs of steps first, and goes through
-/// the single ones only once.
+/// Returns a reduced list of steps that still fails. Each attempt runs a whole drill, so this removes long ranges
+/// first, and makes only one pass over single steps.
 pub(super) fn shrink<T: Clone>(mut steps: Vec<T>, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
-    let mut run = steps.len().div_ceil(2);
-    while run > 0 {
-        let mut at = 0;
-        while at < steps.len() {
+    let mut range_len = steps.len().div_ceil(2);
+    while range_len > 0 {
+        let mut start = 0;
+        while start < steps.len() {
             let mut fewer = steps.clone();
-            fewer.drain(at..steps.len().min(at + run));
+            fewer.drain(start..steps.len().min(start + range_len));
             if fails(&fewer) {
                 steps = fewer;
             } else {
-                at += run;
+                start += range_len;
             }
         }
-        run /= 2;
+        range_len /= 2;
     }
     steps
 }

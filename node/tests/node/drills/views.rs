@@ -1,4 +1,4 @@
-//! What the commands of the cluster say about its partitions and voters.
+//! Reads the cluster's partitions and voters from the JSON output of commands.
 
 use super::drill::Drill;
 use serde_json::Value;
@@ -24,30 +24,30 @@ impl Partition {
         }
     }
 
-    /// The name of its directory.
+    /// Returns the name of the partition's directory.
     pub(super) fn name(&self) -> String {
         format!("{}-{}", self.topic, self.index)
     }
 }
 
-/// The items of an array; none of anything else.
+/// Returns the items of an array, or an empty slice for any other value.
 pub(super) fn items(json: &Value) -> &[Value] {
     json.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// A string without its quotes, or a number.
+/// Returns a string without its quotes, or any other value as JSON.
 pub(super) fn text(json: &Value) -> String {
     json.as_str().map_or_else(|| json.to_string(), str::to_owned)
 }
 
-/// `1,2,3`
-pub(super) fn listed(nodes: &[i64]) -> String {
+/// Formats node ids as `1,2,3`.
+pub(super) fn join_ids(nodes: &[i64]) -> String {
     nodes.iter().map(i64::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// The partitions of these topics, which spaces separate.
+/// Returns the partitions of the space-separated `topics`.
 pub(super) fn partitions(drill: &mut Drill, topics: &str) -> Option<Vec<Partition>> {
-    let described = drill.look(&format!("topic describe {topics}"))?;
+    let described = drill.query(&format!("topic describe {topics}"))?;
     let mut partitions = Vec::new();
     for topic in items(&described["topics"]) {
         let name = text(&topic["name"]);
@@ -56,9 +56,9 @@ pub(super) fn partitions(drill: &mut Drill, topics: &str) -> Option<Vec<Partitio
     Some(partitions)
 }
 
-/// The nodes that the quorum lists with a vote, be it that of a lost disk.
+/// Returns the voters of the quorum, including those that are registered with a lost disk.
 pub(super) fn voters(drill: &mut Drill) -> Option<Vec<i64>> {
-    let quorum = drill.look("cluster quorum")?;
+    let quorum = drill.query("cluster quorum")?;
     let voters = items(&quorum["members"]).iter().filter(|member| member["role"] != "observer");
     Some(voters.filter_map(|member| member["id"].as_i64()).collect())
 }

@@ -1,199 +1,212 @@
-//! Steps that give the cluster something to keep: records, offsets, schemas, settings, ACLs and topics.
+//! Steps that write data: records, offsets, schemas, settings, ACLs and topics.
 
 use super::PARTITIONS;
 use crate::drills::drill::{Drill, Outcome, highwater, highwater_within};
-use crate::drills::failure::{Checked, Failure, Oracle};
+use crate::drills::failure::{DrillResult, Failure, Oracle};
 use crate::drills::ledger::{Key, Value};
-use crate::drills::plan::Dice;
+use crate::drills::plan::Rng;
 use crate::drills::views::text;
 
-/// Produces one record with `acks=all`, and so many bytes of padding. The error is what the command said.
+/// Produces one record with `acks=all` and `padding` extra bytes. The error contains the command's output.
 pub(super) fn write(drill: &mut Drill, topic: &str, partition: i64, padding: usize) -> Result<(), String> {
-    let text = format!("record-{}", drill.fresh_number());
+    let text = format!("record-{}", drill.unique_number());
     let input =
         if padding == 0 { format!("echo {text}") } else { format!("printf '{text} %0{padding}d\\n' 0") };
     let produce = highwater_within(drill.command_seconds(), &format!("produce {topic} -p {partition}"));
-    let ran = drill.act(&format!("{input} | {produce}"));
+    let output = drill.run(&format!("{input} | {produce}"));
     let key = Key::Record { topic: topic.to_owned(), partition, text };
-    if ran.is_ok() {
+    if output.is_ok() {
         drill.ledger.acknowledge(key, Value::of(1));
         return Ok(());
     }
-    drill.ledger.doubt(key, Value::of(1));
-    Err(format!("{topic}-{partition}: exit {}: {}", ran.code, ran.said()))
+    drill.ledger.record_indeterminate(key, Value::of(1));
+    Err(format!("{topic}-{partition}: exit {}: {}", output.code, output.combined()))
 }
 
-/// The same where the cluster may well refuse. The ledger knows whether it did.
+/// Produces a record that the cluster may reject. The ledger records the outcome.
 pub(super) fn try_write(drill: &mut Drill, topic: &str, partition: i64) {
     let _ = write(drill, topic, partition, 0);
 }
 
-/// The same where the cluster must take a record.
-pub(in crate::drills) fn insist_on_record(
+/// Produces records until the cluster acknowledges one.
+pub(in crate::drills) fn require_record(
     drill: &mut Drill,
     topic: &str,
     partition: i64,
     padding: usize,
-) -> Checked {
-    // The list of commands gets the first attempt and the last one.
-    let listed = drill.commands.len() + 1;
-    let written = drill.retry(drill.patience, |drill| {
-        drill.commands.truncate(listed);
+) -> DrillResult {
+    // Keep only the first and the last attempt in the reproduction script.
+    let script_len = drill.commands.len() + 1;
+    let written = drill.retry(drill.timeout, |drill| {
+        drill.commands.truncate(script_len);
         write(drill, topic, partition, padding)
     });
-    written.map_err(|said| Failure::new(Oracle::ThereIsAWayOut, "a partition takes no records", said))
+    written.map_err(|message| Failure::new(Oracle::Recoverability, "a partition accepts no records", message))
 }
 
 /// Changes the metadata, which needs a controller.
-pub(super) fn insist_on_setting(drill: &mut Drill) -> Checked {
-    let value = 5000 + drill.fresh_number();
+pub(super) fn require_setting(drill: &mut Drill) -> DrillResult {
+    let value = 5000 + drill.unique_number();
     let key = Key::Setting { topic: None, name: "max.connections".to_owned() };
-    drill.insist(&highwater(&format!("config set max.connections={value}")))?;
+    drill.require(&highwater(&format!("config set max.connections={value}")))?;
     drill.ledger.acknowledge(key, Value::of(value));
     Ok(())
 }
 
-/// A record for each partition.
-pub(super) fn produce(drill: &mut Drill, _: &mut Dice) -> Checked {
+/// Tries to produce one record to each partition.
+pub(super) fn produce(drill: &mut Drill, _: &mut Rng) -> DrillResult {
     for (topic, partition) in PARTITIONS {
         try_write(drill, topic, partition);
     }
     Ok(())
 }
 
-/// The same where the cluster must take them.
-pub(super) fn insist_on_records(drill: &mut Drill) -> Checked {
-    PARTITIONS.into_iter().try_for_each(|(topic, partition)| insist_on_record(drill, topic, partition, 0))
+/// Produces to each partition until it acknowledges a record.
+pub(super) fn require_records(drill: &mut Drill) -> DrillResult {
+    PARTITIONS.into_iter().try_for_each(|(topic, partition)| require_record(drill, topic, partition, 0))
 }
 
-/// Registers a schema that no cluster has seen, which must get an id that no other one has had.
-pub(super) fn insist_on_schema(drill: &mut Drill) -> Checked {
+/// Registers a new schema, and checks that its id was never assigned before.
+pub(super) fn require_schema(drill: &mut Drill) -> DrillResult {
     let (subject, input) = new_schema(drill);
     let register = highwater(&format!("schema register {subject} - --type avro --json"));
-    let id = Value::Is(text(&drill.insist_on_answer(&format!("{input}{register}"))?.json()["id"]));
+    let id = Value::Is(text(&drill.require_output(&format!("{input}{register}"))?.json()["id"]));
     if let Some(other) = drill.ledger.subject_with_id(&id) {
         let detail = format!("{subject} has the id of {other:?}: {id:?}");
-        return Err(Failure::new(Oracle::SuccessIsTrue, "a schema id is given out again", detail));
+        return Err(Failure::new(Oracle::NoFalseSuccess, "a schema id is reused", detail));
     }
     drill.ledger.acknowledge(Key::Schema { subject }, id);
     Ok(())
 }
 
-/// A new subject, and the pipe that gives a command its schema.
+/// Returns a new subject, and a pipeline prefix that feeds its schema to a command.
 fn new_schema(drill: &mut Drill) -> (String, String) {
-    let number = drill.fresh_number();
+    let number = drill.unique_number();
     (format!("subject-{number}"), format!(r#"echo '{{"type":"fixed","name":"F","size":{number}}}' | "#))
 }
 
-/// One of the keys that the ledger owes, for a command that deletes it.
-fn victim(drill: &Drill, dice: &mut Dice, is_of_kind: impl Fn(&Key) -> bool) -> Option<Key> {
-    let owed: Vec<&Key> = drill.ledger.owed().filter(|key| is_of_kind(key)).collect();
-    let deletes = dice.one_in(3) && !owed.is_empty();
-    deletes.then(|| dice.pick(&owed).clone())
+/// One time in three, picks a required key of the ledger for deletion.
+fn pick_key_to_delete(drill: &Drill, rng: &mut Rng, is_of_kind: impl Fn(&Key) -> bool) -> Option<Key> {
+    let required: Vec<&Key> = drill.ledger.required_keys().filter(|key| is_of_kind(key)).collect();
+    let should_delete = rng.one_in(3) && !required.is_empty();
+    should_delete.then(|| rng.pick(&required).clone())
 }
 
-/// Enters a value that only the command's output tells.
-fn enter_told(drill: &mut Drill, outcome: &Outcome, key: Key, pointer: &str) {
+/// Records the value at the JSON `pointer` of the command's output in the ledger.
+fn record_printed_value(drill: &mut Drill, outcome: &Outcome, key: Key, pointer: &str) {
     match &outcome.success {
-        Some(ran) => {
-            let told = text(ran.json().pointer(pointer).expect("the command tells the value"));
-            drill.enter(outcome, key, Value::Is(told));
+        Some(output) => {
+            let printed = text(output.json().pointer(pointer).expect("the command prints the value"));
+            drill.record_outcome(outcome, key, Value::Is(printed));
         }
-        None => drill.ledger.doubt(key, Value::Any),
+        None => drill.ledger.record_indeterminate(key, Value::Any),
     }
 }
 
 /// Commits an offset of a group, or deletes a group.
-pub(super) fn offset(drill: &mut Drill, dice: &mut Dice) -> Checked {
-    if let Some(Key::Offset { group }) = victim(drill, dice, |key| matches!(key, Key::Offset { .. })) {
-        let outcome = drill.order(dice, "", &format!("group delete {group} --if-exists"));
-        drill.enter(&outcome, Key::Offset { group }, Value::Absent);
+pub(super) fn offset(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
+    if let Some(Key::Offset { group }) =
+        pick_key_to_delete(drill, rng, |key| matches!(key, Key::Offset { .. }))
+    {
+        let outcome = drill.run_unreliably(rng, "", &format!("group delete {group} --if-exists"));
+        drill.record_outcome(&outcome, Key::Offset { group }, Value::Absent);
         return Ok(());
     }
-    let group = dice.pick(&["billing", "shipping"]).to_owned();
-    let target = dice.pick(&["--to-latest", "--to-latest", "--to-earliest", "--to-offset 1"]);
-    let words = format!("group reset-offsets {group} --topic orders:0 {target} --execute --json");
-    let outcome = drill.order(dice, "", &words);
-    enter_told(drill, &outcome, Key::Offset { group }, "/partitions/0/new_offset");
+    let group = rng.pick(&["billing", "shipping"]).to_owned();
+    let target = rng.pick(&["--to-latest", "--to-latest", "--to-earliest", "--to-offset 1"]);
+    let args = format!("group reset-offsets {group} --topic orders:0 {target} --execute --json");
+    let outcome = drill.run_unreliably(rng, "", &args);
+    record_printed_value(drill, &outcome, Key::Offset { group }, "/partitions/0/new_offset");
     Ok(())
 }
 
 /// Registers a schema under a new subject, or deletes a subject.
-pub(super) fn schema(drill: &mut Drill, dice: &mut Dice) -> Checked {
-    if let Some(Key::Schema { subject }) = victim(drill, dice, |key| matches!(key, Key::Schema { .. })) {
-        let outcome = drill.order(dice, "", &format!("schema delete {subject} --if-exists"));
-        drill.enter(&outcome, Key::Schema { subject }, Value::Absent);
+pub(super) fn schema(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
+    if let Some(Key::Schema { subject }) =
+        pick_key_to_delete(drill, rng, |key| matches!(key, Key::Schema { .. }))
+    {
+        let outcome = drill.run_unreliably(rng, "", &format!("schema delete {subject} --if-exists"));
+        drill.record_outcome(&outcome, Key::Schema { subject }, Value::Absent);
         return Ok(());
     }
     let (subject, input) = new_schema(drill);
-    let outcome = drill.order(dice, &input, &format!("schema register {subject} - --type avro --json"));
-    enter_told(drill, &outcome, Key::Schema { subject }, "/id");
+    let outcome =
+        drill.run_unreliably(rng, &input, &format!("schema register {subject} - --type avro --json"));
+    record_printed_value(drill, &outcome, Key::Schema { subject }, "/id");
     Ok(())
 }
 
-/// Sets or unsets a setting of a topic or of all brokers. No value is one that deletes records.
-pub(super) fn setting(drill: &mut Drill, dice: &mut Dice) -> Checked {
-    let number = drill.fresh_number();
-    let (topic, name, value) = dice.pick(&[
+/// Sets or unsets a setting of a topic or of all brokers. None of the values deletes records.
+pub(super) fn setting(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
+    let number = drill.unique_number();
+    let (topic, name, value) = rng.pick(&[
         (Some("orders"), "retention.bytes", 1_000_000_000 + number),
         (Some("pairs"), "max.message.bytes", 1_000_000 + number),
-        (Some("pairs"), "min.insync.replicas", drill.shape.nodes.min(2) as u64),
+        (Some("pairs"), "min.insync.replicas", drill.config.nodes.min(2) as u64),
         (None, "max.connections", 5000 + number),
     ]);
-    let whose = topic.map(|topic| format!(" --topic {topic}")).unwrap_or_default();
-    let (words, value) = if dice.one_in(4) {
-        (format!("config unset {name}{whose}"), Value::Absent)
+    let scope_flag = topic.map(|topic| format!(" --topic {topic}")).unwrap_or_default();
+    let (args, value) = if rng.one_in(4) {
+        (format!("config unset {name}{scope_flag}"), Value::Absent)
     } else {
-        (format!("config set {name}={value}{whose}"), Value::of(value))
+        (format!("config set {name}={value}{scope_flag}"), Value::of(value))
     };
-    let outcome = drill.order(dice, "", &words);
-    drill.enter(&outcome, Key::Setting { topic: topic.map(str::to_owned), name: name.to_owned() }, value);
+    let outcome = drill.run_unreliably(rng, "", &args);
+    drill.record_outcome(
+        &outcome,
+        Key::Setting { topic: topic.map(str::to_owned), name: name.to_owned() },
+        value,
+    );
     Ok(())
 }
 
-/// Gives a new user a permission, or takes one away.
-pub(super) fn acl(drill: &mut Drill, dice: &mut Dice) -> Checked {
-    if let Some(Key::Acl { user }) = victim(drill, dice, |key| matches!(key, Key::Acl { .. })) {
-        let outcome = drill.order(dice, "", &format!("acl remove --user {user}"));
-        drill.enter(&outcome, Key::Acl { user }, Value::Absent);
+/// Grants a permission to a new user, or revokes one.
+pub(super) fn acl(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
+    if let Some(Key::Acl { user }) = pick_key_to_delete(drill, rng, |key| matches!(key, Key::Acl { .. })) {
+        let outcome = drill.run_unreliably(rng, "", &format!("acl remove --user {user}"));
+        drill.record_outcome(&outcome, Key::Acl { user }, Value::Absent);
         return Ok(());
     }
-    let user = format!("user-{}", drill.fresh_number());
-    let operation = dice.pick(&["read", "write"]);
-    let outcome =
-        drill.order(dice, "", &format!("acl allow --user {user} --operation {operation} --topic orders"));
-    drill.enter(&outcome, Key::Acl { user }, Value::of(operation));
+    let user = format!("user-{}", drill.unique_number());
+    let operation = rng.pick(&["read", "write"]);
+    let outcome = drill.run_unreliably(
+        rng,
+        "",
+        &format!("acl allow --user {user} --operation {operation} --topic orders"),
+    );
+    drill.record_outcome(&outcome, Key::Acl { user }, Value::of(operation));
     Ok(())
 }
 
-/// Creates the topic `scratch` with a record. If it is there, it gets more partitions, or is deleted and perhaps made again.
-pub(super) fn topic(drill: &mut Drill, dice: &mut Dice) -> Checked {
+/// Creates the topic `scratch` with a record. If it exists, adds a partition, or deletes and possibly recreates it.
+pub(super) fn topic(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     let key = Key::Topic("scratch".to_owned());
     let counts = ["1", "2"].map(str::to_owned);
-    let may_be_there = counts.iter().any(|count| drill.ledger.admits(&key, Some(count)));
-    if may_be_there && drill.ledger.admits(&key, None) {
-        // An earlier command may still create or delete it, so nothing more can be known of it.
+    let may_exist = counts.iter().any(|count| drill.ledger.allows(&key, Some(count)));
+    if may_exist && drill.ledger.allows(&key, None) {
+        // An earlier command may still create or delete the topic, so its state is indeterminate.
         return Ok(());
     }
-    if may_be_there && dice.one_in(3) {
-        let outcome = drill.order(dice, "", "topic alter scratch --partitions 2");
-        drill.enter(&outcome, key, Value::of(2));
+    if may_exist && rng.one_in(3) {
+        let outcome = drill.run_unreliably(rng, "", "topic alter scratch --partitions 2");
+        drill.record_outcome(&outcome, key, Value::of(2));
         return Ok(());
     }
-    if may_be_there {
-        let outcome = drill.order(dice, "", "topic delete scratch --if-exists");
+    if may_exist {
+        let outcome = drill.run_unreliably(rng, "", "topic delete scratch --if-exists");
         let records: Vec<Key> =
             drill.ledger.keys().filter(|key| key.is_record_of("scratch")).cloned().collect();
         for deleted in records.into_iter().chain([key.clone()]) {
-            drill.enter(&outcome, deleted, Value::Absent);
+            drill.record_outcome(&outcome, deleted, Value::Absent);
         }
-        if outcome.is_doubtful || dice.one_in(3) {
+        if outcome.is_indeterminate || rng.one_in(3) {
             return Ok(());
         }
     }
-    let replicas = drill.shape.nodes.min(3);
-    let outcome = drill.order(dice, "", &format!("topic create scratch -p 1 -r {replicas} --if-not-exists"));
-    drill.enter(&outcome, key, Value::of(1));
+    let replicas = drill.config.nodes.min(3);
+    let outcome =
+        drill.run_unreliably(rng, "", &format!("topic create scratch -p 1 -r {replicas} --if-not-exists"));
+    drill.record_outcome(&outcome, key, Value::of(1));
     if outcome.success.is_some() {
         try_write(drill, "scratch", 0);
     }

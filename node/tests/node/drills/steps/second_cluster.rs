@@ -1,117 +1,120 @@
-//! Steps in which a second cluster meets the store. It has other ports, and ends with its step.
+//! Steps in which a second cluster uses the store. That cluster has its own ports, and is killed at the end of the
+//! step.
 
 use super::data;
 use super::restores::{self, RESTORE_SECONDS};
 use crate::drills::drill::{Drill, highwater, highwater_within};
-use crate::drills::failure::{Checked, Failure, Oracle};
-use crate::drills::plan::Dice;
+use crate::drills::failure::{DrillResult, Failure, Oracle};
+use crate::drills::plan::Rng;
 use crate::drills::store::URL;
-use crate::drills::{audit, backup, way_out};
+use crate::drills::{audit, backup, recovery};
 use crate::ports::cluster_ports;
 
-/// The shell knows the second cluster's nodes by numbers that are higher by this.
-const SECOND: i64 = 10;
+/// The shell numbers each node of the second cluster as its node id plus this offset.
+const NODE_OFFSET: i64 = 10;
 
-/// Settings with which a cluster soon deletes from the store what it no longer needs.
-const HASTY: &str = " --set highwater.tiering.delete.delay.ms=500 --set log.retention.check.interval.ms=300 \
+/// Settings with which a cluster promptly deletes unreferenced objects from the store.
+const FAST_DELETION: &str = " --set highwater.tiering.delete.delay.ms=500 --set log.retention.check.interval.ms=300 \
                      --set log.initial.task.delay.ms=0";
 
 /// Gives the second cluster ports and empty directories.
 fn prepare_second(drill: &mut Drill) {
-    drill.arrange(&format!("cluster 1 {}", cluster_ports()));
+    drill.run_setup(&format!("cluster 1 {}", cluster_ports()));
 }
 
 /// Starts the second cluster with these variables of `start` and these flags, and sends the following commands to it.
 fn start_second(drill: &mut Drill, variables: &str, flags: &str) {
     for node in drill.nodes() {
-        drill.arrange(&format!("{variables} start {}{flags}", SECOND + node));
+        drill.run_setup(&format!("{variables} start {}{flags}", NODE_OFFSET + node));
     }
     for node in drill.nodes() {
-        drill.act(&format!("ready {} {}", SECOND + node, drill.patience.as_secs()));
+        drill.run(&format!("ready {} {}", NODE_OFFSET + node, drill.timeout.as_secs()));
     }
-    drill.arrange("ask 1");
+    drill.run_setup("use_cluster 1");
 }
 
 fn kill_second(drill: &mut Drill) {
     for node in drill.nodes() {
-        drill.arrange(&format!("crash {}", SECOND + node));
+        drill.run_setup(&format!("crash {}", NODE_OFFSET + node));
     }
-    drill.arrange("ask 0");
+    drill.run_setup("use_cluster 0");
 }
 
-/// A staging cluster starts from a copy of the disks, beside the real one and with its store, and throws its records away.
-pub(super) fn staging(drill: &mut Drill, dice: &mut Dice) -> Checked {
+/// Starts a staging cluster from a copy of the disks, with the running original's store, and deletes the copy's
+/// records.
+pub(super) fn staging(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     // The copies know the addresses of the real nodes, and would join them if they could reach them.
-    if drill.shape.nodes > 1 {
+    if drill.config.nodes > 1 {
         if !drill.has_mounts {
             return Ok(());
         }
-        drill.arrange("isolate");
+        drill.run_setup("isolate");
     }
     backup::settle(drill)?;
     drill.stop_all()?;
     prepare_second(drill);
     for node in drill.nodes() {
-        drill.arrange(&format!("cp -a d{node}/. d{}", SECOND + node));
+        drill.run_setup(&format!("cp -a d{node}/. d{}", NODE_OFFSET + node));
     }
     backup::settle(drill)?;
-    start_second(drill, "store=main prefix=$isolated", HASTY);
+    start_second(drill, "store=main prefix=$isolated", FAST_DELETION);
     drill.store.needs_operator = true;
-    let deed = dice.pick(&["topic delete orders pairs", "config set log.retention.ms=1"]);
-    drill.act(&format!("$isolated {}", highwater(deed)));
-    // Both clusters go on for some sweeps.
+    let deletion = rng.pick(&["topic delete orders pairs", "config set log.retention.ms=1"]);
+    drill.run(&format!("$isolated {}", highwater(deletion)));
+    // Keep both clusters running for several garbage collection passes.
     for _ in 0..4 {
-        drill.arrange("ask 0");
-        data::insist_on_record(drill, "orders", 0, 0)?;
-        drill.arrange("ask 1");
-        drill.act(&format!("echo staging | $isolated {}; sleep 1", highwater_within(2, "produce pairs")));
+        drill.run_setup("use_cluster 0");
+        data::require_record(drill, "orders", 0, 0)?;
+        drill.run_setup("use_cluster 1");
+        drill.run(&format!("echo staging | $isolated {}; sleep 1", highwater_within(2, "produce pairs")));
     }
     kill_second(drill);
-    backup::confirm_unharmed(drill)?;
+    backup::confirm_intact(drill)?;
     backup::catch_up(drill)?;
     audit::audit(drill)
 }
 
-/// Somebody restores into a new cluster while the owner runs. Only `--force` may take the store, and the owner gets it back.
-pub(super) fn rival(drill: &mut Drill, dice: &mut Dice) -> Checked {
+/// Restores into a new cluster while the store's owner runs. Only `--force` may take over the store, and the owner must
+/// be able to reclaim it.
+pub(super) fn takeover(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     backup::settle(drill)?;
     prepare_second(drill);
     start_second(drill, "store=main", "");
     let branch = backup::branch_flag(drill);
-    let ran = drill.act(&highwater_within(RESTORE_SECONDS, &format!("restore {URL}{branch}")));
-    if ran.is_ok() {
+    let output = drill.run(&highwater_within(RESTORE_SECONDS, &format!("restore {URL}{branch}")));
+    if output.is_ok() {
         let kind = "a restore takes the store from a cluster that runs";
-        return Err(Failure::new(Oracle::SuccessIsTrue, kind, ran.said()));
+        return Err(Failure::new(Oracle::NoFalseSuccess, kind, output.combined()));
     }
-    if dice.one_in(2) {
-        restores::insist_on_restore(drill, dice, " --force")?;
+    if rng.one_in(2) {
+        restores::require_restore(drill, rng, " --force")?;
         drill.store.needs_operator = true;
         // Both clusters give the same offset to different records.
-        drill.act(&format!("echo rival | {}; sleep 1", highwater("produce orders -p 0")));
-        drill.arrange("ask 0");
-        data::insist_on_records(drill)?;
+        drill.run(&format!("echo rival | {}; sleep 1", highwater("produce orders -p 0")));
+        drill.run_setup("use_cluster 0");
+        data::require_records(drill)?;
     }
     kill_second(drill);
     backup::catch_up(drill)?;
     audit::audit(drill)
 }
 
-/// A cluster with a store of its own copies all that the ledger has, and throws it away. The owner must notice nothing.
-pub(super) fn read_only(drill: &mut Drill, dice: &mut Dice) -> Checked {
+/// A cluster with its own store restores all data read-only, and then deletes its topics. The owner must be unaffected.
+pub(super) fn read_only(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     if !drill.store.has_commands {
         return Ok(());
     }
     backup::settle(drill)?;
-    restores::admit_lowered_offsets(drill);
+    restores::allow_lowered_offsets(drill);
     prepare_second(drill);
-    drill.arrange("rm -rf stores/second; mkdir stores/second");
-    start_second(drill, "store=second", HASTY);
-    let flags = dice.pick(&[" --read-only", " --read-only --download"]);
-    restores::insist_on_restore(drill, dice, flags)?;
+    drill.run_setup("rm -rf stores/second; mkdir stores/second");
+    start_second(drill, "store=second", FAST_DELETION);
+    let flags = rng.pick(&[" --read-only", " --read-only --download"]);
+    restores::require_restore(drill, rng, flags)?;
     audit::audit(drill)?;
-    drill.insist(&highwater("topic delete orders pairs --if-exists"))?;
-    drill.arrange("sleep 2");
+    drill.require(&highwater("topic delete orders pairs --if-exists"))?;
+    drill.run_setup("sleep 2");
     kill_second(drill);
-    way_out::mend(drill)?;
+    recovery::recover(drill)?;
     backup::catch_up(drill)
 }

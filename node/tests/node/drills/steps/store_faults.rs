@@ -1,116 +1,119 @@
-//! Steps that harm the object store, or keep nodes from it. Each of them first mends what another has left.
+//! Steps that damage the object store or make it unavailable. Each step first recovers from earlier faults.
 
 use super::{data, nodes};
 use crate::drills::drill::{Drill, highwater};
-use crate::drills::failure::{Checked, Failure, Oracle};
+use crate::drills::failure::{DrillResult, Failure, Oracle};
 use crate::drills::ledger::Key;
-use crate::drills::plan::Dice;
+use crate::drills::plan::Rng;
 use crate::drills::store::{self, Fault};
 use crate::drills::views::text;
-use crate::drills::{audit, backup, way_out};
+use crate::drills::{audit, backup, recovery};
 
-pub(super) fn unmount(drill: &mut Drill, dice: &mut Dice) -> Checked {
-    endure(drill, dice, Fault::Unmounted)
+pub(super) fn unmount(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
+    inject(drill, rng, Fault::Unmounted)
 }
 
-/// The store takes no more objects: it is full, or mounted read-only.
-pub(super) fn full(drill: &mut Drill, dice: &mut Dice) -> Checked {
+/// Makes the store reject writes: it is full, or mounted read-only.
+pub(super) fn full(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     if !drill.has_mounts {
         return Ok(());
     }
-    let fault = dice.pick(&[Fault::Full, Fault::ReadOnly]);
-    endure(drill, dice, fault)
+    let fault = rng.pick(&[Fault::Full, Fault::ReadOnly]);
+    inject(drill, rng, fault)
 }
 
 /// One node of several starts without the settings of the store.
-pub(super) fn forget(drill: &mut Drill, dice: &mut Dice) -> Checked {
-    if drill.shape.nodes == 1 {
+pub(super) fn unconfigure(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
+    if drill.config.nodes == 1 {
         return Ok(());
     }
-    let node = drill.pick_node(dice);
-    endure(drill, dice, Fault::ForgottenBy(node))
+    let node = drill.pick_node(rng);
+    inject(drill, rng, Fault::UnconfiguredOn(node))
 }
 
-/// The fault must stop no node and no producer, and must not pass in silence. It may last beyond this step.
-fn endure(drill: &mut Drill, dice: &mut Dice, fault: Fault) -> Checked {
+/// Injects a fault, which must stop no node or producer, and must be logged. The fault may outlast this step.
+fn inject(drill: &mut Drill, rng: &mut Rng, fault: Fault) -> DrillResult {
     backup::settle(drill)?;
     let warnings_before = warnings(drill);
     store::begin_fault(drill, fault)?;
-    if dice.one_in(2) {
-        nodes::restart(drill, dice)?;
+    if rng.one_in(2) {
+        nodes::restart(drill, rng)?;
     }
-    // A node that has restarted leads again, so that there is something which it has to upload.
-    drill.order(dice, "", "cluster elect --all");
-    data::insist_on_records(drill)
+    // Make a restarted node a leader again, so that it has records to upload.
+    drill.run_unreliably(rng, "", "cluster elect --all");
+    data::require_records(drill)
         .map_err(|failure| Failure { kind: "a fault of the store stops a partition", ..failure })?;
-    let is_harmless_or_told = drill.retry(drill.patience, |drill| {
-        let is_told = warnings(drill) > warnings_before || is_still_warned(drill);
-        if is_told { Ok(()) } else { backup::compare_ends(drill) }
+    let harmless_or_logged = drill.retry(drill.timeout, |drill| {
+        let is_logged = warnings(drill) > warnings_before || has_active_warning(drill);
+        if is_logged { Ok(()) } else { backup::compare_ends(drill) }
     });
-    is_harmless_or_told.map_err(|why| {
-        Failure::new(Oracle::ThereIsAWayOut, "the backup stands still, and no log says so", why)
+    harmless_or_logged.map_err(|reason| {
+        Failure::new(Oracle::Recoverability, "the backup has stalled without a warning", reason)
     })?;
-    doubt_status(drill)?;
-    if dice.one_in(2) { way_out::mend(drill) } else { Ok(()) }
+    verify_status(drill)?;
+    if rng.one_in(2) { recovery::recover(drill) } else { Ok(()) }
 }
 
-/// If the status says that a restore would lose nothing, that must be so.
-fn doubt_status(drill: &mut Drill) -> Checked {
-    if drill.store.has_commands && drill.act(&highwater("backup status --max-records 0")).is_ok() {
+/// If `backup status` reports that a restore would lose nothing, verifies that claim.
+fn verify_status(drill: &mut Drill) -> DrillResult {
+    if drill.store.has_commands && drill.run(&highwater("backup status --max-records 0")).is_ok() {
         backup::confirm_complete(drill)?;
     }
     Ok(())
 }
 
-/// Whether each line of a log that speaks of the store is a warning or an error.
+/// Returns, for each log line that mentions the store, whether it is a warning or an error.
 fn lines_on_store(drill: &Drill, log: &str) -> Vec<bool> {
-    let is_grave = |line: &str| line.contains(" WARN ") || line.contains(" ERROR ");
-    drill.shell.read(log).lines().filter(|line| line.contains("store")).map(is_grave).collect()
+    let is_warning = |line: &str| line.contains(" WARN ") || line.contains(" ERROR ");
+    drill.shell.read(log).lines().filter(|line| line.contains("store")).map(is_warning).collect()
 }
 
 /// How many warnings and errors about the store the nodes have logged.
 fn warnings(drill: &Drill) -> usize {
     let logs =
         drill.nodes().into_iter().flat_map(|node| [format!("log{node}"), format!("log{node}.earlier")]);
-    logs.flat_map(|log| lines_on_store(drill, &log)).filter(|is_grave| *is_grave).count()
+    logs.flat_map(|log| lines_on_store(drill, &log)).filter(|is_warning| *is_warning).count()
 }
 
-/// A node does not repeat its alarm for a fault that comes before it has told of the end of the last one.
-fn is_still_warned(drill: &Drill) -> bool {
+/// Whether a node's last log line about the store is a warning. A node does not warn again until it has logged the end
+/// of the previous fault.
+fn has_active_warning(drill: &Drill) -> bool {
     drill.nodes().iter().any(|node| lines_on_store(drill, &format!("log{node}")).last() == Some(&true))
 }
 
 /// All objects are deleted, while the nodes run or while they are stopped.
-pub(super) fn empty(drill: &mut Drill, dice: &mut Dice) -> Checked {
+pub(super) fn empty(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     backup::settle(drill)?;
-    if dice.one_in(2) {
+    if rng.one_in(2) {
         drill.stop_all()?;
     }
-    forgive_tiered_records(drill, |_| true);
-    drill.arrange("persist find stores/main -mindepth 1 -delete");
+    accept_tiered_loss(drill, |_| true);
+    drill.run_setup("retry find stores/main -mindepth 1 -delete");
     drill.store.needs_operator = true;
-    refill(drill, dice)
+    reupload(drill, rng)
 }
 
-/// The manifests of a topic are deleted. If the disks have all its records, the cluster must mend that by itself.
-pub(super) fn lose_manifest(drill: &mut Drill, dice: &mut Dice) -> Checked {
+/// Deletes the manifests of a topic. If the disks have all its records, the cluster must repair the backup
+/// automatically.
+pub(super) fn lose_manifest(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     backup::settle(drill)?;
-    let topic = dice.pick(&["orders", "pairs"]);
-    let Some(described) = drill.look(&format!("topic describe {topic}")) else { return Ok(()) };
-    // The store has the id in hex, and the command in the base64 of URLs.
+    let topic = rng.pick(&["orders", "pairs"]);
+    let Some(described) = drill.query(&format!("topic describe {topic}")) else { return Ok(()) };
+    // The store's paths have the topic id in hex, but the command prints it in URL-safe Base64.
     let id = text(&described["topics"][0]["id"]);
     let hex = format!("$(echo {id}== | tr -- -_ +/ | base64 -d | od -An -tx1 | tr -d ' \\n')");
-    forgive_tiered_records(drill, |name| name == topic);
-    drill.arrange(&format!("find stores/main/topics/{hex} -name '*.list' -delete"));
-    drill.store.needs_operator = drill.store.has_lost_tiered_records || dice.one_in(2);
-    if dice.one_in(2) {
-        nodes::restart(drill, dice)?;
+    accept_tiered_loss(drill, |name| name == topic);
+    drill.run_setup(&format!("find stores/main/topics/{hex} -name '*.list' -delete"));
+    drill.store.needs_operator = drill.store.has_lost_tiered_records || rng.one_in(2);
+    if rng.one_in(2) {
+        nodes::restart(drill, rng)?;
     }
-    refill(drill, dice)
+    reupload(drill, rng)
 }
 
-/// The store is about to lose the objects of these topics, and with them the tiered records that a replica lacks.
-fn forgive_tiered_records(drill: &mut Drill, is_lost: impl Fn(&str) -> bool) {
+/// Accepts the loss of the tiered records that a replica lacks, before the store loses the objects of the matching
+/// topics.
+fn accept_tiered_loss(drill: &mut Drill, is_lost: impl Fn(&str) -> bool) {
     let copies = drill.copies();
     let is_only_in_store = |key: &Key| {
         let Key::Record { topic, partition, .. } = key else { return false };
@@ -120,22 +123,22 @@ fn forgive_tiered_records(drill: &mut Drill, is_lost: impl Fn(&str) -> bool) {
         is_lost(topic) && drill.store.tiered.contains(topic) && is_lacking
     };
     let has_lost = drill.ledger.keys().any(is_only_in_store);
-    drill.ledger.forgive(is_only_in_store);
+    drill.ledger.accept_loss(is_only_in_store);
     drill.store.has_lost_tiered_records = has_lost;
-    drill.store.saved.clear();
+    drill.store.backed_up.clear();
 }
 
-/// The disks give the store what it has lost.
-fn refill(drill: &mut Drill, dice: &mut Dice) -> Checked {
-    way_out::mend(drill)?;
-    // The status does not look for lost objects, but it must not forget those that the cluster has found.
+/// Recovers the cluster, and waits until it has uploaded the lost objects again.
+fn reupload(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
+    recovery::recover(drill)?;
+    // `backup status` does not scan for lost objects, but it must report those that the cluster has already found.
     let has_found_loss = drill.store.has_lost_tiered_records
-        && drill.act(&highwater("backup now --timeout 3s")).said().contains("has lost objects");
+        && drill.run(&highwater("backup now --timeout 3s")).combined().contains("has lost objects");
     if has_found_loss {
-        doubt_status(drill)?;
+        verify_status(drill)?;
     }
-    if dice.one_in(2) {
-        data::produce(drill, dice)?;
+    if rng.one_in(2) {
+        data::produce(drill, rng)?;
     }
     backup::catch_up(drill)?;
     audit::audit(drill)
