@@ -1,15 +1,15 @@
 //! `--dry-run` makes a command's checks, and changes nothing.
 
-use super::harness::{fresh, quick, with_pair};
+use super::harness::{start_broker, with_pair, with_test_settings};
 use super::waves::{commit, create_orders};
 use crate::broker::harness::Serve;
 
 #[test]
 fn dry_runs_check_and_change_nothing() {
-    with_pair(fresh, |old, new| {
+    with_pair(start_broker, |old, new| {
         let state = || new.json("mirror status")["mirrors"][0]["topics"][0]["state"].clone();
         create_orders(old, 2);
-        new.says(
+        new.assert_output(
             &format!("mirror create old --from {} --dry-run", old.address),
             0,
             "would create mirror old: orders",
@@ -17,17 +17,17 @@ fn dry_runs_check_and_change_nothing() {
         assert!(state().is_null());
         new.mirror(old);
         for verb in ["pause", "promote", "promote --fence", "failover"] {
-            new.says(&format!("mirror {verb} old --dry-run"), 0, "mirror old: orders");
+            new.assert_output(&format!("mirror {verb} old --dry-run"), 0, "mirror old: orders");
             assert_eq!(state(), "copying");
         }
-        new.says("mirror delete old --dry-run", 1, "still copies");
+        new.assert_output("mirror delete old --dry-run", 1, "still copies");
         commit(new, 1);
         new.until("mirror promote old --dry-run", "Nothing would be promoted");
-        new.done("mirror pause old");
-        new.says("mirror resume old --dry-run", 0, "would resume");
-        new.says("mirror promote old --dry-run", 1, "is paused");
-        new.done("mirror failover old");
-        new.says("mirror delete old --dry-run", 0, "would be deleted");
+        new.run_ok("mirror pause old");
+        new.assert_output("mirror resume old --dry-run", 0, "would resume");
+        new.assert_output("mirror promote old --dry-run", 1, "is paused");
+        new.run_ok("mirror failover old");
+        new.assert_output("mirror delete old --dry-run", 0, "would be deleted");
         assert_eq!(state(), "failed-over");
     });
 }
@@ -35,12 +35,12 @@ fn dry_runs_check_and_change_nothing() {
 #[test]
 fn a_refused_fence_names_the_super_users_of_a_closed_source() {
     let start = || {
-        let serve = quick(Serve::ephemeral()).set("authorizer.class.name=StandardAuthorizer");
+        let serve = with_test_settings(Serve::ephemeral()).set("authorizer.class.name=StandardAuthorizer");
         serve.set("super.users=User:ANONYMOUS").start()
     };
     with_pair(start, |old, new| {
-        old.done("topic create orders");
+        old.run_ok("topic create orders");
         new.mirror(old);
-        new.says("mirror promote old --fence --dry-run", 1, "no ACL stops them");
+        new.assert_output("mirror promote old --fence --dry-run", 1, "no ACL stops them");
     });
 }

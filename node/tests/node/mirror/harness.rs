@@ -1,7 +1,7 @@
-//! Two clusters as their operator and their clients see them.
+//! Helpers that run commands and clients against a source and a target cluster.
 
-use crate::broker::harness::{Broker, PATIENCE, Serve, http_page_at};
-use crate::cluster::harness::plain;
+use crate::broker::harness::{Broker, Serve, TEST_TIMEOUT, http_get_with_host};
+use crate::cluster::harness::program_without_stdin;
 use crate::retry::Retry;
 use bytes::Bytes;
 use highwater_client::messages::{FetchPartition, FetchRequest, FetchTopic};
@@ -16,8 +16,8 @@ use std::ops::Range;
 use std::process::Stdio;
 use std::time::SystemTime;
 
-/// A node whose internal topics are small, and so quick to create.
-pub(super) fn quick(serve: Serve) -> Serve {
+/// Configures a node with small internal topics, which are quick to create.
+pub(super) fn with_test_settings(serve: Serve) -> Serve {
     serve
         .args(["--admin", "127.0.0.1:0"])
         .set("offsets.topic.num.partitions=1")
@@ -25,19 +25,19 @@ pub(super) fn quick(serve: Serve) -> Serve {
         .set("group.initial.rebalance.delay.ms=0")
 }
 
-pub(super) fn fresh() -> Broker {
-    quick(Serve::ephemeral()).start()
+pub(super) fn start_broker() -> Broker {
+    with_test_settings(Serve::ephemeral()).start()
 }
 
-pub(super) fn with_acls() -> Broker {
-    let serve = quick(Serve::ephemeral()).set("authorizer.class.name=StandardAuthorizer");
+pub(super) fn start_with_acls() -> Broker {
+    let serve = with_test_settings(Serve::ephemeral()).set("authorizer.class.name=StandardAuthorizer");
     serve.set("allow.everyone.if.no.acl.found=true").start()
 }
 
-/// What the page shows of mirrors, in JSON.
-pub(super) fn on_the_page(broker: &Broker) -> String {
-    let admin = broker.told("admin").unwrap();
-    let (status, json) = http_page_at(admin.parse().unwrap(), admin, "/api/mirrors");
+/// Returns the mirror status from the web UI's JSON API.
+pub(super) fn web_ui_status(broker: &Broker) -> String {
+    let admin = broker.ready_value("admin").unwrap();
+    let (status, json) = http_get_with_host(admin.parse().unwrap(), admin, "/api/mirrors");
     assert_eq!(status, 200, "{json}");
     json
 }
@@ -46,17 +46,17 @@ pub(super) fn numbers(range: Range<i32>) -> String {
     range.map(|number| format!("{number}\n")).collect()
 }
 
-/// How a command has ended.
-pub(super) struct Ran {
+/// The exit code and output of a command.
+pub(super) struct CommandOutput {
     pub(super) code: i32,
-    pub(super) out: String,
+    pub(super) stdout: String,
     /// Standard output, and then standard error.
-    pub(super) said: String,
+    pub(super) combined: String,
 }
 
 /// How a transaction ends.
 #[derive(Clone, Copy)]
-pub(super) enum End {
+pub(super) enum TransactionEnd {
     Commit,
     Abort,
     Never,
@@ -89,59 +89,59 @@ impl Operator {
         self
     }
 
-    pub(super) fn run(&self, words: &str, input: &str) -> Ran {
-        let mut command = plain();
-        command.args(words.split(' ')).env("HIGHWATER_BOOTSTRAP", &self.address).envs(self.variables.clone());
+    pub(super) fn run(&self, args: &str, input: &str) -> CommandOutput {
+        let mut command = program_without_stdin();
+        command.args(args.split(' ')).env("HIGHWATER_BOOTSTRAP", &self.address).envs(self.variables.clone());
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         if let Some(mut stdin) = child.stdin.take() {
             stdin.write_all(input.as_bytes()).unwrap();
         }
-        let ran = child.wait_with_output().unwrap();
-        let out = String::from_utf8(ran.stdout).unwrap();
-        Ran {
-            code: ran.status.code().unwrap(),
-            said: out.clone() + &String::from_utf8(ran.stderr).unwrap(),
-            out,
+        let output = child.wait_with_output().unwrap();
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        CommandOutput {
+            code: output.status.code().unwrap(),
+            combined: stdout.clone() + &String::from_utf8(output.stderr).unwrap(),
+            stdout,
         }
     }
 
-    pub(super) fn spawn(&self, words: &str) -> BackgroundCommand {
-        let mut command = plain();
-        command.args(words.split(' ')).env("HIGHWATER_BOOTSTRAP", &self.address).envs(self.variables.clone());
+    pub(super) fn spawn(&self, args: &str) -> BackgroundCommand {
+        let mut command = program_without_stdin();
+        command.args(args.split(' ')).env("HIGHWATER_BOOTSTRAP", &self.address).envs(self.variables.clone());
         BackgroundCommand(command.stdout(Stdio::null()).spawn().unwrap())
     }
 
     /// Returns the standard output of a command that must succeed.
     #[track_caller]
-    pub(super) fn done(&self, words: &str) -> String {
-        let ran = self.run(words, "");
-        assert_eq!(ran.code, 0, "{words}\n{}", ran.said);
-        ran.out
+    pub(super) fn run_ok(&self, args: &str) -> String {
+        let output = self.run(args, "");
+        assert_eq!(output.code, 0, "{args}\n{}", output.combined);
+        output.stdout
     }
 
     #[track_caller]
-    pub(super) fn json(&self, words: &str) -> Value {
-        serde_json::from_str(&self.done(&format!("{words} --json"))).unwrap()
+    pub(super) fn json(&self, args: &str) -> Value {
+        serde_json::from_str(&self.run_ok(&format!("{args} --json"))).unwrap()
     }
 
-    /// Returns all that a command has said which must end with `code`, and say `part`.
+    /// Asserts that a command exits with `code` and prints `part`. Returns its stdout and stderr.
     #[track_caller]
-    pub(super) fn says(&self, words: &str, code: i32, part: &str) -> String {
-        let ran = self.run(words, "");
+    pub(super) fn assert_output(&self, args: &str, code: i32, part: &str) -> String {
+        let output = self.run(args, "");
         assert!(
-            ran.code == code && ran.said.contains(part),
-            "{words}: {}, not {part:?}\n{}",
-            ran.code,
-            ran.said
+            output.code == code && output.combined.contains(part),
+            "{args}: {}, not {part:?}\n{}",
+            output.code,
+            output.combined
         );
-        ran.said
+        output.combined
     }
 
-    /// Repeats a command until it says `part`.
+    /// Repeats a command until its output contains `part`.
     #[track_caller]
-    pub(super) fn until(&self, words: &str, part: &str) -> String {
-        eventually(part, || self.run(words, "").said)
+    pub(super) fn until(&self, args: &str, part: &str) -> String {
+        eventually(part, || self.run(args, "").combined)
     }
 
     /// Waits until retention has deleted every record of `topic`. `consume` fails if retention deletes records
@@ -149,22 +149,22 @@ impl Operator {
     #[track_caller]
     pub(super) fn until_empty(&self, topic: &str) {
         eventually("consumed []", || {
-            let ran = self.run(&format!("consume {topic}"), "");
-            if ran.code == 0 { format!("consumed [{}]", ran.out) } else { ran.said }
+            let output = self.run(&format!("consume {topic}"), "");
+            if output.code == 0 { format!("consumed [{}]", output.stdout) } else { output.combined }
         });
     }
 
-    /// Sends the numbers by a new idempotent producer. Flags may follow the topic.
+    /// Produces the numbers in `range` with a new idempotent producer. Flags may follow the name in `topic`.
     #[track_caller]
     pub(super) fn produce(&self, topic: &str, range: Range<i32>) {
-        let ran = self.run(&format!("produce {topic}"), &numbers(range));
-        assert_eq!(ran.code, 0, "{}", ran.said);
+        let output = self.run(&format!("produce {topic}"), &numbers(range));
+        assert_eq!(output.code, 0, "{}", output.combined);
     }
 
     /// Creates the mirror `old`, and waits for its first copy.
     #[track_caller]
     pub(super) fn mirror(&self, source: &Self) -> String {
-        self.done(&format!("mirror create old --from {} --interval 100ms --wait", source.address))
+        self.run_ok(&format!("mirror create old --from {} --interval 100ms --wait", source.address))
     }
 
     fn client(&self) -> Cluster<TcpDial> {
@@ -172,7 +172,7 @@ impl Operator {
     }
 
     /// Writes one record to partition 0 in a transaction.
-    pub(super) fn transact(&self, topic: &str, value: &'static str, end: End) {
+    pub(super) fn transact(&self, topic: &str, value: &'static str, end: TransactionEnd) {
         block_on(async {
             let options = TransactionOptions::of_id(value);
             let mut producer =
@@ -189,14 +189,14 @@ impl Operator {
                 .await
                 .unwrap();
             match end {
-                End::Commit => transaction.commit().await.unwrap(),
-                End::Abort => transaction.abort().await.unwrap(),
-                End::Never => {}
+                TransactionEnd::Commit => transaction.commit().await.unwrap(),
+                TransactionEnd::Abort => transaction.abort().await.unwrap(),
+                TransactionEnd::Never => {}
             }
         });
     }
 
-    /// The batches of a small partition as a consumer gets them, but without their leader epochs.
+    /// Fetches the batches of a small partition, and clears their leader epochs.
     pub(super) fn batches(&self, topic: &str, partition: i32) -> Vec<(BatchHeader, Bytes)> {
         block_on(async {
             let client = self.client();
@@ -205,9 +205,9 @@ impl Operator {
             let partitions =
                 vec![FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() }];
             let topics = vec![FetchTopic { topic: topic.to_owned(), topic_id, partitions }];
-            let mut answer =
+            let mut response =
                 client.send_to(leader, &FetchRequest { topics, ..Default::default() }).await.unwrap();
-            let data = answer.responses.remove(0).partitions.remove(0);
+            let data = response.responses.remove(0).partitions.remove(0);
             assert_eq!(data.error_code, ErrorCode::None);
             let without_epoch = |(header, bytes): (BatchHeader, Bytes)| {
                 (BatchHeader { leader_epoch: LeaderEpoch::NONE, ..header }, bytes.slice(HEADER_BYTES..))
@@ -221,11 +221,11 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
 }
 
-/// Looks again until the text has `part`.
+/// Calls `poll` until its result contains `part`.
 #[track_caller]
-pub(super) fn eventually(part: &str, look: impl Fn() -> String) -> String {
-    Retry::within(PATIENCE).run(|| {
-        let text = look();
+pub(super) fn eventually(part: &str, poll: impl Fn() -> String) -> String {
+    Retry::within(TEST_TIMEOUT).run(|| {
+        let text = poll();
         if text.contains(part) { Ok(text) } else { Err(format!("{part:?} does not appear in\n{text}")) }
     })
 }

@@ -1,25 +1,28 @@
 //! Offsets and ACLs that an earlier stage or attempt has left behind.
 
-use super::harness::{Operator, fresh, with_acls, with_pair};
+use super::harness::{Operator, start_broker, start_with_acls, with_pair};
 use super::waves::{commit, committed, create_orders};
 
 fn start_stage(old: &Operator, new: &Operator, topics: &str) {
-    new.done(&format!("mirror create old --from {} --interval 100ms --wait --topics {topics}", old.address));
+    new.run_ok(&format!(
+        "mirror create old --from {} --interval 100ms --wait --topics {topics}",
+        old.address
+    ));
 }
 
 fn complete_stage(old: &Operator, new: &Operator, topics: &str) {
     start_stage(old, new, topics);
-    new.done("mirror promote old");
-    new.done("mirror delete old");
+    new.run_ok("mirror promote old");
+    new.run_ok("mirror delete old");
 }
 
 fn commit_refunds(cluster: &Operator, offset: i64) {
-    cluster.done(&format!("group reset-offsets billing --topic refunds --to-offset {offset} --execute"));
+    cluster.run_ok(&format!("group reset-offsets billing --topic refunds --to-offset {offset} --execute"));
 }
 
 fn create_topics(source: &Operator) {
     create_orders(source, 2);
-    source.done("topic create refunds");
+    source.run_ok("topic create refunds");
     source.produce("refunds", 0..10);
     commit_refunds(source, 2);
 }
@@ -29,34 +32,34 @@ fn roll_back_trial(old: &Operator, new: &Operator) {
     new.mirror(old);
     commit(new, 6);
     commit_refunds(new, 6);
-    new.done("mirror delete old --delete-topics --execute");
+    new.run_ok("mirror delete old --delete-topics --execute");
 }
 
 #[test]
 fn offsets_follow_in_the_topics_of_an_earlier_stage() {
-    with_pair(fresh, |old, new| {
+    with_pair(start_broker, |old, new| {
         create_topics(old);
         complete_stage(old, new, "orders");
         commit(old, 8);
         start_stage(old, new, "refunds");
-        new.done("mirror verify old");
+        new.run_ok("mirror verify old");
         assert_eq!(committed(new), 8);
         commit(new, 9);
-        new.done("mirror promote old");
+        new.run_ok("mirror promote old");
     });
 }
 
 #[test]
 fn a_group_that_used_both_clusters_between_stages_needs_a_decision() {
-    with_pair(fresh, |old, new| {
+    with_pair(start_broker, |old, new| {
         create_topics(old);
         complete_stage(old, new, "orders");
         commit(new, 8);
         commit(old, 4);
         start_stage(old, new, "refunds");
-        new.says("mirror promote old", 1, "has worked in both clusters");
-        new.done("mirror attach old billing --execute");
-        new.done("mirror promote old");
+        new.assert_output("mirror promote old", 1, "has worked in both clusters");
+        new.run_ok("mirror attach old billing --execute");
+        new.run_ok("mirror promote old");
         assert_eq!(committed(new), 4);
     });
 }
@@ -64,7 +67,7 @@ fn a_group_that_used_both_clusters_between_stages_needs_a_decision() {
 #[test]
 fn a_return_in_one_topic_ends_the_trial_in_all_stages() {
     for stages in [["orders", "refunds"], ["refunds", "orders"]] {
-        with_pair(fresh, |old, new| {
+        with_pair(start_broker, |old, new| {
             roll_back_trial(old, new);
             commit_refunds(old, 3);
             for topic in stages {
@@ -77,24 +80,24 @@ fn a_return_in_one_topic_ends_the_trial_in_all_stages() {
 
 #[test]
 fn a_return_after_a_restore_needs_a_decision() {
-    with_pair(fresh, |old, new| {
+    with_pair(start_broker, |old, new| {
         roll_back_trial(old, new);
         start_stage(old, new, "orders");
         new.until("mirror verify old", "got its offsets");
-        assert!(!new.done("mirror verify old").contains("read further"));
-        new.says("mirror forget old --group billing", 1, "a mirror's name");
+        assert!(!new.run_ok("mirror verify old").contains("read further"));
+        new.assert_output("mirror forget old --group billing", 1, "a mirror's name");
         commit_refunds(old, 3);
-        new.says("mirror promote old", 1, "may skip records");
+        new.assert_output("mirror promote old", 1, "may skip records");
     });
 }
 
 #[test]
 fn a_group_that_moves_after_the_deletion_keeps_its_position() {
-    with_pair(fresh, |old, new| {
+    with_pair(start_broker, |old, new| {
         create_orders(old, 2);
         complete_stage(old, new, "orders");
         commit(new, 9);
-        new.done("topic delete orders");
+        new.run_ok("topic delete orders");
         complete_stage(old, new, "orders");
         assert_eq!(committed(new), 9);
     });
@@ -102,95 +105,95 @@ fn a_group_that_moves_after_the_deletion_keeps_its_position() {
 
 #[test]
 fn a_retry_without_a_rollback_fails() {
-    with_pair(fresh, |old, new| {
+    with_pair(start_broker, |old, new| {
         create_orders(old, 2);
         complete_stage(old, new, "orders");
         for command in ["check", "create old --wait"] {
-            new.says(&format!("mirror {command} --from {}", old.address), 1, "nothing to copy");
+            new.assert_output(&format!("mirror {command} --from {}", old.address), 1, "nothing to copy");
         }
     });
 }
 
 fn create_with_grant(source: &Operator, grant: &str) {
-    source.done("topic create a1 a2");
-    source.done("acl allow --user ANONYMOUS --operation all --topic *");
-    source.done(&format!("acl allow --user app --operation {grant}"));
+    source.run_ok("topic create a1 a2");
+    source.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
+    source.run_ok(&format!("acl allow --user app --operation {grant}"));
 }
 
 #[test]
 fn a_writer_that_lost_access_between_stages_needs_a_decision() {
     for change in ["remove", "deny"] {
-        with_pair(with_acls, |old, new| {
+        with_pair(start_with_acls, |old, new| {
             create_with_grant(old, "write --topic a --prefix");
             complete_stage(old, new, "a1");
-            old.done(&format!("acl {change} --user app --operation write --topic a --prefix"));
+            old.run_ok(&format!("acl {change} --user app --operation write --topic a --prefix"));
             start_stage(old, new, "a2");
-            new.says("mirror promote old", 1, "User:app");
-            new.done("mirror create old --exclude-acls app");
-            new.done("mirror promote old");
+            new.assert_output("mirror promote old", 1, "User:app");
+            new.run_ok("mirror create old --exclude-acls app");
+            new.run_ok("mirror promote old");
         });
     }
 }
 
 #[test]
 fn a_revoked_grant_is_a_difference_after_forget() {
-    with_pair(with_acls, |old, new| {
+    with_pair(start_with_acls, |old, new| {
         create_with_grant(old, "read --topic a1");
         let source = new.json(&format!("mirror check --from {}", old.address));
         complete_stage(old, new, "a1");
-        new.done(&format!("mirror forget {} --execute", source["source_cluster_id"].as_str().unwrap()));
-        new.done("topic delete a1");
-        old.done("acl remove --user app");
+        new.run_ok(&format!("mirror forget {} --execute", source["source_cluster_id"].as_str().unwrap()));
+        new.run_ok("topic delete a1");
+        old.run_ok("acl remove --user app");
         start_stage(old, new, "a1");
-        new.says("mirror verify old", 1, "User:app");
-        new.done("acl remove --user app");
-        new.done("mirror verify old");
+        new.assert_output("mirror verify old", 1, "User:app");
+        new.run_ok("acl remove --user app");
+        new.run_ok("mirror verify old");
     });
 }
 
 #[test]
 fn a_rollback_leaves_no_revoked_grant_on_other_resources() {
     for grant in ["write --transactional-id app", "read --group app"] {
-        with_pair(with_acls, |old, new| {
+        with_pair(start_with_acls, |old, new| {
             create_with_grant(old, grant);
             complete_stage(old, new, "a1,a2");
-            new.done("topic delete a1 a2");
-            old.done("acl remove --user app");
+            new.run_ok("topic delete a1 a2");
+            old.run_ok("acl remove --user app");
             start_stage(old, new, "a1");
-            new.says("mirror verify old", 1, "User:app");
-            new.done("mirror delete old --delete-topics --execute");
+            new.assert_output("mirror verify old", 1, "User:app");
+            new.run_ok("mirror delete old --delete-topics --execute");
             start_stage(old, new, "a1,a2");
-            assert!(!new.done("acl list").contains("User:app"));
+            assert!(!new.run_ok("acl list").contains("User:app"));
         });
     }
 }
 
 #[test]
 fn late_writes_to_an_unselected_earlier_stage_need_a_decision() {
-    with_pair(fresh, |old, new| {
+    with_pair(start_broker, |old, new| {
         create_topics(old);
         complete_stage(old, new, "orders");
         start_stage(old, new, "refunds");
         old.produce("orders", 10..15);
-        new.says("mirror verify old", 1, "from offset 10 on");
-        new.says("mirror promote old", 1, "from offset 10 on");
-        new.done("mirror create old --exclude-topics orders");
-        new.done("mirror promote old");
+        new.assert_output("mirror verify old", 1, "from offset 10 on");
+        new.assert_output("mirror promote old", 1, "from offset 10 on");
+        new.run_ok("mirror create old --exclude-topics orders");
+        new.run_ok("mirror promote old");
     });
 }
 
 #[test]
 fn a_return_in_a_topic_that_the_trial_did_not_read_ends_only_that_trial() {
-    with_pair(fresh, |old, new| {
+    with_pair(start_broker, |old, new| {
         create_topics(old);
         new.mirror(old);
         for (verdict, offset) in [("has lost its offsets", 2), ("got its offsets", 6)] {
             commit(new, 6);
-            new.done("mirror delete old --delete-topics --execute");
+            new.run_ok("mirror delete old --delete-topics --execute");
             commit_refunds(old, 3);
             start_stage(old, new, "orders");
             new.until("mirror verify old", verdict);
-            new.done("mirror verify old");
+            new.run_ok("mirror verify old");
             assert_eq!(committed(new), offset);
         }
     });
@@ -199,19 +202,19 @@ fn a_return_in_a_topic_that_the_trial_did_not_read_ends_only_that_trial() {
 #[test]
 fn a_migrated_topic_keeps_its_offset_until_the_group_commits_at_the_source() {
     for offset in [1, 15] {
-        with_pair(fresh, |old, new| {
+        with_pair(start_broker, |old, new| {
             create_topics(old);
             complete_stage(old, new, "orders");
             new.produce("orders", 10..15);
             commit(new, offset);
             start_stage(old, new, "refunds");
             commit_refunds(new, 6);
-            new.done("mirror attach old billing --execute");
-            new.done("mirror verify old");
+            new.run_ok("mirror attach old billing --execute");
+            new.run_ok("mirror verify old");
             assert_eq!(committed(new), offset);
             commit(old, 10);
-            new.says("mirror verify old", 1, "mirror attach old billing");
-            new.done("mirror promote old refunds");
+            new.assert_output("mirror verify old", 1, "mirror attach old billing");
+            new.run_ok("mirror promote old refunds");
         });
     }
 }
@@ -219,16 +222,16 @@ fn a_migrated_topic_keeps_its_offset_until_the_group_commits_at_the_source() {
 #[test]
 fn a_revoked_reader_of_a_deleted_copy_needs_a_decision() {
     for (decision, grants) in [("acl remove --user app", 0), ("mirror create old --exclude-acls app", 2)] {
-        with_pair(with_acls, |old, new| {
-            old.done("acl allow --user ANONYMOUS --operation all --topic * --group *");
-            old.done("acl allow --user app --operation read --topic orders --group billing");
+        with_pair(start_with_acls, |old, new| {
+            old.run_ok("acl allow --user ANONYMOUS --operation all --topic * --group *");
+            old.run_ok("acl allow --user app --operation read --topic orders --group billing");
             roll_back_trial(old, new);
-            old.done("acl remove --user app");
+            old.run_ok("acl remove --user app");
             new.mirror(old);
-            new.says("mirror promote old", 1, "perhaps as a trial");
-            new.done(decision);
-            new.done("mirror promote old");
-            assert_eq!(new.done("acl list").matches("User:app").count(), grants);
+            new.assert_output("mirror promote old", 1, "perhaps as a trial");
+            new.run_ok(decision);
+            new.run_ok("mirror promote old");
+            assert_eq!(new.run_ok("acl list").matches("User:app").count(), grants);
         });
     }
 }

@@ -1,13 +1,13 @@
 //! Rollbacks and later stages, which rely on the history of a source cluster.
 
-use super::harness::{Operator, fresh, with_acls};
+use super::harness::{Operator, start_broker, start_with_acls};
 use super::waves::{commit, committed, create_orders};
 
 /// Moves a group from offset 2 at the source to 6 in the target, calls `roll_back` with the source and the target,
 /// and checks the group's offset in the next copy.
 fn check_rollback(expected: i64, roll_back: impl FnOnce(&Operator, &Operator)) {
-    let source = fresh();
-    let target = fresh();
+    let source = start_broker();
+    let target = start_broker();
     let old = Operator::at(source.address());
     let new = Operator::at(target.address());
     create_orders(&old, 2);
@@ -15,24 +15,24 @@ fn check_rollback(expected: i64, roll_back: impl FnOnce(&Operator, &Operator)) {
     commit(&new, 6);
     roll_back(&old, &new);
     new.mirror(&old);
-    assert!(!new.done("mirror promote old").contains("mirror attach"));
-    new.done("mirror delete old");
+    assert!(!new.run_ok("mirror promote old").contains("mirror attach"));
+    new.run_ok("mirror delete old");
     assert_eq!(committed(&new), expected);
 }
 
 #[test]
 fn a_new_mirror_restores_the_offsets_of_a_deleted_copy() {
-    check_rollback(6, |_, new| drop(new.done("mirror delete old --delete-topics --execute")));
+    check_rollback(6, |_, new| drop(new.run_ok("mirror delete old --delete-topics --execute")));
 }
 
 #[test]
 fn a_restored_offset_ends_at_the_promotion() {
     check_rollback(10, |old, new| {
-        new.done("mirror promote old");
-        new.done("mirror delete old");
+        new.run_ok("mirror promote old");
+        new.run_ok("mirror delete old");
         new.produce("orders", 10..15);
         commit(new, 15);
-        new.done("topic delete orders");
+        new.run_ok("topic delete orders");
         old.produce("orders", 20..30);
     });
 }
@@ -40,40 +40,40 @@ fn a_restored_offset_ends_at_the_promotion() {
 #[test]
 fn a_group_that_returned_to_the_source_follows_it() {
     check_rollback(3, |old, new| {
-        new.done("mirror delete old --delete-topics --execute");
+        new.run_ok("mirror delete old --delete-topics --execute");
         commit(old, 3);
         new.mirror(old);
-        new.says("mirror verify old", 0, "billing has lost its offsets");
-        new.says("mirror verify old", 0, "They were 6 in partition 0.");
+        new.assert_output("mirror verify old", 0, "billing has lost its offsets");
+        new.assert_output("mirror verify old", 0, "They were 6 in partition 0.");
     });
 }
 
 #[test]
 fn saved_offsets_do_not_apply_to_a_recreated_topic() {
     check_rollback(2, |old, new| {
-        new.done("mirror delete old --delete-topics --execute");
-        old.done("topic delete orders");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        old.run_ok("topic delete orders");
         create_orders(old, 2);
     });
 }
 
 #[test]
 fn a_new_mirror_respects_revocations_in_both_clusters() {
-    let source = with_acls();
-    let target = with_acls();
+    let source = start_with_acls();
+    let target = start_with_acls();
     let old = Operator::at(source.address());
     let new = Operator::at(target.address());
-    old.done("topic create orders");
+    old.run_ok("topic create orders");
     let users = ["shop", "intern", "contractor"];
     for user in users {
-        old.done(&format!("acl allow --user {user} --operation read --group readers"));
+        old.run_ok(&format!("acl allow --user {user} --operation read --group readers"));
     }
     new.mirror(&old);
-    new.done("mirror delete old --delete-topics --execute");
-    new.done("acl remove --user intern");
-    old.done("acl remove --user contractor");
+    new.run_ok("mirror delete old --delete-topics --execute");
+    new.run_ok("acl remove --user intern");
+    old.run_ok("acl remove --user contractor");
     new.mirror(&old);
-    let acls = new.done("acl list");
+    let acls = new.run_ok("acl list");
     assert_eq!(users.map(|user| acls.contains(user)), [true, false, false], "{acls}");
 }
 
@@ -81,48 +81,48 @@ fn a_new_mirror_respects_revocations_in_both_clusters() {
 fn deleting_a_group_discards_its_saved_offsets() {
     check_rollback(2, |old, new| {
         for flag in ["", " --execute"] {
-            new.says(
+            new.assert_output(
                 &format!("mirror delete old --delete-topics{flag}"),
                 0,
                 "saved for the next copy: billing",
             );
         }
-        new.says(&format!("mirror check --from {}", old.address), 0, "billing gets its offsets");
-        new.done("group delete billing");
+        new.assert_output(&format!("mirror check --from {}", old.address), 0, "billing gets its offsets");
+        new.run_ok("group delete billing");
     });
 }
 
 #[test]
 fn a_rewound_group_keeps_its_offset_and_its_permissions() {
-    let source = with_acls();
-    let target = with_acls();
+    let source = start_with_acls();
+    let target = start_with_acls();
     let old = Operator::at(source.address());
     let new = Operator::at(target.address());
     create_orders(&old, 8);
-    old.done("acl allow --user ANONYMOUS --operation all --topic orders --group billing");
-    old.done("acl allow --user moved --operation read --topic orders --group billing");
+    old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders --group billing");
+    old.run_ok("acl allow --user moved --operation read --topic orders --group billing");
     new.mirror(&old);
     commit(&new, 3);
-    new.done("mirror delete old --delete-topics --execute");
-    old.done("acl remove --user moved");
-    old.done("acl deny --user moved --operation read --group billing");
-    new.done(&format!("mirror create old --from {} --interval 100ms", old.address));
+    new.run_ok("mirror delete old --delete-topics --execute");
+    old.run_ok("acl remove --user moved");
+    old.run_ok("acl deny --user moved --operation read --group billing");
+    new.run_ok(&format!("mirror create old --from {} --interval 100ms", old.address));
     new.until("mirror status", "billing got its offsets");
     assert_eq!(committed(&new), 3);
-    assert_eq!(new.done("acl list").matches("moved").count(), 2);
+    assert_eq!(new.run_ok("acl list").matches("moved").count(), 2);
 }
 
 #[test]
 fn a_later_mirror_reports_writes_at_the_source_after_a_promotion() {
     check_rollback(6, |old, new| {
-        new.done("mirror promote old");
-        new.done("mirror delete old");
+        new.run_ok("mirror promote old");
+        new.run_ok("mirror delete old");
         old.produce("orders", 10..15);
-        old.done("topic create clicks");
-        new.done(&format!("mirror create old --from {} --interval 100ms", old.address));
-        new.says("mirror verify old", 1, "from offset 10 on");
-        new.says("mirror promote old", 1, "from offset 10 on");
-        new.done("topic delete orders");
+        old.run_ok("topic create clicks");
+        new.run_ok(&format!("mirror create old --from {} --interval 100ms", old.address));
+        new.assert_output("mirror verify old", 1, "from offset 10 on");
+        new.assert_output("mirror promote old", 1, "from offset 10 on");
+        new.run_ok("topic delete orders");
         new.until("mirror status", "billing got its offsets");
     });
 }
@@ -131,15 +131,16 @@ fn a_later_mirror_reports_writes_at_the_source_after_a_promotion() {
 fn a_group_that_returned_in_one_topic_follows_the_source_in_its_quiet_ones() {
     check_rollback(2, |old, new| {
         let commit_refunds = |cluster: &Operator, offset: i64| {
-            cluster
-                .done(&format!("group reset-offsets billing --topic refunds --to-offset {offset} --execute"));
+            cluster.run_ok(&format!(
+                "group reset-offsets billing --topic refunds --to-offset {offset} --execute"
+            ));
         };
-        old.done("topic create refunds --partitions 1");
+        old.run_ok("topic create refunds --partitions 1");
         old.produce("refunds", 0..10);
         commit_refunds(old, 2);
         new.mirror(old);
         commit_refunds(new, 6);
-        new.done("mirror delete old --delete-topics --execute");
+        new.run_ok("mirror delete old --delete-topics --execute");
         commit_refunds(old, 3);
     });
 }
@@ -147,27 +148,31 @@ fn a_group_that_returned_in_one_topic_follows_the_source_in_its_quiet_ones() {
 #[test]
 fn deleting_restored_offsets_ends_the_trial() {
     check_rollback(2, |old, new| {
-        new.done("mirror delete old --delete-topics --execute");
+        new.run_ok("mirror delete old --delete-topics --execute");
         new.mirror(old);
         new.until("mirror verify old", "billing got its offsets");
-        new.says("mirror verify old", 0, "They were 6 in partition 0. The source had 2 in partition 0.");
-        new.says("mirror promote old --dry-run", 0, "billing got its offsets");
+        new.assert_output(
+            "mirror verify old",
+            0,
+            "They were 6 in partition 0. The source had 2 in partition 0.",
+        );
+        new.assert_output("mirror promote old --dry-run", 0, "billing got its offsets");
         assert!(new.json("mirror promote old --dry-run")["notes"].to_string().contains("got its offsets"));
-        new.done("group delete-offsets billing --topic orders");
-        assert!(!new.done("mirror verify old").contains("got its offsets"));
+        new.run_ok("group delete-offsets billing --topic orders");
+        assert!(!new.run_ok("mirror verify old").contains("got its offsets"));
     });
 }
 
 #[test]
 fn a_conflict_of_restored_offsets_outlasts_the_members_at_the_source() {
     check_rollback(2, |old, new| {
-        new.done("mirror delete old --delete-topics --execute");
-        old.done("topic create quiet --partitions 1");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        old.run_ok("topic create quiet --partitions 1");
         new.mirror(old);
         let member = old.spawn("consume quiet --group billing --follow");
         new.until("mirror verify old", "may skip records");
         drop(member);
-        new.says("mirror promote old", 1, "then at the source again");
-        new.done("mirror attach old billing --execute");
+        new.assert_output("mirror promote old", 1, "then at the source again");
+        new.run_ok("mirror attach old billing --execute");
     });
 }

@@ -1,246 +1,255 @@
-//! A migration over weeks: some applications work here already, while the source changes or is taken apart.
+//! A migration in waves: some applications already use the target, while the source changes or is decommissioned.
 
-use super::harness::{Operator, eventually, fresh, quick, with_acls};
+use super::harness::{Operator, eventually, start_broker, start_with_acls, with_test_settings};
 use crate::broker::harness::Serve;
 use serde_json::Value;
 
-pub(super) fn commit(at: &Operator, offset: i64) {
-    at.done(&format!("group reset-offsets billing --topic orders --to-offset {offset} --execute"));
+pub(super) fn commit(cluster: &Operator, offset: i64) {
+    cluster.run_ok(&format!("group reset-offsets billing --topic orders --to-offset {offset} --execute"));
 }
 
-pub(super) fn committed(at: &Operator) -> Value {
-    at.json("group describe billing")["groups"][0]["partitions"][0]["committed_offset"].clone()
+pub(super) fn committed(cluster: &Operator) -> Value {
+    cluster.json("group describe billing")["groups"][0]["partitions"][0]["committed_offset"].clone()
 }
 
 /// Creates `orders` with ten records, and gives `billing` an offset in it.
-pub(super) fn create_orders(at: &Operator, offset: i64) {
-    at.done("topic create orders");
-    at.produce("orders", 0..10);
-    commit(at, offset);
+pub(super) fn create_orders(cluster: &Operator, offset: i64) {
+    cluster.run_ok("topic create orders");
+    cluster.produce("orders", 0..10);
+    commit(cluster, offset);
 }
 
 #[test]
 fn offsets_in_a_new_topic_of_the_same_name_do_not_reach_a_promoted_one() {
-    let (source, target) = (fresh(), fresh());
+    let (source, target) = (start_broker(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 9);
     new.mirror(&old);
-    new.done("mirror promote old");
-    old.done("topic delete orders");
+    new.run_ok("mirror promote old");
+    old.run_ok("topic delete orders");
     create_orders(&old, 2);
-    new.says("mirror verify old", 1, "the source has another topic of this name now");
+    new.assert_output("mirror verify old", 1, "the source has another topic of this name now");
     assert_eq!(committed(&new), 9);
 }
 
 #[test]
-fn a_group_that_has_read_dropped_records_holds_the_promotion_up() {
-    let (source, target) = (fresh(), fresh());
+fn a_group_that_consumed_truncated_records_blocks_promotion() {
+    let (source, target) = (start_broker(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 2);
     new.mirror(&old);
     commit(&new, 6);
-    old.done("topic delete orders");
-    old.done("topic create orders");
+    old.run_ok("topic delete orders");
+    old.run_ok("topic create orders");
     old.produce("orders", 0..10);
     new.until("mirror status", "stopped");
-    new.says("mirror resume old --truncate --execute", 0, "would skip new ones: billing in orders");
-    new.done("mirror status --wait");
-    new.says("mirror promote old", 1, "that were dropped since");
-    new.done("mirror attach old billing --execute");
-    new.done("mirror promote old");
-    assert_eq!(new.done("consume orders --group billing --from earliest").lines().count(), 10);
+    new.assert_output("mirror resume old --truncate --execute", 0, "would skip new ones: billing in orders");
+    new.run_ok("mirror status --wait");
+    new.assert_output("mirror promote old", 1, "that were dropped since");
+    new.run_ok("mirror attach old billing --execute");
+    new.run_ok("mirror promote old");
+    assert_eq!(new.run_ok("consume orders --group billing --from earliest").lines().count(), 10);
 }
 
 #[test]
 fn a_promoted_mirror_that_cannot_copy_offsets_alerts_and_is_not_deleted() {
     let dir = tempfile::tempdir().unwrap();
-    let serve = quick(Serve::at(dir.path())).listen(&crate::ports::lasting_address());
-    let (source, target) = (fresh(), serve.start());
+    let serve = with_test_settings(Serve::at(dir.path())).listen(&crate::ports::stable_address());
+    let (source, target) = (start_broker(), serve.start());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 2);
     new.mirror(&old);
-    new.done("mirror promote old");
-    new.done("mirror pause old");
+    new.run_ok("mirror promote old");
+    new.run_ok("mirror pause old");
     commit(&old, 7);
-    new.says("mirror delete old", 1, "paused until `highwater mirror resume`");
-    new.done("mirror resume old");
+    new.assert_output("mirror delete old", 1, "paused until `highwater mirror resume`");
+    new.run_ok("mirror resume old");
 
     source.kill();
     target.kill();
     let target = serve.start();
-    eventually(r#"highwater_mirror_source_failing{mirror="old"} 1"#, || target.page("/metrics").1);
-    new.says("mirror delete old", 1, "may have wrong offsets here: billing");
-    new.done("mirror delete old --force");
+    eventually(r#"highwater_mirror_source_failing{mirror="old"} 1"#, || target.admin_get("/metrics").1);
+    new.assert_output("mirror delete old", 1, "may have wrong offsets here: billing");
+    new.run_ok("mirror delete old --force");
 }
 
 #[test]
-fn nobody_is_told_to_delete_the_topic_of_an_earlier_wave() {
-    let (source, target) = (fresh(), fresh());
+fn no_command_suggests_deleting_a_topic_of_an_earlier_wave() {
+    let (source, target) = (start_broker(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
-    old.done("topic create orders");
+    old.run_ok("topic create orders");
     new.mirror(&old);
-    new.done("mirror promote old");
+    new.run_ok("mirror promote old");
     let create = format!("mirror create later --from {}", old.address);
-    new.done(&create);
-    new.done("mirror delete old");
-    new.says("mirror verify later", 0, "orders: an earlier mirror has moved it here");
-    new.done("mirror delete later");
-    assert!(!new.done(&create).contains("Delete"));
-    new.says("mirror verify later", 0, "orders: an earlier mirror has moved it here");
+    new.run_ok(&create);
+    new.run_ok("mirror delete old");
+    new.assert_output("mirror verify later", 0, "orders: an earlier mirror has moved it here");
+    new.run_ok("mirror delete later");
+    assert!(!new.run_ok(&create).contains("Delete"));
+    new.assert_output("mirror verify later", 0, "orders: an earlier mirror has moved it here");
 }
 
 #[test]
-fn a_moved_consumer_that_is_shut_out_at_the_source_goes_on_here() {
-    let (source, target) = (with_acls(), with_acls());
+fn a_migrated_consumer_that_is_denied_at_the_source_keeps_its_target_acls() {
+    let (source, target) = (start_with_acls(), start_with_acls());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 2);
-    old.done("acl allow --user ANONYMOUS --operation all --topic orders --group billing");
+    old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders --group billing");
     let grants = [
         "--user moved --operation read --topic orders --group billing",
         "--user former --operation read --topic orders",
     ];
     for grant in grants {
-        old.done(&format!("acl allow {grant}"));
+        old.run_ok(&format!("acl allow {grant}"));
     }
     new.mirror(&old);
-    new.done("mirror verify old");
+    new.run_ok("mirror verify old");
     commit(&new, 4);
     for grant in grants {
-        old.done(&format!("acl remove {grant}"));
+        old.run_ok(&format!("acl remove {grant}"));
     }
-    old.done("acl deny --user moved --operation read --group billing");
-    let said = new.says("mirror verify old", 0, "so that the consumer can move");
-    assert!(said.contains("would shut applications out here"), "{said}");
-    let acls = new.done("acl list");
+    old.run_ok("acl deny --user moved --operation read --group billing");
+    let output = new.assert_output("mirror verify old", 0, "so that the consumer can move");
+    assert!(output.contains("would shut applications out here"), "{output}");
+    let acls = new.run_ok("acl list");
     assert_eq!([acls.matches("moved").count(), acls.matches("former").count()], [2, 0], "{acls}");
 }
 
 #[test]
-fn a_new_default_here_does_not_reach_the_copies() {
-    let (source, target) = (fresh(), fresh());
+fn a_new_target_default_does_not_affect_mirror_topics() {
+    let (source, target) = (start_broker(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
-    old.done("topic create orders");
-    new.done(&format!("mirror create old --from {} --keep-longer --wait", old.address));
-    // No round can mend anything.
-    new.done("mirror pause old");
-    for (name, value, kept) in [("retention.ms", "1", "604800000"), ("cleanup.policy", "compact", "delete")] {
-        new.done(&format!("config set log.{name}={value}"));
-        assert_eq!(new.json(&format!("config get {name} --topic orders"))["settings"][0]["value"], kept);
+    old.run_ok("topic create orders");
+    new.run_ok(&format!("mirror create old --from {} --keep-longer --wait", old.address));
+    // Pause the mirror, so that no sync round can repair the settings.
+    new.run_ok("mirror pause old");
+    for (name, value, expected) in
+        [("retention.ms", "1", "604800000"), ("cleanup.policy", "compact", "delete")]
+    {
+        new.run_ok(&format!("config set log.{name}={value}"));
+        assert_eq!(new.json(&format!("config get {name} --topic orders"))["settings"][0]["value"], expected);
     }
 }
 
 #[test]
 fn the_acls_that_only_the_target_has_are_named() {
-    let (source, target) = (with_acls(), with_acls());
+    let (source, target) = (start_with_acls(), start_with_acls());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
-    old.done("topic create orders");
-    old.done("acl allow --user ANONYMOUS --operation all --topic orders");
-    old.done("acl allow --user former --operation read --topic orders");
+    old.run_ok("topic create orders");
+    old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
+    old.run_ok("acl allow --user former --operation read --topic orders");
     new.mirror(&old);
-    new.done("mirror delete old --delete-topics --execute");
-    old.done("acl remove --user former --operation read --topic orders");
+    new.run_ok("mirror delete old --delete-topics --execute");
+    old.run_ok("acl remove --user former --operation read --topic orders");
     new.mirror(&old);
-    assert!(!new.done("acl list").contains("former"));
-    new.done("acl allow --user former --operation read --topic orders");
-    assert!(new.says("mirror verify old", 0, "does not follow the source").contains("former"));
-    new.done("acl deny --user * --operation write --topic orders");
-    new.says("mirror promote old", 1, "will shut all producers out here");
-    new.done("mirror create old --no-acls");
-    new.says("mirror verify old", 1, "only a mirror with --acls sees");
-    new.done("mirror create old --exclude-acls ANONYMOUS");
-    new.says("mirror verify old", 0, "--no-acls leaves out");
+    assert!(!new.run_ok("acl list").contains("former"));
+    new.run_ok("acl allow --user former --operation read --topic orders");
+    assert!(new.assert_output("mirror verify old", 0, "does not follow the source").contains("former"));
+    new.run_ok("acl deny --user * --operation write --topic orders");
+    new.assert_output("mirror promote old", 1, "will shut all producers out here");
+    new.run_ok("mirror create old --no-acls");
+    new.assert_output("mirror verify old", 1, "only a mirror with --acls sees");
+    new.run_ok("mirror create old --exclude-acls ANONYMOUS");
+    new.assert_output("mirror verify old", 0, "--no-acls leaves out");
 }
 
 #[test]
 fn failover_names_the_groups_whose_output_may_be_missing() {
-    let (source, target) = (fresh(), fresh());
+    let (source, target) = (start_broker(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 2);
     new.mirror(&old);
-    let said = new.says("mirror failover old", 0, "ahead of its copied output: billing");
-    let rewind = said.split('`').find(|part| part.starts_with("highwater group")).unwrap();
+    let output = new.assert_output("mirror failover old", 0, "ahead of its copied output: billing");
+    let rewind = output.split('`').find(|part| part.starts_with("highwater group")).unwrap();
     let rewind = rewind.trim_start_matches("highwater ");
-    new.done(&rewind.replace("--to-earliest", "--shift-by -1"));
+    new.run_ok(&rewind.replace("--to-earliest", "--shift-by -1"));
     assert_eq!(committed(&new), 1);
-    new.done(rewind);
+    new.run_ok(rewind);
     assert_eq!(committed(&new), 0);
 }
 
 #[test]
-fn a_restart_with_another_default_does_not_reach_the_copies_of_a_source_that_is_gone() {
+fn a_restart_with_a_new_default_does_not_affect_mirror_topics_of_a_lost_source() {
     let dir = tempfile::tempdir().unwrap();
-    let serve = quick(Serve::at(dir.path())).listen(&crate::ports::lasting_address());
-    let (source, target) = (fresh(), serve.start());
+    let serve = with_test_settings(Serve::at(dir.path())).listen(&crate::ports::stable_address());
+    let (source, target) = (start_broker(), serve.start());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 2);
     new.mirror(&old);
     source.kill();
     target.kill();
     let _target = serve.set("log.retention.hours=1").start();
-    assert!(new.says("mirror failover old", 0, "last recorded as complete").contains("reset-offsets"));
+    assert!(
+        new.assert_output("mirror failover old", 0, "last recorded as complete").contains("reset-offsets")
+    );
     assert_eq!(new.json("config get retention.ms --topic orders")["settings"][0]["value"], "604800000");
 }
 
 #[test]
-fn giving_a_copy_up_first_says_what_only_this_cluster_has() {
-    let (source, target) = (fresh(), fresh());
+fn deleting_mirror_topics_previews_the_data_that_only_the_target_has() {
+    let (source, target) = (start_broker(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 2);
     new.mirror(&old);
     commit(&new, 4);
-    let output = new.says("mirror delete old --delete-topics", 0, "saved for the next copy: billing");
+    let output =
+        new.assert_output("mirror delete old --delete-topics", 0, "saved for the next copy: billing");
     assert!(!output.contains("lose their offsets"), "{output}");
-    old.done("topic delete orders");
+    old.run_ok("topic delete orders");
     new.until("mirror delete old --delete-topics", "that the source no longer has: orders");
 }
 
 #[test]
-fn a_group_that_keeps_committing_at_the_source_without_members_keeps_the_mirror() {
-    let (source, target) = (fresh(), fresh());
+fn a_memberless_group_that_still_commits_at_the_source_blocks_mirror_deletion() {
+    let (source, target) = (start_broker(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 2);
     new.mirror(&old);
-    new.done("mirror promote old");
+    new.run_ok("mirror promote old");
     commit(&old, 4);
-    new.done("mirror verify old");
+    new.run_ok("mirror verify old");
     commit(&old, 6);
-    new.says("mirror delete old", 1, "would no longer follow: billing");
+    new.assert_output("mirror delete old", 1, "would no longer follow: billing");
     commit(&new, 7);
-    new.done("mirror delete old");
+    new.run_ok("mirror delete old");
 }
 
 #[test]
-fn a_group_that_a_later_wave_has_dropped_keeps_the_mirror() {
-    let (source, target) = (fresh(), fresh());
+fn a_group_that_a_later_wave_deselected_blocks_mirror_deletion() {
+    let (source, target) = (start_broker(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 2);
     new.mirror(&old);
-    new.done("mirror create old --groups shipping");
-    new.done("mirror promote old");
+    new.run_ok("mirror create old --groups shipping");
+    new.run_ok("mirror promote old");
     commit(&old, 6);
-    new.says("mirror delete old", 1, "--groups no longer matches billing");
-    new.done("mirror create old --groups shipping,billing");
-    new.done("mirror delete old");
+    new.assert_output("mirror delete old", 1, "--groups no longer matches billing");
+    new.run_ok("mirror create old --groups shipping,billing");
+    new.run_ok("mirror delete old");
     assert_eq!(committed(&new), 6);
 }
 
 #[test]
-fn an_offset_in_a_topic_that_the_source_hides_is_not_called_none() {
-    let (source, target) = (with_acls(), fresh());
+fn an_offset_in_a_hidden_source_topic_is_not_reported_as_absent() {
+    let (source, target) = (start_with_acls(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 2);
     new.mirror(&old);
-    old.done("acl allow --user shop --operation write --topic orders");
-    new.done("mirror pause old");
-    new.says("mirror verify old", 1, "missing or hidden at the source, and 2 here");
+    old.run_ok("acl allow --user shop --operation write --topic orders");
+    new.run_ok("mirror pause old");
+    new.assert_output("mirror verify old", 1, "missing or hidden at the source, and 2 here");
 }
 
 #[test]
-fn check_does_not_count_what_another_mirror_has() {
-    let (source, target) = (fresh(), fresh());
+fn check_does_not_count_the_topics_of_another_mirror() {
+    let (source, target) = (start_broker(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     create_orders(&old, 2);
-    old.done("topic create payments");
-    new.done(&format!("mirror create old --from {} --topics orders", old.address));
-    new.says(&format!("mirror check --from {}", old.address), 0, "to copy: 1 topic, the offsets of 0 groups");
+    old.run_ok("topic create payments");
+    new.run_ok(&format!("mirror create old --from {} --topics orders", old.address));
+    new.assert_output(
+        &format!("mirror check --from {}", old.address),
+        0,
+        "to copy: 1 topic, the offsets of 0 groups",
+    );
 }
