@@ -1,9 +1,10 @@
-//! Each action in a browser: on an open cluster, on a read-only one, and as a user with few rights. Commands check the results.
+//! Runs each action in a browser: on an open cluster, on a read-only one, and as a user with few permissions. Commands
+//! check the results.
 
 use super::accessibility::audit;
 use super::browser::Browser;
 use super::{MARKUP, action_error, pictures, ui_url};
-use crate::input::harness::{Broker, Ran, run};
+use crate::input::harness::{Broker, CommandOutput, run};
 use serde_json::{Value, json};
 
 const SUBMIT: &str = "document.querySelector('.modal [type=submit]')";
@@ -29,7 +30,7 @@ impl Session {
         })
     }
 
-    fn run(&self, line: &str, input: &str) -> Ran {
+    fn run(&self, line: &str, input: &str) -> CommandOutput {
         self.broker.run_with(&format!("{line}{}", self.login), input.as_bytes())
     }
 
@@ -90,15 +91,15 @@ impl Session {
     }
 }
 
-fn does_everything(session: &mut Session) {
-    shapes_a_topic(session);
-    moves_and_deletes_a_group(session);
-    evolves_a_schema(session);
-    empties_and_deletes_the_topic(session);
+fn run_all_actions(session: &mut Session) {
+    create_and_alter_topic(session);
+    reset_and_delete_group(session);
+    evolve_schema(session);
+    empty_and_delete_topic(session);
     assert_eq!(session.browser.value("window.harmed ?? null"), Value::Null);
 }
 
-fn shapes_a_topic(session: &mut Session) {
+fn create_and_alter_topic(session: &mut Session) {
     session.open("topics", "Topics");
     session.press("Create topic");
     session.fill("topic", "orders");
@@ -130,7 +131,7 @@ fn shapes_a_topic(session: &mut Session) {
     assert_eq!(orders["partitions"].as_array().unwrap().len(), 2);
 }
 
-fn moves_and_deletes_a_group(session: &mut Session) {
+fn reset_and_delete_group(session: &mut Session) {
     let group = "ord<img/src=x/onerror=window.harmed=1>";
     session.run(&format!("group reset-offsets {group} --topic orders:0 --to-latest --execute"), "").ok();
     let offsets = format!("group reset-offsets {group} --all-topics --to-current --export");
@@ -156,10 +157,10 @@ fn moves_and_deletes_a_group(session: &mut Session) {
     session.press("Check again");
     session.confirm("2 partitions of topic orders", group);
     session.submit("group delete");
-    session.run(&offsets, "").tells(1, &["has committed nothing"]);
+    session.run(&offsets, "").assert_exit(1, &["has committed nothing"]);
 }
 
-fn evolves_a_schema(session: &mut Session) {
+fn evolve_schema(session: &mut Session) {
     session.open("schemas", "Schemas");
     session.press("Register schema");
     session.fill("subject", "orders-value");
@@ -176,11 +177,11 @@ fn evolves_a_schema(session: &mut Session) {
     session.press("New version");
     session.fill("schema", "\"int\"");
     session.submit("schema register");
-    let shown = session.run("schema show orders-value --json", "").json();
-    assert_eq!((&shown["version"], &shown["level"]), (&json!(2), &json!("FORWARD")));
+    let displayed = session.run("schema show orders-value --json", "").json();
+    assert_eq!((&displayed["version"], &displayed["level"]), (&json!(2), &json!("FORWARD")));
 }
 
-fn empties_and_deletes_the_topic(session: &mut Session) {
+fn empty_and_delete_topic(session: &mut Session) {
     session.open("topic/orders", "orders");
     for action in ["empty-topic", "delete-topic"] {
         session.assert_rejected(action, &json!({ "topic": "orders", "confirm": "Orders" }), "type the name");
@@ -209,14 +210,14 @@ fn an_open_cluster_is_changed_only_with_admin_write() {
     else {
         return;
     };
-    does_everything(&mut session);
+    run_all_actions(&mut session);
     session.open("access", "Access");
     session.browser.wait_for_text("#acls", "ACLs are off");
     session.open("topic/__consumer_offsets", "__consumer_offsets");
     session.press("Delete");
     session.assert_blocked("the offsets of all consumer groups");
     for topic in ["__consumer_offsets", "__schemas"] {
-        session.run(&format!("topic trim {topic} --all"), "").tells(1, &["never trimmed"]);
+        session.run(&format!("topic trim {topic} --all"), "").assert_exit(1, &["never trimmed"]);
     }
 
     session.broker = Broker::start();
@@ -228,7 +229,7 @@ fn an_open_cluster_is_changed_only_with_admin_write() {
 }
 
 #[test]
-fn a_user_changes_what_is_hers_and_is_told_what_she_lacks() {
+fn a_user_runs_permitted_actions_and_sees_the_missing_permissions() {
     let keys = tempfile::tempdir().unwrap();
     let dir = keys.path().display();
     run(&format!("secure init {dir}")).ok();
@@ -277,9 +278,9 @@ fn a_user_changes_what_is_hers_and_is_told_what_she_lacks() {
     session.open("access", "Access");
     session.browser.wait_for_text("#users .state-forbidden", "lacks the describe permission on the cluster");
     audit(&mut session.browser);
-    does_everything(&mut session);
+    run_all_actions(&mut session);
 
-    // The brokers would move the one topic, and refuse the other.
+    // The brokers would reset the offsets of one topic, and deny the other.
     session.run("topic create ordinals", "").ok();
     session.run("group reset-offsets ord --topic ordinals --topic payroll --to-latest --execute", "").ok();
     session.open("group/ord", "ord");

@@ -57,7 +57,7 @@ impl Browser {
         };
         let profile = tempfile::tempdir().expect("a directory");
         let mut child = Command::new("sh")
-            // The browser reads from 3 and writes to 4.
+            // The browser reads from file descriptor 3 and writes to 4.
             .args(["-c", "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null", name])
             .args([
                 "--headless=new",
@@ -96,10 +96,10 @@ impl Browser {
         if !self.session.is_empty() {
             message["sessionId"] = self.session.clone().into();
         }
-        write!(self.requests, "{message}\0").expect("the browser listens");
+        write!(self.requests, "{message}\0").expect("the request pipe is open");
         loop {
             let mut response = Vec::new();
-            self.responses.read_until(0, &mut response).expect("the browser speaks");
+            self.responses.read_until(0, &mut response).expect("the response pipe is readable");
             assert!(response.pop().is_some(), "the browser has ended; does $CHROMIUM name one?");
             let mut response: Value = serde_json::from_slice(&response).expect("JSON");
             if response["id"] == self.last_id {
@@ -116,7 +116,7 @@ impl Browser {
     }
 
     /// Opens `url` in another window, and waits until `selector` matches there. The window stays open.
-    pub(crate) fn open_beside(&mut self, url: &str, selector: &str) {
+    pub(crate) fn open_in_new_window(&mut self, url: &str, selector: &str) {
         let session = self.session.clone();
         self.attach_new_window(url);
         self.wait_for(selector);
@@ -149,10 +149,7 @@ impl Browser {
             Retry::within(TIMEOUT).try_run(|| if self.value(&guarded) == true { Ok(()) } else { Err(()) });
         if result.is_err() {
             let text = self.value("document.body.innerText");
-            panic!(
-                "it never becomes true: {expression}\nThe page says:\n{}",
-                text.as_str().unwrap_or("nothing")
-            );
+            panic!("timed out waiting for: {expression}\nPage text:\n{}", text.as_str().unwrap_or("nothing"));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Mirrors on the page: a copy that runs, and one that has stopped.
+//! The web UI's view of a running and of a stopped mirror.
 
 use super::accessibility::audit;
 use super::action_error;
@@ -13,7 +13,7 @@ fn the_view_of_mirrors_follows_a_copy_until_it_stops() {
     let target = Serve::ephemeral().args(["--admin", "127.0.0.1:0", "--admin-write"]).start();
     source.command("topic create orders");
     target.command(&format!("mirror create old --from {}", source.address()));
-    browser.open(&format!("{}#/mirrors", target.told("page").expect("it has a page")));
+    browser.open(&format!("{}#/mirrors", target.ready_value("page").expect("it has a page")));
     browser.until("document.querySelector('td .badge')?.textContent === 'copying'");
     let error = action_error(&mut browser, "empty-topic", &json!({ "topic": "orders" }));
     assert!(error.contains("a mirror writes this topic"), "{error}");

@@ -1,6 +1,6 @@
-//! The page in a browser, in front of a real cluster with data. Needs Chromium: see [`browser`].
+//! Tests the web UI in a browser, against a real cluster with data. Needs Chromium: see [`browser`].
 //!
-//! `PICTURES=target/pictures cargo test -p highwater --test node page::` takes the pictures of the docs on the way.
+//! `PICTURES=target/pictures cargo test -p highwater --test node page::` also takes the screenshots for the manual.
 
 mod accessibility;
 mod actions;
@@ -12,9 +12,9 @@ mod record_browser;
 mod records;
 mod schemas;
 mod search;
-mod story;
 mod table;
 mod timeline;
+mod workload;
 
 use crate::cluster::harness::DevCluster;
 use crate::input::harness::Broker;
@@ -23,14 +23,14 @@ use browser::{Browser, DESKTOP, PHONE, Theme};
 use record_browser::open_first_record;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use story::{Kitchen, Story};
+use workload::{ShareWorkers, Workload};
 
-/// What users may write anywhere, and what would happen if a browser or a terminal took it for more than text.
+/// Untrusted input that has a detectable effect if a browser (`MARKUP`) or a terminal (`ESCAPE`) interprets it.
 const MARKUP: &str = "<script>window.harmed=1</script><img src=x onerror=window.harmed=1>";
 const ESCAPE: &str = "\u{1b}[31mred\u{1b}]0;title\u{7}\u{202e}txet";
 
 #[test]
-fn each_view_shows_a_cluster_that_lives_and_loses_a_node() {
+fn each_view_shows_an_active_cluster_and_a_node_failure() {
     let Some(mut browser) = Browser::start() else { return };
     let cluster = DevCluster::start(&[
         "--set",
@@ -38,8 +38,8 @@ fn each_view_shows_a_cluster_that_lives_and_loses_a_node() {
         "--set",
         "highwater.admin.write=true",
     ]);
-    let story = Story::begin(&cluster);
-    let page = story.page.clone();
+    let workload = Workload::start(&cluster);
+    let page = workload.ui_url.clone();
 
     browser.open(&page);
     browser.wait_for_count("#nodes tbody tr", 3);
@@ -64,25 +64,25 @@ fn each_view_shows_a_cluster_that_lives_and_loses_a_node() {
     browser.wait_for_count("#topics tbody tr", 1);
     browser.wait_for_text("#topics td", "riders");
 
-    // Browsers open six connections to a host; whatever needs a seventh would wait for ever.
+    // Browsers open at most six connections per host, so a window that needed a seventh would hang.
     for _ in 0..9 {
-        browser.open_beside(&format!("{page}#/transactions"), "#transactions");
+        browser.open_in_new_window(&format!("{page}#/transactions"), "#transactions");
     }
-    groups(&mut browser, &page);
-    found_by_keyboard(&mut browser, &page);
-    text_of_users_is_text(&mut browser, &page);
-    documents_keep_their_text(&mut browser, &page, &cluster);
-    marks_and_missing_commits_are_put_in_words(&mut browser);
-    sent_from_the_page(&mut browser, &page);
-    kitchen(&mut browser, &page, &cluster);
-    fail_over(&mut browser, &page, &cluster);
-    stale_metadata(&mut browser, &page, &cluster);
+    check_groups(&mut browser, &page);
+    check_keyboard_search(&mut browser, &page);
+    check_user_input_is_escaped(&mut browser, &page);
+    check_json_is_lossless(&mut browser, &page, &cluster);
+    check_transaction_and_lag_labels(&mut browser);
+    check_produce_dialog(&mut browser, &page);
+    check_share_group(&mut browser, &page, &cluster);
+    check_failover(&mut browser, &page, &cluster);
+    check_stale_metadata(&mut browser, &page, &cluster);
     assert_eq!(browser.value("window.harmed ?? null"), Value::Null);
-    drop(story);
+    drop(workload);
 }
 
-/// Who is late, and why the group rebalanced: two clicks from the first view.
-fn groups(browser: &mut Browser, page: &str) {
+/// A lagging group and the causes of its rebalances are within two clicks of the Overview.
+fn check_groups(browser: &mut Browser, page: &str) {
     browser.open(page);
     browser.click("#consumer-lag [href$='group/billing']");
     browser.wait_for_text("#rebalances", "joins as a new member");
@@ -96,7 +96,7 @@ fn groups(browser: &mut Browser, page: &str) {
     pictures(browser, "groups");
 }
 
-fn found_by_keyboard(browser: &mut Browser, page: &str) {
+fn check_keyboard_search(browser: &mut Browser, page: &str) {
     browser.open(page);
     browser.wait_for_count("#nodes tbody tr", 3);
     let press = |key: &str| format!("new KeyboardEvent('keydown', {{ key: '{key}', bubbles: true }})");
@@ -108,8 +108,8 @@ fn found_by_keyboard(browser: &mut Browser, page: &str) {
     browser.until("location.hash === '#/group/billing' && !document.querySelector('#finder')");
 }
 
-/// The tests of transactions show that the node tells the page these things.
-fn marks_and_missing_commits_are_put_in_words(browser: &mut Browser) {
+/// Checks only the rendering. The transaction tests check that the node sends these fields.
+fn check_transaction_and_lag_labels(browser: &mut Browser) {
     let record = "{ partition: 0, offset: 0, timestamp: 0, key: null, value: 'x', transaction }";
     let tags = format!(
         "import('/page/records/preview.js').then(({{ valuePreview }}) => ['open', 'aborted', undefined]\
@@ -117,12 +117,12 @@ fn marks_and_missing_commits_are_put_in_words(browser: &mut Browser) {
     );
     assert_eq!(browser.value(&tags), "open transaction,aborted,");
     let group = "{ lag: null, lag_seconds: null, partitions: [{ committed_offset: null }] }";
-    let behind = format!("import('/page/views/lag.js').then((lag) => lag.describeLag({group}))");
-    assert_eq!(browser.value(&behind), "No commits yet");
+    let lag_label = format!("import('/page/views/lag.js').then((lag) => lag.describeLag({group}))");
+    assert_eq!(browser.value(&lag_label), "No commits yet");
 }
 
-/// The cluster was started with `highwater.admin.write`.
-fn sent_from_the_page(browser: &mut Browser, page: &str) {
+/// Requires a cluster with `highwater.admin.write`.
+fn check_produce_dialog(browser: &mut Browser, page: &str) {
     browser.open(&format!("{page}#/messages?topic=orders"));
     browser.wait_for_count(".record", 3);
     browser.click_button("#record-query", "Produce");
@@ -133,7 +133,7 @@ fn sent_from_the_page(browser: &mut Browser, page: &str) {
     browser.until("document.querySelectorAll('.record').length === 4 && document.querySelector('.record').innerText.includes('one pizza')");
 }
 
-fn text_of_users_is_text(browser: &mut Browser, page: &str) {
+fn check_user_input_is_escaped(browser: &mut Browser, page: &str) {
     browser.open(&format!("{page}#/messages?topic=riders"));
     browser.wait_for_count(".record", 100);
     open_first_record(
@@ -147,19 +147,19 @@ fn text_of_users_is_text(browser: &mut Browser, page: &str) {
     browser.open(&format!("{page}#/messages?topic=orders&text=HARMED"));
     browser.wait_for_count(".record", 1);
     open_first_record(browser, "document.querySelector('.record-details').innerText.length > 0");
-    let shown = browser.value("document.querySelector('.record-split').innerText").to_string();
+    let displayed = browser.value("document.querySelector('.record-split').innerText").to_string();
     assert_eq!(
-        shown.matches("<script>window.harmed=1</script>").count(),
+        displayed.matches("<script>window.harmed=1</script>").count(),
         5,
-        "key and value twice, and a header: {shown}"
+        "key and value twice, and a header: {displayed}"
     );
 
     browser.open(&format!("{page}#/messages?topic=orders&text=txet"));
     browser.until("document.querySelectorAll('.record').length === 1 && document.querySelector('.record').innerText.includes('txet')");
-    let shown = browser.value("document.querySelector('.record').innerText");
-    let shown = shown.as_str().expect("text");
-    assert!(shown.contains("\\u{1b}[31mred") && shown.contains("\\u{202e}"), "{shown}");
-    assert!(!shown.contains(['\u{1b}', '\u{202e}']), "{shown}");
+    let displayed = browser.value("document.querySelector('.record').innerText");
+    let displayed = displayed.as_str().expect("text");
+    assert!(displayed.contains("\\u{1b}[31mred") && displayed.contains("\\u{202e}"), "{displayed}");
+    assert!(!displayed.contains(['\u{1b}', '\u{202e}']), "{displayed}");
 
     // A group may have any name.
     browser.open(&format!("{page}#/groups"));
@@ -167,12 +167,16 @@ fn text_of_users_is_text(browser: &mut Browser, page: &str) {
     browser.until("document.querySelector('tbody').innerText.includes('\\\\u{1b}[31m')");
 }
 
-/// JSON is shown as it was sent, and found as it is shown.
-fn documents_keep_their_text(browser: &mut Browser, page: &str, cluster: &DevCluster) {
+/// The UI displays JSON without loss, and a search matches the displayed text.
+fn check_json_is_lossless(browser: &mut Browser, page: &str, cluster: &DevCluster) {
     cluster.cli(&["topic", "create", "documents", "--partitions", "1"]);
     let document = r#"{"10":12345678901234567890,"2":1.10,"price":1e400,"price":-0.0,"city":"Z\u00fcrich","say":"\"hi\""}"#;
     let (deep, long) = ("[".repeat(5000) + &"]".repeat(5000), format!("[\"{}\"]", "x".repeat(30_000)));
-    story::give(cluster, &["produce", "documents"], [document, &deep, &long].join("\n").as_bytes());
+    workload::run_with_input(
+        cluster,
+        &["produce", "documents"],
+        [document, &deep, &long].join("\n").as_bytes(),
+    );
 
     browser.open(&format!("{page}#/messages?topic=documents&text=Z%C3%9CRICH"));
     browser.wait_for_count(".record", 1);
@@ -184,7 +188,7 @@ fn documents_keep_their_text(browser: &mut Browser, page: &str, cluster: &DevClu
     );
     let expected =
         "10: 12345678901234567890,2: 1.10,price: 1e400,price: -0.0,city: \"Z\u{fc}rich\",say: \"\\\"hi\\\"\"";
-    assert_eq!(members, expected, "each digit, each member, in their order");
+    assert_eq!(members, expected, "all digits and members are preserved, in order");
     browser.value("document.querySelector('.record-value .raw').open = true");
     browser.wait_for_text(".record-value .raw pre", "u00fcrich");
 
@@ -200,21 +204,22 @@ fn documents_keep_their_text(browser: &mut Browser, page: &str, cluster: &DevClu
     browser.value("document.querySelector('.record-value .json button').click()");
     browser.until("document.querySelector('.record-value .json-string').innerText.length === 30002");
 
-    // What the node says of itself, too: offsets go up to this one.
+    // The node's own responses must parse exactly too, because offsets can reach `i64::MAX`.
     let exact = "import('/page/json.js').then(({ parseExact }) => \
                  String(parseExact('{\"offset\":9223372036854775807}').offset))";
     assert_eq!(browser.value(exact), "9223372036854775807");
 }
 
-/// A share group at work; and its dead letters, some of which go back.
-fn kitchen(browser: &mut Browser, page: &str, cluster: &DevCluster) {
-    let kitchen = Kitchen::open(cluster);
+/// Checks the view of an active share group, and redrives its dead letters.
+fn check_share_group(browser: &mut Browser, page: &str, cluster: &DevCluster) {
+    let workers = ShareWorkers::start(cluster);
     browser.open(&format!("{page}#/group/kitchen"));
-    let figure = |at: usize| format!("document.querySelectorAll('#delivery .stat-value')[{at}].innerText");
-    browser.until(&format!("{} === '6'", figure(0)));
+    let stat =
+        |index: usize| format!("document.querySelectorAll('#delivery .stat-value')[{index}].innerText");
+    browser.until(&format!("{} === '6'", stat(0)));
     browser.wait_for_text("#attempts table", "1 attempt");
     browser.wait_for_count("#partitions tbody tr", 3);
-    browser.until(&format!("{} === '6'", figure(4)));
+    browser.until(&format!("{} === '6'", stat(4)));
     browser.until("[...document.querySelectorAll('.command code')].some((code) => code.innerText.startsWith('highwater group describe kitchen'))");
     pictures(browser, "share");
 
@@ -248,25 +253,25 @@ fn kitchen(browser: &mut Browser, page: &str, cluster: &DevCluster) {
     audit(browser);
     browser.click_button(".modal", "Redrive");
     browser.wait_for_text("#outcome", "6 records went back");
-    drop(kitchen);
+    drop(workers);
 }
 
-/// A node is killed: its partitions have other leaders on the grid, and it is behind.
-fn fail_over(browser: &mut Browser, page: &str, cluster: &DevCluster) {
+/// After a node is killed, the partition table shows new leaders and marks the node's replicas as out of sync.
+fn check_failover(browser: &mut Browser, page: &str, cluster: &DevCluster) {
     cluster.cli(&["topic", "create", "single", "--partitions", "3", "--replication-factor", "1"]);
     for partition in ["0", "1", "2"] {
-        story::give(cluster, &["produce", "single", "--partition", partition], b"x");
+        workload::run_with_input(cluster, &["produce", "single", "--partition", partition], b"x");
     }
     browser.open(&format!("{page}#/topic/riders?tab=partitions"));
     browser.wait_for_count("#partitions tbody tr", 6);
     browser.wait_for_count("td .replica-leader", 6);
     browser.wait_for_count("td .replica-in-sync", 12);
-    // The page is the first node's.
-    let leads =
+    // Node 1 serves the web UI, so kill another node.
+    let leader_count =
         |node: i32| format!("document.querySelectorAll('td .replica-leader[data-node=\"{node}\"]').length");
-    assert!(browser.value(&leads(3)).as_u64() > Some(0), "leaders are spread");
+    assert!(browser.value(&leader_count(3)).as_u64() > Some(0), "leaders are spread");
     cluster.node("kill", 3);
-    browser.until(&format!("{} === 0", leads(3)));
+    browser.until(&format!("{} === 0", leader_count(3)));
     browser.wait_for_count("td .replica-leader", 6);
     browser.wait_for_count("td .replica-out-of-sync[data-node=\"3\"]", 6);
     audit(browser);
@@ -286,7 +291,7 @@ fn fail_over(browser: &mut Browser, page: &str, cluster: &DevCluster) {
 }
 
 /// Without a quorum, the last node marks its metadata as stale. [`overview`] checks the same of the Overview.
-fn stale_metadata(browser: &mut Browser, page: &str, cluster: &DevCluster) {
+fn check_stale_metadata(browser: &mut Browser, page: &str, cluster: &DevCluster) {
     cluster.node("kill", 2);
     cluster.node("kill", 3);
     browser.wait_for_text("#topic-summary .stale-warning", "no contact with a controller");
@@ -316,7 +321,7 @@ fn pictures(browser: &mut Browser, name: &str) {
     // Tests run in the crate's directory, and the path is relative to the workspace.
     let dir: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(dir);
     std::fs::create_dir_all(&dir).expect("the directory can be made");
-    // Charts are worth looking at once there is something in them.
+    // Give the charts time to collect data.
     std::thread::sleep(std::time::Duration::from_secs(8));
     for width in [PHONE, DESKTOP] {
         for theme in [Theme::Dark, Theme::Light] {
@@ -327,22 +332,22 @@ fn pictures(browser: &mut Browser, name: &str) {
     }
 }
 
-/// The demo's page: a node dies by its button, another one leads its riders, and nothing is lost.
+/// A button of the demo kills a node. Other nodes take over its partitions, and no record is lost.
 #[test]
-fn riders_go_on_when_a_node_is_killed() {
+fn the_riders_demo_continues_when_a_node_is_killed() {
     let Some(mut browser) = Browser::start() else { return };
-    let (mut demo, page) = story::demo();
+    let (mut demo, page) = workload::demo();
     browser.open(&page);
     browser.until("document.querySelectorAll('.rider').length === 40 && document.querySelectorAll('.street').length > 100");
     let stream = r"/node (\d): (\d+)/.exec(document.querySelector('#stream').innerText.replaceAll(',', ''))";
     browser.until(&format!("{stream}[2] > 40"));
-    // The node that dies is the one from which the map reads.
+    // Kill the node that serves the map's event stream.
     let node = browser.value(&format!("Number({stream}[1])"));
     browser.until(&format!("document.querySelectorAll('.rider.node-{node}').length > 0"));
-    let figure = |name: &str| {
+    let stat = |name: &str| {
         format!("document.querySelector('[data-figure=\"{name}\"]').innerText.replaceAll(',', '')")
     };
-    browser.until(&format!("{} > 500", figure("Delivered")));
+    browser.until(&format!("{} > 500", stat("Delivered")));
     browser.value("document.querySelector('[data-consumer=\"map-1\"]').click()");
     browser.wait_for_text("[data-consumer=\"map-1\"]", "stopped");
     let button = format!("document.querySelector('[data-node=\"{node}\"]')");
@@ -350,14 +355,14 @@ fn riders_go_on_when_a_node_is_killed() {
     browser.until(&format!("{button}.innerText.includes('dead')"));
     browser.until(&format!("document.querySelectorAll('.rider.node-{node}, .rider.node--1').length === 0"));
     browser.until(&format!("{stream}[1] != {node} && (window.resumedAt = Number({stream}[2]))"));
-    let delivered = browser.value(&figure("Delivered"));
-    let delivered: u64 = delivered.as_str().and_then(|text| text.parse().ok()).expect("a figure");
-    browser.until(&format!("{} > {delivered} + 1000", figure("Delivered")));
+    let delivered = browser.value(&stat("Delivered"));
+    let delivered: u64 = delivered.as_str().and_then(|text| text.parse().ok()).expect("a number");
+    browser.until(&format!("{} > {delivered} + 1000", stat("Delivered")));
     browser.until(&format!("{stream}[2] > resumedAt + 500"));
     for name in ["Lost", "Out of order"] {
-        assert_eq!(browser.value(&figure(name)), "0", "{name}");
+        assert_eq!(browser.value(&stat(name)), "0", "{name}");
     }
-    // The order that the kitchen cannot read is given up, and done once the kitchen is mended.
+    // The unreadable order becomes a dead letter, and succeeds after the kitchen service is fixed.
     browser.wait_for_text("#redrive", "1 dead letter");
     browser.wait_for_text("#letter", "smudged");
     pictures(&mut browser, "riders");
@@ -368,6 +373,6 @@ fn riders_go_on_when_a_node_is_killed() {
     browser.until("!document.querySelector('[data-consumer=\"map-1\"]').innerText.includes('stopped')");
     let dir = demo.data_dir();
     assert!(dir.exists());
-    assert!(demo.interrupt().success(), "Ctrl-C is how it ends");
-    assert!(!dir.exists(), "nothing stays");
+    assert!(demo.interrupt().success(), "the demo exits cleanly on Ctrl-C");
+    assert!(!dir.exists(), "the demo deletes its data directory");
 }

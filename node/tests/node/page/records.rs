@@ -1,8 +1,8 @@
 //! The record browser's JSON API: paging, columns, exact keys, editing, and unreachable leaders.
 
 use super::search::{Node, ORDER};
-use super::story;
-use crate::broker::harness::http_page_at;
+use super::workload;
+use crate::broker::harness::http_get_with_host;
 use crate::cluster::harness::DevCluster;
 use highwater_broker::runtime::clock::Clock;
 use serde_json::{Value, json};
@@ -186,12 +186,12 @@ fn an_unreachable_leader_leaves_out_only_its_partitions() {
     let cluster = DevCluster::start(&["--set", "broker.session.timeout.ms=300000"]);
     cluster.cli(&["topic", "create", "t", "--partitions", "3", "--replication-factor", "1"]);
     for partition in ["0", "1", "2"] {
-        story::give(&cluster, &["produce", "t", "--partition", partition], b"x");
+        workload::run_with_input(&cluster, &["produce", "t", "--partition", partition], b"x");
     }
     let page = cluster.ready().split_whitespace().find_map(|word| word.strip_prefix("page=http://"));
     let admin = page.unwrap().trim_end_matches('/');
     cluster.node("pause", 3);
-    let (_, lines) = http_page_at(admin.parse().unwrap(), admin, "/api/search?topic=t&text=x");
+    let (_, lines) = http_get_with_host(admin.parse().unwrap(), admin, "/api/search?topic=t&text=x");
     cluster.node("resume", 3);
     for expected in ["the leader does not respond", r#""state":"incomplete""#, r#""hits":2"#] {
         assert!(lines.contains(expected), "{expected}: {lines}");

@@ -1,4 +1,4 @@
-//! Schemas on the page: subjects, differences, and records that are decoded.
+//! Schemas in the web UI: subjects, diffs and decoded records.
 
 use super::browser::Browser;
 use super::record_browser::open_first_record;
@@ -6,12 +6,12 @@ use super::{MARKUP, pictures};
 use crate::input::harness::Broker;
 use serde_json::json;
 
-fn word<'a>(broker: &'a Broker, name: &str) -> &'a str {
-    broker.ready.split_whitespace().find_map(|word| word.strip_prefix(name)).expect("the ready line has it")
+fn ready_field<'a>(broker: &'a Broker, name: &str) -> &'a str {
+    broker.ready.split_whitespace().find_map(|field| field.strip_prefix(name)).expect("the ready line has it")
 }
 
-/// Two versions of `orders-value`, records of both, and one whose schema nobody has.
-fn shop() -> Broker {
+/// Starts a broker with two versions of `orders-value`, records of both, and a record with an unknown schema id.
+fn broker_with_orders() -> Broker {
     let broker = Broker::with(&["--listen", "127.0.0.1:0", "--schemas", "127.0.0.1:0"], &[]);
     let order = |scale: u8, more: &[serde_json::Value]| {
         let price = json!({ "type": "bytes", "logicalType": "decimal", "precision": 9, "scale": scale });
@@ -37,8 +37,8 @@ fn shop() -> Broker {
 #[test]
 fn schemas_are_shown_as_text_and_records_are_decoded() {
     let Some(mut browser) = Browser::start() else { return };
-    let broker = shop();
-    let page = word(&broker, "page=");
+    let broker = broker_with_orders();
+    let page = ready_field(&broker, "page=");
 
     browser.open(&format!("{page}#/schemas"));
     browser.wait_for_count("#subjects tbody tr", 2);
@@ -69,33 +69,33 @@ fn schemas_are_shown_as_text_and_records_are_decoded() {
     browser.until("document.querySelector('.record .badge').title.includes('has no schema 99')");
     open_first_record(&mut browser, "panel.innerText.includes('tip: 424242')");
     pictures(&mut browser, "decoded");
-    found_also_as_it_comes(&mut browser, page, &broker);
+    check_live_search_decodes(&mut browser, page, &broker);
     assert_eq!(browser.value("window.harmed ?? null"), serde_json::Value::Null);
 
-    // Another node's page, with this registry as somebody else's.
-    let url = word(&broker, "schemas=").replace("://", "://ann:secret@");
+    // The web UI of another cluster uses this registry as an external one.
+    let url = ready_field(&broker, "schemas=").replace("://", "://ann:secret@");
     let other = Broker::with(&["--listen", "127.0.0.1:0"], &[("HIGHWATER_ADMIN_SCHEMA_REGISTRY_URL", &url)]);
     other.run("topic create copy").ok();
     other.run_with("produce copy --raw", b"\0\0\0\0\x03\x54").ok();
-    browser.open(&format!("{}#/messages?topic=copy", word(&other, "page=")));
+    browser.open(&format!("{}#/messages?topic=copy", ready_field(&other, "page=")));
     browser
         .until("document.querySelector('.record .value [title*=subject]').nextSibling.textContent === '42'");
     browser.until("/--schema-registry http:..127/.test(document.querySelector('.command code').innerText)");
 }
 
-/// The number is in no record's bytes.
-fn found_also_as_it_comes(browser: &mut Browser, page: &str, broker: &Broker) {
+/// The searched number occurs only in the decoded value, not in the record's bytes.
+fn check_live_search_decodes(browser: &mut Browser, page: &str, broker: &Broker) {
     browser.open(&format!("{page}#/messages?topic=orders&text=424242"));
     browser.wait_for_count(".record", 1);
     browser.click_button("#record-query", "Live");
     let records =
         "{\"item\":\"other\",\"price\":1,\"tip\":1}\n{\"item\":\"live\",\"price\":1,\"tip\":424242}";
-    // The view begins at the topic's end, some time after the click.
-    let has_come = (0..300).any(|_| {
+    // The live view starts at the log end some time after the click, so keep producing.
+    let has_arrived = (0..300).any(|_| {
         broker.run_with("produce orders --schema orders-value", records.as_bytes()).ok();
         std::thread::sleep(std::time::Duration::from_millis(200));
         browser.value("document.querySelector('.record')?.innerText.includes('\"live\"')") == true
     });
-    assert!(has_come);
+    assert!(has_arrived);
     assert_eq!(browser.value("document.querySelector('#records').innerText.includes('other')"), false);
 }

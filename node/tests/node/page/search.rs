@@ -29,8 +29,8 @@ impl Node {
         self.broker.run_with("produce t --from-json", lines.join("\n").as_bytes()).ok();
     }
 
-    /// Sends a request, and reads no more than the head of its answer.
-    fn begin(&self, request: &str, body: &str) -> Answer {
+    /// Sends a request, and reads only the head of the response.
+    fn send_request(&self, request: &str, body: &str) -> Response {
         let (admin, length) = (&self.admin, body.len());
         let mut stream = TcpStream::connect(admin).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
@@ -40,30 +40,30 @@ impl Node {
         write!(stream, "{request} HTTP/1.1\r\n{headers}\r\nContent-Length: {length}\r\n\r\n{body}").unwrap();
         let (mut stream, mut head) = (BufReader::new(stream), String::new());
         while stream.read_line(&mut head).unwrap() > "\r\n".len() {}
-        Answer { stream, is_chunked: head.contains("transfer-encoding: chunked") }
+        Response { stream, is_chunked: head.contains("transfer-encoding: chunked") }
     }
 
     pub(super) fn get(&self, path: &str) -> String {
-        self.begin(&format!("GET /api/{path}"), "").body().unwrap()
+        self.send_request(&format!("GET /api/{path}"), "").body().unwrap()
     }
 
     pub(super) fn post(&self, path: &str, sent: &Value) -> Value {
-        self.begin(&format!("POST /api/{path}"), &sent.to_string()).body().unwrap().parse().unwrap()
+        self.send_request(&format!("POST /api/{path}"), &sent.to_string()).body().unwrap().parse().unwrap()
     }
 
-    /// The last line of a search.
+    /// Runs a search, and returns the last line of the response.
     pub(super) fn search(&self, query: &str) -> Value {
         self.get(&format!("search?topic=t&{query}")).lines().last().unwrap().parse().unwrap()
     }
 }
 
-struct Answer {
+struct Response {
     stream: BufReader<TcpStream>,
     is_chunked: bool,
 }
 
-impl Answer {
-    /// `None` if it breaks off.
+impl Response {
+    /// Returns `None` if the body is truncated.
     fn body(self) -> Option<String> {
         let text = std::io::read_to_string(self.stream).ok()?;
         if !self.is_chunked {
@@ -71,10 +71,11 @@ impl Answer {
         }
         let (mut body, mut rest) = (String::new(), text.as_str());
         while rest != "0\r\n\r\n" {
-            let (length, behind) = rest.split_once("\r\n")?;
-            let (chunk, behind) = behind.split_at_checked(usize::from_str_radix(length, 16).unwrap())?;
+            let (length, remainder) = rest.split_once("\r\n")?;
+            let (chunk, remainder) =
+                remainder.split_at_checked(usize::from_str_radix(length, 16).unwrap())?;
             body.push_str(chunk);
-            rest = behind.strip_prefix("\r\n")?;
+            rest = remainder.strip_prefix("\r\n")?;
         }
         Some(body)
     }
@@ -85,7 +86,7 @@ fn escaped(text: &str) -> String {
 }
 
 #[test]
-fn a_search_reads_each_record_of_its_span_once() {
+fn a_search_reads_each_record_in_its_range_once() {
     let node = Node::with_partitions(2);
     let start = highwater_broker::runtime::clock::Clock::wall().0 - 60_000;
     node.load((0..10_000).map(|n| json!({ "partition": n % 2, "timestamp": start + n, "key": format!("order-{n}."), "value": "paid" })));
@@ -113,7 +114,7 @@ fn a_search_reads_each_record_of_its_span_once() {
 }
 
 #[test]
-fn a_condition_looks_at_one_field() {
+fn a_condition_matches_one_field() {
     let node = Node::with_partitions(1);
     let values = [
         r#"{"id":9007199254740993,"to":{"city":"Z\u00fcrich"},"total":20.0,"items":[{"n":"a"},{"n":"b"}],"zip":"007"}"#,
@@ -141,10 +142,10 @@ fn a_condition_looks_at_one_field() {
         ("$.items[0].n=b", &[1]),
         ("tags='x && y' && http.status=500", &[1]),
     ] {
-        let places: Vec<_> = offsets.iter().map(|offset| [0, *offset]).collect();
+        let positions: Vec<_> = offsets.iter().map(|offset| [0, *offset]).collect();
         assert_eq!(
             node.search(&format!("from=0&where={}", escaped(condition)))["shown"],
-            json!(places),
+            json!(positions),
             "{condition}"
         );
     }
@@ -158,7 +159,7 @@ fn a_condition_looks_at_one_field() {
 }
 
 #[test]
-fn a_condition_sees_the_zeros_that_protobuf_leaves_out() {
+fn a_condition_matches_omitted_protobuf_defaults() {
     let node = Node::with_partitions(1);
     let schema = b"syntax='proto3'; message P { bool paid = 1; optional int32 tip = 2; P next = 3; }";
     node.broker.run_with("schema register t-value - --type protobuf", schema).ok();
@@ -170,7 +171,7 @@ fn a_condition_sees_the_zeros_that_protobuf_leaves_out() {
 }
 
 #[test]
-fn an_export_has_whole_records_and_text_stays_text() {
+fn an_export_has_complete_records_and_csv_escapes_formulas() {
     let node = Node::with_partitions(1);
     let long = "x".repeat(20_000);
     let guarded = ["=1+1", "+1", "-1", "@A1", "\t=1", " =1", "007", "1e5", "TRUE", "Mar-1", "'a"];
@@ -200,23 +201,23 @@ fn an_export_has_whole_records_and_text_stays_text() {
         node.get("search?topic=t&where=tip=1")
             .contains("1 of the keys and values could be searched only as bytes")
     );
-    assert!(node.begin("GET /api/search?topic=t&where=tip=1&export=csv", "").body().is_none());
+    assert!(node.send_request("GET /api/search?topic=t&where=tip=1&export=csv", "").body().is_none());
 }
 
 #[test]
-fn searches_are_few_and_an_export_that_misses_records_breaks_off() {
+fn concurrent_searches_are_limited_and_an_incomplete_export_is_aborted() {
     let node = Node::with_partitions(1);
-    // More than the sockets hold, so that an export lasts until it is read.
+    // Enough data to overflow the socket buffers, so that an export stays open until the test reads it.
     let records = ("x".repeat(300_000) + "\n").repeat(70);
     node.broker.run_with("produce t", records.as_bytes()).ok();
     assert_eq!(node.search("count=500")["shown"].as_array().unwrap().len(), 28, "8 MiB of hits are kept");
-    let export = || node.begin("GET /api/search?topic=t&export=jsonl", "");
+    let export = || node.send_request("GET /api/search?topic=t&export=jsonl", "");
     let mut unread: Vec<_> = (0..4).map(|_| export()).collect();
     assert!(node.search("until=1")["error"].as_str().unwrap().contains("already runs 4 searches"));
     unread.truncate(2);
     let deadline = Instant::now() + Duration::from_secs(60);
     while node.search("until=1")["hits"] != 1 {
-        assert!(Instant::now() < deadline, "whoever leaves frees a place");
+        assert!(Instant::now() < deadline, "a disconnected client must free its slot");
         std::thread::sleep(Duration::from_millis(20));
     }
 
@@ -227,11 +228,11 @@ fn searches_are_few_and_an_export_that_misses_records_breaks_off() {
     node.broker.run("topic delete t").ok();
     node.broker.run("topic create t").ok();
     node.broker.run_with("produce t", records.as_bytes()).ok();
-    assert!(unread.remove(0).body().is_none(), "it does not go on in another topic of that name");
+    assert!(unread.remove(0).body().is_none(), "an export must not continue in a recreated topic");
 }
 
 #[test]
-fn a_record_is_sent_in_its_topics_schema_or_again_as_it_is() {
+fn a_record_is_produced_with_its_topics_schema_or_resent_unchanged() {
     let node = Node::with_partitions(1);
     node.broker.run_with("schema register t-Order -", ORDER.as_bytes()).ok();
     let ambiguous = node.post("records", &json!({ "topic": "t", "value": "{}", "usual_schemas": true }));
@@ -281,9 +282,9 @@ fn a_record_is_sent_in_its_topics_schema_or_again_as_it_is() {
 
     let misplaced = node.post("records?value_format=long", &json!({ "topic": "t", "value": "5" }));
     assert!(misplaced["error"].as_str().unwrap().contains("body"));
-    let unasked = node.post("records", &json!({ "topic": "t", "value": "plain" }));
-    assert!(unasked["notes"].to_string().contains("readers of subject t-value may fail"));
-    assert_eq!(stored(unasked)["value"], "plain");
+    let without_schema = node.post("records", &json!({ "topic": "t", "value": "plain" }));
+    assert!(without_schema["notes"].to_string().contains("readers of subject t-value may fail"));
+    assert_eq!(stored(without_schema)["value"], "plain");
 
     node.broker.run_with("produce t --raw -z zstd", &b"x".repeat(2 << 20)).ok();
     assert_eq!(node.post("send-again?topic=t&partition=0&offset=6", &json!({}))["offset"], 7);
