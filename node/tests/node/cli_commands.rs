@@ -1,13 +1,13 @@
-//! The `highwater` command from outside: what it prints for people and for machines, and how it fails.
+//! End-to-end tests of the `highwater` commands: text output, JSON output and errors.
 
-use crate::broker::harness::PATIENCE;
+use crate::broker::harness::TEST_TIMEOUT;
 use crate::launcher::{self, Server, command};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// A broker that ends with its guard.
+/// A broker that is killed when dropped.
 struct Broker {
     server: Server,
     address: String,
@@ -22,49 +22,49 @@ impl Broker {
         let dir = dir.display().to_string();
         let listen = if flags.contains(&"--listen") { &[][..] } else { &["--listen", "127.0.0.1:0"] };
         let serve = [&["serve", "--data-dir", &dir], listen, flags].concat();
-        let server = Server::start(&mut command(&serve), PATIENCE);
+        let server = Server::start(&mut command(&serve), TEST_TIMEOUT);
         Self { address: server.address().to_string(), server }
     }
 
-    /// Runs a command against it.
-    fn run(&self, line: &str) -> Ran {
+    /// Runs a command against the broker.
+    fn run(&self, line: &str) -> CommandOutput {
         self.run_with(line, b"")
     }
 
-    fn run_with(&self, line: &str, input: &[u8]) -> Ran {
+    fn run_with(&self, line: &str, input: &[u8]) -> CommandOutput {
         let args: Vec<&str> = line.split(' ').collect();
         let mut command = command(&args);
         command.env("HIGHWATER_BOOTSTRAP", &self.address);
-        ran(command, input)
+        run_to_exit(command, input)
     }
 
     fn json(&self, line: &str) -> Value {
         self.run(&format!("{line} --json")).json()
     }
 
-    /// Ends it in order.
+    /// Stops the broker, and asserts a clean shutdown.
     fn stop(self) {
         self.server.stop_cleanly();
     }
 }
 
-/// Like [`launcher::Ran`], but a successful command must also leave standard error empty.
-struct Ran {
+/// Like [`launcher::CommandOutput`], but a successful command must also leave standard error empty.
+struct CommandOutput {
     out: String,
     err: String,
     code: Option<i32>,
 }
 
-fn ran(command: Command, input: &[u8]) -> Ran {
-    let launcher::Ran { out, err, code } = launcher::ran(command, input);
-    Ran { out, err, code }
+fn run_to_exit(command: Command, input: &[u8]) -> CommandOutput {
+    let launcher::CommandOutput { out, err, code } = launcher::run_to_exit(command, input);
+    CommandOutput { out, err, code }
 }
 
-fn run(line: &str) -> Ran {
-    ran(command(&line.split(' ').collect::<Vec<_>>()), b"")
+fn run(line: &str) -> CommandOutput {
+    run_to_exit(command(&line.split(' ').collect::<Vec<_>>()), b"")
 }
 
-impl Ran {
+impl CommandOutput {
     #[track_caller]
     fn ok(&self) -> &str {
         assert_eq!((self.code, self.err.as_str()), (Some(0), ""), "{}", self.out);
@@ -76,23 +76,23 @@ impl Ran {
         serde_json::from_str(self.ok()).expect("one JSON document")
     }
 
-    /// Failed with `code`, and told `parts`.
+    /// Asserts that the command exited with `code`, and that its standard error contains all `parts`.
     #[track_caller]
-    fn fails(&self, code: i32, parts: &[&str]) {
+    fn assert_exit(&self, code: i32, parts: &[&str]) {
         assert_eq!(self.code, Some(code), "{}{}", self.out, self.err);
         for part in parts {
-            assert!(self.err.contains(part), "{part:?} is not told in:\n{}", self.err);
+            assert!(self.err.contains(part), "standard error lacks {part:?}:\n{}", self.err);
         }
     }
 }
 
 #[test]
-fn topics_live_and_die() {
+fn topics_are_created_altered_and_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::at(dir.path());
     let created = broker.run("topic create orders --partitions 3 --config retention.ms=60000");
     assert_eq!(created.ok(), "topic orders created: 3 partitions, replication factor 1\n");
-    broker.run("topic create orders").fails(1, &["TOPIC_ALREADY_EXISTS", "--if-not-exists"]);
+    broker.run("topic create orders").assert_exit(1, &["TOPIC_ALREADY_EXISTS", "--if-not-exists"]);
     assert_eq!(broker.run("topic create orders --if-not-exists").ok(), "topic orders is there already\n");
     assert_eq!(broker.json("topic create other --dry-run")["dry_run"], true);
 
@@ -111,18 +111,18 @@ fn topics_live_and_die() {
     assert!(broker.run("topic describe orders").ok().contains("cleanup.policy=compact\n"));
 
     let misspelt = broker.run("topic create t --config retenton.ms=1");
-    misspelt.fails(1, &["topic t was not created", "retention.ms", "config explain --topics"]);
-    broker.run("topic alter orders").fails(2, &["nothing to alter"]);
-    broker.run("topic alter orders --partitions 2").fails(1, &["INVALID_PARTITIONS"]);
+    misspelt.assert_exit(1, &["topic t was not created", "retention.ms", "config explain --topics"]);
+    broker.run("topic alter orders").assert_exit(2, &["nothing to alter"]);
+    broker.run("topic alter orders --partitions 2").assert_exit(1, &["INVALID_PARTITIONS"]);
 
     assert_eq!(broker.run("topic delete orders").ok(), "topic orders deleted\n");
-    broker.run("topic delete orders").fails(1, &["UNKNOWN_TOPIC_OR_PARTITION", "topic list"]);
+    broker.run("topic delete orders").assert_exit(1, &["UNKNOWN_TOPIC_OR_PARTITION", "topic list"]);
     assert_eq!(broker.json("topic delete orders --if-exists")["missing"][0], "orders");
-    broker.run("topic describe orders").fails(1, &["topic orders"]);
+    broker.run("topic describe orders").assert_exit(1, &["topic orders"]);
 }
 
 #[test]
-fn records_come_back_as_they_were_sent() {
+fn records_round_trip_through_produce_and_consume() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::at(dir.path());
     broker.run("topic create t --partitions 2").ok();
@@ -153,15 +153,15 @@ fn records_come_back_as_they_were_sent() {
 
     broker
         .run_with("produce nothing", b"x")
-        .fails(1, &["no topic nothing", "highwater topic create nothing"]);
-    broker.run_with("produce t --partition 2", b"x").fails(2, &["--partition 2", "2 partitions"]);
-    broker.run("produce t --file /no/such/file").fails(2, &["/no/such/file", "No such file"]);
-    broker.run("consume t --format %q").fails(2, &["%q is nothing"]);
-    broker.run("consume t --from soon").fails(2, &["is no time"]);
+        .assert_exit(1, &["no topic nothing", "highwater topic create nothing"]);
+    broker.run_with("produce t --partition 2", b"x").assert_exit(2, &["--partition 2", "2 partitions"]);
+    broker.run("produce t --file /no/such/file").assert_exit(2, &["/no/such/file", "No such file"]);
+    broker.run("consume t --format %q").assert_exit(2, &["%q is nothing"]);
+    broker.run("consume t --from soon").assert_exit(2, &["is no time"]);
 }
 
 #[test]
-fn input_of_any_size_and_acks_of_any_kind_arrive_once() {
+fn large_input_is_stored_once_with_every_acks_setting() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::at(dir.path());
     broker.run("topic create t --partitions 3").ok();
@@ -176,20 +176,20 @@ fn input_of_any_size_and_acks_of_any_kind_arrive_once() {
     let mut expected: Vec<_> = lines.lines().flat_map(|line| [line; 3]).map(str::to_owned).collect();
     expected.sort();
     assert!(values == expected, "{} records of {}", values.len(), expected.len());
-    let whole = broker.run_with("produce t --raw --key whole --partition 0", b"two\nlines\n");
-    assert!(whole.ok().starts_with("1 record ("));
+    let raw = broker.run_with("produce t --raw --key whole --partition 0", b"two\nlines\n");
+    assert!(raw.ok().starts_with("1 record ("));
     assert_eq!(broker.run("consume t --partition 0 --tail 1 --format %v").ok(), "two\nlines\n");
 }
 
 #[test]
-fn a_group_commits_what_was_printed_and_can_be_moved() {
+fn consume_commits_only_printed_records_and_offsets_can_be_reset() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::at(dir.path());
     broker.run("topic create t").ok();
     broker.run_with("produce t", b"1\n2\n3\n4\n5\n").ok();
     assert_eq!(broker.run("consume t --group g --count 2").ok(), "1\n2\n");
     let lag = |group: &Value| group["groups"][0]["lag"].clone();
-    assert_eq!(lag(&broker.json("group describe g")), 3, "what was fetched but not printed is not committed");
+    assert_eq!(lag(&broker.json("group describe g")), 3, "only printed records are committed");
     assert_eq!(broker.run("consume t --group g").ok(), "3\n4\n5\n");
     assert_eq!(lag(&broker.json("group describe g")), 0);
     assert_eq!(broker.json("group list")["groups"][0]["state"], "Empty");
@@ -201,7 +201,7 @@ fn a_group_commits_what_was_printed_and_can_be_moved() {
     assert_eq!(dry.code, Some(0));
     assert!(dry.err.contains("--execute"), "{}", dry.err);
     assert_eq!(lag(&broker.json("group describe g")), 0, "a dry run moves nothing");
-    for (target, behind) in [
+    for (target, expected_lag) in [
         ("--shift-by -2", 2),
         ("--to-earliest", 5),
         ("--to-offset 4", 1),
@@ -212,19 +212,19 @@ fn a_group_commits_what_was_printed_and_can_be_moved() {
         ("--to-latest", 0),
     ] {
         let reset = broker.json(&format!("group reset-offsets g --all-topics {target} --execute"));
-        assert_eq!(reset["partitions"][0]["new_offset"], 5 - behind, "{target}");
-        assert_eq!(lag(&broker.json("group describe g")), behind, "{target}");
+        assert_eq!(reset["partitions"][0]["new_offset"], 5 - expected_lag, "{target}");
+        assert_eq!(lag(&broker.json("group describe g")), expected_lag, "{target}");
     }
-    broker.run("group reset-offsets g --topic t:0,7 --to-latest").fails(2, &["no partition 7"]);
-    broker.run("group reset-offsets g --topic t").fails(2, &["--to-earliest"]);
-    broker.run("consume t --group g --from 3").fails(2, &["reset-offsets"]);
-    broker.run("group describe nobody").fails(1, &["no group nobody"]);
+    broker.run("group reset-offsets g --topic t:0,7 --to-latest").assert_exit(2, &["no partition 7"]);
+    broker.run("group reset-offsets g --topic t").assert_exit(2, &["--to-earliest"]);
+    broker.run("consume t --group g --from 3").assert_exit(2, &["reset-offsets"]);
+    broker.run("group describe nobody").assert_exit(1, &["no group nobody"]);
     assert_eq!(broker.run("group delete g").ok(), "group g deleted\n");
-    broker.run("group delete g").fails(1, &["GROUP_ID_NOT_FOUND"]);
+    broker.run("group delete g").assert_exit(1, &["GROUP_ID_NOT_FOUND"]);
 }
 
 #[test]
-fn a_group_with_members_shows_them_and_is_not_moved() {
+fn an_active_group_lists_its_members_and_rejects_reset_and_deletion() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::at(dir.path());
     broker.run("topic create t").ok();
@@ -245,18 +245,18 @@ fn a_group_with_members_shows_them_and_is_not_moved() {
     assert_eq!(group["members"][0]["client"], "highwater-cli");
     assert_eq!(group["members"][0]["partitions"], 1);
     assert_eq!(group["partitions"][0]["member"], group["members"][0]["member"]);
-    broker.run("group reset-offsets g --topic t --to-earliest --execute").fails(1, &["Stable", "stop"]);
-    broker.run("group delete g").fails(1, &["NON_EMPTY_GROUP"]);
+    broker.run("group reset-offsets g --topic t --to-earliest --execute").assert_exit(1, &["Stable", "stop"]);
+    broker.run("group delete g").assert_exit(1, &["NON_EMPTY_GROUP"]);
 
     Command::new("kill").args(["-INT", &member.id().to_string()]).status().unwrap();
-    assert!(member.wait().unwrap().success(), "Ctrl-C is how following ends");
+    assert!(member.wait().unwrap().success(), "Ctrl-C ends --follow successfully");
     let described = broker.json("group describe g");
-    assert_eq!(described["groups"][0]["state"], "Empty", "it left");
-    assert_eq!(described["groups"][0]["lag"], 0, "it committed");
+    assert_eq!(described["groups"][0]["state"], "Empty", "the member has left");
+    assert_eq!(described["groups"][0]["lag"], 0, "the member has committed");
 }
 
 #[test]
-fn a_reader_that_goes_away_ends_a_command_quietly() {
+fn a_closed_output_pipe_ends_consume_without_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::at(dir.path());
     broker.run("topic create t").ok();
@@ -269,47 +269,49 @@ fn a_reader_that_goes_away_ends_a_command_quietly() {
         .unwrap();
     let mut line = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    let ended = child.wait_with_output().unwrap();
-    assert_eq!(String::from_utf8(ended.stderr).unwrap(), "");
-    assert_eq!(ended.status.code(), Some(0));
+    let result = child.wait_with_output().unwrap();
+    assert_eq!(String::from_utf8(result.stderr).unwrap(), "");
+    assert_eq!(result.status.code(), Some(0));
 }
 
 #[test]
-fn a_broker_that_is_not_there_is_told_of_at_once() {
+fn an_unreachable_bootstrap_server_is_reported() {
     // A port that was free a moment ago.
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     run(&format!("topic list --bootstrap {free}"))
-        .fails(1, &[&format!("no broker reached at {free}"), "connection refused", "highwater serve"]);
-    run("topic list --bootstrap nonsense:port").fails(2, &["--bootstrap", "is no port"]);
-    run("topic").fails(2, &["Usage"]);
+        .assert_exit(1, &[&format!("no broker reached at {free}"), "connection refused", "highwater serve"]);
+    run("topic list --bootstrap nonsense:port").assert_exit(2, &["--bootstrap", "is no port"]);
+    run("topic").assert_exit(2, &["Usage"]);
 }
 
-/// As `docker run -p 9092:9092` without a word to the broker does it.
+/// This happens with `docker run -p 9092:9092` if no advertised address is configured.
 #[test]
-fn an_address_that_clients_cannot_reach_is_told_at_once() {
+fn an_unreachable_advertised_address_fails_without_retries() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::at(dir.path());
     broker.run("topic create t").ok();
     broker.run_with("produce t", b"x\n").ok();
     broker.stop();
     // A port that was free a moment ago.
-    let told = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let broker = Broker::with(dir.path(), &["--advertise", &told]);
-    let wrong = format!("the broker at {} tells clients to connect to {told}", broker.address);
+    let advertised = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let broker = Broker::with(dir.path(), &["--advertise", &advertised]);
+    let expected_error = format!("the broker at {} tells clients to connect to {advertised}", broker.address);
     for line in ["consume t", "consume t --group g", "produce t", "topic create u", "group list"] {
-        let begun = std::time::Instant::now();
-        broker.run_with(line, b"x\n").fails(1, &[&wrong, "connection refused", "--advertise HOST:PORT"]);
+        let started = std::time::Instant::now();
+        broker
+            .run_with(line, b"x\n")
+            .assert_exit(1, &[&expected_error, "connection refused", "--advertise HOST:PORT"]);
         assert!(
-            begun.elapsed() < std::time::Duration::from_secs(20),
-            "{line}: one that is tried again takes 20 s"
+            started.elapsed() < std::time::Duration::from_secs(20),
+            "{line}: the command retried, which takes 20 s"
         );
     }
     broker.run("topic list").ok();
 }
 
-/// As `tail -f | head -1`: nothing may come that would show the reader's absence.
+/// As with `tail -f | head -1`, there may be no further write that would reveal the closed pipe.
 #[test]
-fn following_ends_with_its_reader() {
+fn consume_follow_exits_when_its_output_pipe_closes() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::at(dir.path());
     broker.run("topic create t").ok();
@@ -326,7 +328,7 @@ fn following_ends_with_its_reader() {
 }
 
 #[test]
-fn a_client_of_ipv4_is_shown_as_such_by_a_broker_on_every_address() {
+fn a_dual_stack_listener_reports_an_ipv4_client_as_ipv4() {
     let dir = tempfile::tempdir().unwrap();
     let mut broker = Broker::with(dir.path(), &["--listen", ":0", "--advertise", "127.0.0.1:0"]);
     broker.address = broker.address.rsplit(':').next().map(|port| format!("127.0.0.1:{port}")).unwrap();
@@ -344,11 +346,11 @@ fn a_client_of_ipv4_is_shown_as_such_by_a_broker_on_every_address() {
     };
     member.kill().unwrap();
     member.wait().unwrap();
-    assert_eq!(host, "/127.0.0.1", "as Kafka shows it");
+    assert_eq!(host, "/127.0.0.1", "the format matches Kafka's");
 }
 
 #[test]
-fn damage_and_loss_on_the_disk_are_found() {
+fn log_verify_and_dump_detect_corruption_and_loss() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let path = data.display().to_string();
@@ -357,7 +359,7 @@ fn damage_and_loss_on_the_disk_are_found() {
     broker.run_with("produce t --key k", b"one\n").ok();
     // The end of the input sends the batch. The default linger time can split it on a busy machine.
     broker.run_with("produce t --key k --compression gzip --linger-ms 20000", b"two\nthree\n").ok();
-    run(&format!("log verify {path}")).fails(2, &["a broker is running", "--live"]);
+    run(&format!("log verify {path}")).assert_exit(2, &["a broker is running", "--live"]);
     assert_eq!(run(&format!("log verify {path} --live --json")).json()["verdict"], "whole");
     broker.stop();
 
@@ -382,30 +384,30 @@ fn damage_and_loss_on_the_disk_are_found() {
     let second = batches[1]["position"].as_u64().unwrap() as usize;
     let mut flipped = good.clone();
     flipped[second + 70] ^= 1;
-    for (what, bytes) in [
+    for (description, bytes) in [
         ("a flipped bit", &flipped[..]),
         ("a lost tail", &good[..second]),
         ("a cut batch", &good[..second + 80]),
     ] {
         std::fs::write(&segment, bytes).unwrap();
         let found = run(&format!("log verify {path}"));
-        found.fails(1, &["CORRUPT"]);
-        assert!(found.out.contains("t-0"), "{what}: {}", found.out);
+        found.assert_exit(1, &["CORRUPT"]);
+        assert!(found.out.contains("t-0"), "{description}: {}", found.out);
     }
     std::fs::write(&segment, &flipped).unwrap();
-    run(&format!("log dump {path}/t-0")).fails(1, &["1 place is damaged"]);
+    run(&format!("log dump {path}/t-0")).assert_exit(1, &["1 place is damaged"]);
     // A record with a negative length, under a valid checksum.
     let mut undecodable = good[..second].to_vec();
     undecodable[61] = 1;
     let checksum = highwater_core::batch::crc32c(&undecodable[21..]);
     undecodable[17..21].copy_from_slice(&checksum.to_be_bytes());
     std::fs::write(&segment, &undecodable).unwrap();
-    run(&format!("log dump {path}/t-0 --records")).fails(1, &["1 place is damaged"]);
+    run(&format!("log dump {path}/t-0 --records")).assert_exit(1, &["1 place is damaged"]);
     std::fs::remove_dir_all(data.join("t-0")).unwrap();
     let gone = run(&format!("log verify {path}"));
     assert!(gone.out.contains("has no directory"), "{}", gone.out);
-    gone.fails(1, &["CORRUPT"]);
-    run(&format!("log verify {}", dir.path().display())).fails(2, &["neither a data directory"]);
+    gone.assert_exit(1, &["CORRUPT"]);
+    run(&format!("log verify {}", dir.path().display())).assert_exit(2, &["neither a data directory"]);
 }
 
 #[test]
@@ -436,13 +438,13 @@ fn a_bench_measures_every_row_and_leaves_nothing_behind() {
     for row in report["rows"].as_array().unwrap() {
         assert!(row["medians"][0]["mb_per_s"].as_f64().unwrap() > 0.0, "{row}");
     }
-    broker.run("bench --replication-factor 2").fails(1, &["no topic for the load"]);
+    broker.run("bench --replication-factor 2").assert_exit(1, &["no topic for the load"]);
     for broker in [&broker, &other] {
         assert_eq!(broker.json("topic list")["topics"], serde_json::json!([]));
     }
     assert_eq!(floor.path().read_dir().unwrap().count(), 0);
-    broker.run(&format!("bench --floor --floor-dir {floor_dir}/none")).fails(2, &["--floor-dir"]);
-    broker.run("bench --pid 4294967295").fails(2, &["--pid"]);
+    broker.run(&format!("bench --floor --floor-dir {floor_dir}/none")).assert_exit(2, &["--floor-dir"]);
+    broker.run("bench --pid 4294967295").assert_exit(2, &["--pid"]);
 }
 
 #[test]
@@ -469,12 +471,13 @@ fn settings_are_explained() {
 
     let human = run("config explain log.retention.hours").ok().to_owned();
     assert!(human.starts_with("SETTING") && human.contains("168"), "{human}");
-    for (class, shown) in [("implemented", "honoured"), ("accepted", "accepted"), ("refused", "refused")] {
+    for (class, json_class) in [("implemented", "honoured"), ("accepted", "accepted"), ("refused", "refused")]
+    {
         let topics = run(&format!("config explain --topics --class {class} --json")).json();
         let settings = topics["settings"].as_array().unwrap();
-        assert!(settings.iter().all(|setting| setting["class"] == shown), "{settings:?}");
+        assert!(settings.iter().all(|setting| setting["class"] == json_class), "{settings:?}");
     }
-    run("config explain --set num.partitons=7").fails(2, &["num.partitions"]);
+    run("config explain --set num.partitons=7").assert_exit(2, &["num.partitions"]);
 }
 
 #[test]
@@ -483,5 +486,5 @@ fn every_shell_gets_its_completions() {
         let script = run(&format!("completions {shell}"));
         assert!(script.ok().contains("reset-offsets"), "{shell}");
     }
-    run("completions tcsh").fails(2, &["tcsh"]);
+    run("completions tcsh").assert_exit(2, &["tcsh"]);
 }

@@ -9,10 +9,12 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
 
-/// Cargo names the binary to the tests of its own package only. Those of others find it above their own directory.
+/// Returns the program's path. Cargo provides it only to the tests of the same package, so other packages look in
+/// the parent of the test binary's directory.
 pub(crate) fn binary() -> PathBuf {
-    let above = || std::env::current_exe().expect("a test is a file").with_file_name("../highwater");
-    let binary = option_env!("CARGO_BIN_EXE_highwater").map_or_else(above, PathBuf::from);
+    let in_parent_dir =
+        || std::env::current_exe().expect("the test binary has a path").with_file_name("../highwater");
+    let binary = option_env!("CARGO_BIN_EXE_highwater").map_or_else(in_parent_dir, PathBuf::from);
     assert!(binary.exists(), "{} is not built: run `cargo build` first", binary.display());
     binary
 }
@@ -41,26 +43,26 @@ pub(crate) fn command<S: AsRef<OsStr>>(args: &[S]) -> Command {
     command
 }
 
-/// What a command printed, and how it ended.
-pub(crate) struct Ran {
+/// The standard output, standard error and exit code of a finished command.
+pub(crate) struct CommandOutput {
     pub(crate) out: String,
     pub(crate) err: String,
     pub(crate) code: Option<i32>,
 }
 
-pub(crate) fn ran(mut command: Command, input: &[u8]) -> Ran {
+pub(crate) fn run_to_exit(mut command: Command, input: &[u8]) -> CommandOutput {
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary runs");
-    let mut stdin = child.stdin.take().expect("it is piped");
-    // A command that does not read its input may be gone already.
+    let mut stdin = child.stdin.take().expect("standard input is a pipe");
+    // A command that does not read its input may have exited already.
     let _ = stdin.write_all(input);
     drop(stdin);
-    let output = child.wait_with_output().expect("it can be waited for");
-    let text = |bytes| String::from_utf8(bytes).expect("what is printed is text");
-    Ran { out: text(output.stdout), err: text(output.stderr), code: output.status.code() }
+    let output = child.wait_with_output().expect("the command exits");
+    let text = |bytes| String::from_utf8(bytes).expect("the output is UTF-8");
+    CommandOutput { out: text(output.stdout), err: text(output.stderr), code: output.status.code() }
 }
 
-impl Ran {
+impl CommandOutput {
     #[track_caller]
     pub(crate) fn ok(&self) -> &str {
         assert_eq!(self.code, Some(0), "{}{}", self.out, self.err);
@@ -72,12 +74,12 @@ impl Ran {
         serde_json::from_str(self.ok()).expect("one JSON document")
     }
 
-    /// Ended with `code`, and told `parts` on standard error.
+    /// Asserts that the command exited with `code`, and that its standard error contains all `parts`.
     #[track_caller]
-    pub(crate) fn tells(&self, code: i32, parts: &[&str]) {
+    pub(crate) fn assert_exit(&self, code: i32, parts: &[&str]) {
         assert_eq!(self.code, Some(code), "{}{}", self.out, self.err);
         for part in parts {
-            assert!(self.err.contains(part), "{part:?} is not told in:\n{}", self.err);
+            assert!(self.err.contains(part), "standard error lacks {part:?}:\n{}", self.err);
         }
     }
 }
@@ -118,7 +120,7 @@ impl Server {
         std::thread::spawn(move || {
             let mut line = String::new();
             let read = BufReader::new(stdout).read_line(&mut line);
-            // Nobody listens any more: the test is over.
+            // The receiver is gone if the wait has timed out.
             let _ = sender.send(read.map(|_| line));
         });
         match receiver.recv_timeout(self.timeout) {
@@ -132,9 +134,9 @@ impl Server {
         &self.ready
     }
 
-    /// A value of the ready line.
-    pub(crate) fn told(&self, key: &str) -> Option<&str> {
-        let pairs = self.ready.split_whitespace().filter_map(|word| word.split_once('='));
+    /// Returns the value of `key` in the ready line.
+    pub(crate) fn ready_value(&self, key: &str) -> Option<&str> {
+        let pairs = self.ready.split_whitespace().filter_map(|pair| pair.split_once('='));
         pairs.filter(|(k, _)| *k == key).map(|(_, value)| value).next()
     }
 
@@ -147,27 +149,27 @@ impl Server {
         self.child.id()
     }
 
-    /// SIGKILL: no chance to do anything.
+    /// Sends SIGKILL, and waits for the process to exit.
     pub(crate) fn kill(mut self) {
-        self.child.kill().expect("it was running");
-        self.child.wait().expect("it is our child");
+        self.child.kill().expect("the process is running");
+        self.child.wait().expect("the process is a child of the test");
     }
 
-    /// SIGTERM, without waiting.
+    /// Sends SIGTERM without waiting.
     pub(crate) fn terminate(&self) {
         let pid = self.pid().to_string();
-        let sent = Command::new("kill").args(["-TERM", &pid]).status().expect("kill is there");
+        let sent = Command::new("kill").args(["-TERM", &pid]).status().expect("kill is installed");
         assert!(sent.success());
     }
 
-    /// SIGTERM, and the exit code with everything that was logged.
+    /// Sends SIGTERM, and returns the exit code and the log.
     pub(crate) fn stop(mut self) -> (Option<i32>, String) {
         self.terminate();
-        let status = self.wait_end();
+        let status = self.wait_for_exit();
         (status.code(), self.log())
     }
 
-    /// SIGTERM, which must end it in order.
+    /// Sends SIGTERM, asserts a successful exit, and returns the log.
     pub(crate) fn stop_cleanly(self) -> String {
         let (code, log) = self.stop();
         assert_eq!(code, Some(0), "{log}");
@@ -175,10 +177,10 @@ impl Server {
     }
 
     /// Waits until the process exits.
-    pub(crate) fn wait_end(&mut self) -> ExitStatus {
+    pub(crate) fn wait_for_exit(&mut self) -> ExitStatus {
         let deadline = Instant::now() + self.timeout;
         loop {
-            if let Some(status) = self.child.try_wait().expect("it is our child") {
+            if let Some(status) = self.child.try_wait().expect("the process is a child of the test") {
                 return status;
             }
             assert!(Instant::now() < deadline, "the server does not exit");

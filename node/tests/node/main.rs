@@ -1,4 +1,4 @@
-//! The program from outside: real processes, their command line, their page, and the manual.
+//! End-to-end tests with real processes: the broker, the command line, the web UI and the manual.
 
 mod broker;
 mod cli_commands;
