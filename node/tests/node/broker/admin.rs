@@ -1,21 +1,21 @@
 //! The admin port: metrics and health.
 
 use super::client::Client;
-use super::harness::{Broker, PATIENCE, Serve, http_page, http_page_at};
+use super::harness::{Broker, Serve, TEST_TIMEOUT, http_get, http_get_with_host};
 use crate::launcher::program;
-use crate::ports::lasting_addresses;
+use crate::ports::stable_addresses;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-/// The value of a metric's line.
+/// Returns the value of the series `metric` in a metrics response.
 pub(crate) fn value(page: &str, metric: &str) -> Option<f64> {
     page.lines().find_map(|line| line.strip_prefix(metric)?.strip_prefix(' ')?.parse().ok())
 }
 
 #[tokio::test]
-async fn metrics_count_what_was_done() {
+async fn metrics_reflect_requests_and_cluster_state() {
     let broker =
         Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).set("group.initial.rebalance.delay.ms=0").start();
     let client = Client::connect(broker.address()).await;
@@ -26,7 +26,7 @@ async fn metrics_count_what_was_done() {
     client.read_all("words", 0).await;
     client.join("readers").await;
 
-    let (status, page) = broker.page("/metrics");
+    let (status, page) = broker.admin_get("/metrics");
     assert_eq!(status, 200);
     assert_eq!(value(&page, "highwater_requests_total{api=\"Produce\"}"), Some(4.0), "{page}");
     assert_eq!(value(&page, "highwater_requests_total{api=\"CreateTopics\"}"), Some(1.0), "{page}");
@@ -60,56 +60,57 @@ async fn metrics_count_what_was_done() {
 #[tokio::test]
 async fn a_healthy_broker_is_live_and_ready() {
     let broker = Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).start();
-    assert_eq!(broker.page("/livez"), (200, "ok\n".to_owned()));
-    assert_eq!(broker.page("/readyz"), (200, "ok\n".to_owned()));
-    assert_eq!(broker.page("/syncz"), (200, "ok\n".to_owned()));
-    assert_eq!(broker.page("/nothing").0, 404);
+    assert_eq!(broker.admin_get("/livez"), (200, "ok\n".to_owned()));
+    assert_eq!(broker.admin_get("/readyz"), (200, "ok\n".to_owned()));
+    assert_eq!(broker.admin_get("/syncz"), (200, "ok\n".to_owned()));
+    assert_eq!(broker.admin_get("/nothing").0, 404);
     broker.stop_cleanly();
 }
 
 #[test]
-fn a_page_is_offered_on_this_machine_unless_none_is_wanted() {
+fn the_web_ui_listens_on_loopback_unless_disabled() {
     let broker = Serve::ephemeral().start();
-    assert_eq!(broker.told("admin"), None, "nobody said where: {}", broker.ready());
-    let page = broker.told("page").expect("a page").to_owned();
+    assert_eq!(broker.ready_value("admin"), None, "no admin address was configured: {}", broker.ready());
+    let page = broker.ready_value("page").expect("a page").to_owned();
     let address: SocketAddr =
         page.trim_start_matches("http://").trim_end_matches('/').parse().expect("an address");
     assert!(address.ip().is_loopback());
-    assert_eq!(http_page(address, "/readyz"), (200, "ok\n".to_owned()), "any name will do for a probe");
-    assert_eq!(http_page(address, "/").0, 403, "a browser that was led here by another name sees nothing");
-    assert_eq!(http_page(address, "/api/overview").0, 403);
+    assert_eq!(http_get(address, "/readyz"), (200, "ok\n".to_owned()), "probes accept any Host header");
+    assert_eq!(http_get(address, "/").0, 403, "the web UI rejects a foreign Host header");
+    assert_eq!(http_get(address, "/api/overview").0, 403);
     let port = address.port();
-    let (status, shown) = http_page_at(address, &format!("127.0.0.1:{port}"), "/");
-    assert!(status == 200 && shown.contains("<title>Highwater</title>"), "{shown}");
-    let (status, overview) = http_page_at(address, &format!("localhost:{port}"), "/api/overview");
+    let (status, html) = http_get_with_host(address, &format!("127.0.0.1:{port}"), "/");
+    assert!(status == 200 && html.contains("<title>Highwater</title>"), "{html}");
+    let (status, overview) = http_get_with_host(address, &format!("localhost:{port}"), "/api/overview");
     assert!(status == 200 && overview.contains("\"state\":\"active\""), "{overview}");
     broker.stop_cleanly();
 
     let broker = Serve::ephemeral().args(["--admin", "none"]).start();
-    assert_eq!((broker.told("admin"), broker.told("page")), (None, None), "{}", broker.ready());
+    assert_eq!((broker.ready_value("admin"), broker.ready_value("page")), (None, None), "{}", broker.ready());
     broker.stop_cleanly();
 }
 
 #[test]
-fn beyond_this_machine_the_page_needs_a_password_and_metrics_need_none() {
+fn a_public_admin_port_requires_a_password_for_the_web_ui_but_not_for_metrics() {
     let open = Serve::ephemeral().args(["--admin", "0.0.0.0:0"]);
     let port = |broker: &Broker| {
-        let admin: SocketAddr = broker.told("admin").expect("an admin port").parse().expect("an address");
+        let admin: SocketAddr =
+            broker.ready_value("admin").expect("an admin port").parse().expect("an address");
         SocketAddr::from(([127, 0, 0, 1], admin.port()))
     };
     let broker = open.start();
-    let (status, why) = http_page_at(port(&broker), "127.0.0.1", "/");
-    assert!(status == 403 && why.contains("highwater.admin.password"), "{why}");
-    assert_eq!(http_page(port(&broker), "/metrics").0, 200);
+    let (status, reason) = http_get_with_host(port(&broker), "127.0.0.1", "/");
+    assert!(status == 403 && reason.contains("highwater.admin.password"), "{reason}");
+    assert_eq!(http_get(port(&broker), "/metrics").0, 200);
     broker.stop_cleanly();
 
     let broker = open.set("highwater.admin.password=secret").start();
-    assert_eq!(http_page_at(port(&broker), "node.example", "/api/about").0, 401);
-    // The port's test speaks plain HTTP, and a header may stand behind the host.
-    let given = "node.example\r\nAuthorization: Bearer secret";
-    let (status, about) = http_page_at(port(&broker), given, "/api/about");
+    assert_eq!(http_get_with_host(port(&broker), "node.example", "/api/about").0, 401);
+    // The helper does not escape the host, so the test can append another header to it.
+    let host_and_token = "node.example\r\nAuthorization: Bearer secret";
+    let (status, about) = http_get_with_host(port(&broker), host_and_token, "/api/about");
     assert!(status == 200 && about.contains("\"may_write\":false"), "{about}");
-    assert_eq!(http_page(port(&broker), "/readyz").0, 200);
+    assert_eq!(http_get(port(&broker), "/readyz").0, 200);
     assert!(!broker.log().contains("secret"), "{}", broker.log());
     broker.stop_cleanly();
 }
@@ -122,15 +123,15 @@ async fn lag_is_measured_in_records_and_in_seconds() {
     client.create_topic("words", 1, &[("message.timestamp.type", "LogAppendTime")]).await;
     client.append("words", 0, &[b"one"]).await.unwrap();
     let bootstrap = broker.address().to_string();
-    let run = |words: &[&str]| {
+    let run = |args: &[&str]| {
         let output =
-            program().args(words).args(["--bootstrap", &bootstrap]).output().expect("the command runs");
+            program().args(args).args(["--bootstrap", &bootstrap]).output().expect("the command runs");
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).expect("text")
     };
     run(&["consume", "words", "--group", "readers"]);
-    let lag = |of: &str| {
-        value(&broker.page("/metrics").1, &format!("highwater_group_lag_{of}{{group=\"readers\"}}"))
+    let lag = |unit: &str| {
+        value(&broker.admin_get("/metrics").1, &format!("highwater_group_lag_{unit}{{group=\"readers\"}}"))
     };
     assert_eq!((lag("records"), lag("seconds")), (Some(0.0), Some(0.0)));
 
@@ -144,27 +145,27 @@ async fn lag_is_measured_in_records_and_in_seconds() {
     broker.stop_cleanly();
 }
 
-/// Two controllers that need each other, the second of which comes late and leaves early.
+/// The quorum needs both controllers. The second one starts late, and is then killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_ready_while_its_cluster_counts_on_it() {
+async fn a_node_is_ready_only_while_registered_with_an_active_controller() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-    let peers: [String; 2] = lasting_addresses();
-    let [admin] = lasting_addresses();
+    let peers: [String; 2] = stable_addresses();
+    let [admin] = stable_addresses();
     let controllers = format!("1@{},2@{}", peers[0], peers[1]);
     let node = |n: usize| {
         let id = (n + 1).to_string();
-        let words = ["--node-id", &id, "--peer-listen", &peers[n], "--initial-controllers", &controllers];
-        Serve::at(dirs[n].path()).args(words)
+        let args = ["--node-id", &id, "--peer-listen", &peers[n], "--initial-controllers", &controllers];
+        Serve::at(dirs[n].path()).args(args)
     };
-    let page = |path: &str| http_page(admin.parse().expect("an address"), path);
-    let until = |path: &str, status: u16, part: &str| {
-        let deadline = Instant::now() + PATIENCE;
+    let page = |path: &str| http_get(admin.parse().expect("an address"), path);
+    let wait_for_status = |path: &str, status: u16, part: &str| {
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
-            let (code, said) = page(path);
-            if code == status && said.contains(part) {
+            let (code, body) = page(path);
+            if code == status && body.contains(part) {
                 return;
             }
-            assert!(Instant::now() < deadline, "{path} is {code}: {said}");
+            assert!(Instant::now() < deadline, "{path} is {code}: {body}");
             std::thread::sleep(Duration::from_millis(20));
         }
     };
@@ -173,7 +174,7 @@ async fn a_node_is_ready_while_its_cluster_counts_on_it() {
     while TcpStream::connect(&admin).is_err() {
         std::thread::sleep(Duration::from_millis(5));
     }
-    until("/readyz", 503, "has not let this node in yet");
+    wait_for_status("/readyz", 503, "has not let this node in yet");
     assert_eq!(page("/livez").0, 200);
     let two = node(1).start();
     one.wait_ready();
@@ -181,18 +182,18 @@ async fn a_node_is_ready_while_its_cluster_counts_on_it() {
 
     let client = Client::connect(one.address()).await;
     client.create_replicated_topic("words", 2).await;
-    until("/syncz", 200, "ok");
+    wait_for_status("/syncz", 200, "ok");
     two.kill();
-    until("/readyz", 503, "no active controller is known");
-    assert_eq!(page("/livez").0, 200, "to restart it would not help");
+    wait_for_status("/readyz", 503, "no active controller is known");
+    assert_eq!(page("/livez").0, 200, "a restart would not help");
     let two = node(1).start();
-    until("/readyz", 200, "ok");
-    until("/syncz", 200, "ok");
+    wait_for_status("/readyz", 200, "ok");
+    wait_for_status("/syncz", 200, "ok");
     drop(two);
 }
 
-/// Whether a line is one that Prometheus reads: a name, labels whose values end where they should, and a number.
-fn is_readable(line: &str) -> bool {
+/// Whether Prometheus can parse `line`: a name, correctly escaped label values, and a number.
+fn is_valid_sample(line: &str) -> bool {
     let Some((series, value)) = line.rsplit_once(' ') else { return false };
     let Some((_, labels)) = series.split_once('{') else { return value.parse::<f64>().is_ok() };
     let value_of_label =
@@ -208,7 +209,7 @@ fn is_readable(line: &str) -> bool {
 }
 
 #[tokio::test]
-async fn no_name_of_a_group_makes_the_metrics_unreadable() {
+async fn group_names_are_escaped_in_metric_labels() {
     let broker =
         Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).set("group.initial.rebalance.delay.ms=0");
     let broker = broker.start();
@@ -218,8 +219,8 @@ async fn no_name_of_a_group_makes_the_metrics_unreadable() {
     for name in names {
         client.join(name).await;
     }
-    let (_, page) = broker.page("/metrics");
-    let bad: Vec<_> = page.lines().filter(|line| !line.starts_with('#') && !is_readable(line)).collect();
+    let (_, page) = broker.admin_get("/metrics");
+    let bad: Vec<_> = page.lines().filter(|line| !line.starts_with('#') && !is_valid_sample(line)).collect();
     assert!(bad.is_empty(), "{bad:?}");
     let groups = page.lines().filter(|line| line.starts_with("highwater_group_rebalances_total{")).count();
     assert_eq!(groups, names.len(), "{page}");
@@ -227,18 +228,19 @@ async fn no_name_of_a_group_makes_the_metrics_unreadable() {
     broker.stop_cleanly();
 }
 
-/// Clients are told addresses that are good elsewhere only, as from outside of a container.
+/// The advertised client addresses are unreachable from the nodes, as with ports published by a container.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_reads_its_cluster_by_the_way_that_nodes_use() {
+async fn the_web_ui_reads_records_through_the_peer_listeners() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-    // Nobody listens there.
-    let told: [String; 2] = lasting_addresses();
+    // Nothing listens on these addresses.
+    let advertised: [String; 2] = stable_addresses();
     let admin = ["--admin", "127.0.0.1:0"];
-    let one = Serve::at(dirs[0].path()).args(["--advertise", &told[0]]).args(admin).start();
-    let controllers = format!("1@{}", one.told("peer").expect("a peer listener"));
-    let words = ["--node-id", "2", "--initial-controllers", &controllers, "--advertise", &told[1]];
-    let two = Serve::at(dirs[1].path()).args(words).args(admin).start();
-    let bound = |broker: &Broker| broker.told("listen").expect("an address").parse().expect("an address");
+    let one = Serve::at(dirs[0].path()).args(["--advertise", &advertised[0]]).args(admin).start();
+    let controllers = format!("1@{}", one.ready_value("peer").expect("a peer listener"));
+    let args = ["--node-id", "2", "--initial-controllers", &controllers, "--advertise", &advertised[1]];
+    let two = Serve::at(dirs[1].path()).args(args).args(admin).start();
+    let bound =
+        |broker: &Broker| broker.ready_value("listen").expect("an address").parse().expect("an address");
 
     let client = Client::connect(bound(&one)).await;
     let topic = |name: &str, broker: i32| CreatableTopic {
@@ -250,18 +252,25 @@ async fn a_node_reads_its_cluster_by_the_way_that_nodes_use() {
     };
     let request =
         CreateTopicsRequest { topics: vec![topic("first", 1), topic("second", 2)], ..Default::default() };
-    let answer = client.connection.send(&request).await.expect("an answer");
-    assert!(answer.topics.iter().all(|topic| topic.error_code == ErrorCode::None), "{answer:?}");
-    client.append("first", 0, &[b"one"]).await.expect("it leads");
-    // The controller answers before the other broker has the topic.
-    two.says("now leading 1 partition");
-    Client::connect(bound(&two)).await.append("second", 0, &[b"two"]).await.expect("it leads");
+    let response = client.connection.send(&request).await.expect("a response");
+    assert!(response.topics.iter().all(|topic| topic.error_code == ErrorCode::None), "{response:?}");
+    client.append("first", 0, &[b"one"]).await.expect("the broker leads the partition");
+    // The controller responds before the other broker has learned of the topic.
+    two.wait_for_log("now leading 1 partition");
+    Client::connect(bound(&two))
+        .await
+        .append("second", 0, &[b"two"])
+        .await
+        .expect("the broker leads the partition");
 
     for broker in [&one, &two] {
         for (topic, value) in [("first", "one"), ("second", "two")] {
-            let port = broker.told("admin").expect("an admin port");
-            let (status, found) =
-                http_page_at(port.parse().expect("an address"), port, &format!("/api/records?topic={topic}"));
+            let port = broker.ready_value("admin").expect("an admin port");
+            let (status, found) = http_get_with_host(
+                port.parse().expect("an address"),
+                port,
+                &format!("/api/records?topic={topic}"),
+            );
             assert!(status == 200 && found.contains(value), "{topic}: {status} {found}\n{}", broker.log());
         }
     }

@@ -1,6 +1,6 @@
-//! What these stories ask of a broker, over its real protocol.
+//! A minimal Kafka protocol client for tests.
 
-use super::harness::PATIENCE;
+use super::harness::TEST_TIMEOUT;
 use bytes::Bytes;
 use highwater_client::{ClientError, ClientOptions, Connection, TcpDial};
 use highwater_core::batch::{self, BatchBuilder, BatchHeader, Codec};
@@ -20,7 +20,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// The newest versions that name topics by name.
+/// The newest versions that identify topics by name.
 pub(crate) const PRODUCE_VERSION: i16 = 12;
 pub(crate) const FETCH_VERSION: i16 = 12;
 const OFFSET_VERSION: i16 = 9;
@@ -31,7 +31,7 @@ pub(crate) struct Client {
     pub(crate) connection: Connection,
 }
 
-/// A member's place in a group.
+/// Identifies a group member and its generation.
 #[derive(Clone, Debug)]
 pub(crate) struct Membership {
     pub(crate) group: String,
@@ -40,7 +40,6 @@ pub(crate) struct Membership {
 }
 
 impl Client {
-    /// Connects, or says why not.
     pub(crate) async fn try_connect(address: SocketAddr) -> Result<Self, ClientError> {
         let (host, port) = (address.ip().to_string(), address.port());
         let connection =
@@ -49,7 +48,7 @@ impl Client {
     }
 
     pub(crate) async fn connect(address: SocketAddr) -> Self {
-        Self::try_connect(address).await.expect("the broker takes connections")
+        Self::try_connect(address).await.expect("the broker accepts connections")
     }
 
     async fn send<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
@@ -82,19 +81,19 @@ impl Client {
             ..CreatableTopic::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-        match self.send(&request).await?.topics.first().expect("one answer").error_code {
+        match self.send(&request).await?.topics.first().expect("one result").error_code {
             ErrorCode::None => Ok(()),
             code => Err(ClientError::kafka(code)),
         }
     }
 
-    /// Creates a topic of one partition, with so many replicas.
+    /// Creates a topic with one partition.
     pub(crate) async fn create_replicated_topic(&self, name: &str, replication_factor: i16) {
         let name = name.to_owned();
         let topic = CreatableTopic { name, num_partitions: 1, replication_factor, ..Default::default() };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        let answer = self.send(&request).await.expect("an answer");
-        assert_eq!(answer.topics[0].error_code, ErrorCode::None, "{:?}", answer.topics[0].error_message);
+        let response = self.send(&request).await.expect("a response");
+        assert_eq!(response.topics[0].error_code, ErrorCode::None, "{:?}", response.topics[0].error_message);
     }
 
     pub(crate) async fn create_topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) {
@@ -104,19 +103,19 @@ impl Client {
     pub(crate) async fn delete_topic(&self, name: &str) {
         let topics = vec![DeleteTopicState { name: Some(name.to_owned()), ..Default::default() }];
         let request = DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() };
-        let answer = self.send(&request).await.expect("the broker answers");
-        assert_eq!(answer.responses.first().expect("one answer").error_code, ErrorCode::None);
+        let response = self.send(&request).await.expect("the broker responds");
+        assert_eq!(response.responses.first().expect("one result").error_code, ErrorCode::None);
     }
 
-    /// The names of all topics with their partition counts, internal ones left out.
+    /// Returns the partition count of each topic, excluding internal topics.
     pub(crate) async fn topics(&self) -> BTreeMap<String, usize> {
         let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
-        let answer = self.send(&request).await.expect("metadata");
-        let own = answer.topics.into_iter().filter(|topic| !topic.is_internal);
-        own.map(|topic| (topic.name.expect("asked by name"), topic.partitions.len())).collect()
+        let response = self.send(&request).await.expect("metadata");
+        let user_topics = response.topics.into_iter().filter(|topic| !topic.is_internal);
+        user_topics.map(|topic| (topic.name.expect("the topic has a name"), topic.partitions.len())).collect()
     }
 
-    /// Sets a setting of all brokers.
+    /// Sets a cluster-wide dynamic broker setting.
     pub(crate) async fn set_broker_config(&self, name: &str, value: &str) {
         let config = IncrementalAlterConfigsRequestAlterableConfig {
             name: name.to_owned(),
@@ -129,8 +128,8 @@ impl Client {
             configs: vec![config],
         };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let answer = self.send(&request).await.expect("an answer");
-        assert_eq!(answer.responses[0].error_code, ErrorCode::None);
+        let response = self.send(&request).await.expect("a response");
+        assert_eq!(response.responses[0].error_code, ErrorCode::None);
     }
 
     /// A topic's setting.
@@ -151,12 +150,12 @@ impl Client {
         };
         let request =
             DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() };
-        let answer = self.send(&request).await.expect("configs");
-        let configs = &answer.results.first().expect("one answer").configs;
+        let response = self.send(&request).await.expect("configs");
+        let configs = &response.results.first().expect("one result").configs;
         configs.iter().find(|config| config.name == key).and_then(|config| config.value.clone())
     }
 
-    /// Appends a batch with acks=all and answers what the broker said of it.
+    /// Produces a batch with acks=all, and returns the partition's response.
     pub(crate) async fn produce(
         &self,
         topic: &str,
@@ -164,24 +163,28 @@ impl Client {
         batch: Bytes,
     ) -> Result<PartitionProduceResponse, ClientError> {
         let request = produce_request(topic, partition, batch);
-        let answer = self.send_in(&request, PRODUCE_VERSION).await?;
-        Ok(answer.responses[0].partition_responses[0].clone())
+        let response = self.send_in(&request, PRODUCE_VERSION).await?;
+        Ok(response.responses[0].partition_responses[0].clone())
     }
 
-    /// Appends values as one batch; answers its base offset or the refusal.
+    /// Produces `values` as one batch. Returns its base offset or the error code.
     pub(crate) async fn append(
         &self,
         topic: &str,
         partition: i32,
         values: &[&[u8]],
     ) -> Result<i64, ErrorCode> {
-        let answer = self.produce(topic, partition, batch_of(values)).await.expect("an answer");
-        if answer.error_code == ErrorCode::None { Ok(answer.base_offset) } else { Err(answer.error_code) }
+        let response = self.produce(topic, partition, batch_of(values)).await.expect("a response");
+        if response.error_code == ErrorCode::None {
+            Ok(response.base_offset)
+        } else {
+            Err(response.error_code)
+        }
     }
 
-    /// What a partition holds from `offset` on, as much as one answer takes.
+    /// Sends one fetch request at `offset`, and returns the partition's response.
     pub(crate) async fn fetch(&self, topic: &str, partition: i32, offset: i64) -> PartitionData {
-        let asked = FetchPartition {
+        let requested = FetchPartition {
             partition,
             fetch_offset: offset,
             partition_max_bytes: 8 << 20,
@@ -192,24 +195,24 @@ impl Client {
             min_bytes: 1,
             topics: vec![FetchTopic {
                 topic: topic.to_owned(),
-                partitions: vec![asked],
+                partitions: vec![requested],
                 ..FetchTopic::default()
             }],
             ..FetchRequest::default()
         };
-        let answer = self.send_in(&request, FETCH_VERSION).await.expect("an answer to a fetch");
-        answer.responses[0].partitions[0].clone()
+        let response = self.send_in(&request, FETCH_VERSION).await.expect("a fetch response");
+        response.responses[0].partitions[0].clone()
     }
 
     /// Every record of a partition, in order, as (offset, value).
     pub(crate) async fn read_all(&self, topic: &str, partition: i32) -> Vec<(i64, Bytes)> {
-        let (found, lost) = self.read_around(topic, partition).await;
+        let (found, lost) = self.read_skipping_damage(topic, partition).await;
         assert_eq!(lost, [], "{topic}-{partition}");
         found
     }
 
-    /// Every record of a partition that can be read, and the offsets that are lost.
-    pub(crate) async fn read_around(
+    /// Returns all readable records of a partition, and the offset ranges lost to damage.
+    pub(crate) async fn read_skipping_damage(
         &self,
         topic: &str,
         partition: i32,
@@ -232,10 +235,10 @@ impl Client {
                 && header.size_bytes() <= rest.len()
             {
                 assert!(batch::is_crc_valid(&rest[..header.size_bytes()]), "{topic}-{partition} at {next}");
-                for record in batch::records(&rest).expect("a batch that was stored") {
-                    let record = record.expect("a record that was stored");
+                for record in batch::records(&rest).expect("a valid batch") {
+                    let record = record.expect("a valid record");
                     if record.offset.0 >= next {
-                        found.push((record.offset.0, record.value.expect("no tombstones here")));
+                        found.push((record.offset.0, record.value.expect("the record has a value")));
                     }
                 }
                 next = header.next_offset().0;
@@ -248,9 +251,9 @@ impl Client {
     pub(crate) async fn join(&self, group: &str) -> Membership {
         let request =
             FindCoordinatorRequest { coordinator_keys: vec![group.to_owned()], ..Default::default() };
-        patiently("a coordinator", || async {
-            let answer = self.send(&request).await?;
-            accept(answer.coordinators[0].error_code)
+        with_retries("a coordinator", || async {
+            let response = self.send(&request).await?;
+            accept(response.coordinators[0].error_code)
         })
         .await;
         let protocol = JoinGroupRequestProtocol { name: "range".to_owned(), metadata: Bytes::new() };
@@ -263,12 +266,12 @@ impl Client {
             ..JoinGroupRequest::default()
         };
         loop {
-            let joined = patiently("to join", || async {
-                let answer = self.send(&join).await?;
-                match answer.error_code {
-                    // KIP-394: the first answer only tells the member its id
-                    ErrorCode::MemberIdRequired => Ok(answer),
-                    code => accept(code).map(|()| answer),
+            let joined = with_retries("to join", || async {
+                let response = self.send(&join).await?;
+                match response.error_code {
+                    // KIP-394: the first response only assigns the member id.
+                    ErrorCode::MemberIdRequired => Ok(response),
+                    code => accept(code).map(|()| response),
                 }
             })
             .await;
@@ -299,7 +302,7 @@ impl Client {
             assignments: vec![assignment],
             ..SyncGroupRequest::default()
         };
-        patiently("to sync", || async { accept(self.send(&request).await?.error_code) }).await;
+        with_retries("to sync", || async { accept(self.send(&request).await?.error_code) }).await;
     }
 
     /// Commits an offset as a member.
@@ -326,8 +329,8 @@ impl Client {
             }],
             ..OffsetCommitRequest::default()
         };
-        let answer = self.send_in(&request, OFFSET_VERSION).await?;
-        accept(answer.topics[0].partitions[0].error_code)
+        let response = self.send_in(&request, OFFSET_VERSION).await?;
+        accept(response.topics[0].partitions[0].error_code)
     }
 
     /// A group's committed offset, −1 if it has none.
@@ -337,16 +340,16 @@ impl Client {
             partition_indexes: vec![partition],
             ..OffsetFetchRequestTopics::default()
         };
-        let asked = OffsetFetchRequestGroup {
+        let requested = OffsetFetchRequestGroup {
             group_id: group.to_owned(),
             topics: Some(vec![topic]),
             ..OffsetFetchRequestGroup::default()
         };
-        let request = OffsetFetchRequest { groups: vec![asked], ..OffsetFetchRequest::default() };
-        patiently("committed offsets", || async {
-            let answer = self.send_in(&request, OFFSET_VERSION).await?;
-            accept(answer.groups[0].error_code)?;
-            Ok(answer.groups[0].topics[0].partitions[0].committed_offset)
+        let request = OffsetFetchRequest { groups: vec![requested], ..OffsetFetchRequest::default() };
+        with_retries("committed offsets", || async {
+            let response = self.send_in(&request, OFFSET_VERSION).await?;
+            accept(response.groups[0].error_code)?;
+            Ok(response.groups[0].topics[0].partitions[0].committed_offset)
         })
         .await
     }
@@ -356,24 +359,24 @@ pub(crate) fn accept(code: ErrorCode) -> Result<(), ClientError> {
     if code == ErrorCode::None { Ok(()) } else { Err(ClientError::kafka(code)) }
 }
 
-/// Repeats a call as long as the broker asks for that.
-pub(crate) async fn patiently<T, F: Future<Output = Result<T, ClientError>>>(
-    what: &str,
+/// Repeats `call` while it returns a retriable error. Panics on any other error, or after [`TEST_TIMEOUT`].
+pub(crate) async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
+    description: &str,
     mut call: impl FnMut() -> F,
 ) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         match call().await {
-            Ok(answer) => return answer,
+            Ok(response) => return response,
             Err(ClientError::Kafka(code, _)) if code.is_retriable() && Instant::now() < deadline => {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
-            Err(error) => panic!("{what}: {error}"),
+            Err(error) => panic!("{description}: {error}"),
         }
     }
 }
 
-/// Values as a batch of a producer without id.
+/// Builds a non-idempotent batch from `values`.
 pub(crate) fn batch_of(values: &[&[u8]]) -> Bytes {
     let mut builder = BatchBuilder::new(Codec::None);
     for value in values {

@@ -1,7 +1,7 @@
 //! A broker inside the test's process, whose clock the test advances.
 
 use super::client::{Client, FETCH_VERSION};
-use super::harness::PATIENCE;
+use super::harness::TEST_TIMEOUT;
 use crate::retry::Retry;
 use highwater::broker::Broker;
 use highwater::clock::{Clock, FastForward, WallClockOffset};
@@ -26,7 +26,7 @@ async fn start(dir: &Path, time: &FastForward) -> (Broker, Client) {
 
 async fn start_on(dir: &Path, clock: Clock) -> (Broker, Client) {
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let (listener, address) = ("PLAINTEXT".to_owned(), socket.local_addr().expect("it is bound"));
+    let (listener, address) = ("PLAINTEXT".to_owned(), socket.local_addr().expect("the socket is bound"));
     let setup = NodeSetup {
         node_id: BrokerId(1),
         roles: Default::default(),
@@ -54,12 +54,12 @@ async fn start_on(dir: &Path, clock: Clock) -> (Broker, Client) {
     };
     let runtime = Runtime { clock, ..Runtime::real() };
     let listeners = vec![(listener, TcpListen::new(socket, SocketOptions::default()))];
-    let broker = Broker::start_on(runtime, setup, platform, listeners).expect("it starts");
+    let broker = Broker::start_on(runtime, setup, platform, listeners).expect("the broker starts");
     (broker, Client::connect(address).await)
 }
 
-async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
-    Retry::within(PATIENCE).interval_ms(5).until_async(what, is_so).await;
+async fn wait_until(description: &str, condition: impl AsyncFnMut() -> bool) {
+    Retry::within(TEST_TIMEOUT).interval_ms(5).until_async(description, condition).await;
 }
 
 #[tokio::test]
@@ -73,46 +73,46 @@ async fn a_fetch_waits_on_the_advanced_clock() {
     let request = FetchRequest { max_wait_ms: 3_600_000, min_bytes: 1, topics, ..Default::default() };
     let waiting = tokio::spawn(client.connection.begin_in(&request, FETCH_VERSION).await.unwrap().answer());
     let mut skipped = Duration::ZERO;
-    until("the fetch is answered", async || {
+    wait_until("the fetch completes", async || {
         time.advance(HOUR / 20);
         skipped += HOUR / 20;
         waiting.is_finished()
     })
     .await;
-    assert!(skipped >= HOUR, "time that was skipped before a request is not a part of its wait");
+    assert!(skipped >= HOUR, "time skipped before a request does not count towards its wait");
     assert_eq!(waiting.await.unwrap().unwrap().responses[0].partitions[0].error_code, ErrorCode::None);
     broker.shutdown().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_week_of_retention_passes_at_once() {
+async fn advancing_the_clock_triggers_retention() {
     let (dir, time) = (tempfile::tempdir().unwrap(), FastForward::default());
     let (broker, client) = start(dir.path(), &time).await;
     client.create_topic("t", 1, &[("message.timestamp.type", "LogAppendTime")]).await;
     client.append("t", 0, &[b"old"]).await.unwrap();
     time.advance(8 * 24 * HOUR);
-    until("the record is deleted", async || {
+    wait_until("the record is deleted", async || {
         client.fetch("t", 0, 0).await.error_code == ErrorCode::OffsetOutOfRange
     })
     .await;
     client.create_topic("later", 1, &[]).await;
-    assert_eq!(client.append("t", 0, &[b"new"]).await.unwrap(), 1, "the broker goes on");
+    assert_eq!(client.append("t", 0, &[b"new"]).await.unwrap(), 1, "the broker still accepts writes");
     broker.shutdown().await.unwrap();
 }
 
-/// Lets time pass, and waits until retention has looked at all partitions: a record that is years old goes.
-async fn pass(time: &FastForward, client: &Client, by: Duration) {
+/// Advances the clock, and waits for a retention pass, which it detects by the deletion of a very old record.
+async fn advance_and_run_retention(time: &FastForward, client: &Client, by: Duration) {
     let offset = client.append("ancient", 0, &[b"goes"]).await.unwrap();
     time.advance(by);
-    until("retention has run", async || {
+    wait_until("retention has run", async || {
         time.advance(Duration::from_secs(1));
         client.fetch("ancient", 0, offset).await.error_code == ErrorCode::OffsetOutOfRange
     })
     .await;
 }
 
-/// Whether the record and the committed offset are there.
-async fn are_kept(client: &Client) -> (bool, bool) {
+/// Returns whether the record and the committed offset still exist.
+async fn are_retained(client: &Client) -> (bool, bool) {
     (client.fetch("t", 0, 0).await.error_code == ErrorCode::None, client.committed("g", "t", 0).await == 1)
 }
 
@@ -127,25 +127,25 @@ async fn a_wall_clock_that_jumps_deletes_nothing_for_an_hour() {
     let member = client.join("g").await;
     client.commit(&member, "t", 0, 1).await.unwrap();
     // The member's session ends, so that its offset begins to age.
-    pass(&time, &client, HOUR).await;
+    advance_and_run_retention(&time, &client, HOUR).await;
 
     error.set(30 * 24 * 3_600_000);
     for _ in 0..2 {
-        pass(&time, &client, HOUR / 5).await;
+        advance_and_run_retention(&time, &client, HOUR / 5).await;
     }
-    assert_eq!(are_kept(&client).await, (true, true), "after a jump");
+    assert_eq!(are_retained(&client).await, (true, true), "after a jump");
 
     broker.shutdown().await.unwrap();
     let (broker, client) = start_on(dir.path(), error.apply_to(time.clock())).await;
     assert_eq!(client.committed("g", "t", 0).await, 1);
     for _ in 0..2 {
-        pass(&time, &client, HOUR / 5).await;
+        advance_and_run_retention(&time, &client, HOUR / 5).await;
     }
-    assert_eq!(are_kept(&client).await, (true, true), "after a start with the wrong clock");
+    assert_eq!(are_retained(&client).await, (true, true), "after a start with the wrong clock");
 
-    until("the clock is believed", async || {
+    wait_until("the broker trusts the new time", async || {
         time.advance(HOUR / 5);
-        are_kept(&client).await == (false, false)
+        are_retained(&client).await == (false, false)
     })
     .await;
     broker.shutdown().await.unwrap();

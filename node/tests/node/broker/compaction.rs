@@ -1,7 +1,7 @@
-//! Compaction, as an operator sees it.
+//! Log compaction in a real process.
 
 use super::client::Client;
-use super::harness::{PATIENCE, Serve};
+use super::harness::{Serve, TEST_TIMEOUT};
 use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 const KEYS: usize = 1000;
 
 #[tokio::test]
-async fn a_log_with_more_keys_than_a_pass_remembers_is_compacted_without_a_pause() {
+async fn compaction_runs_consecutive_passes_if_the_keys_exceed_the_offset_map() {
     let root = tempfile::tempdir().unwrap();
-    // Room for 900 keys. Whoever sleeps between two passes is not done today.
+    // The offset map holds 900 keys. If the cleaner backs off between passes, it sleeps for a day and the test fails.
     let serve = Serve::at(root.path())
         .set("log.cleaner.dedupe.buffer.size=24000")
         .set("log.cleaner.backoff.ms=86400000")
@@ -29,15 +29,15 @@ async fn a_log_with_more_keys_than_a_pass_remembers_is_compacted_without_a_pause
             let key = (key % KEYS).to_string();
             builder.push(Timestamp(1_700_000_000_000), Some(key.as_bytes()), Some(value.as_bytes()), &[]);
         }
-        let answer = client.produce("words", 0, builder.build().bytes().clone()).await.unwrap();
-        assert_eq!(answer.error_code, ErrorCode::None);
+        let response = client.produce("words", 0, builder.build().bytes().clone()).await.unwrap();
+        assert_eq!(response.error_code, ErrorCode::None);
     }
     broker.stop_cleanly();
 
     let broker = serve.start();
     let client = Client::connect(broker.address()).await;
-    let deadline = Instant::now() + PATIENCE;
-    // One of each key, and what is in the last segment.
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    // Expect one record for each key, plus those of the active segment.
     while client.read_all("words", 0).await.len() > 2 * KEYS {
         assert!(Instant::now() < deadline, "{}", broker.log());
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,17 +1,17 @@
 //! The commands, the probes and the metrics report what the next failure would stop.
 
-use super::harness::{Broker, PATIENCE, Serve, http_page_at};
-use super::quorum::{done, until};
+use super::harness::{Broker, Serve, TEST_TIMEOUT, http_get_with_host};
+use super::quorum::{run_ok, wait_for_output};
 use crate::launcher::program;
-use crate::ports::lasting_addresses;
+use crate::ports::stable_addresses;
 use crate::retry::{Retry, ensure};
 use serde_json::{Value, json};
 
 /// Runs `highwater health` until it exits with `code`, and prints `text`.
 #[track_caller]
 fn expect_health(node: &Broker, flags: &[&str], code: i32, text: &str) {
-    let admin = node.told("admin").expect("an admin port");
-    Retry::within(PATIENCE).run(|| {
+    let admin = node.ready_value("admin").expect("an admin port");
+    Retry::within(TEST_TIMEOUT).run(|| {
         let output =
             program().args(["health", "--admin", admin]).args(flags).output().expect("the command starts");
         let has_text = String::from_utf8_lossy(&output.stdout).contains(text);
@@ -22,18 +22,20 @@ fn expect_health(node: &Broker, flags: &[&str], code: i32, text: &str) {
 #[test]
 fn a_lasting_risk_fails_only_the_strict_check() {
     let node = Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).start();
-    done(&node, &["topic", "create", "orders", "--partitions", "2"]);
+    run_ok(&node, &["topic", "create", "orders", "--partitions", "2"]);
     let problem = "without node 1, no complete copy remains of 2 partitions of orders";
     expect_health(&node, &[], 0, "ok");
     expect_health(&node, &["--sync"], 0, problem);
     expect_health(&node, &["--strict"], 1, problem);
-    assert_eq!(node.page("/syncz"), (200, "ok\n".to_owned()));
-    assert_eq!(node.page("/riskz").0, 503);
-    let admin = node.told("admin").expect("an admin port");
-    assert!(http_page_at(admin.parse().unwrap(), admin, "/api/health").1.contains(problem));
-    assert!(node.page("/metrics").1.contains("highwater_critical_nodes{consequence=\"last_copy_lost\"} 1"));
+    assert_eq!(node.admin_get("/syncz"), (200, "ok\n".to_owned()));
+    assert_eq!(node.admin_get("/riskz").0, 503);
+    let admin = node.ready_value("admin").expect("an admin port");
+    assert!(http_get_with_host(admin.parse().unwrap(), admin, "/api/health").1.contains(problem));
+    assert!(
+        node.admin_get("/metrics").1.contains("highwater_critical_nodes{consequence=\"last_copy_lost\"} 1")
+    );
 
-    let report: Value = serde_json::from_str(&done(&node, &["cluster", "nodes", "--json"])).unwrap();
+    let report: Value = serde_json::from_str(&run_ok(&node, &["cluster", "nodes", "--json"])).unwrap();
     assert_eq!(report["risks"][0]["failure"], json!({ "node": 1 }));
     assert_eq!(report["risks"][0]["consequence"], "quorum_lost");
     assert_eq!(report["risks"][1]["topics"], json!(["orders"]));
@@ -42,7 +44,7 @@ fn a_lasting_risk_fails_only_the_strict_check() {
 #[test]
 fn risks_appear_after_one_failure_and_are_unknown_after_two() {
     let root = tempfile::tempdir().unwrap();
-    let peers: [String; 3] = lasting_addresses();
+    let peers: [String; 3] = stable_addresses();
     let controllers = format!("1@{},2@{},3@{}", peers[0], peers[1], peers[2]);
     let mut nodes = [1, 2, 3].map(|id: usize| {
         Serve::at(&root.path().join(id.to_string()))
@@ -53,12 +55,12 @@ fn risks_appear_after_one_failure_and_are_unknown_after_two() {
     });
     nodes.iter_mut().for_each(Broker::wait_ready);
     let [one, two, three] = nodes;
-    done(&one, &["topic", "create", "orders", "--partitions", "1", "--replication-factor", "3"]);
+    run_ok(&one, &["topic", "create", "orders", "--partitions", "1", "--replication-factor", "3"]);
     expect_health(&one, &["--strict"], 0, "ok");
     expect_health(&one, &["--before-stop", "30"], 0, "ok");
 
     three.kill();
-    until(&one, &["cluster", "nodes"], |output| {
+    wait_for_output(&one, &["cluster", "nodes"], |output| {
         output.contains("without node 2, the quorum has no majority")
             && output.contains("without node 2, too few replicas are in sync")
             && !output.contains("advertised address")
@@ -75,15 +77,16 @@ fn risks_appear_after_one_failure_and_are_unknown_after_two() {
 fn a_wrong_client_address_is_reported() {
     let root = tempfile::tempdir().unwrap();
     let one = Serve::at(&root.path().join("1")).start();
-    let controllers = format!("1@{}", one.told("peer").expect("a peer listener"));
+    let controllers = format!("1@{}", one.ready_value("peer").expect("a peer listener"));
     let join = |id: &str, advertised: &str| {
         let flags = ["--node-id", id, "--initial-controllers", &controllers, "--advertise", advertised];
         Serve::at(&root.path().join(id)).args(flags).start()
     };
-    let [unused] = lasting_addresses();
+    let [unused] = stable_addresses();
     let _two = join("2", &unused);
     let _three = join("3", &format!("localhost:{}", one.address().port()));
-    let output = until(&one, &["cluster", "nodes"], |output| output.contains("node 1 responds there"));
+    let output =
+        wait_for_output(&one, &["cluster", "nodes"], |output| output.contains("node 1 responds there"));
     let unreachable = format!("node 2: this machine cannot reach it at its advertised address {unused}");
     assert!(output.contains(&unreachable) && !output.contains("node 1: "), "{output}");
 }

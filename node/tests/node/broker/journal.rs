@@ -28,7 +28,7 @@ impl KilledNode {
         assert!(!node.path("journal").exists(), "only a durable write creates the journal");
         client.append("rides", 0, &[b"synced"]).await.unwrap();
         node.synced_bytes = fs::metadata(node.path(SEGMENT)).unwrap().len();
-        broker.says("created the journal");
+        broker.wait_for_log("created the journal");
         for _ in 0..JOURNALED_RECORDS {
             client.append("rides", 0, &[b"journaled"]).await.unwrap();
         }
@@ -70,7 +70,7 @@ impl KilledNode {
         let client = Client::connect(broker.address()).await;
         client.append("rides", 0, &[b"new"]).await.unwrap();
         let count = client.read_all("rides", 0).await.len() - 1;
-        broker.says("created the journal");
+        broker.wait_for_log("created the journal");
         broker.stop_cleanly();
         count
     }
@@ -92,7 +92,7 @@ async fn damage_after_a_power_loss_stops_the_start_until_the_operator_accepts_th
     node.lose_power();
     node.damage_block(2);
     for _ in 0..2 {
-        let (_, message) = node.serve().refused();
+        let (_, message) = node.serve().start_and_fail();
         assert!(
             message.contains("damaged at byte 8192") && message.contains("remove the file journal-state"),
             "{message}"
@@ -103,7 +103,7 @@ async fn damage_after_a_power_loss_stops_the_start_until_the_operator_accepts_th
 }
 
 #[tokio::test]
-async fn damage_after_a_kill_costs_no_record() {
+async fn damage_after_a_kill_loses_no_record() {
     let node = KilledNode::new().await;
     node.damage_block(2);
     assert_eq!(node.recovered_record_count().await, 1 + JOURNALED_RECORDS);
@@ -118,7 +118,7 @@ async fn damage_before_replayed_records_does_not_truncate_them() {
     *segment.last_mut().unwrap() ^= 1;
     fs::write(node.path(SEGMENT), segment).unwrap();
     let broker = node.serve().start();
-    broker.says("serving the intact records of a corrupt log");
+    broker.wait_for_log("serving the intact records of a corrupt log");
     assert_eq!(fs::metadata(node.path(SEGMENT)).unwrap().len(), complete_bytes);
 }
 

@@ -2,8 +2,8 @@
 
 use super::client::Client;
 use super::dead_letters::highwater;
-use super::harness::{Broker, PATIENCE, Serve};
-use super::sharing::{Member, REJECT, configure};
+use super::harness::{Broker, Serve, TEST_TIMEOUT};
+use super::share_groups::{Member, REJECT, configure};
 use crate::launcher::program;
 use crate::retry::Retry;
 use highwater_core::batch::{BatchBuilder, Codec};
@@ -48,7 +48,7 @@ async fn create_orders(broker: &Broker) -> Client {
 
 /// Makes `orders` a tiered topic, and waits until `store` has its records.
 fn upload_orders(broker: &Broker, store: &Path, backup_flags: &[&str]) {
-    Retry::within(PATIENCE).until("the records are not uploaded", || {
+    Retry::within(TEST_TIMEOUT).until("the records are not uploaded", || {
         let settings = ["--config", "remote.storage.enable=true", "--config", "retention.ms=-1"];
         highwater(broker, &[&["topic", "alter", "orders"][..], &settings].concat());
         highwater(broker, &[&["backup", "now"][..], backup_flags].concat()).0 == Some(0)
@@ -65,7 +65,7 @@ async fn consume_reports_the_loss_and_can_skip_it() {
 
     let (code, output) = highwater(&broker, &["consume", "orders", "--from", "earliest"]);
     assert!(code == Some(1) && output.contains("--skip-lost continues at offset 2"), "{code:?}: {output}");
-    broker.says(LOSS_REPORT);
+    broker.wait_for_log(LOSS_REPORT);
     let (code, output) = highwater(&broker, &["consume", "orders", "--from", "earliest", "--skip-lost"]);
     assert!(code == Some(0) && output.starts_with("first\nthird\n"), "{code:?}: {output}");
     assert!(output.contains("offsets 1 to 1 of partition 0 of topic orders are lost"), "{output}");
@@ -86,7 +86,7 @@ async fn the_object_store_replaces_the_damaged_records_of_a_tiered_topic() {
     let broker = serve.start();
     let consumed = highwater(&broker, &["consume", "orders", "--from", "earliest"]);
     assert_eq!(consumed, (Some(0), "first\nsecond\nthird\n".to_owned()));
-    broker.says(LOSS_REPORT);
+    broker.wait_for_log(LOSS_REPORT);
 }
 
 #[tokio::test]
@@ -163,7 +163,7 @@ async fn a_segment_that_is_lost_with_the_index_before_it_is_reported_until_it_is
     for _ in 0..2 {
         assert!(verify_reports_loss(data.path(), &[]));
         let broker = serve.start();
-        broker.says(LOSS_REPORT);
+        broker.wait_for_log(LOSS_REPORT);
         assert!(verify_reports_loss(data.path(), &["--live"]));
         broker.stop_cleanly();
     }
@@ -191,7 +191,7 @@ async fn a_segment_that_is_put_back_into_a_tiered_topic_survives_local_retention
     std::fs::write(&segment, intact).unwrap();
     let broker = serve.start();
     highwater(&broker, &["topic", "alter", "orders", "--config", "local.retention.bytes=1"]);
-    Retry::within(PATIENCE).until("local retention does not delete the segment", || !segment.exists());
+    Retry::within(TEST_TIMEOUT).until("local retention does not delete the segment", || !segment.exists());
     let (code, output) = highwater(&broker, &["consume", "orders", "--from", "earliest"]);
     assert!(code == Some(0) && output.lines().count() == 3, "{code:?}: {output}");
     assert_eq!(highwater(&broker, &["backup", "now"]).0, Some(0));
@@ -219,7 +219,7 @@ async fn a_single_fetch_reveals_damage_if_the_consumer_stalls_or_disconnects() {
         let _client = stays_connected.then_some(client);
         // The connection closes only while the runtime is free to run its task.
         let is_reported = async || broker.log().contains(LOSS_REPORT);
-        Retry::within(PATIENCE).until_async("the damage is not reported", is_reported).await;
+        Retry::within(TEST_TIMEOUT).until_async("the damage is not reported", is_reported).await;
     }
 }
 
@@ -235,7 +235,7 @@ async fn a_consumer_that_jumps_past_a_corrupt_batch_reveals_it() {
         for offset in [0, next_offset, 3] {
             client.fetch("orders", 0, offset).await;
         }
-        broker.says(LOSS_REPORT);
+        broker.wait_for_log(LOSS_REPORT);
     }
 }
 
@@ -260,7 +260,7 @@ async fn a_backup_does_not_store_a_damaged_batch() {
         .set("highwater.tiering.interval.ms=3600000")
         .start();
     let back_up = |value: &str| {
-        Retry::within(PATIENCE).until("an intact record is not uploaded", || {
+        Retry::within(TEST_TIMEOUT).until("an intact record is not uploaded", || {
             highwater(&broker, &["backup", "now"]);
             any_file_contains(store.path(), value.as_bytes())
         });
@@ -277,7 +277,7 @@ async fn a_backup_does_not_store_a_damaged_batch() {
     overwrite_value(&data.path().join("orders-0"), b"second");
 
     back_up("third");
-    broker.says(LOSS_REPORT);
+    broker.wait_for_log(LOSS_REPORT);
     assert!(!any_file_contains(store.path(), DAMAGE));
 
     let url = format!("file://{}", store.path().display());
@@ -316,15 +316,15 @@ async fn a_dead_letter_does_not_copy_a_damaged_record() {
         [("errors.deadletterqueue.topic.name", "dlq.billing"), ("share.auto.offset.reset", "earliest")];
     configure(&client, "billing", &settings).await;
     let mut member = Member::join(&broker, "billing", "member", "orders").await;
-    assert_eq!(member.take(3).await.len(), 3);
+    assert_eq!(member.acquire(3).await.len(), 3);
     overwrite_value(&data.path().join("orders-0"), b"second");
 
     assert_eq!(member.acknowledge(0, 2, REJECT).await, ErrorCode::None);
     let dead_letters = data.path().join("dlq.billing-0");
-    Retry::within(PATIENCE).until("the intact records get no dead letters", || {
+    Retry::within(TEST_TIMEOUT).until("the intact records get no dead letters", || {
         dead_letters.is_dir() && any_file_contains(&dead_letters, b"third")
     });
-    broker.says(LOSS_REPORT);
-    broker.says("records leave a share group without dead letters");
+    broker.wait_for_log(LOSS_REPORT);
+    broker.wait_for_log("records leave a share group without dead letters");
     assert!(!any_file_contains(&dead_letters, DAMAGE));
 }

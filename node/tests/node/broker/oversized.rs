@@ -1,5 +1,5 @@
-//! Batches above `max.message.bytes`: refused with an error that clients know, while the rest of their request is served, and
-//! without being held in memory.
+//! The broker rejects a batch above `max.message.bytes` with MESSAGE_TOO_LARGE, does not buffer it, and serves
+//! the rest of the request.
 
 use super::client::{Client, batch_of};
 use super::harness::{Broker, Serve};
@@ -14,15 +14,15 @@ fn request(batches: Vec<(i32, bytes::Bytes)>) -> ProduceRequest {
 }
 
 async fn produce(client: &Client, version: i16, batches: Vec<(i32, bytes::Bytes)>) -> Vec<(ErrorCode, i64)> {
-    let answer =
+    let response =
         client.connection.begin_in(&request(batches), version).await.unwrap().answer().await.unwrap();
-    let partitions = &answer.responses[0].partition_responses;
+    let partitions = &response.responses[0].partition_responses;
     partitions.iter().map(|p| (p.error_code, p.base_offset)).collect()
 }
 
 #[tokio::test]
-async fn a_batch_that_is_too_large_does_not_spoil_its_request() {
-    // The second limit is lower than what every connection may hold, the first request is longer than any may be.
+async fn an_oversized_batch_does_not_fail_the_rest_of_its_request() {
+    // The large batch exceeds both `max.message.bytes` and `socket.request.max.bytes`.
     let broker = Serve::ephemeral().set("socket.request.max.bytes=4000000").start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 3, &[]).await;
@@ -35,21 +35,22 @@ async fn a_batch_that_is_too_large_does_not_spoil_its_request() {
         let expected = [(ErrorCode::None, base), too_large, (ErrorCode::None, 2 * base)];
         assert_eq!(produce(&client, version, batches).await, expected, "version {version}");
     }
-    let kept: Vec<_> = client.read_all("words", 2).await.into_iter().map(|(_, value)| value).collect();
-    assert_eq!(kept, vec![small; 8]);
+    let stored: Vec<_> = client.read_all("words", 2).await.into_iter().map(|(_, value)| value).collect();
+    assert_eq!(stored, vec![small; 8]);
     broker.stop_cleanly();
 }
 
-/// The most memory that the process ever had, in MB.
+/// Returns the peak resident memory of the process, in MB.
 fn peak_mb(broker: &Broker) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.pid())).expect("it runs");
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux counts it");
+    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.pid())).expect("the process runs");
+    let peak =
+        status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the status includes VmHWM");
     peak.trim().trim_end_matches(" kB").parse::<usize>().expect("a number") / 1024
 }
 
-/// Ten producers at once, 400 MB together, none of which can be stored.
+/// Ten concurrent producers send 400 MB in total, all in oversized batches.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_too_large_is_not_held() {
+async fn oversized_batches_are_not_buffered() {
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 1, &[]).await;
@@ -66,6 +67,6 @@ async fn what_is_too_large_is_not_held() {
         assert_eq!(producer.await.unwrap(), [(ErrorCode::MessageTooLarge, -1)]);
     }
     let grown = peak_mb(&broker) - before;
-    assert!(grown < 40, "{grown} MB for requests of which nothing is needed");
+    assert!(grown < 40, "the rejected requests used {grown} MB");
     broker.stop_cleanly();
 }

@@ -1,4 +1,4 @@
-//! An idempotent producer with five batches in flight that outlives its broker, as Kafka's own clients do.
+//! An idempotent producer with five batches in flight. Like Kafka's clients, it retries across broker restarts.
 
 use super::client::{Client, PRODUCE_VERSION, produce_request};
 use bytes::Bytes;
@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What idempotence allows (`max.in.flight.requests.per.connection`).
+/// The largest `max.in.flight.requests.per.connection` that idempotence allows.
 const IN_FLIGHT_MAX: usize = 5;
 
-/// How long it waits for a broker that is not there.
+/// The delay before reconnecting or retrying.
 const BACKOFF: Duration = Duration::from_millis(5);
 
-/// A batch that was acknowledged: where the broker put it, and which values it has.
+/// An acknowledged batch: its base offset, its first value and its record count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Acked {
     pub(crate) base_offset: i64,
@@ -28,7 +28,7 @@ pub(crate) struct Acked {
     pub(crate) count: u64,
 }
 
-/// Writes the numbers from 0 on to one partition.
+/// Produces consecutive numbers to one partition, starting at 0.
 #[derive(Debug)]
 pub(crate) struct Producer {
     address: SocketAddr,
@@ -38,7 +38,7 @@ pub(crate) struct Producer {
     next: u64,
     unacked: VecDeque<Batch>,
     acked: Vec<Acked>,
-    /// Batches acknowledged by all producers, for whoever waits for progress.
+    /// The number of acknowledged batches, shared by all producers so that the test can wait for progress.
     progress: Arc<AtomicU64>,
 }
 
@@ -49,16 +49,16 @@ struct Batch {
     bytes: Bytes,
 }
 
-/// Why a connection is given up.
-enum Break {
-    /// It broke, or the broker asks to try again: everything unacknowledged is sent again.
+/// The reason why the producer stops using a connection.
+enum Disconnect {
+    /// The connection failed, or the broker returned a retriable error. All unacknowledged batches are resent.
     Retry,
     /// Nothing is left to send.
     Done,
 }
 
 impl Producer {
-    /// Gets itself a producer id.
+    /// Creates a producer, and obtains its producer id.
     pub(crate) async fn new(
         address: SocketAddr,
         topic: &str,
@@ -69,10 +69,10 @@ impl Producer {
         let request =
             InitProducerIdRequest { transaction_timeout_ms: -1, ..InitProducerIdRequest::default() };
         let id = loop {
-            let answer = client.connection.send(&request).await.expect("a producer id");
-            match answer.error_code {
+            let response = client.connection.send(&request).await.expect("a producer id");
+            match response.error_code {
                 ErrorCode::None => {
-                    break (ProducerId(answer.producer_id), ProducerEpoch(answer.producer_epoch));
+                    break (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
                 }
                 code => assert!(code.is_retriable(), "no producer id: {code:?}"),
             }
@@ -82,21 +82,21 @@ impl Producer {
         Self { address, topic: topic.to_owned(), partition, id, next: 0, unacked, acked, progress }
     }
 
-    /// Produces until told to stop, then until everything is acknowledged.
+    /// Produces until `stopping` is set, then waits for all acknowledgements.
     pub(crate) async fn run(mut self, stopping: Arc<AtomicBool>) -> Vec<Acked> {
         loop {
             let Ok(client) = Client::try_connect(self.address).await else {
                 tokio::time::sleep(BACKOFF).await;
                 continue;
             };
-            match self.speak(&client, &stopping).await {
-                Break::Retry => tokio::time::sleep(BACKOFF).await,
-                Break::Done => return self.acked,
+            match self.send_batches(&client, &stopping).await {
+                Disconnect::Retry => tokio::time::sleep(BACKOFF).await,
+                Disconnect::Done => return self.acked,
             }
         }
     }
 
-    async fn speak(&mut self, client: &Client, stopping: &AtomicBool) -> Break {
+    async fn send_batches(&mut self, client: &Client, stopping: &AtomicBool) -> Disconnect {
         let mut in_flight = VecDeque::new();
         loop {
             while in_flight.len() < IN_FLIGHT_MAX {
@@ -110,25 +110,25 @@ impl Producer {
                 let request = produce_request(&self.topic, self.partition, batch);
                 match client.connection.begin_in(&request, PRODUCE_VERSION).await {
                     Ok(pending) => in_flight.push_back(pending),
-                    Err(_) => return Break::Retry,
+                    Err(_) => return Disconnect::Retry,
                 }
             }
-            let Some(first) = in_flight.pop_front() else { return Break::Done };
-            if !self.take(first.answer().await) {
-                return Break::Retry;
+            let Some(first) = in_flight.pop_front() else { return Disconnect::Done };
+            if !self.handle_response(first.answer().await) {
+                return Disconnect::Retry;
             }
         }
     }
 
-    /// Takes the answer to the oldest batch; whether the connection can be used on.
-    fn take(&mut self, answer: Result<ProduceResponse, ClientError>) -> bool {
-        let Ok(answer) = answer else { return false };
-        let answer = &answer.responses[0].partition_responses[0];
-        match answer.error_code {
+    /// Handles the response to the oldest batch. Returns whether the connection remains usable.
+    fn handle_response(&mut self, response: Result<ProduceResponse, ClientError>) -> bool {
+        let Ok(response) = response else { return false };
+        let response = &response.responses[0].partition_responses[0];
+        match response.error_code {
             ErrorCode::None => {
-                let batch = self.unacked.pop_front().expect("an answer belongs to a batch");
+                let batch = self.unacked.pop_front().expect("each response has an unacknowledged batch");
                 let Batch { first, count, .. } = batch;
-                self.acked.push(Acked { base_offset: answer.base_offset, first, count });
+                self.acked.push(Acked { base_offset: response.base_offset, first, count });
                 self.progress.fetch_add(1, Ordering::Relaxed);
                 true
             }

@@ -1,7 +1,7 @@
 //! Quotas of handler time (KIP-124) and of new connections (KIP-612), and how partitions share a fetch quota.
 
 use super::client::{Client, FETCH_VERSION};
-use super::harness::{PATIENCE, Serve};
+use super::harness::{Serve, TEST_TIMEOUT};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasRequestEntryData, EntityData, FetchPartition, FetchRequest,
@@ -16,56 +16,59 @@ async fn set_default(client: &Client, entity_type: &str, key: &str, value: Optio
     let op = OpData { key: key.to_owned(), value: value.unwrap_or(0.0), remove: value.is_none() };
     let entry = AlterClientQuotasRequestEntryData { entity: vec![entity], ops: vec![op] };
     let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
-    let answer = client.connection.send(&request).await.unwrap();
-    assert_eq!(answer.entries[0].error_code, ErrorCode::None);
+    let response = client.connection.send(&request).await.unwrap();
+    assert_eq!(response.entries[0].error_code, ErrorCode::None);
 }
 
 #[tokio::test]
-async fn who_takes_too_much_handler_time_is_throttled_whatever_it_asks() {
+async fn the_request_quota_throttles_every_api() {
     let broker = Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).start();
     let client = Client::connect(broker.address()).await;
-    let ask = || async { client.connection.send(&MetadataRequest::default()).await.unwrap() };
-    assert_eq!(ask().await.throttle_time_ms, 0, "there is no quota");
-    // A millisecond in ten seconds.
+    let request_metadata = || async { client.connection.send(&MetadataRequest::default()).await.unwrap() };
+    assert_eq!(request_metadata().await.throttle_time_ms, 0, "there is no quota");
+    // Allow one millisecond of handler time in ten seconds.
     set_default(&client, "client-id", "request_percentage", Some(0.01)).await;
-    let deadline = Instant::now() + PATIENCE;
-    while ask().await.throttle_time_ms == 0 {
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while request_metadata().await.throttle_time_ms == 0 {
         assert!(Instant::now() < deadline, "nothing is throttled");
     }
-    let beat = client.connection.send(&HeartbeatRequest::default()).await.unwrap();
-    assert!((1..=1000).contains(&beat.throttle_time_ms), "{beat:?}: a window at the most");
-    let (_, page) = broker.page("/metrics");
+    let heartbeat = client.connection.send(&HeartbeatRequest::default()).await.unwrap();
+    assert!(
+        (1..=1000).contains(&heartbeat.throttle_time_ms),
+        "{heartbeat:?}: the delay is at most one quota window"
+    );
+    let (_, page) = broker.admin_get("/metrics");
     assert!(!page.contains("highwater_replies_throttled_total 0\n"), "connections are muted, too\n{page}");
     set_default(&client, "client-id", "request_percentage", None).await;
-    assert_eq!(ask().await.throttle_time_ms, 0, "the quota is gone");
+    assert_eq!(request_metadata().await.throttle_time_ms, 0, "the quota is gone");
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn an_address_that_connects_too_often_is_kept_out_until_the_quota_goes() {
+async fn the_connection_rate_quota_rejects_connections_until_it_is_removed() {
     let broker = Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).start();
     let client = Client::connect(broker.address()).await;
     set_default(&client, "ip", "connection_creation_rate", Some(1.0)).await;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while Client::try_connect(broker.address()).await.is_ok() {
-        assert!(Instant::now() < deadline, "everybody is let in");
+        assert!(Instant::now() < deadline, "no connection is rejected");
     }
-    let (_, page) = broker.page("/metrics");
+    let (_, page) = broker.admin_get("/metrics");
     assert!(!page.contains("highwater_connections_throttled_total 0\n"), "{page}");
     set_default(&client, "ip", "connection_creation_rate", None).await;
-    assert!(Client::try_connect(broker.address()).await.is_ok(), "who is connected stays, others come");
+    assert!(Client::try_connect(broker.address()).await.is_ok(), "new connections are accepted again");
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn a_limit_of_connections_follows_its_setting_while_the_broker_runs() {
+async fn the_connection_limit_changes_without_a_restart() {
     let broker = Serve::ephemeral().set("max.connections.per.ip=1").start();
     let client = Client::connect(broker.address()).await;
-    assert!(Client::try_connect(broker.address()).await.is_err(), "one is there");
+    assert!(Client::try_connect(broker.address()).await.is_err(), "the limit is reached");
     client.set_broker_config("max.connections.per.ip", "2").await;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while Client::try_connect(broker.address()).await.is_err() {
-        assert!(Instant::now() < deadline, "the limit stays");
+        assert!(Instant::now() < deadline, "the new limit does not apply");
     }
     broker.stop_cleanly();
 }
@@ -78,7 +81,7 @@ async fn the_partitions_of_a_throttled_consumer_take_turns() {
     for partition in 0..3 {
         client.append("orders", partition, &[&[b'x'; 1500]]).await.unwrap();
     }
-    // A response has room for one batch.
+    // The quota limits a response to one batch.
     set_default(&client, "client-id", "consumer_byte_rate", Some(2000.0)).await;
     let requested =
         |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
@@ -88,7 +91,7 @@ async fn the_partitions_of_a_throttled_consumer_take_turns() {
         ..Default::default()
     };
     let request = FetchRequest { min_bytes: 1, topics: vec![topic], ..Default::default() };
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     let mut served = BTreeSet::new();
     while served.len() < 3 {
         assert!(Instant::now() < deadline, "only the partitions {served:?} deliver records");

@@ -1,7 +1,7 @@
 //! Compares the record reader with a naive model, on random logs with compaction, transactions, skewed clocks and
 //! undecodable records.
 
-use super::harness::{Broker, PATIENCE, Serve};
+use super::harness::{Broker, Serve, TEST_TIMEOUT};
 use crate::retry::Retry;
 use highwater_client::*;
 use highwater_core::replica::Isolation;
@@ -89,7 +89,9 @@ async fn read_logs(client: &Client) -> Vec<Vec<ConsumedRecord>> {
     let (reader, partitions) = open(client, Isolation::ReadCommitted, 1 << 20).await;
     let resolve =
         async || reader.resolve(&partitions, LogPosition::Earliest, EndPosition::Latest).await.unwrap();
-    Retry::within(PATIENCE).until_async("all markers", async || resolve().await.unstable.is_empty()).await;
+    Retry::within(TEST_TIMEOUT)
+        .until_async("all markers", async || resolve().await.unstable.is_empty())
+        .await;
     let mut logs = Vec::new();
     for (partition, range) in resolve().await.offsets {
         let start = [(partition, Some(Offset(range.start)))];
@@ -152,7 +154,7 @@ impl Query {
         Selector::new(filter, TimeRange::between(self.start, self.end), Some(decoder))
     }
 
-    /// The model: returns the records of one log that lie in the range, in the query's order.
+    /// The model: returns the records of one log that are in the range, in the query's order.
     fn in_range<'a>(&self, log: &'a [ConsumedRecord]) -> VecDeque<&'a ConsumedRecord> {
         let is_visible =
             |record: &&ConsumedRecord| self.isolation == Isolation::ReadUncommitted || !is_aborted(record);
@@ -195,7 +197,7 @@ impl Query {
     }
 
     async fn check_pages(&self, reader: &RecordReader, mut ranges: OffsetRanges, expected: &[RecordId]) {
-        let query = PageQuery { order: self.order, limit: self.limit, timeout: PATIENCE };
+        let query = PageQuery { order: self.order, limit: self.limit, timeout: TEST_TIMEOUT };
         for expected in expected.chunks(self.limit).chain([&[][..]]) {
             let mut page = reader.page(&ranges, query, &mut self.selector()).await.unwrap();
             let mut records = reader.load(&mut page);
@@ -241,7 +243,7 @@ async fn the_reader_equals_a_naive_model() {
     broker.command(&format!("topic create t --partitions {PARTITIONS} {settings}"));
     let client = connect(&broker);
     let written = write(&client, &mut runner).await;
-    Retry::within(PATIENCE)
+    Retry::within(TEST_TIMEOUT)
         .until_async("a compaction", async || read_logs(&client).await.concat().len() < written)
         .await;
     broker.stop_cleanly();

@@ -1,26 +1,26 @@
-//! After an unclean stop only what lies above the recovery point is read.
+//! After an unclean shutdown, recovery reads only the data above the recovery point.
 
 use super::client::Client;
-use super::harness::{Broker, PATIENCE, Serve};
+use super::harness::{Broker, Serve, TEST_TIMEOUT};
 use crate::retry::Retry;
 use std::time::{Duration, Instant};
 
 const SEGMENTS: usize = 8;
 const SEGMENT_BYTES: usize = 1 << 20;
-/// Records are a sixteenth of a segment, so that eight and a bit fill eight segments.
+/// Sixteen records fill a segment.
 const RECORD_BYTES: usize = SEGMENT_BYTES / 16;
 
-/// How many bytes the start read from logs, as it says itself.
+/// Returns the number of bytes that startup read from partition logs, according to the broker's log message.
 #[track_caller]
 fn bytes_read(broker: &Broker) -> u64 {
-    // Log lines are written by a thread of their own, and may come later than the ready line.
-    let line = Retry::within(PATIENCE).interval_ms(1).run(|| {
+    // A separate thread writes the log, so this line can appear after the ready line.
+    let line = Retry::within(TEST_TIMEOUT).interval_ms(1).run(|| {
         let log = broker.log();
         let line = log.lines().find(|line| line.contains("logs are open")).map(str::to_owned);
         line.ok_or(log)
     });
-    let word = line.split_whitespace().find_map(|word| word.strip_prefix("bytes_read="));
-    word.and_then(|n| n.parse().ok()).unwrap_or_else(|| panic!("{line}"))
+    let field = line.split_whitespace().find_map(|field| field.strip_prefix("bytes_read="));
+    field.and_then(|n| n.parse().ok()).unwrap_or_else(|| panic!("{line}"))
 }
 
 async fn fill(broker: &Broker, records: usize) {
@@ -32,7 +32,7 @@ async fn fill(broker: &Broker, records: usize) {
 }
 
 #[tokio::test]
-async fn a_crash_costs_reading_only_what_was_written_since_the_last_flush() {
+async fn recovery_reads_only_the_data_written_since_the_last_flush() {
     let dir = tempfile::tempdir().unwrap();
     let serve = Serve::at(dir.path());
     let broker = serve.start();
@@ -46,15 +46,15 @@ async fn a_crash_costs_reading_only_what_was_written_since_the_last_flush() {
     assert!(segments.count() >= SEGMENTS);
     broker.stop_cleanly();
 
-    // Clean: no more is read than the last stretch of the index.
+    // After a clean shutdown, startup reads only the last index interval.
     let broker = serve.start();
     assert!(bytes_read(&broker) < 2 * RECORD_BYTES as u64, "{}", broker.log());
     fill(&broker, 3).await;
     broker.kill();
 
-    // Unclean: three records, and what shares their stretch of the index.
+    // After a kill, startup reads the three new records and the rest of their index interval.
     let broker = serve.start();
-    broker.says("after an unclean stop");
+    broker.wait_for_log("after an unclean stop");
     let read = bytes_read(&broker);
     let (least, most) = (3 * RECORD_BYTES as u64, 8 * RECORD_BYTES as u64);
     assert!((least..most).contains(&read), "{read} bytes were read\n{}", broker.log());
@@ -64,7 +64,7 @@ async fn a_crash_costs_reading_only_what_was_written_since_the_last_flush() {
 }
 
 #[tokio::test]
-async fn a_crash_amid_writing_costs_no_second_look_at_finished_segments() {
+async fn recovery_does_not_reread_rolled_segments() {
     let dir = tempfile::tempdir().unwrap();
     let serve = Serve::at(dir.path());
     let mut broker = serve.start();
@@ -74,16 +74,16 @@ async fn a_crash_amid_writing_costs_no_second_look_at_finished_segments() {
     fill(&broker, SEGMENTS * 16).await;
 
     let mut records = SEGMENTS * 16;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
-        // Finished segments are flushed beside appends; how soon is the device's affair.
+        // Rolled segments are flushed in the background, at a speed that depends on the device.
         tokio::time::sleep(Duration::from_millis(200)).await;
         broker.kill();
         broker = serve.start();
         if bytes_read(&broker) <= 2 * SEGMENT_BYTES as u64 {
             break;
         }
-        assert!(Instant::now() < deadline, "finished segments are read again and again\n{}", broker.log());
+        assert!(Instant::now() < deadline, "every recovery rereads the rolled segments\n{}", broker.log());
         fill(&broker, 17).await;
         records += 17;
     }
@@ -93,25 +93,25 @@ async fn a_crash_amid_writing_costs_no_second_look_at_finished_segments() {
 }
 
 #[tokio::test]
-async fn a_crash_of_a_quiet_broker_costs_no_second_look_at_its_active_segment() {
+async fn recovery_does_not_reread_the_active_segment_of_an_idle_broker() {
     let dir = tempfile::tempdir().unwrap();
     let serve = Serve::at(dir.path()).set("highwater.checkpoint.rolled.interval.ms=20");
     let mut broker = serve.start();
     Client::connect(broker.address()).await.create_topic("big", 1, &[]).await;
 
     let mut records = 0;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         fill(&broker, 20).await;
         records += 20;
-        // How soon the log is flushed is the device's affair.
+        // The time until the log is flushed depends on the device.
         tokio::time::sleep(Duration::from_millis(500)).await;
         broker.kill();
         broker = serve.start();
         if bytes_read(&broker) < 2 * RECORD_BYTES as u64 {
             break;
         }
-        assert!(Instant::now() < deadline, "the active segment is read again and again\n{}", broker.log());
+        assert!(Instant::now() < deadline, "every recovery rereads the active segment\n{}", broker.log());
     }
     let client = Client::connect(broker.address()).await;
     assert_eq!(client.read_all("big", 0).await.len(), records);

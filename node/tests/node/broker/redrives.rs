@@ -1,9 +1,9 @@
-//! Dead letters and their way back: their time, their reasons, and that each goes back once whatever happens.
+//! Dead-letter records and redrives: timestamps, failure reasons, and protection against redriving a record twice.
 
 use super::client::{Client, batch_of};
 use super::dead_letters::highwater;
-use super::harness::{Broker, PATIENCE, Serve};
-use super::sharing::configure;
+use super::harness::{Broker, Serve, TEST_TIMEOUT};
+use super::share_groups::configure;
 use crate::launcher::program;
 use crate::retry::Retry;
 use highwater_client::{
@@ -16,48 +16,50 @@ use serde_json::Value;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-const LETTERS: &str = "dlq.billing";
+const DLQ_TOPIC: &str = "dlq.billing";
 
-/// A group that begins with the first record, and its letters' topic.
-async fn billing(client: &Client) {
-    let settings = [("errors.deadletterqueue.topic.name", LETTERS), ("share.auto.offset.reset", "earliest")];
+/// Configures the group `billing` to start at the earliest offset and to use a dead-letter topic.
+async fn configure_billing(client: &Client) {
+    let settings =
+        [("errors.deadletterqueue.topic.name", DLQ_TOPIC), ("share.auto.offset.reset", "earliest")];
     configure(client, "billing", &settings).await;
 }
 
-/// Gives up so many records of a topic for a reason.
+/// Rejects `records` records of a topic with `reason`.
 async fn reject(broker: &Broker, topic: &str, records: usize, reason: &FailureReason) {
     let bootstrap = broker.address().to_string();
     let cluster =
         Cluster::new(TcpDial::default(), &bootstrap, ClusterOptions::default()).expect("an address");
     let options = ShareOptions::of_group("billing", format!("for {topic}"));
     let mut consumer = ShareConsumer::subscribe(cluster, options, [topic.to_owned()]);
-    let (mut rejected, deadline) = (0, Instant::now() + PATIENCE);
+    let (mut rejected, deadline) = (0, Instant::now() + TEST_TIMEOUT);
     while rejected < records {
-        assert!(Instant::now() < deadline, "{rejected} records of {topic} have come");
-        for record in consumer.poll().await.expect("the group takes the member") {
+        assert!(Instant::now() < deadline, "only {rejected} records of {topic} were delivered");
+        for record in consumer.poll().await.expect("the poll succeeds") {
             consumer.acknowledge_failed(&record, AcknowledgeType::Reject, reason.clone());
             rejected += 1;
         }
     }
-    assert_eq!(consumer.commit().await.expect("it is stored"), []);
-    consumer.close().await.expect("it leaves");
+    assert_eq!(consumer.commit().await.expect("the write succeeds"), []);
+    consumer.close().await.expect("the member leaves the group");
 }
 
-/// The letters, once there are so many.
-async fn letters(broker: &Broker, count: usize) -> Vec<Value> {
+/// Waits for at least `count` dead-letter records, and returns them.
+async fn wait_for_dead_letters(broker: &Broker, count: usize) -> Vec<Value> {
     let attempt = async || {
-        let (_, told) = highwater(broker, &["dlq", "show", LETTERS, "--json"]);
-        let letters: Vec<Value> = told.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
-        if letters.len() >= count {
-            return Ok(letters);
+        let (_, output) = highwater(broker, &["dlq", "show", DLQ_TOPIC, "--json"]);
+        let dead_letters: Vec<Value> =
+            output.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+        if dead_letters.len() >= count {
+            return Ok(dead_letters);
         }
-        Err(format!("{} letters of {count}: {told}\n{}", letters.len(), broker.log()))
+        Err(format!("{} of {count} dead-letter records: {output}\n{}", dead_letters.len(), broker.log()))
     };
-    Retry::within(PATIENCE).run_async(attempt).await
+    Retry::within(TEST_TIMEOUT).run_async(attempt).await
 }
 
-/// How often each value is there.
-async fn copies(client: &Client, topic: &str, values: usize) -> Vec<usize> {
+/// Returns how often each number below `values` occurs in the topic.
+async fn count_copies(client: &Client, topic: &str, values: usize) -> Vec<usize> {
     let mut copies = vec![0; values];
     for (_, value) in client.read_all(topic, 0).await {
         copies[std::str::from_utf8(&value).expect("text").parse::<usize>().expect("a number")] += 1;
@@ -70,127 +72,128 @@ fn numbers(count: usize) -> bytes::Bytes {
     batch_of(&values.iter().map(String::as_bytes).collect::<Vec<_>>())
 }
 
-/// The records here are years old. Neither the topic's retention nor its limit for old records may concern their letters.
+/// The source records are years old. Neither retention nor the timestamp limit of the dead-letter topic may
+/// affect their dead-letter records.
 #[tokio::test]
-async fn a_letter_has_the_time_of_its_writing_and_knows_that_of_its_record() {
+async fn a_dead_letter_gets_a_new_timestamp_and_preserves_the_original() {
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("orders", 1, &[]).await;
-    let young =
+    let dlq_settings =
         [("errors.deadletterqueue.group.enable", "true"), ("message.timestamp.before.max.ms", "3600000")];
-    client.create_topic(LETTERS, 1, &young).await;
-    billing(&client).await;
-    client.append("orders", 0, &[b"one pizza"]).await.expect("it is stored");
+    client.create_topic(DLQ_TOPIC, 1, &dlq_settings).await;
+    configure_billing(&client).await;
+    client.append("orders", 0, &[b"one pizza"]).await.expect("the write succeeds");
     reject(&broker, "orders", 1, &FailureReason::new(Some(3), "no price\n0:9 \u{1b}[2Jfor it\n")).await;
 
-    let letter = letters(&broker, 1).await.remove(0);
-    assert_eq!(letter["timestamp"], 1_700_000_000_000_i64, "the record's own time");
+    let dead_letter = wait_for_dead_letters(&broker, 1).await.remove(0);
+    assert_eq!(dead_letter["timestamp"], 1_700_000_000_000_i64, "the original record's timestamp");
     assert_eq!(
-        (&letter["exit_code"], &letter["reason"]),
+        (&dead_letter["exit_code"], &dead_letter["reason"]),
         (&3.into(), &"no price\n0:9 \u{1b}[2Jfor it\n".into())
     );
-    let (_, told) = highwater(&broker, &["dlq", "show", LETTERS, "--message", "no price"]);
+    let (_, output) = highwater(&broker, &["dlq", "show", DLQ_TOPIC, "--message", "no price"]);
     assert!(
-        told.contains("\n    one pizza\n    exit code 3: no price\n      0:9 \\u{1b}[2Jfor it\n"),
-        "{told}"
+        output.contains("\n    one pizza\n    exit code 3: no price\n      0:9 \\u{1b}[2Jfor it\n"),
+        "{output}"
     );
-    let (_, told) = highwater(&broker, &["dlq", "redrive", LETTERS]);
-    assert!(told.contains("1 record went back"), "{told}");
-    let (_, told) = highwater(&broker, &["consume", "orders", "--json"]);
-    let back: Value = serde_json::from_str(told.lines().last().expect("two records")).expect("JSON");
-    assert!(back["timestamp"].as_i64() > letter["timestamp"].as_i64(), "{told}");
-    assert!(told.contains("__dlq.timestamp") && told.contains("1700000000000"), "{told}");
+    let (_, output) = highwater(&broker, &["dlq", "redrive", DLQ_TOPIC]);
+    assert!(output.contains("1 record went back"), "{output}");
+    let (_, output) = highwater(&broker, &["consume", "orders", "--json"]);
+    let redriven: Value = serde_json::from_str(output.lines().last().expect("two records")).expect("JSON");
+    assert!(redriven["timestamp"].as_i64() > dead_letter["timestamp"].as_i64(), "{output}");
+    assert!(output.contains("__dlq.timestamp") && output.contains("1700000000000"), "{output}");
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn a_letter_that_cannot_go_back_stays_and_the_others_go_once() {
+async fn a_redrive_skips_a_deleted_topic_and_sends_the_other_records_once() {
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
-    billing(&client).await;
+    configure_billing(&client).await;
     for topic in ["orders", "returns"] {
         client.create_topic(topic, 1, &[]).await;
-        client.produce(topic, 0, numbers(3)).await.expect("an answer");
+        client.produce(topic, 0, numbers(3)).await.expect("a response");
         reject(&broker, topic, 3, &FailureReason::default()).await;
     }
-    letters(&broker, 6).await;
+    wait_for_dead_letters(&broker, 6).await;
     client.delete_topic("returns").await;
-    for back in ["3 records went back", "0 records went back"] {
-        let (code, told) = highwater(&broker, &["dlq", "redrive", LETTERS]);
-        assert_eq!((code, told.contains(back)), (Some(1), true), "{told}");
-        assert!(told.contains("3 dead-letter records of returns-0 did not go back"), "{told}");
-        assert!(told.contains("no such topic"), "{told}");
+    for redriven in ["3 records went back", "0 records went back"] {
+        let (code, output) = highwater(&broker, &["dlq", "redrive", DLQ_TOPIC]);
+        assert_eq!((code, output.contains(redriven)), (Some(1), true), "{output}");
+        assert!(output.contains("3 dead-letter records of returns-0 did not go back"), "{output}");
+        assert!(output.contains("no such topic"), "{output}");
     }
-    assert_eq!(copies(&client, "orders", 3).await, [2; 3]);
-    let (_, told) = highwater(&broker, &["dlq", "list", "--json"]);
-    assert!(told.contains(r#""letters":6,"waiting":3"#), "{told}");
+    assert_eq!(count_copies(&client, "orders", 3).await, [2; 3]);
+    let (_, output) = highwater(&broker, &["dlq", "list", "--json"]);
+    assert!(output.contains(r#""letters":6,"waiting":3"#), "{output}");
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn redrives_at_the_same_time_send_each_letter_once() {
+async fn concurrent_redrives_send_each_record_once() {
     const RECORDS: usize = 600;
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("orders", 1, &[]).await;
-    billing(&client).await;
-    client.produce("orders", 0, numbers(RECORDS)).await.expect("an answer");
+    configure_billing(&client).await;
+    client.produce("orders", 0, numbers(RECORDS)).await.expect("a response");
     reject(&broker, "orders", RECORDS, &FailureReason::default()).await;
-    letters(&broker, RECORDS).await;
-    let redrives: Vec<_> = (0..3).map(|_| redrive(&broker, &[])).collect();
+    wait_for_dead_letters(&broker, RECORDS).await;
+    let redrives: Vec<_> = (0..3).map(|_| spawn_redrive(&broker, &[])).collect();
     for redrive in redrives {
-        assert!(redrive.wait_with_output().expect("it ends").status.success());
+        assert!(redrive.wait_with_output().expect("the wait completes").status.success());
     }
-    assert_eq!(copies(&client, "orders", RECORDS).await, [2; RECORDS]);
+    assert_eq!(count_copies(&client, "orders", RECORDS).await, [2; RECORDS]);
     broker.stop_cleanly();
 }
 
-fn redrive(broker: &Broker, more: &[&str]) -> std::process::Child {
+fn spawn_redrive(broker: &Broker, flags: &[&str]) -> std::process::Child {
     let mut command = program();
     command.env("HIGHWATER_BOOTSTRAP", broker.address().to_string());
-    command.args(["dlq", "redrive", LETTERS]).args(more).stdout(Stdio::null());
+    command.args(["dlq", "redrive", DLQ_TOPIC]).args(flags).stdout(Stdio::null());
     command.spawn().expect("the command runs")
 }
 
 #[tokio::test]
-async fn the_next_redrive_goes_on_where_one_was_killed() {
+async fn a_redrive_resumes_after_a_kill() {
     const RECORDS: usize = 100;
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("orders", 1, &[]).await;
-    billing(&client).await;
-    client.produce("orders", 0, numbers(RECORDS)).await.expect("an answer");
+    configure_billing(&client).await;
+    client.produce("orders", 0, numbers(RECORDS)).await.expect("a response");
     reject(&broker, "orders", RECORDS, &FailureReason::default()).await;
-    letters(&broker, RECORDS).await;
-    let mut killed = redrive(&broker, &["--rate", "20"]);
-    let deadline = Instant::now() + PATIENCE;
-    while copies(&client, "orders", RECORDS).await.iter().filter(|copies| **copies > 1).count() < 10 {
-        assert!(Instant::now() < deadline, "nothing goes back");
+    wait_for_dead_letters(&broker, RECORDS).await;
+    let mut killed = spawn_redrive(&broker, &["--rate", "20"]);
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while count_copies(&client, "orders", RECORDS).await.iter().filter(|copies| **copies > 1).count() < 10 {
+        assert!(Instant::now() < deadline, "no record is redriven");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    killed.kill().expect("it runs");
-    killed.wait().expect("it ends");
-    let (code, told) = highwater(&broker, &["dlq", "redrive", LETTERS]);
-    assert_eq!(code, Some(0), "{told}");
-    let copies = copies(&client, "orders", RECORDS).await;
+    killed.kill().expect("the process runs");
+    killed.wait().expect("the wait completes");
+    let (code, output) = highwater(&broker, &["dlq", "redrive", DLQ_TOPIC]);
+    assert_eq!(code, Some(0), "{output}");
+    let copies = count_copies(&client, "orders", RECORDS).await;
     let twice = copies.iter().filter(|copies| **copies > 2).count();
     assert!(
         copies.iter().all(|copies| *copies >= 2) && twice <= 5,
-        "those of a quarter of a second: {copies:?}"
+        "at most 250 ms of records are duplicated: {copies:?}"
     );
     broker.stop_cleanly();
 }
 
-/// Earlier releases remember in the offsets of a group what was sent back.
+/// Earlier releases track redriven records in the committed offsets of a group.
 #[tokio::test]
-async fn what_an_earlier_release_sent_back_counts() {
+async fn a_redrive_respects_the_progress_of_an_earlier_release() {
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("orders", 1, &[]).await;
-    billing(&client).await;
-    client.produce("orders", 0, numbers(6)).await.expect("an answer");
+    configure_billing(&client).await;
+    client.produce("orders", 0, numbers(6)).await.expect("a response");
     reject(&broker, "orders", 6, &FailureReason::default()).await;
-    letters(&broker, 6).await;
+    wait_for_dead_letters(&broker, 6).await;
     let partition = OffsetCommitRequestPartition {
         partition_index: 0,
         committed_offset: 2,
@@ -198,7 +201,7 @@ async fn what_an_earlier_release_sent_back_counts() {
         ..Default::default()
     };
     let topic = OffsetCommitRequestTopic {
-        name: LETTERS.to_owned(),
+        name: DLQ_TOPIC.to_owned(),
         partitions: vec![partition],
         ..Default::default()
     };
@@ -208,83 +211,92 @@ async fn what_an_earlier_release_sent_back_counts() {
         topics: vec![topic],
         ..Default::default()
     };
-    let answer = client.send_in(&request, 8).await.expect("an answer");
-    assert!(!answer.topics[0].partitions[0].error_code.is_error());
-    let (_, told) = highwater(&broker, &["dlq", "redrive", LETTERS, "--at", "0:3"]);
-    assert!(told.contains("1 record went back"), "{told}");
-    assert_eq!(client.committed("highwater-redrive", LETTERS, 0).await, 2, "and it hears of others");
-    // Its memory ends after a week.
-    let forget = DeleteGroupsRequest { groups_names: vec!["highwater-redrive".to_owned()] };
-    client.connection.send(&forget).await.expect("an answer");
-    let (_, told) = highwater(&broker, &["dlq", "redrive", LETTERS]);
-    assert!(told.contains("2 records went back"), "{told}");
-    assert_eq!(copies(&client, "orders", 6).await, [1, 1, 2, 2, 1, 2]);
-    assert_eq!(client.committed("highwater-redrive", LETTERS, 0).await, -1, "nobody needs it any more");
+    let response = client.send_in(&request, 8).await.expect("a response");
+    assert!(!response.topics[0].partitions[0].error_code.is_error());
+    let (_, output) = highwater(&broker, &["dlq", "redrive", DLQ_TOPIC, "--at", "0:3"]);
+    assert!(output.contains("1 record went back"), "{output}");
+    assert_eq!(
+        client.committed("highwater-redrive", DLQ_TOPIC, 0).await,
+        2,
+        "the legacy group is kept up to date"
+    );
+    // Simulate the expiry of the group's offsets after a week.
+    let delete_group = DeleteGroupsRequest { groups_names: vec!["highwater-redrive".to_owned()] };
+    client.connection.send(&delete_group).await.expect("a response");
+    let (_, output) = highwater(&broker, &["dlq", "redrive", DLQ_TOPIC]);
+    assert!(output.contains("2 records went back"), "{output}");
+    assert_eq!(count_copies(&client, "orders", 6).await, [1, 1, 2, 2, 1, 2]);
+    assert_eq!(
+        client.committed("highwater-redrive", DLQ_TOPIC, 0).await,
+        -1,
+        "the legacy group is not recreated"
+    );
     broker.stop_cleanly();
 }
 
-/// Kafka writes letters about letters without end here.
+/// In this situation Kafka dead-letters its own dead-letter records forever.
 #[tokio::test]
-async fn a_group_that_works_on_its_own_letters_comes_to_an_end() {
+async fn a_group_that_rejects_its_own_dead_letters_does_not_loop() {
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("orders", 1, &[]).await;
-    billing(&client).await;
-    client.append("orders", 0, &[b"0"]).await.expect("it is stored");
+    configure_billing(&client).await;
+    client.append("orders", 0, &[b"0"]).await.expect("the write succeeds");
     reject(&broker, "orders", 1, &FailureReason::new(Some(1), "no price")).await;
-    letters(&broker, 1).await;
-    // The letter, and the one about its second failure.
-    reject(&broker, LETTERS, 2, &FailureReason::new(Some(2), "no customer")).await;
-    let told = letters(&broker, 2).await;
-    let reasons: Vec<_> = told.iter().map(|letter| (&letter["from_topic"], &letter["reason"])).collect();
+    wait_for_dead_letters(&broker, 1).await;
+    // Reject the dead-letter record, and then the one that this second failure creates.
+    reject(&broker, DLQ_TOPIC, 2, &FailureReason::new(Some(2), "no customer")).await;
+    let records = wait_for_dead_letters(&broker, 2).await;
+    let reasons: Vec<_> =
+        records.iter().map(|dead_letter| (&dead_letter["from_topic"], &dead_letter["reason"])).collect();
     assert_eq!(reasons, [(&"orders".into(), &"no price".into()), (&"orders".into(), &"no customer".into())]);
-    broker.says("are dead-letter records already: they stay in this topic");
-    assert_eq!(letters(&broker, 2).await.len(), 2, "and no third");
-    let (code, told) = highwater(&broker, &["dlq", "redrive", LETTERS]);
-    assert_eq!((code, told.contains("1 record went back")), (Some(0), true), "{told}");
-    assert_eq!(copies(&client, "orders", 1).await, [2], "it is one record");
+    broker.wait_for_log("are dead-letter records already: they stay in this topic");
+    assert_eq!(wait_for_dead_letters(&broker, 2).await.len(), 2, "no third dead-letter record is written");
+    let (code, output) = highwater(&broker, &["dlq", "redrive", DLQ_TOPIC]);
+    assert_eq!((code, output.contains("1 record went back")), (Some(0), true), "{output}");
+    assert_eq!(count_copies(&client, "orders", 1).await, [2], "the record is redriven once");
     assert!(highwater(&broker, &["dlq", "list", "--json"]).1.contains(r#""waiting":0"#));
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn a_record_that_fitted_only_compressed_goes_back_compressed() {
+async fn a_record_that_fits_only_compressed_is_redriven_compressed() {
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("orders", 1, &[("max.message.bytes", "10000")]).await;
-    billing(&client).await;
+    configure_billing(&client).await;
     let mut batch = BatchBuilder::new(Codec::Gzip);
     for value in [&b"small"[..], &[b'z'; 50_000], b"small"] {
         batch.push(Timestamp(1_700_000_000_000), None, Some(value), &[]);
     }
-    client.produce("orders", 0, batch.build().bytes().clone()).await.expect("an answer");
+    client.produce("orders", 0, batch.build().bytes().clone()).await.expect("a response");
     reject(&broker, "orders", 3, &FailureReason::default()).await;
-    letters(&broker, 3).await;
-    let (code, told) = highwater(&broker, &["dlq", "redrive", LETTERS]);
-    assert_eq!((code, told.contains("3 records went back")), (Some(0), true), "{told}");
+    wait_for_dead_letters(&broker, 3).await;
+    let (code, output) = highwater(&broker, &["dlq", "redrive", DLQ_TOPIC]);
+    assert_eq!((code, output.contains("3 records went back")), (Some(0), true), "{output}");
     let records = client.read_all("orders", 0).await;
     let large = records.iter().filter(|(_, value)| value.len() == 50_000).count();
     assert_eq!((records.len(), large), (6, 2));
 }
 
 #[tokio::test]
-async fn a_letter_without_a_key_waits_before_a_compacted_topic_and_holds_up_no_other() {
+async fn a_keyless_dead_letter_for_a_compacted_topic_waits_without_blocking_others() {
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("orders", 1, &[]).await;
     let compacted = [("errors.deadletterqueue.group.enable", "true"), ("cleanup.policy", "compact")];
-    client.create_topic(LETTERS, 1, &compacted).await;
-    billing(&client).await;
+    client.create_topic(DLQ_TOPIC, 1, &compacted).await;
+    configure_billing(&client).await;
     let mut batch = BatchBuilder::new(Codec::None);
     for key in [Some(&b"a"[..]), None, Some(b"b")] {
         batch.push(Timestamp(1_700_000_000_000), key, Some(b"one pizza"), &[]);
     }
-    client.produce("orders", 0, batch.build().bytes().clone()).await.expect("an answer");
+    client.produce("orders", 0, batch.build().bytes().clone()).await.expect("a response");
     reject(&broker, "orders", 3, &FailureReason::default()).await;
-    broker.says(
+    broker.wait_for_log(
         "topic dlq.billing is compacted and takes no dead-letter record without a key, but their records have none",
     );
-    assert_eq!(letters(&broker, 2).await.len(), 2);
-    highwater(&broker, &["topic", "alter", LETTERS, "--config", "cleanup.policy=delete"]);
-    letters(&broker, 3).await;
+    assert_eq!(wait_for_dead_letters(&broker, 2).await.len(), 2);
+    highwater(&broker, &["topic", "alter", DLQ_TOPIC, "--config", "cleanup.policy=delete"]);
+    wait_for_dead_letters(&broker, 3).await;
 }

@@ -1,4 +1,4 @@
-//! Requests that admins' tools send: what is answered, as read from a running Apache Kafka 4.3.1.
+//! Responses to administrative requests, as observed on Apache Kafka 4.3.1.
 
 use super::client::Client;
 use super::harness::Serve;
@@ -9,13 +9,13 @@ async fn delete_records(client: &Client, topic: &str, partition: i32, before: i6
     let partitions = vec![DeleteRecordsPartition { partition_index: partition, offset: before }];
     let topics = vec![DeleteRecordsTopic { name: topic.to_owned(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 10_000 };
-    let mut answer = client.connection.send(&request).await.unwrap();
-    let done = answer.topics.remove(0).partitions.remove(0);
-    (done.error_code, done.low_watermark)
+    let mut response = client.connection.send(&request).await.unwrap();
+    let result = response.topics.remove(0).partitions.remove(0);
+    (result.error_code, result.low_watermark)
 }
 
 #[tokio::test]
-async fn records_are_deleted_where_a_client_may_do_so() {
+async fn delete_records_validates_the_offset_and_topic() {
     let broker = Serve::ephemeral().set("offsets.topic.num.partitions=1").start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 1, &[]).await;
@@ -34,14 +34,14 @@ async fn records_are_deleted_where_a_client_may_do_so() {
         ("latest", 0, 0, (ErrorCode::PolicyViolation, -1)),
         ("__consumer_offsets", 0, 1, (ErrorCode::InvalidTopicException, -1)),
     ];
-    for (topic, partition, before, answer) in cases {
-        assert_eq!(delete_records(&client, topic, partition, before).await, answer, "{topic} {before}");
+    for (topic, partition, before, expected) in cases {
+        assert_eq!(delete_records(&client, topic, partition, before).await, expected, "{topic} {before}");
     }
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn without_the_feature_nothing_about_a_transaction_is_worth_a_retry() {
+async fn transaction_requests_get_fatal_errors_if_the_feature_is_disabled() {
     let broker = Serve::ephemeral().start();
     broker.command("cluster features downgrade transaction.version=0");
     let client = Client::connect(broker.address()).await;
@@ -50,9 +50,9 @@ async fn without_the_feature_nothing_about_a_transaction_is_worth_a_retry() {
     let unmapped = ErrorCode::InvalidProducerIdMapping;
 
     let init = InitProducerIdRequest { transactional_id: Some(id.clone()), ..Default::default() };
-    let answer = client.connection.send(&init).await.unwrap();
-    assert_eq!(answer.error_code, ErrorCode::UnsupportedVersion);
-    assert_eq!((answer.producer_id, answer.producer_epoch), (-1, -1));
+    let response = client.connection.send(&init).await.unwrap();
+    assert_eq!(response.error_code, ErrorCode::UnsupportedVersion);
+    assert_eq!((response.producer_id, response.producer_epoch), (-1, -1));
 
     for verify_only in [false, true] {
         let topics = vec![AddPartitionsToTxnTopic { name: "words".to_owned(), partitions: vec![0] }];
@@ -63,9 +63,9 @@ async fn without_the_feature_nothing_about_a_transaction_is_worth_a_retry() {
             ..Default::default()
         };
         let add = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
-        let answer = client.connection.send(&add).await.unwrap();
-        assert_eq!(answer.error_code, ErrorCode::None);
-        let partition = &answer.results_by_transaction[0].topic_results[0].results_by_partition[0];
+        let response = client.connection.send(&add).await.unwrap();
+        assert_eq!(response.error_code, ErrorCode::None);
+        let partition = &response.results_by_transaction[0].topic_results[0].results_by_partition[0];
         assert_eq!(partition.partition_error_code, unmapped);
     }
 
@@ -85,18 +85,18 @@ async fn without_the_feature_nothing_about_a_transaction_is_worth_a_retry() {
         topics,
         ..Default::default()
     };
-    let answer = client.send_in(&commit, 5).await.unwrap();
-    assert_eq!(answer.topics[0].partitions[0].error_code, unmapped);
+    let response = client.send_in(&commit, 5).await.unwrap();
+    assert_eq!(response.topics[0].partitions[0].error_code, unmapped);
 
     let end = EndTxnRequest { transactional_id: id, committed: true, ..Default::default() };
-    let answer = client.connection.send(&end).await.unwrap();
-    assert_eq!((answer.error_code, answer.producer_id, answer.producer_epoch), (unmapped, -1, -1));
+    let response = client.connection.send(&end).await.unwrap();
+    assert_eq!((response.error_code, response.producer_id, response.producer_epoch), (unmapped, -1, -1));
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn what_no_coordinator_could_grant_is_refused_before_one_is_looked_for() {
-    // Nobody has a coordinator here yet; a broker that has others is no more than that to an empty name.
+async fn invalid_group_requests_are_rejected_before_the_coordinator_lookup() {
+    // No coordinator exists yet, so these errors must come from validation before the coordinator lookup.
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     let join = JoinGroupRequest { session_timeout_ms: 10_000, ..Default::default() };
@@ -110,17 +110,17 @@ async fn what_no_coordinator_could_grant_is_refused_before_one_is_looked_for() {
 
     let join =
         JoinGroupRequest { group_id: "readers".to_owned(), session_timeout_ms: 1, ..Default::default() };
-    let answer = client.connection.send(&join).await.unwrap();
-    assert_eq!(answer.error_code, ErrorCode::InvalidSessionTimeout);
+    let response = client.connection.send(&join).await.unwrap();
+    assert_eq!(response.error_code, ErrorCode::InvalidSessionTimeout);
 
     let named = HeartbeatRequest { group_id: "readers".to_owned(), ..Default::default() };
     assert_eq!(client.connection.send(&named).await.unwrap().error_code, ErrorCode::CoordinatorNotAvailable);
     broker.stop_cleanly();
 }
 
-/// What an admin client shows as the operations that it may do (KIP-430): all, as nothing is forbidden here.
+/// KIP-430. Without an authorizer, all operations are authorized.
 #[tokio::test]
-async fn groups_tell_what_may_be_done_with_them_if_asked() {
+async fn describe_groups_returns_authorized_operations_on_request() {
     let broker = Serve::ephemeral().set("offsets.topic.num.partitions=1").start();
     let client = Client::connect(broker.address()).await;
     client.join("readers").await;
@@ -129,21 +129,22 @@ async fn groups_tell_what_may_be_done_with_them_if_asked() {
             let groups = vec!["readers".to_owned(), "nobody".to_owned()];
             let request =
                 DescribeGroupsRequest { groups, include_authorized_operations, ..Default::default() };
-            let answer = client.connection.begin_in(&request, version).await.unwrap().answer().await.unwrap();
-            let told: Vec<_> = answer.groups.iter().map(|group| group.authorized_operations).collect();
-            assert_eq!(told, [known, unknown], "version {version}");
+            let response =
+                client.connection.begin_in(&request, version).await.unwrap().answer().await.unwrap();
+            let actual: Vec<_> = response.groups.iter().map(|group| group.authorized_operations).collect();
+            assert_eq!(actual, [known, unknown], "version {version}");
         }
     }
     broker.stop_cleanly();
 }
 
-/// Releases before topic ids, and commits with a retention, keep offsets without the id of their topic.
+/// Releases before topic ids, and commits with a retention time, store offsets without a topic id.
 #[tokio::test]
-async fn a_topic_has_one_entry_in_an_answer_about_offsets() {
+async fn offset_responses_have_one_entry_per_topic() {
     let broker = Serve::ephemeral().set("offsets.topic.num.partitions=1").start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 3, &[]).await;
-    client.join("somebody else").await; // from then on there are coordinators
+    client.join("somebody else").await; // Creates the offsets topic.
     let commit = |partitions: &[i32], retention_time_ms| OffsetCommitRequest {
         group_id: "readers".to_owned(),
         generation_id_or_member_epoch: -1,
@@ -174,19 +175,19 @@ async fn a_topic_has_one_entry_in_an_answer_about_offsets() {
             groups: vec![all],
             ..Default::default()
         };
-        let answer = client.connection.begin_in(&request, version).await.unwrap().answer().await.unwrap();
-        let told: Vec<Vec<(i32, i64)>> = if version < 8 {
+        let response = client.connection.begin_in(&request, version).await.unwrap().answer().await.unwrap();
+        let actual: Vec<Vec<(i32, i64)>> = if version < 8 {
             let partitions = |t: &OffsetFetchResponseTopic| {
                 t.partitions.iter().map(|p| (p.partition_index, p.committed_offset)).collect()
             };
-            answer.topics.iter().map(partitions).collect()
+            response.topics.iter().map(partitions).collect()
         } else {
             let partitions = |t: &OffsetFetchResponseTopics| {
                 t.partitions.iter().map(|p| (p.partition_index, p.committed_offset)).collect()
             };
-            answer.groups[0].topics.iter().map(partitions).collect()
+            response.groups[0].topics.iter().map(partitions).collect()
         };
-        assert_eq!(told, [[(0, 0), (1, 1), (2, 2)]], "version {version}");
+        assert_eq!(actual, [[(0, 0), (1, 1), (2, 2)]], "version {version}");
     }
     let delete = |group_id: &str, partitions: &[i32]| OffsetDeleteRequest {
         group_id: group_id.to_owned(),
@@ -198,42 +199,42 @@ async fn a_topic_has_one_entry_in_an_answer_about_offsets() {
                 .collect(),
         }],
     };
-    let answer = client.connection.send(&delete("readers", &[99, 0])).await.unwrap();
-    let told: Vec<_> =
-        answer.topics[0].partitions.iter().map(|p| (p.partition_index, p.error_code)).collect();
-    assert_eq!(answer.topics.len(), 1);
-    assert_eq!(told, [(0, ErrorCode::None), (99, ErrorCode::UnknownTopicOrPartition)]);
-    let answer = client.connection.send(&delete("", &[0])).await.unwrap();
-    assert_eq!(answer.error_code, ErrorCode::InvalidGroupId);
+    let response = client.connection.send(&delete("readers", &[99, 0])).await.unwrap();
+    let actual: Vec<_> =
+        response.topics[0].partitions.iter().map(|p| (p.partition_index, p.error_code)).collect();
+    assert_eq!(response.topics.len(), 1);
+    assert_eq!(actual, [(0, ErrorCode::None), (99, ErrorCode::UnknownTopicOrPartition)]);
+    let response = client.connection.send(&delete("", &[0])).await.unwrap();
+    assert_eq!(response.error_code, ErrorCode::InvalidGroupId);
     broker.stop_cleanly();
 }
 
-/// An id without its epoch is of no producer (KIP-360).
+/// A producer id and its epoch are only valid together (KIP-360).
 #[tokio::test]
-async fn half_a_producers_identity_is_none() {
+async fn init_producer_id_requires_both_id_and_epoch_or_neither() {
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     for (producer_id, producer_epoch) in [(7, -1), (-1, 0)] {
         let request = InitProducerIdRequest { producer_id, producer_epoch, ..Default::default() };
-        let answer = client.connection.send(&request).await.unwrap();
-        assert_eq!((answer.error_code, answer.producer_id), (ErrorCode::InvalidRequest, -1));
+        let response = client.connection.send(&request).await.unwrap();
+        assert_eq!((response.error_code, response.producer_id), (ErrorCode::InvalidRequest, -1));
     }
     broker.stop_cleanly();
 }
 
-/// After a null there, a Java consumer with a pattern never asks for metadata again.
+/// After a null name, a Java consumer with a pattern subscription never requests metadata again.
 #[tokio::test]
-async fn java_clients_get_an_empty_name_for_the_id_of_a_topic_that_is_gone() {
+async fn java_clients_get_an_empty_name_for_an_unknown_topic_id() {
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     let topics = Some(vec![MetadataRequestTopic { topic_id: Uuid([7; 16]), name: None }]);
     let request = MetadataRequest { topics, ..Default::default() };
     for (software, name) in [("librdkafka", None), ("apache-kafka-java", Some(""))] {
-        let hello =
+        let api_versions =
             ApiVersionsRequest { client_software_name: software.into(), client_software_version: "1".into() };
-        client.send_in(&hello, 3).await.unwrap();
-        let answer = client.send_in(&request, 12).await.unwrap();
-        let topic = &answer.topics[0];
+        client.send_in(&api_versions, 3).await.unwrap();
+        let response = client.send_in(&request, 12).await.unwrap();
+        let topic = &response.topics[0];
         assert_eq!((topic.error_code, topic.name.as_deref()), (ErrorCode::UnknownTopicId, name));
     }
     broker.stop_cleanly();

@@ -1,12 +1,12 @@
-//! Retention, as an operator sees it.
+//! Log retention in a real process.
 
 use super::client::Client;
-use super::harness::{PATIENCE, Serve};
+use super::harness::{Serve, TEST_TIMEOUT};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 #[tokio::test]
-async fn files_of_outdated_segments_go_when_their_time_is_over_and_wait_for_no_other_check() {
+async fn segment_files_are_deleted_after_their_delay_without_another_retention_check() {
     let root = tempfile::tempdir().unwrap();
     let serve = Serve::at(root.path()).set("log.retention.check.interval.ms=86400000");
     let broker = serve.start();
@@ -22,9 +22,9 @@ async fn files_of_outdated_segments_go_when_their_time_is_over_and_wait_for_no_o
     assert!(before >= 8, "{before} segments");
     broker.stop_cleanly();
 
-    // The only check of the day cuts the log.
+    // The check at startup deletes the segments. The next check is a day later.
     let broker = serve.set("log.initial.task.delay.ms=0").start();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while segments(root.path()) > 2 {
         assert!(Instant::now() < deadline, "{} segments are left\n{}", segments(root.path()), broker.log());
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,7 +1,7 @@
-//! `highwater serve` as scripts and people use it.
+//! Startup, shutdown and command-line handling of `highwater serve`.
 
 use super::client::Client;
-use super::harness::{PATIENCE, Serve};
+use super::harness::{Serve, TEST_TIMEOUT};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -13,16 +13,20 @@ async fn values(client: &Client, topic: &str, partition: i32) -> Vec<String> {
 
 #[tokio::test]
 async fn the_ready_line_has_the_real_addresses_and_serving_starts_at_once() {
-    let begun = Instant::now();
+    let started = Instant::now();
     let broker = Serve::ephemeral().args(["--admin", "127.0.0.1:0", "--node-id", "7"]).start();
     let client = Client::connect(broker.address()).await;
-    println!("from the start to the first answered request: {:?}", begun.elapsed());
+    println!("time from startup to the first response: {:?}", started.elapsed());
 
     assert!(broker.ready().starts_with("ready listen=127.0.0.1:"), "{}", broker.ready());
     assert!(broker.ready().ends_with('\n'));
     assert_ne!(broker.address().port(), 0);
-    assert_eq!(broker.told("node_id"), Some("7"));
-    assert!(broker.told("admin").is_some_and(|address| !address.ends_with(":0")), "{}", broker.ready());
+    assert_eq!(broker.ready_value("node_id"), Some("7"));
+    assert!(
+        broker.ready_value("admin").is_some_and(|address| !address.ends_with(":0")),
+        "{}",
+        broker.ready()
+    );
     assert_eq!(client.topics().await.len(), 0);
     broker.stop_cleanly();
 }
@@ -42,7 +46,7 @@ async fn records_and_a_groups_offsets_outlive_a_stop() {
     broker.stop_cleanly();
 
     let broker = serve.start();
-    broker.says("after a clean stop");
+    broker.wait_for_log("after a clean stop");
     let client = Client::connect(broker.address()).await;
     assert_eq!(values(&client, "words", 0).await, ["one", "two", "three"]);
     assert_eq!(values(&client, "words", 1).await, ["eins"]);
@@ -53,7 +57,7 @@ async fn records_and_a_groups_offsets_outlive_a_stop() {
 }
 
 #[tokio::test]
-async fn brokers_side_by_side_do_not_know_each_other() {
+async fn brokers_on_one_machine_are_independent() {
     let brokers: Vec<_> = (0..3).map(|_| Serve::ephemeral().start()).collect();
     for (n, broker) in brokers.iter().enumerate() {
         let client = Client::connect(broker.address()).await;
@@ -67,20 +71,24 @@ async fn brokers_side_by_side_do_not_know_each_other() {
 }
 
 #[tokio::test]
-async fn every_listener_serves_and_tells_its_own_address() {
+async fn every_listener_advertises_its_own_address() {
     let broker = Serve::ephemeral()
         .listen("")
         .set("listeners=INSIDE://127.0.0.1:0,OUTSIDE://127.0.0.1:0")
         .set("listener.security.protocol.map=INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT")
         .set("inter.broker.listener.name=INSIDE")
         .start();
-    let outside = broker.told("listen.OUTSIDE").expect("the second listener is told").parse().unwrap();
+    let outside = broker
+        .ready_value("listen.OUTSIDE")
+        .expect("the ready line lists the second listener")
+        .parse()
+        .unwrap();
     assert_ne!(broker.address(), outside);
     for address in [broker.address(), outside] {
         let client = Client::connect(address).await;
         let request = highwater_protocol::messages::MetadataRequest::default();
-        let answer = client.connection.send(&request).await.unwrap();
-        let ports: Vec<_> = answer.brokers.iter().map(|broker| broker.port).collect();
+        let response = client.connection.send(&request).await.unwrap();
+        let ports: Vec<_> = response.brokers.iter().map(|broker| broker.port).collect();
         assert_eq!(ports, [i32::from(address.port())]);
     }
     broker.stop_cleanly();
@@ -93,7 +101,7 @@ async fn an_ephemeral_broker_leaves_nothing_behind() {
     client.create_topic("words", 1, &[]).await;
     client.append("words", 0, &[b"gone soon"]).await.unwrap();
     let left = ephemeral_dirs(broker.pid());
-    assert_eq!(left.len(), 1, "its directory carries its process id");
+    assert_eq!(left.len(), 1, "the directory name contains the process id");
     broker.stop_cleanly();
     assert!(!left[0].exists(), "{} stays", left[0].display());
 }
@@ -109,7 +117,7 @@ fn file_name(path: &Path) -> String {
 }
 
 #[tokio::test]
-async fn a_signal_at_any_moment_of_the_start_ends_in_order() {
+async fn sigterm_is_safe_at_any_point_of_startup() {
     let dir = tempfile::tempdir().unwrap();
     let serve = Serve::at(dir.path());
     let broker = serve.start();
@@ -122,8 +130,8 @@ async fn a_signal_at_any_moment_of_the_start_ends_in_order() {
         let mut broker = serve.spawn();
         std::thread::sleep(Duration::from_millis(round * 12));
         broker.terminate();
-        // Before the process is itself it dies of the signal; from then on it ends in order.
-        let status = broker.wait_end();
+        // The signal kills the process until it has installed its handlers. After that it shuts down cleanly.
+        let status = broker.wait_for_exit();
         assert!(status.code().is_none_or(|code| code == 0), "{status}\n{}", broker.log());
     }
     let broker = serve.start();
@@ -133,7 +141,7 @@ async fn a_signal_at_any_moment_of_the_start_ends_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_under_load_answers_or_drops_but_loses_nothing() {
+async fn a_shutdown_under_load_loses_no_acknowledged_record() {
     let dir = tempfile::tempdir().unwrap();
     let serve = Serve::at(dir.path());
     let broker = serve.start();
@@ -142,11 +150,11 @@ async fn a_stop_under_load_answers_or_drops_but_loses_nothing() {
     let (progress, mut first_ack) = tokio::sync::watch::channel(());
     let load = tokio::spawn(async move {
         let mut acked = 0;
-        while let Ok(answer) = client.produce("words", 0, super::client::batch_of(&[b"word"])).await {
-            if answer.error_code != highwater_protocol::ErrorCode::None {
+        while let Ok(response) = client.produce("words", 0, super::client::batch_of(&[b"word"])).await {
+            if response.error_code != highwater_protocol::ErrorCode::None {
                 break;
             }
-            assert_eq!(answer.base_offset, acked);
+            assert_eq!(response.base_offset, acked);
             acked += 1;
             progress.send_replace(());
         }
@@ -156,24 +164,24 @@ async fn a_stop_under_load_answers_or_drops_but_loses_nothing() {
     tokio::time::sleep(Duration::from_millis(200)).await;
     broker.stop_cleanly();
     let acked = load.await.unwrap();
-    assert!(acked > 0, "there was load");
+    assert!(acked > 0, "records were acknowledged");
 
     let broker = serve.start();
-    broker.says("after a clean stop");
+    broker.wait_for_log("after a clean stop");
     let client = Client::connect(broker.address()).await;
     let found = i64::try_from(client.read_all("words", 0).await.len()).unwrap();
-    assert!(found >= acked, "{acked} were acknowledged, {found} are there");
+    assert!(found >= acked, "{acked} records were acknowledged, but {found} are stored");
     broker.stop_cleanly();
 }
 
 #[test]
-fn a_disk_below_the_low_water_mark_is_warned_of_once() {
+fn low_disk_space_is_logged_once() {
     let broker = Serve::ephemeral()
         .set("highwater.disk.free.bytes.min=9000000000000000000")
         .set("log.initial.task.delay.ms=1")
         .set("log.retention.check.interval.ms=1")
         .start();
-    let deadline = Instant::now() + super::harness::PATIENCE;
+    let deadline = Instant::now() + super::harness::TEST_TIMEOUT;
     while !broker.log().contains("the disk is nearly full") {
         assert!(Instant::now() < deadline, "{}", broker.log());
         std::thread::sleep(Duration::from_millis(5));
@@ -183,7 +191,7 @@ fn a_disk_below_the_low_water_mark_is_warned_of_once() {
 }
 
 #[test]
-fn wrong_usage_and_unknown_settings_are_told_with_what_was_meant() {
+fn invalid_flags_and_settings_are_reported_with_suggestions() {
     let dir = tempfile::tempdir().unwrap();
     let toml = dir.path().join("broker.toml");
     std::fs::write(&toml, "\"log.retention.hors\" = 24\n").unwrap();
@@ -197,24 +205,24 @@ fn wrong_usage_and_unknown_settings_are_told_with_what_was_meant() {
         (&["--config", "/nowhere/broker.properties"], "/nowhere/broker.properties"),
     ];
     for (args, hint) in cases {
-        let (code, said) = Serve::at(&dir.path().join("data")).args(args.iter().copied()).refused();
-        assert_eq!(code, Some(2), "{args:?}: {said}");
-        assert!(said.contains(hint), "{args:?}: {said}");
-        assert!(!dir.path().join("data").exists(), "{args:?}: nothing is begun");
+        let (code, output) = Serve::at(&dir.path().join("data")).args(args.iter().copied()).start_and_fail();
+        assert_eq!(code, Some(2), "{args:?}: {output}");
+        assert!(output.contains(hint), "{args:?}: {output}");
+        assert!(!dir.path().join("data").exists(), "{args:?}: no data directory is created");
     }
 }
 
-/// Kafka's own advice is a limit of 100,000 files. Where there are few, it is clients that wait, not logs that fail.
+/// Kafka recommends a limit of 100,000 files. With a low limit, clients must wait so that logs can still open files.
 #[tokio::test]
-async fn more_clients_than_files_wait_and_cost_no_log() {
+async fn excess_connections_wait_instead_of_exhausting_file_descriptors() {
     let dir = tempfile::tempdir().unwrap();
-    let broker = Serve::at(dir.path()).under(&["sh", "-c", "ulimit -n 256; exec \"$@\"", "sh"]).start();
+    let broker = Serve::at(dir.path()).wrapped_in(&["sh", "-c", "ulimit -n 256; exec \"$@\"", "sh"]).start();
     let client = Client::connect(broker.address()).await;
-    let connect = || std::net::TcpStream::connect(broker.address()).expect("the backlog takes it");
+    let connect = || std::net::TcpStream::connect(broker.address()).expect("the backlog has capacity");
     let flood: Vec<_> = (0..120).map(|_| connect()).collect();
-    let begun = Instant::now();
+    let started = Instant::now();
     while !broker.log().contains("as many connections as may be") {
-        assert!(begun.elapsed() < PATIENCE, "{}", broker.log());
+        assert!(started.elapsed() < TEST_TIMEOUT, "{}", broker.log());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     client.create_topic("under-pressure", 8, &[]).await;

@@ -1,7 +1,7 @@
 //! The refusals of `highwater cluster strays` and `decommission` that protect stray logs.
 
 use super::harness::Serve;
-use super::quorum::{cli, done, until};
+use super::quorum::{run_ok, try_run, wait_for_output};
 use std::path::Path;
 
 /// Returns a node whose data directory contains one log of another cluster for each of `topics`.
@@ -9,7 +9,7 @@ fn node_with_foreign_logs(root: &Path, topics: &[&str]) -> Serve {
     let foreign_dir = root.join("foreign");
     let foreign = Serve::at(&foreign_dir).start();
     for index in 0..topics.len() {
-        done(&foreign, &["topic", "create", &format!("t{index}"), "--partitions", "1"]);
+        run_ok(&foreign, &["topic", "create", &format!("t{index}"), "--partitions", "1"]);
     }
     foreign.stop_cleanly();
     let local_dir = root.join("local");
@@ -26,10 +26,10 @@ fn the_transaction_log_is_adopted_after_all_other_topics() {
     let root = tempfile::tempdir().expect("a directory");
     let broker = node_with_foreign_logs(root.path(), &["__transaction_state", "orders"]).start();
     let refusal =
-        cli(&broker, &["cluster", "strays", "adopt", "__transaction_state", "--execute"]).unwrap_err();
+        try_run(&broker, &["cluster", "strays", "adopt", "__transaction_state", "--execute"]).unwrap_err();
     assert!(refusal.contains("adopt or delete the other topics first"), "{refusal}");
 
-    let report = done(&broker, &["cluster", "strays", "adopt", "--all", "--execute", "--json"]);
+    let report = run_ok(&broker, &["cluster", "strays", "adopt", "--all", "--execute", "--json"]);
     let report: serde_json::Value = serde_json::from_str(&report).expect("one document");
     assert_eq!([0, 1].map(|index| &report["logs"][index]["topic"]), ["orders", "__transaction_state"]);
 }
@@ -41,12 +41,12 @@ fn a_stray_log_that_the_user_may_not_describe_is_counted_but_not_named() {
         .set("authorizer.class.name=StandardAuthorizer")
         .set("allow.everyone.if.no.acl.found=true")
         .start();
-    assert!(done(&broker, &["cluster", "strays"]).contains("secret"));
-    done(&broker, &["acl", "allow", "-u", "owner", "-o", "all", "-t", "secret"]);
-    until(&broker, &["acl", "list"], |acls| acls.contains("secret"));
+    assert!(run_ok(&broker, &["cluster", "strays"]).contains("secret"));
+    run_ok(&broker, &["acl", "allow", "-u", "owner", "-o", "all", "-t", "secret"]);
+    wait_for_output(&broker, &["acl", "list"], |acls| acls.contains("secret"));
 
     for command in ["cluster strays", "cluster strays delete --all --execute", "cluster decommission 1"] {
-        let refusal = cli(&broker, &Vec::from_iter(command.split(' '))).unwrap_err();
+        let refusal = try_run(&broker, &Vec::from_iter(command.split(' '))).unwrap_err();
         assert!(refusal.contains("set aside") && !refusal.contains("secret"), "{command}: {refusal}");
     }
 }

@@ -1,8 +1,8 @@
 //! Automatic voters and `highwater cluster decommission`, with real processes.
 
 use super::harness::{Broker, Serve};
-use super::lost_quorum::{has_records, write};
-use super::quorum::{cli, done, until};
+use super::lost_quorum::{wait_for_records, write};
+use super::quorum::{run_ok, try_run, wait_for_output};
 use std::path::Path;
 
 fn node(dir: &Path, id: &str) -> Serve {
@@ -10,7 +10,7 @@ fn node(dir: &Path, id: &str) -> Serve {
 }
 
 fn join(node: Serve, founder: &Broker) -> Broker {
-    let controllers = format!("1@{}", founder.told("peer").expect("a peer listener"));
+    let controllers = format!("1@{}", founder.ready_value("peer").expect("a peer listener"));
     node.args(["--initial-controllers", &controllers]).start()
 }
 
@@ -28,18 +28,18 @@ fn a_growing_cluster_gets_three_voters_and_keeps_them_without_its_founder() {
     let dir = tempfile::tempdir().expect("a directory");
     let one = node(dir.path(), "1").start();
     let [two, _three] = ["2", "3"].map(|id| join(node(dir.path(), id), &one));
-    until(&two, QUORUM, |output| voter_ids(output) == [1, 2, 3]);
-    assert_eq!(done(&two, &["cluster", "add-voter", "3"]), "voters: 1,2,3\n");
+    wait_for_output(&two, QUORUM, |output| voter_ids(output) == [1, 2, 3]);
+    assert_eq!(run_ok(&two, &["cluster", "add-voter", "3"]), "voters: 1,2,3\n");
 
     let _four = join(node(dir.path(), "4"), &one);
-    assert!(done(&two, &["cluster", "decommission", "1"]).contains("holds nothing any more"));
-    assert_eq!(voter_ids(&done(&two, QUORUM)), [2, 3, 4]);
+    assert!(run_ok(&two, &["cluster", "decommission", "1"]).contains("holds nothing any more"));
+    assert_eq!(voter_ids(&run_ok(&two, QUORUM)), [2, 3, 4]);
 
-    // The only controller that a new node's options name has no vote any more.
+    // The new node's flags list only node 1, which is no longer a voter.
     let five = join(node(dir.path(), "5"), &one);
-    done(&five, &["topic", "create", "orders", "--replication-factor", "4"]);
+    run_ok(&five, &["topic", "create", "orders", "--replication-factor", "4"]);
     one.stop_cleanly();
-    until(&two, &["cluster", "decommission", "1"], |output| output == "node 1 is forgotten\n");
+    wait_for_output(&two, &["cluster", "decommission", "1"], |output| output == "node 1 is forgotten\n");
 }
 
 #[test]
@@ -48,30 +48,33 @@ fn decommission_does_not_let_an_empty_replica_replace_a_stopped_node() {
     let one = node(dir.path(), "1").start();
     let two = join(node(dir.path(), "2"), &one);
     let create = "topic create solo --partitions 2 --replication-factor 1 --config unclean.leader.election.enable=true";
-    done(&one, &Vec::from_iter(create.split(' ')));
+    run_ok(&one, &Vec::from_iter(create.split(' ')));
     two.stop_cleanly();
-    until(&one, &["cluster", "under-replicated"], |output| output.contains("none"));
+    wait_for_output(&one, &["cluster", "under-replicated"], |output| output.contains("none"));
     for command in ["cluster decommission 2", "cluster reassign solo --to 1"] {
-        let refusal = cli(&one, &Vec::from_iter(command.split(' '))).expect_err("the records would be lost");
+        let refusal =
+            try_run(&one, &Vec::from_iter(command.split(' '))).expect_err("the records would be lost");
         assert!(refusal.contains("an empty replica would take over"), "{refusal}");
     }
 
     let _two = join(node(dir.path(), "2"), &one);
-    until(&one, &["cluster", "decommission", "2"], |output| output.contains("holds nothing any more"));
+    wait_for_output(&one, &["cluster", "decommission", "2"], |output| {
+        output.contains("holds nothing any more")
+    });
 }
 
 #[test]
 fn a_partition_with_one_replica_accepts_writes_while_it_moves() {
     let dir = tempfile::tempdir().expect("a directory");
     let one = node(dir.path(), "1").set("min.insync.replicas=2").start();
-    done(&one, &["topic", "create", "solo", "--partitions", "1"]);
+    run_ok(&one, &["topic", "create", "solo", "--partitions", "1"]);
     // The target is down, so the move cannot complete.
     join(node(dir.path(), "2"), &one).stop_cleanly();
-    done(&one, &["cluster", "reassign", "solo", "--to", "2", "--no-wait", "--throttle", "1000"]);
-    until(&one, &["cluster", "under-replicated"], |output| output.contains("solo"));
+    run_ok(&one, &["cluster", "reassign", "solo", "--to", "2", "--no-wait", "--throttle", "1000"]);
+    wait_for_output(&one, &["cluster", "under-replicated"], |output| output.contains("solo"));
     write(&one, "solo", "during the move");
-    has_records(&one, "solo", "during the move\n");
-    let refusal = cli(&one, &["cluster", "under-replicated", "--wait", "0"]).unwrap_err();
+    wait_for_records(&one, "solo", "during the move\n");
+    let refusal = try_run(&one, &["cluster", "under-replicated", "--wait", "0"]).unwrap_err();
     assert!(
         refusal.contains("reassign --list") && refusal.contains("a throttle is set for solo-0"),
         "{refusal}"
@@ -80,7 +83,8 @@ fn a_partition_with_one_replica_accepts_writes_while_it_moves() {
 
 #[test]
 fn replace_fails_for_a_node_that_does_not_run() {
-    let refusal = cli(&Serve::ephemeral().start(), &["cluster", "replace", "9", "--wait", "0"]).unwrap_err();
+    let refusal =
+        try_run(&Serve::ephemeral().start(), &["cluster", "replace", "9", "--wait", "0"]).unwrap_err();
     assert!(refusal.contains("is it started"), "{refusal}");
 }
 
@@ -91,11 +95,11 @@ fn a_dedicated_controller_hands_its_vote_to_another() {
     let one = controller("1").start();
     let _three = join(controller("3"), &one);
     let broker = join(node(dir.path(), "2"), &one);
-    assert!(done(&broker, &["cluster", "decommission", "1"]).contains("stop it"));
-    assert_eq!(voter_ids(&done(&broker, QUORUM)), [3]);
+    assert!(run_ok(&broker, &["cluster", "decommission", "1"]).contains("stop it"));
+    assert_eq!(voter_ids(&run_ok(&broker, QUORUM)), [3]);
     one.stop_cleanly();
-    until(&broker, &["cluster", "decommission", "1"], |output| output == "node 1 is forgotten\n");
-    done(&broker, &["topic", "create", "orders"]);
+    wait_for_output(&broker, &["cluster", "decommission", "1"], |output| output == "node 1 is forgotten\n");
+    run_ok(&broker, &["topic", "create", "orders"]);
 }
 
 #[test]
@@ -104,16 +108,16 @@ fn drain_and_decommission_count_the_topics_that_the_user_may_not_describe() {
         .set("authorizer.class.name=StandardAuthorizer")
         .set("allow.everyone.if.no.acl.found=true")
         .start();
-    done(&broker, &["topic", "create", "secret", "--partitions", "2"]);
-    done(&broker, &["acl", "allow", "-u", "owner", "-o", "all", "-t", "secret"]);
-    until(&broker, &["topic", "list"], |topics| !topics.contains("secret"));
+    run_ok(&broker, &["topic", "create", "secret", "--partitions", "2"]);
+    run_ok(&broker, &["acl", "allow", "-u", "owner", "-o", "all", "-t", "secret"]);
+    wait_for_output(&broker, &["topic", "list"], |topics| !topics.contains("secret"));
 
-    let refusal = cli(&broker, &["cluster", "decommission", "1", "--dry-run"]).unwrap_err();
+    let refusal = try_run(&broker, &["cluster", "decommission", "1", "--dry-run"]).unwrap_err();
     assert!(refusal.contains("you may not describe") && !refusal.contains("secret"), "{refusal}");
-    let refusal = cli(&broker, &["cluster", "drain", "1", "--wait", "0"]).unwrap_err();
+    let refusal = try_run(&broker, &["cluster", "drain", "1", "--wait", "0"]).unwrap_err();
     assert!(refusal.contains("still leads 2 partitions"), "{refusal}");
 
-    done(&broker, &["acl", "allow", "-u", "owner", "-o", "all", "--cluster"]);
-    let refusal = cli(&broker, &["cluster", "under-replicated", "--wait", "0"]).unwrap_err();
+    run_ok(&broker, &["acl", "allow", "-u", "owner", "-o", "all", "--cluster"]);
+    let refusal = try_run(&broker, &["cluster", "under-replicated", "--wait", "0"]).unwrap_err();
     assert!(refusal.contains("neither the cluster nor any topic"), "{refusal}");
 }

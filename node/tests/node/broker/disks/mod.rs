@@ -1,18 +1,18 @@
-//! Clusters whose disks are full, stall, are lost or have damaged files, and the commands that mend them.
+//! Clusters with full, stalled, lost or damaged disks, and the commands that repair them.
 
 mod handover;
 mod lost;
+mod rebalance;
 mod small_files;
-mod spreading;
 
 use super::dead_letters::highwater;
 use super::harness::{Broker, Serve};
-use super::quorum::{done, until};
-use crate::ports::lasting_addresses;
+use super::quorum::{run_ok, wait_for_output};
+use crate::ports::stable_addresses;
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// How to start four nodes, of which the first three vote.
+/// The addresses of four nodes. The first three are voters.
 struct Nodes {
     peers: [String; 4],
     clients: [String; 4],
@@ -20,10 +20,10 @@ struct Nodes {
 
 impl Nodes {
     fn new() -> Self {
-        Self { peers: lasting_addresses(), clients: lasting_addresses() }
+        Self { peers: stable_addresses(), clients: stable_addresses() }
     }
 
-    /// Makes node `id` of a broker that has its directory.
+    /// Configures `serve`, which already has a data directory, as node `id`.
     fn member(&self, id: usize, serve: Serve) -> Serve {
         let voters: Vec<_> = (1..=3).zip(&self.peers).map(|(id, peer)| format!("{id}@{peer}")).collect();
         serve
@@ -46,58 +46,58 @@ fn start_together(serves: [Serve; 3]) -> [Broker; 3] {
     brokers
 }
 
-fn words(line: &str) -> Vec<&str> {
+fn split_args(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-fn run(at: &Broker, line: &str) -> String {
-    done(at, &words(line))
+fn run(broker: &Broker, line: &str) -> String {
+    run_ok(broker, &split_args(line))
 }
 
-/// Runs a command that must fail; what it said.
-fn refused(at: &Broker, line: &str) -> String {
-    let (code, said) = highwater(at, &words(line));
-    assert_eq!(code, Some(1), "{line}: {said}");
-    said
+/// Runs a command that must fail, and returns its output.
+fn run_failing(broker: &Broker, line: &str) -> String {
+    let (code, output) = highwater(broker, &split_args(line));
+    assert_eq!(code, Some(1), "{line}: {output}");
+    output
 }
 
-fn parsed(said: &str) -> Value {
-    serde_json::from_str(said).expect("one JSON document")
+fn parse_json(output: &str) -> Value {
+    serde_json::from_str(output).expect("one JSON document")
 }
 
-/// Waits until the first partition of a topic is as wanted.
-fn until_partition(at: &Broker, topic: &str, is_wanted: impl Fn(&Value) -> bool) {
-    until(at, &["topic", "describe", topic, "--json"], |said| {
-        is_wanted(&parsed(said)["topics"][0]["partitions"][0])
+/// Waits until the description of partition 0 satisfies `is_expected`.
+fn wait_for_partition(broker: &Broker, topic: &str, is_expected: impl Fn(&Value) -> bool) {
+    wait_for_output(broker, &["topic", "describe", topic, "--json"], |output| {
+        is_expected(&parse_json(output)["topics"][0]["partitions"][0])
     });
 }
 
-/// Gives the first partition of a topic these replicas, and lets the first of them lead.
-fn place(at: &Broker, topic: &str, replicas: &[i32]) {
+/// Reassigns partition 0 to `replicas`, and waits until the first of them leads.
+fn reassign(broker: &Broker, topic: &str, replicas: &[i32]) {
     let plan = tempfile::NamedTempFile::new().unwrap();
     let partitions = json!({"partitions": [{"topic": topic, "partition": 0, "replicas": replicas}]});
     std::fs::write(plan.path(), partitions.to_string()).unwrap();
-    run(at, &format!("cluster reassign --file {}", plan.path().display()));
-    until_partition(at, topic, |partition| partition["leader"] == replicas[0]);
+    run(broker, &format!("cluster reassign --file {}", plan.path().display()));
+    wait_for_partition(broker, topic, |partition| partition["leader"] == replicas[0]);
 }
 
-fn topic_on(at: &Broker, topic: &str, replicas: &[i32]) {
-    run(at, &format!("topic create {topic} --partitions 1 --replication-factor 1"));
-    place(at, topic, replicas);
+fn create_topic_on(broker: &Broker, topic: &str, replicas: &[i32]) {
+    run(broker, &format!("topic create {topic} --partitions 1 --replication-factor 1"));
+    reassign(broker, topic, replicas);
 }
 
-/// Produces so many records of a kilobyte. Whether all were acknowledged.
-fn produce(at: &Broker, topic: &str, records: usize) -> bool {
+/// Produces `records` records of 1 kB. Returns whether all were acknowledged.
+fn produce(broker: &Broker, topic: &str, records: usize) -> bool {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), format!("{}\n", "x".repeat(1000)).repeat(records)).unwrap();
     let line = format!("produce {topic} --file {}", file.path().display());
-    highwater(at, &words(&line)).0 == Some(0)
+    highwater(broker, &split_args(&line)).0 == Some(0)
 }
 
-fn count_records(at: &Broker, topic: &str) -> usize {
-    run(at, &format!("consume {topic} --from earliest")).lines().count()
+fn count_records(broker: &Broker, topic: &str) -> usize {
+    run(broker, &format!("consume {topic} --from earliest")).lines().count()
 }
 
-fn until_whole(at: &Broker) {
-    run(at, "cluster under-replicated --wait 100");
+fn wait_in_sync(broker: &Broker) {
+    run(broker, "cluster under-replicated --wait 100");
 }

@@ -1,4 +1,5 @@
-//! Every file of a data directory but the segments, with a flipped bit, cut off, and gone: the only broker serves all records.
+//! Corrupts, truncates and deletes each file of a data directory except the segments. A single broker must still
+//! serve all records.
 
 use super::super::client::Client;
 use super::*;
@@ -6,7 +7,7 @@ use highwater_protocol::messages::{DeleteRecordsPartition, DeleteRecordsRequest,
 use std::path::PathBuf;
 
 const RECORDS: i64 = 40;
-/// Inside of the second segment.
+/// The log start offset, which is inside the second segment.
 const DELETED: i64 = 20;
 
 fn files_in(dir: &Path) -> Vec<PathBuf> {
@@ -14,7 +15,7 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
     paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] }).collect()
 }
 
-/// A stopped broker's directory, with a log of several segments whose first records are deleted.
+/// Creates a data directory with a log of several segments, whose first records are deleted.
 async fn prepare(dir: &Path) {
     let broker = Serve::at(dir).set("log.segment.delete.delay.ms=0").start();
     let client = Client::connect(broker.address()).await;
@@ -28,20 +29,20 @@ async fn prepare(dir: &Path) {
     broker.stop_cleanly();
 }
 
-/// What a file may have become; `None` if it is gone.
-fn damages(whole: &[u8]) -> Vec<Option<Vec<u8>>> {
-    let flipped = |at: usize| {
-        let mut bytes = whole.to_vec();
-        *bytes.get_mut(at)? ^= 1;
+/// Returns damaged variants of a file's contents. `None` means a deleted file.
+fn damaged_variants(intact: &[u8]) -> Vec<Option<Vec<u8>>> {
+    let flipped = |position: usize| {
+        let mut bytes = intact.to_vec();
+        *bytes.get_mut(position)? ^= 1;
         Some(bytes)
     };
-    // In `partition.metadata` and `meta.properties` this place lies inside of an id.
-    let flips = [flipped(whole.len() * 3 / 5), flipped(0)].into_iter().flatten();
-    flips.chain([whole[..whole.len() * 3 / 5].to_vec()]).map(Some).chain([None]).collect()
+    // In `partition.metadata` and `meta.properties`, this position is inside an id.
+    let flips = [flipped(intact.len() * 3 / 5), flipped(0)].into_iter().flatten();
+    flips.chain([intact[..intact.len() * 3 / 5].to_vec()]).map(Some).chain([None]).collect()
 }
 
 #[tokio::test]
-async fn no_small_file_keeps_the_only_broker_from_its_records() {
+async fn a_single_broker_serves_all_records_despite_any_damaged_auxiliary_file() {
     let root = tempfile::tempdir().unwrap();
     let (good, bad) = (root.path().join("good"), root.path().join("bad"));
     prepare(&good).await;
@@ -53,7 +54,7 @@ async fn no_small_file_keeps_the_only_broker_from_its_records() {
             continue;
         }
         tried.push(name.to_owned());
-        for (nth, damaged) in damages(&std::fs::read(&path).unwrap()).into_iter().enumerate() {
+        for (nth, damaged) in damaged_variants(&std::fs::read(&path).unwrap()).into_iter().enumerate() {
             assert!(
                 std::process::Command::new("cp").arg("-a").args([&good, &bad]).status().unwrap().success()
             );
@@ -69,11 +70,12 @@ async fn no_small_file_keeps_the_only_broker_from_its_records() {
             let client = Client::connect(broker.address()).await;
             assert_eq!(client.append("words", 0, &[b"more"]).await, Ok(RECORDS), "{name}");
             let log = broker.stop_cleanly();
-            let is_told = ["recovery-points", "meta.properties", "partition.metadata"]
+            let must_be_logged = ["recovery-points", "meta.properties", "partition.metadata"]
                 .iter()
-                .any(|told| name.ends_with(told));
+                .any(|suffix| name.ends_with(suffix));
             assert!(
-                !is_told || log.lines().any(|line| line.contains(name) && line.contains("Check the disk")),
+                !must_be_logged
+                    || log.lines().any(|line| line.contains(name) && line.contains("Check the disk")),
                 "{log}"
             );
             std::fs::remove_dir_all(&bad).unwrap();

@@ -4,7 +4,7 @@ mod logins;
 mod nodes;
 mod one_node;
 
-use super::harness::{Broker, PATIENCE};
+use super::harness::{Broker, TEST_TIMEOUT};
 use crate::retry::Retry;
 use highwater_client::{ClientError, Connection, Dial, TcpDial};
 use highwater_protocol::messages::SchemaRegistryRequest;
@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 struct Http<D = TcpDial> {
     dial: D,
     port: u16,
-    /// Whole lines.
+    /// Additional header lines, each ending with CRLF.
     headers: String,
 }
 
@@ -25,7 +25,7 @@ impl Http {
     }
 
     fn of(broker: &Broker) -> Self {
-        Self::at(broker.told("schemas").expect("the ready line names the registry"))
+        Self::at(broker.ready_value("schemas").expect("the ready line names the registry"))
     }
 }
 
@@ -49,46 +49,46 @@ impl<D: Dial> Http<D> {
         let mut stream = self.dial.dial("127.0.0.1", self.port).await?;
         stream.write_all(request.as_bytes()).await?;
         stream.flush().await?;
-        let mut answer = String::new();
-        tokio::time::timeout(PATIENCE, stream.read_to_string(&mut answer)).await??;
-        let status = answer.split_whitespace().nth(1).and_then(|status| status.parse().ok());
-        let json = answer.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok());
-        status.zip(json).ok_or_else(|| std::io::Error::other(format!("no response: {answer:?}")))
+        let mut response = String::new();
+        tokio::time::timeout(TEST_TIMEOUT, stream.read_to_string(&mut response)).await??;
+        let status = response.split_whitespace().nth(1).and_then(|status| status.parse().ok());
+        let json = response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok());
+        status.zip(json).ok_or_else(|| std::io::Error::other(format!("no response: {response:?}")))
     }
 
     async fn send(&self, line: &str, body: &Value) -> (u16, Value) {
-        self.attempt(line, body).await.expect("the registry answers")
+        self.attempt(line, body).await.expect("the registry responds")
     }
 
     async fn get(&self, target: &str) -> (u16, Value) {
         self.send(&format!("GET {target}"), &Value::Null).await
     }
 
-    /// Returns the id. Like real clients, it asks again while there is no leader.
+    /// Registers a schema, and returns its id. Like real clients, it retries while there is no leader.
     async fn register(&self, subject: &str, fields: usize) -> i64 {
         let attempt = async || {
-            let (status, answer) =
+            let (status, response) =
                 self.send(&format!("POST /subjects/{subject}/versions"), &schema(fields)).await;
-            if status == 500 { Err(answer.to_string()) } else { Ok(answer) }
+            if status == 500 { Err(response.to_string()) } else { Ok(response) }
         };
-        let answer = Retry::within(PATIENCE).interval_ms(0).run_async(attempt).await;
-        answer["id"].as_i64().unwrap_or_else(|| panic!("{answer}"))
+        let response = Retry::within(TEST_TIMEOUT).interval_ms(0).run_async(attempt).await;
+        response["id"].as_i64().unwrap_or_else(|| panic!("{response}"))
     }
 }
 
-/// A request with a record of so many fields. Each may follow each other one.
+/// Builds a registration request for an Avro record with `fields` fields. All these schemas are mutually compatible.
 fn schema(fields: usize) -> Value {
     let fields = Vec::from_iter(
-        (0..fields).map(|at| json!({ "name": format!("f{at}"), "type": "int", "default": 0 })),
+        (0..fields).map(|index| json!({ "name": format!("f{index}"), "type": "int", "default": 0 })),
     );
     json!({ "schema": json!({ "type": "record", "name": "R", "fields": fields }).to_string() })
 }
 
-fn fields_of(answer: &Value) -> usize {
-    answer["schema"].as_str().unwrap_or_else(|| panic!("{answer}")).matches("default").count()
+fn field_count(response: &Value) -> usize {
+    response["schema"].as_str().unwrap_or_else(|| panic!("{response}")).matches("default").count()
 }
 
-/// A call over Kafka's protocol.
+/// Sends a registry request over the Kafka protocol.
 async fn over_kafka(
     dial: &impl Dial,
     port: u16,
@@ -103,15 +103,15 @@ async fn over_kafka(
     Ok((response.status, serde_json::from_slice(&response.body).expect("JSON")))
 }
 
-/// Gives a broker with a registry one schema, as the user of these client settings.
+/// Registers one schema, authenticating with the client settings in `properties`.
 pub(crate) fn register_one(broker: &Broker, properties: &str) {
-    let dial = highwater_security::SecureDial::of_properties(properties).expect("settings of a client");
+    let dial = highwater_security::SecureDial::of_properties(properties).expect("valid client settings");
     let body = schema(1);
     let call = over_kafka(&dial, broker.address().port(), "POST /subjects/s/versions", &body);
-    assert_eq!(tokio::runtime::Runtime::new().expect("a runtime").block_on(call).expect("an answer").0, 200);
+    assert_eq!(tokio::runtime::Runtime::new().expect("a runtime").block_on(call).expect("a response").0, 200);
 }
 
 #[track_caller]
-fn has(text: impl ToString, part: &str) {
+fn assert_contains(text: impl ToString, part: &str) {
     assert!(text.to_string().contains(part), "'{part}' in:\n{}", text.to_string());
 }

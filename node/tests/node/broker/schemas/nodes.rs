@@ -1,9 +1,9 @@
-//! Three nodes: each answers, also when the leader is gone.
+//! A registry on three nodes: every node serves requests, even after the leader fails.
 
 use super::super::harness::Serve;
 use super::*;
 use crate::launcher::program;
-use crate::ports::lasting_addresses;
+use crate::ports::stable_addresses;
 use highwater_protocol::messages::{MetadataRequest, MetadataRequestTopic};
 
 async fn leader(broker: &Broker) -> usize {
@@ -12,15 +12,15 @@ async fn leader(broker: &Broker) -> usize {
             .await
             .unwrap();
     let topic = MetadataRequestTopic { name: Some("__schemas".into()), ..Default::default() };
-    let answer =
+    let response =
         connection.send(&MetadataRequest { topics: Some(vec![topic]), ..Default::default() }).await.unwrap();
-    assert!(answer.topics[0].is_internal && answer.topics[0].partitions[0].replica_nodes.len() == 3);
-    usize::try_from(answer.topics[0].partitions[0].leader_id).expect("it has a leader") - 1
+    assert!(response.topics[0].is_internal && response.topics[0].partitions[0].replica_nodes.len() == 3);
+    usize::try_from(response.topics[0].partitions[0].leader_id).expect("the partition has a leader") - 1
 }
 
 #[tokio::test]
-async fn every_node_answers_and_ids_are_served_without_a_leader() {
-    let peers: [String; 3] = lasting_addresses();
+async fn every_node_serves_requests_and_id_lookups_need_no_leader() {
+    let peers: [String; 3] = stable_addresses();
     let controllers = Vec::from_iter((1..).zip(&peers).map(|(id, peer)| format!("{id}@{peer}"))).join(",");
     let spawn = |(id, peer): (u8, &String)| {
         let flags =
@@ -33,30 +33,30 @@ async fn every_node_answers_and_ids_are_served_without_a_leader() {
     for port in &ports {
         assert_eq!(port.get("/subjects").await, (200, json!([])));
     }
-    // What one node has acknowledged, the next one knows at once.
-    for (at, port) in ports.iter().enumerate() {
-        let id = port.register("s", at).await;
-        assert_eq!(ports[(at + 1) % 3].get("/subjects/s/versions/latest").await.1["id"], id);
+    // A write acknowledged by one node is immediately visible on the next.
+    for (index, port) in ports.iter().enumerate() {
+        let id = port.register("s", index).await;
+        assert_eq!(ports[(index + 1) % 3].get("/subjects/s/versions/latest").await.1["id"], id);
     }
-    let together =
+    let concurrent_ids =
         futures_util::future::join_all((3..12).map(|fields| ports[fields % 3].register("s", fields))).await;
-    for (fields, id) in (3..).zip(together) {
-        assert_eq!(fields_of(&ports[0].get(&format!("/schemas/ids/{id}")).await.1), fields);
+    for (fields, id) in (3..).zip(concurrent_ids) {
+        assert_eq!(field_count(&ports[0].get(&format!("/schemas/ids/{id}")).await.1), fields);
     }
 
     let first = leader(&brokers[0]).await;
     ports.remove(first);
     brokers.remove(first).kill();
     assert_eq!(ports[0].register("s", 12).await, 13);
-    assert_eq!(fields_of(&ports[1].get("/schemas/ids/13").await.1), 12);
+    assert_eq!(field_count(&ports[1].get("/schemas/ids/13").await.1), 12);
 
     let second = leader(&brokers[0]).await;
-    let is_leader = |broker: &Broker| broker.told("node_id") == Some(&(second + 1).to_string());
-    let at = brokers.iter().position(is_leader).expect("a node that runs leads");
-    let last = &ports[1 - at];
+    let is_leader = |broker: &Broker| broker.ready_value("node_id") == Some(&(second + 1).to_string());
+    let index = brokers.iter().position(is_leader).expect("the leader is running");
+    let last = &ports[1 - index];
     assert_eq!(last.get("/schemas/ids/3").await.0, 200);
-    brokers.remove(at).kill();
-    assert_eq!(fields_of(&last.get("/schemas/ids/3").await.1), 2);
+    brokers.remove(index).kill();
+    assert_eq!(field_count(&last.get("/schemas/ids/3").await.1), 2);
 }
 
 #[tokio::test]
@@ -70,10 +70,10 @@ async fn a_test_cluster_keeps_its_address_when_a_node_dies() {
 }
 
 #[test]
-fn the_command_of_a_test_is_told_the_address() {
+fn highwater_test_passes_the_registry_address_to_its_command() {
     let mut test = program();
     let script = "echo $SCHEMA_REGISTRY_URL $SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO";
-    let ran = test.args(["test", "--tls", "--login", "ada:a", "--", "sh", "-c", script]).output().unwrap();
-    let said = String::from_utf8_lossy(&ran.stdout);
-    assert!(said.starts_with("https://127.0.0.1:") && said.ends_with(" ada:a\n"), "{ran:?}");
+    let output = test.args(["test", "--tls", "--login", "ada:a", "--", "sh", "-c", script]).output().unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(stdout.starts_with("https://127.0.0.1:") && stdout.ends_with(" ada:a\n"), "{output:?}");
 }

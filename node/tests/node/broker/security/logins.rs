@@ -1,7 +1,7 @@
 //! SASL on the wire.
 
-use super::super::harness::{Broker, PATIENCE, Serve};
-use super::has;
+use super::super::harness::{Broker, Serve, TEST_TIMEOUT};
+use super::assert_contains;
 use crate::launcher::program;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::{ClientError, Connection, Login, TcpDial};
@@ -32,9 +32,9 @@ async fn connect(broker: &Broker, login: &Login) -> Result<Connection, ClientErr
     connection.log_in(login).await.map(|()| connection)
 }
 
-/// Sends all at once. Returns how many of so many answers come before the connection ends.
-fn answers(stream: &mut TcpStream, frames: &[&[u8]]) -> usize {
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+/// Sends all frames at once. Returns the number of responses that arrive before the connection closes.
+fn count_responses(stream: &mut TcpStream, frames: &[&[u8]]) -> usize {
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     stream.write_all(&frames.concat()).unwrap();
     let mut length = [0; 4];
     let mut read = || {
@@ -57,24 +57,30 @@ fn metadata() -> bytes::Bytes {
     request_frame(&MetadataRequest::default(), 4, 0, None).unwrap()
 }
 
-/// Version 0 of the handshake is in use (redpanda#1270), and a malformed message is answered (redpanda#11349).
+/// Clients still use handshake version 0 (redpanda#1270), and a malformed message gets a response (redpanda#11349).
 #[test]
-fn nothing_is_served_before_or_behind_a_login_that_has_not_succeeded() {
+fn no_request_is_served_before_authentication_or_after_its_failure() {
     let broker = serve().start();
-    let answered = |frames: &[&[u8]]| answers(&mut TcpStream::connect(broker.address()).unwrap(), frames);
-    let (hello, ada, ask) = (&*handshake(1), &*authenticate("\0ada\0a"), &*metadata());
-    assert_eq!(answered(&[hello, ada, ask, hello, ada, ask]), 6);
-    assert_eq!(answered(&[&handshake(0), b"\0\0\0\x06\0ada\0a", ask]), 3);
-    assert_eq!(answered(&[&handshake(0), b"\0\0\0\x06\0ada\0b", ask]), 1);
+    let responses_to =
+        |frames: &[&[u8]]| count_responses(&mut TcpStream::connect(broker.address()).unwrap(), frames);
+    let (hello, ada, query) = (&*handshake(1), &*authenticate("\0ada\0a"), &*metadata());
+    assert_eq!(responses_to(&[hello, ada, query, hello, ada, query]), 6);
+    assert_eq!(responses_to(&[&handshake(0), b"\0\0\0\x06\0ada\0a", query]), 3);
+    assert_eq!(responses_to(&[&handshake(0), b"\0\0\0\x06\0ada\0b", query]), 1);
     assert_eq!(
-        [answered(&[ask]), answered(&[hello, ask]), answered(&[ada, ask]), answered(&[b"\0\x10\0\0"])],
+        [
+            responses_to(&[query]),
+            responses_to(&[hello, query]),
+            responses_to(&[ada, query]),
+            responses_to(&[b"\0\x10\0\0"])
+        ],
         [0, 1, 1, 0]
     );
     for wrong in ["\0ada\0b", "bob\0ada\0a", "nonsense"] {
-        assert_eq!(answered(&[hello, &authenticate(wrong), ask]), 2);
+        assert_eq!(responses_to(&[hello, &authenticate(wrong), query]), 2);
     }
-    assert_eq!(answered(&[hello, ada, hello, &authenticate("\0bob\0b"), ask]), 4);
-    has(
+    assert_eq!(responses_to(&[hello, ada, hello, &authenticate("\0bob\0b"), query]), 4);
+    assert_contains(
         &broker.stop_cleanly(),
         &[
             "authentication failed for user \"ada\" by PLAIN: the password is wrong",
@@ -87,15 +93,15 @@ fn nothing_is_served_before_or_behind_a_login_that_has_not_succeeded() {
 #[tokio::test]
 async fn an_expired_session_is_closed() {
     let broker = serve().set("connections.max.reauth.ms=300").start();
-    let mut forgetful = TcpStream::connect(broker.address()).unwrap();
-    assert_eq!(answers(&mut forgetful, &[&handshake(1), &authenticate("\0ada\0a")]), 2);
+    let mut stream = TcpStream::connect(broker.address()).unwrap();
+    assert_eq!(count_responses(&mut stream, &[&handshake(1), &authenticate("\0ada\0a")]), 2);
     tokio::time::sleep(Duration::from_millis(301)).await;
-    assert_eq!(answers(&mut forgetful, &[&metadata()]), 0);
-    broker.says("the session of \"User:ada\" has expired");
+    assert_eq!(count_responses(&mut stream, &[&metadata()]), 0);
+    broker.wait_for_log("the session of \"User:ada\" has expired");
 }
 
 #[tokio::test]
-async fn a_delegation_token_acts_as_its_owner_and_makes_no_other() {
+async fn a_delegation_token_acts_as_its_owner_but_cannot_create_tokens() {
     let broker = serve()
         .set("delegation.token.secret.key=k")
         .set("authorizer.class.name=StandardAuthorizer")
@@ -110,10 +116,10 @@ async fn a_delegation_token_acts_as_its_owner_and_makes_no_other() {
     };
     assert_eq!(bob.send(&request).await.unwrap().error_code, ErrorCode::DelegationTokenAuthorizationFailed);
     let token = ada.send(&request).await.unwrap();
-    for (who, seen) in [(&ada, 1), (&bob, 0)] {
+    for (connection, visible_tokens) in [(&ada, 1), (&bob, 0)] {
         assert_eq!(
-            who.send(&DescribeDelegationTokenRequest { owners: None }).await.unwrap().tokens.len(),
-            seen
+            connection.send(&DescribeDelegationTokenRequest { owners: None }).await.unwrap().tokens.len(),
+            visible_tokens
         );
     }
     let login = Login::DelegationToken(
@@ -128,11 +134,11 @@ async fn a_delegation_token_acts_as_its_owner_and_makes_no_other() {
         ErrorCode::DelegationTokenRequestNotAllowed
     );
     ada.send(&ExpireDelegationTokenRequest { hmac: token.hmac, expiry_time_period_ms: -1 }).await.unwrap();
-    has(&connect(&broker, &login).await.unwrap_err().to_string(), &["has expired"]);
+    assert_contains(&connect(&broker, &login).await.unwrap_err().to_string(), &["has expired"]);
 }
 
 #[tokio::test]
-async fn a_quota_holds_for_the_user_that_has_logged_in() {
+async fn a_user_quota_applies_to_the_authenticated_principal() {
     let broker = serve().start();
     let (ada, bob) =
         (connect(&broker, &plain("ada")).await.unwrap(), connect(&broker, &plain("bob")).await.unwrap());
@@ -153,24 +159,24 @@ async fn a_quota_holds_for_the_user_that_has_logged_in() {
 }
 
 #[test]
-fn a_signed_token_logs_its_subject_in() {
+fn a_signed_token_authenticates_its_subject() {
     let serve = serve()
         .set("sasl.enabled.mechanisms=OAUTHBEARER")
         .set("sasl.oauthbearer.expected.audience=kafka")
         .set("authorizer.class.name=StandardAuthorizer")
         .set("super.users=User:ada");
-    has(&serve.refused().1, &["no unsigned tokens"]);
+    assert_contains(&serve.start_and_fail().1, &["no unsigned tokens"]);
     let broker = serve.set(&format!("sasl.oauthbearer.jwks.endpoint.url=file://{FILES}/jwks.json")).start();
     let list = |file| {
         broker.command(&format!("acl list -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=OAUTHBEARER -X sasl.oauthbearer.token.endpoint.url=file:../net-tcp/security/tests/files/{file}"))
     };
-    has(&list("token.jwt"), &["no rules"]);
-    has(&list("jwks.json"), &["not a signed JWT"]);
+    assert_contains(&list("token.jwt"), &["no rules"]);
+    assert_contains(&list("jwks.json"), &["not a signed JWT"]);
 }
 
-fn as_user(broker: &Broker, user: &str, words: &str) -> String {
+fn as_user(broker: &Broker, user: &str, command_line: &str) -> String {
     let login = format!("-X sasl.mechanism=PLAIN -X sasl.username={user} -X sasl.password={}", &user[..1]);
-    broker.command(&format!("{words} -X security.protocol=SASL_PLAINTEXT {login}"))
+    broker.command(&format!("{command_line} -X security.protocol=SASL_PLAINTEXT {login}"))
 }
 
 #[tokio::test]
@@ -198,42 +204,42 @@ async fn a_first_user_is_added_once_and_loses_its_connections_when_it_is_removed
     let (busy, idle) = (connect(&broker, &eve).await.unwrap(), connect(&broker, &eve).await.unwrap());
     let request = MetadataRequest::default();
 
-    has(&as_user(&broker, "ada", "user add eve --replace"), &["eve"]);
-    busy.send(&request).await.expect("a new password ends no connection");
-    has(&as_user(&broker, "ada", "user remove eve"), &["removed"]);
+    assert_contains(&as_user(&broker, "ada", "user add eve --replace"), &["eve"]);
+    busy.send(&request).await.expect("a password change closes no connection");
+    assert_contains(&as_user(&broker, "ada", "user remove eve"), &["removed"]);
     busy.send(&request).await.unwrap_err();
     as_user(&broker, "ada", "user add eve");
-    idle.send(&request).await.expect_err("a new user of that name is another one");
-    broker.says("the account with which \"User:eve\" has authenticated was removed");
+    idle.send(&request).await.expect_err("a recreated user does not inherit connections");
+    broker.wait_for_log("the account with which \"User:eve\" has authenticated was removed");
 
     as_user(&broker, "ada", "user remove eve");
     broker.stop_cleanly();
-    connect(&serve.start(), &eve).await.expect_err("a restart does not bring it back");
+    connect(&serve.start(), &eve).await.expect_err("a restart does not restore the user");
 }
 
 #[tokio::test]
-async fn who_changes_logins_needs_the_right_that_changes_users() {
+async fn changing_authentication_settings_requires_alter_on_the_cluster() {
     let broker = serve().set("authorizer.class.name=StandardAuthorizer").set("super.users=User:ada").start();
     as_user(&broker, "ada", "acl allow -u bob -o alter-configs,describe --cluster");
     let set = |user, setting: &str| as_user(&broker, user, &format!("config set --broker 1 {setting}"));
     assert!(!set("bob", "log.retention.ms=900000").contains("lacks"));
     let jaas = "listener.name.sasl_plaintext.plain.sasl.jaas.config=M\trequired\tuser_ada=a;";
     for setting in [jaas, "listener.name.sasl_plaintext.ssl.truststore.location=/mine"] {
-        has(&set("bob", setting), &["lacks the alter permission on the cluster"]);
+        assert_contains(&set("bob", setting), &["lacks the alter permission on the cluster"]);
     }
 
     let bob = connect(&broker, &plain("bob")).await.unwrap();
     set("ada", "listener.name.sasl_plaintext.ssl.truststore.type=PEM");
     let mut replace_all = AlterConfigsRequest { resources: vec![Default::default()], ..Default::default() };
     (replace_all.resources[0].resource_type, replace_all.resources[0].resource_name) = (4, "1".into());
-    let answer = bob.send(&replace_all).await.unwrap();
-    assert_eq!(answer.responses[0].error_code, ErrorCode::ClusterAuthorizationFailed);
+    let response = bob.send(&replace_all).await.unwrap();
+    assert_eq!(response.responses[0].error_code, ErrorCode::ClusterAuthorizationFailed);
     set("ada", jaas);
     bob.send(&MetadataRequest::default()).await.expect_err("the new entry has no user bob");
 }
 
 #[tokio::test]
-async fn a_placeholder_is_filled_or_refused_and_never_a_password() {
+async fn a_placeholder_is_resolved_or_rejected_but_never_used_as_a_password() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"KafkaServer { a.Module required user_ada="${ada.password}"; };"#).unwrap();
     let with_options = |options: &str| {
@@ -241,10 +247,10 @@ async fn a_placeholder_is_filled_or_refused_and_never_a_password() {
             format!("KAFKA_OPTS={options} -Djava.security.auth.login.config={}", file.path().display());
         let serve =
             Serve::ephemeral().listen("SASL_PLAINTEXT://127.0.0.1:0").set("sasl.enabled.mechanisms=PLAIN");
-        serve.under(&["env", &options])
+        serve.wrapped_in(&["env", &options])
     };
     connect(&with_options("-Dada.password=a").start(), &plain("ada")).await.unwrap();
-    has(&with_options("").refused().1, &["placeholder"]);
+    assert_contains(&with_options("").start_and_fail().1, &["placeholder"]);
     let entry = "listener.name.sasl_plaintext.plain.sasl.jaas.config=M required user_ada=\"${PASSWORD}\";";
-    has(&serve().set(entry).refused().1, &["user_ada is a placeholder"]);
+    assert_contains(&serve().set(entry).start_and_fail().1, &["user_ada is a placeholder"]);
 }

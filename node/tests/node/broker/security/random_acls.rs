@@ -4,14 +4,14 @@ use highwater_core::random::SplitMix64;
 use highwater_core::security::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use highwater_protocol::ErrorCode;
 
-/// Most are about the user `ada`, and the resources `a1` and `b1`.
+/// Returns random ACLs, most of which apply to the user `ada` and the resources `a1` and `b1`.
 pub(crate) fn random_acls(seed: u64) -> Vec<Acl> {
     let mut random = SplitMix64::new(seed);
     (0..pick(&mut random, &[6, 15, 30])).map(|_| random_acl(&mut random)).collect()
 }
 
-fn pick<T: Copy>(random: &mut SplitMix64, among: &[T]) -> T {
-    among[(random.next_u64() % among.len() as u64) as usize]
+fn pick<T: Copy>(random: &mut SplitMix64, choices: &[T]) -> T {
+    choices[(random.next_u64() % choices.len() as u64) as usize]
 }
 
 fn random_acl(random: &mut SplitMix64) -> Acl {

@@ -1,4 +1,5 @@
-//! For every security setting and every kind of listener, the setting takes effect or the node says that it does not.
+//! For every security setting and every kind of listener, the setting takes effect or the node reports that it
+//! does not.
 
 use highwater_broker::config::{ConfigError, ConfigLoader, NodeConfig};
 use highwater_core::config::{BROKER, LISTENER_LIMITS, SettingDefinition, SettingType, SupportLevel};
@@ -95,7 +96,7 @@ fn probe_value(definition: &SettingDefinition) -> &'static str {
     }
 }
 
-/// Whether an error or a warning says that the setting `name` does not apply.
+/// Whether an error or a warning reports that the setting `name` does not apply.
 fn is_reported(result: &Result<NodeConfig, ConfigError>, name: &str) -> bool {
     match result {
         Err(error) => error.to_string().contains(BROKER.definition(name).unwrap().name),

@@ -1,9 +1,9 @@
-//! Markers and aborted records are in no lag, however many there are and whatever stands before them.
+//! Consumer lag excludes transaction markers and aborted records, regardless of their number and position.
 
-use super::{OK, TOPIC, Writer, start, until};
+use super::{OK, TOPIC, Writer, start, wait_until};
 
 #[tokio::test]
-async fn the_lag_counts_only_what_a_reader_would_get() {
+async fn lag_excludes_markers_and_aborted_records() {
     let (broker, client) = start().await;
     broker.command("group reset-offsets billing --topic words --to-earliest --execute");
     client.append(TOPIC, 0, &[b"plain", b"plain"]).await.unwrap();
@@ -17,7 +17,7 @@ async fn the_lag_counts_only_what_a_reader_would_get() {
         writer.transact("alone", is_committed).await;
     }
     let behind = "604 records behind";
-    until(behind, async || broker.command("group describe billing").contains(behind)).await;
+    wait_until(behind, async || broker.command("group describe billing").contains(behind)).await;
     let metric = "highwater_group_lag_records{group=\"billing\"} 604\n";
-    until(metric, async || broker.page("/metrics").1.contains(metric)).await;
+    wait_until(metric, async || broker.admin_get("/metrics").1.contains(metric)).await;
 }

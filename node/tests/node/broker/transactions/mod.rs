@@ -6,10 +6,10 @@ mod lag;
 mod offsets;
 mod operators;
 mod readers;
-mod shown;
+mod web_ui;
 
-use super::client::{Client, accept, patiently, produce_request};
-use super::harness::{Broker, PATIENCE, Serve};
+use super::client::{Client, accept, produce_request, with_retries};
+use super::harness::{Broker, Serve, TEST_TIMEOUT};
 use crate::retry::Retry;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::batch::{BatchBuilder, Codec};
@@ -23,7 +23,7 @@ use highwater_protocol::messages::{
 const TOPIC: &str = "words";
 const OK: ErrorCode = ErrorCode::None;
 
-fn small(serve: Serve) -> Serve {
+fn with_small_internal_topics(serve: Serve) -> Serve {
     serve
         .set("transaction.state.log.num.partitions=1")
         .set("offsets.topic.num.partitions=1")
@@ -31,22 +31,22 @@ fn small(serve: Serve) -> Serve {
 }
 
 async fn start() -> (Broker, Client) {
-    let broker = small(Serve::ephemeral()).args(["--admin", "127.0.0.1:0"]).start();
+    let broker = with_small_internal_topics(Serve::ephemeral()).args(["--admin", "127.0.0.1:0"]).start();
     let client = Client::connect(broker.address()).await;
     client.create_topic(TOPIC, 1, &[]).await;
     (broker, client)
 }
 
-/// The values that a reader of committed records gets, and what it is told beside them.
-fn committed(broker: &Broker) -> String {
+/// Returns the values that a read_committed consumer prints, followed by its warnings.
+fn read_committed(broker: &Broker) -> String {
     broker.command("consume words --isolation-level read_committed").trim().replace('\n', " ")
 }
 
-async fn until(what: &str, holds: impl AsyncFnMut() -> bool) {
-    Retry::within(PATIENCE).interval_ms(20).until_async(what, holds).await;
+async fn wait_until(description: &str, condition: impl AsyncFnMut() -> bool) {
+    Retry::within(TEST_TIMEOUT).interval_ms(20).until_async(description, condition).await;
 }
 
-/// A producer that sends each request by hand. A clone goes on in the epoch in which it was made.
+/// A transactional producer that sends each request explicitly. A clone keeps the epoch that it was cloned in.
 #[derive(Clone)]
 struct Writer {
     client: Client,
@@ -55,7 +55,7 @@ struct Writer {
     epoch: i16,
     sequence: i32,
     timeout_ms: i32,
-    /// From before KIP-890: it adds its partitions itself, and keeps its epoch.
+    /// Whether the producer predates KIP-890: it adds partitions explicitly, and keeps its epoch across transactions.
     is_old: bool,
 }
 
@@ -66,7 +66,7 @@ impl Writer {
             key_type: 1,
             ..Default::default()
         };
-        patiently("a coordinator", || async {
+        with_retries("a coordinator", || async {
             accept(client.connection.send(&request).await?.coordinators[0].error_code)
         })
         .await;
@@ -79,7 +79,7 @@ impl Writer {
             timeout_ms: 600_000,
             is_old: false,
         };
-        until("an epoch", async || writer.init().await == OK).await;
+        wait_until("an epoch", async || writer.init().await == OK).await;
         writer
     }
 
@@ -91,7 +91,7 @@ impl Writer {
         (self.producer_id, self.epoch)
     }
 
-    fn take(&mut self, producer_id: i64, epoch: i16) {
+    fn update_identity(&mut self, producer_id: i64, epoch: i16) {
         if producer_id >= 0 {
             (self.producer_id, self.epoch, self.sequence) = (producer_id, epoch, 0);
         }
@@ -104,9 +104,9 @@ impl Writer {
             producer_id: self.producer_id,
             producer_epoch: self.epoch,
         };
-        let answer = self.client.connection.send(&request).await.unwrap();
-        self.take(answer.producer_id, answer.producer_epoch);
-        answer.error_code
+        let response = self.client.connection.send(&request).await.unwrap();
+        self.update_identity(response.producer_id, response.producer_epoch);
+        response.error_code
     }
 
     async fn add(&self) -> ErrorCode {
@@ -125,18 +125,18 @@ impl Writer {
         .partition_error_code
     }
 
-    /// Writes a word under its first letter.
-    async fn write(&mut self, word: &str) -> ErrorCode {
+    /// Produces `value`, with its first byte as the key.
+    async fn write(&mut self, value: &str) -> ErrorCode {
         let mut batch = BatchBuilder::new(Codec::None)
             .idempotent(ProducerId(self.producer_id), ProducerEpoch(self.epoch), Sequence(self.sequence))
             .transactional();
-        batch.push(Clock::wall(), Some(&word.as_bytes()[..1]), Some(word.as_bytes()), &[]);
+        batch.push(Clock::wall(), Some(&value.as_bytes()[..1]), Some(value.as_bytes()), &[]);
         let request = ProduceRequest {
             transactional_id: Some(self.id.to_owned()),
             ..produce_request(TOPIC, 0, batch.build().bytes().clone())
         };
-        let answer = self.client.send_in(&request, if self.is_old { 9 } else { 12 }).await.unwrap();
-        let code = answer.responses[0].partition_responses[0].error_code;
+        let response = self.client.send_in(&request, if self.is_old { 9 } else { 12 }).await.unwrap();
+        let code = response.responses[0].partition_responses[0].error_code;
         self.sequence += i32::from(code == OK);
         code
     }
@@ -148,13 +148,13 @@ impl Writer {
             producer_epoch: self.epoch,
             committed,
         };
-        let answer = self.client.send_in(&request, if self.is_old { 3 } else { 5 }).await.unwrap();
-        self.take(answer.producer_id, answer.producer_epoch);
-        answer.error_code
+        let response = self.client.send_in(&request, if self.is_old { 3 } else { 5 }).await.unwrap();
+        self.update_identity(response.producer_id, response.producer_epoch);
+        response.error_code
     }
 
-    /// A whole transaction of one word.
-    async fn transact(&mut self, word: &str, committed: bool) {
-        assert_eq!([self.write(word).await, self.end(committed).await], [OK; 2], "{word}");
+    /// Runs a complete transaction with one record.
+    async fn transact(&mut self, value: &str, committed: bool) {
+        assert_eq!([self.write(value).await, self.end(committed).await], [OK; 2], "{value}");
     }
 }

@@ -1,6 +1,6 @@
 //! A group's offsets in transactions.
 
-use super::{Client, OK, Serve, TOPIC, Writer, small, start, until};
+use super::{Client, OK, Serve, TOPIC, Writer, start, wait_until, with_small_internal_topics};
 use crate::broker::client::Membership;
 use highwater_client::{
     Cluster, ClusterOptions, Consumer, ConsumerOptions, MembershipOptions, ProducerOptions, Reset, TcpDial,
@@ -17,7 +17,7 @@ use highwater_protocol::messages::{
 const GROUP: &str = "readers";
 
 impl Writer {
-    async fn hold(&self, member: &Membership, committed_offset: i64) -> ErrorCode {
+    async fn send_offset(&self, member: &Membership, committed_offset: i64) -> ErrorCode {
         let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset, ..Default::default() }];
         let request = TxnOffsetCommitRequest {
             transactional_id: self.id.to_owned(),
@@ -37,60 +37,68 @@ impl Writer {
     }
 }
 
-async fn stable(client: &Client) -> Result<i64, ErrorCode> {
+async fn stable_offset(client: &Client) -> Result<i64, ErrorCode> {
     let topics = Some(vec![OffsetFetchRequestTopic { name: TOPIC.to_owned(), partition_indexes: vec![0] }]);
     let request =
         OffsetFetchRequest { group_id: GROUP.to_owned(), topics, require_stable: true, ..Default::default() };
-    let answer = &client.send_in(&request, 7).await.unwrap().topics[0].partitions[0];
-    if answer.error_code == OK { Ok(answer.committed_offset) } else { Err(answer.error_code) }
+    let response = &client.send_in(&request, 7).await.unwrap().topics[0].partitions[0];
+    if response.error_code == OK { Ok(response.committed_offset) } else { Err(response.error_code) }
 }
 
 /// kafka#16072, redpanda#6423, redpanda#31483
 #[tokio::test]
 async fn the_commit_that_was_sent_later_wins_also_after_a_crash() {
     let root = tempfile::tempdir().unwrap();
-    let serve = small(Serve::at(root.path()));
+    let serve = with_small_internal_topics(Serve::at(root.path()));
     let broker = serve.start();
     let client = Client::connect(broker.address()).await;
     client.create_topic(TOPIC, 1, &[]).await;
     let member = client.join(GROUP).await;
     let (mut a, mut b) = (Writer::new(&client, "a").await, Writer::new(&client, "b").await);
 
-    assert_eq!(a.hold(&Membership { generation: 99, ..member.clone() }, 1).await, IllegalGeneration);
-    assert_eq!(stable(&client).await, Ok(-1), "a refused offset is not pending");
-    assert_eq!((a.hold(&member, 2).await, stable(&client).await), (OK, Err(UnstableOffsetCommit)));
-    client.commit(&member, TOPIC, 0, 3).await.unwrap();
-    assert_eq!((a.end(true).await, stable(&client).await), (OK, Ok(3)));
+    assert_eq!(a.send_offset(&Membership { generation: 99, ..member.clone() }, 1).await, IllegalGeneration);
+    assert_eq!(stable_offset(&client).await, Ok(-1), "a refused offset is not pending");
     assert_eq!(
-        [a.hold(&member, 4).await, b.hold(&member, 5).await, b.end(true).await, a.end(true).await],
+        (a.send_offset(&member, 2).await, stable_offset(&client).await),
+        (OK, Err(UnstableOffsetCommit))
+    );
+    client.commit(&member, TOPIC, 0, 3).await.unwrap();
+    assert_eq!((a.end(true).await, stable_offset(&client).await), (OK, Ok(3)));
+    assert_eq!(
+        [
+            a.send_offset(&member, 4).await,
+            b.send_offset(&member, 5).await,
+            b.end(true).await,
+            a.end(true).await
+        ],
         [OK; 4]
     );
-    assert_eq!((stable(&client).await, a.hold(&member, 6).await), (Ok(5), OK));
+    assert_eq!((stable_offset(&client).await, a.send_offset(&member, 6).await), (Ok(5), OK));
     broker.kill();
 
     let broker = serve.start();
     let client = Client::connect(broker.address()).await;
     assert_eq!(
-        (client.committed(GROUP, TOPIC, 0).await, stable(&client).await),
+        (client.committed(GROUP, TOPIC, 0).await, stable_offset(&client).await),
         (5, Err(UnstableOffsetCommit))
     );
     Writer::new(&client, "a").await;
-    assert_eq!(stable(&client).await, Ok(5), "the offsets of a dead producer are released");
+    assert_eq!(stable_offset(&client).await, Ok(5), "the offsets of a dead producer are released");
 }
 
 #[tokio::test]
 async fn offsets_keep_the_outcome_of_their_transaction_if_its_marker_is_damaged() {
     for (is_committed, expected) in [(true, 50), (false, 5)] {
         let root = tempfile::tempdir().unwrap();
-        let serve = small(Serve::at(root.path()));
+        let serve = with_small_internal_topics(Serve::at(root.path()));
         let broker = serve.start();
         let client = Client::connect(broker.address()).await;
         client.create_topic(TOPIC, 1, &[]).await;
         let member = client.join(GROUP).await;
         client.commit(&member, TOPIC, 0, 5).await.unwrap();
         let mut writer = Writer::new(&client, "a").await;
-        assert_eq!([writer.hold(&member, 50).await, writer.end(is_committed).await], [OK; 2]);
-        until("the marker is written", async || stable(&client).await == Ok(expected)).await;
+        assert_eq!([writer.send_offset(&member, 50).await, writer.end(is_committed).await], [OK; 2]);
+        wait_until("the marker is written", async || stable_offset(&client).await == Ok(expected)).await;
         // A log whose last batch is damaged stays offline.
         client.commit(&client.join("other").await, TOPIC, 0, 1).await.unwrap();
         broker.stop_cleanly();
@@ -106,7 +114,7 @@ async fn offsets_keep_the_outcome_of_their_transaction_if_its_marker_is_damaged(
         let broker = serve.start();
         let client = Client::connect(broker.address()).await;
         assert_eq!(client.committed(GROUP, TOPIC, 0).await, expected);
-        assert_eq!(stable(&client).await, Ok(expected), "no offset is pending");
+        assert_eq!(stable_offset(&client).await, Ok(expected), "no offset is pending");
     }
 }
 
@@ -131,7 +139,7 @@ async fn our_client_copies_each_record_once() {
     for ending in ["drop", "abort", "fail", "commit"] {
         let mut transaction = producer.begin().await.unwrap();
         let mut records = Vec::new();
-        super::until("records", async || {
+        super::wait_until("records", async || {
             records = consumer.poll().await.unwrap();
             !records.is_empty()
         })
@@ -154,5 +162,5 @@ async fn our_client_copies_each_record_once() {
         consumer.rewind();
     }
     assert_eq!(broker.command("consume copies --isolation-level read_committed"), "one\ntwo\n");
-    assert_eq!(stable(&client).await, Ok(6));
+    assert_eq!(stable_offset(&client).await, Ok(6));
 }

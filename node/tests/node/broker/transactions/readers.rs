@@ -1,7 +1,9 @@
-//! What readers of committed records get: beside open transactions, after restarts, after compaction.
+//! read_committed consumers with open transactions, after restarts, and after compaction.
 
 use super::super::dead_letters::highwater;
-use super::{Client, OK, Serve, TOPIC, Writer, committed, small, start, until};
+use super::{
+    Client, OK, Serve, TOPIC, Writer, read_committed, start, wait_until, with_small_internal_topics,
+};
 use highwater_protocol::messages::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use std::path::{Path, PathBuf};
 
@@ -14,7 +16,8 @@ async fn readers_stop_before_an_open_transaction_even_if_its_beginning_is_delete
     assert_eq!([slow.write("open").await, slow.write("open too").await], [OK; 2]);
     quick.transact("after", true).await;
     assert!(
-        committed(&broker).starts_with("before highwater: an open transaction holds words-0 at offset 2")
+        read_committed(&broker)
+            .starts_with("before highwater: an open transaction holds words-0 at offset 2")
     );
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 3 }];
     let request = DeleteRecordsRequest {
@@ -24,37 +27,37 @@ async fn readers_stop_before_an_open_transaction_even_if_its_beginning_is_delete
     client.connection.send(&request).await.unwrap();
     assert_eq!(client.fetch(TOPIC, 0, 3).await.last_stable_offset, 3);
     assert_eq!(slow.end(false).await, OK);
-    assert_eq!(committed(&broker), "after");
+    assert_eq!(read_committed(&broker), "after");
 }
 
 #[tokio::test]
-async fn the_index_of_aborted_transactions_is_built_again() {
+async fn the_aborted_transaction_index_is_rebuilt() {
     let root = tempfile::tempdir().unwrap();
-    let serve = small(Serve::at(root.path()));
+    let serve = with_small_internal_topics(Serve::at(root.path()));
     let mut broker = serve.start();
     let client = Client::connect(broker.address()).await;
     client.create_topic(TOPIC, 1, &[]).await;
     let (mut long, mut short) = (Writer::new(&client, "long").await, Writer::new(&client, "short").await);
     assert_eq!(long.write("no").await, OK);
-    // More than one answer lists.
+    // Abort more transactions than one fetch response lists.
     for n in 0..600 {
         short.transact(&n.to_string(), n % 250 == 49).await;
     }
     assert_eq!(long.end(false).await, OK);
     let index = root.path().join("words-0/00000000000000000000.txnindex");
-    for harm in ["none", "removed", "changed", "cut"] {
+    for damage in ["none", "removed", "changed", "cut"] {
         broker.stop_cleanly();
         let mut bytes = std::fs::read(&index).unwrap();
         assert_eq!(bytes.len(), 598 * 34);
         bytes[9] ^= 4;
-        match harm {
+        match damage {
             "removed" => std::fs::remove_file(&index).unwrap(),
             "changed" => std::fs::write(&index, bytes).unwrap(),
             "cut" => std::fs::write(&index, &bytes[..50]).unwrap(),
             _ => {}
         }
         broker = serve.start();
-        assert_eq!(committed(&broker), "49 299 549", "{harm}");
+        assert_eq!(read_committed(&broker), "49 299 549", "{damage}");
     }
 }
 
@@ -69,7 +72,7 @@ async fn lose_abort_marker(serve: &Serve, root: &Path) -> (String, PathBuf, Vec<
     let visible = "c".repeat(900);
     writer.transact(&"a".repeat(900), false).await;
     writer.transact(&visible, true).await;
-    until("the commit is visible", async || committed(&broker) == visible).await;
+    wait_until("the commit is visible", async || read_committed(&broker) == visible).await;
     broker.stop_cleanly();
 
     let segment = root.join("words-0/00000000000000000001.log");
@@ -81,12 +84,12 @@ async fn lose_abort_marker(serve: &Serve, root: &Path) -> (String, PathBuf, Vec<
 #[tokio::test]
 async fn a_transaction_with_a_lost_marker_is_unreadable_until_the_segment_is_put_back() {
     let root = tempfile::tempdir().unwrap();
-    let serve = small(Serve::at(root.path())).set("highwater.segment.bytes.min=1024");
+    let serve = with_small_internal_topics(Serve::at(root.path())).set("highwater.segment.bytes.min=1024");
     let (visible, segment, intact) = lose_abort_marker(&serve, root.path()).await;
     std::fs::remove_file(segment.with_extension("txnindex")).unwrap();
 
     let broker = serve.start();
-    broker.says("the outcome of transactions with records between offsets 0 and 0 is unknown");
+    broker.wait_for_log("the outcome of transactions with records between offsets 0 and 0 is unknown");
     let consume = ["consume", TOPIC, "--from", "earliest", "--isolation-level"];
     let (code, output) = highwater(&broker, &[&consume[..], &["read_committed"]].concat());
     assert!(code == Some(1) && !output.contains("aaa"), "{code:?}: {output}");
@@ -97,7 +100,7 @@ async fn a_transaction_with_a_lost_marker_is_unreadable_until_the_segment_is_put
     broker.stop_cleanly();
 
     std::fs::write(&segment, intact).unwrap();
-    assert_eq!(committed(&serve.start()), visible);
+    assert_eq!(read_committed(&serve.start()), visible);
 }
 
 #[tokio::test]
@@ -105,7 +108,8 @@ async fn a_restore_never_commits_a_transaction_whose_abort_marker_is_lost() {
     for is_outcome_known in [false, true] {
         let root = tempfile::tempdir().unwrap();
         let store = tempfile::tempdir().unwrap();
-        let serve = small(Serve::at(root.path())).set("highwater.segment.bytes.min=1024");
+        let serve =
+            with_small_internal_topics(Serve::at(root.path())).set("highwater.segment.bytes.min=1024");
         let (visible, segment, _) = lose_abort_marker(&serve, root.path()).await;
         if !is_outcome_known {
             std::fs::remove_file(segment.with_extension("txnindex")).unwrap();
@@ -115,7 +119,7 @@ async fn a_restore_never_commits_a_transaction_whose_abort_marker_is_lost() {
         let broker =
             serve.set(&format!("highwater.tiering.url={url}")).set("highwater.tiering.backup=true").start();
         let is_backed_up = async || highwater(&broker, &["backup", "now", "--skip-lost"]).0 == Some(0);
-        until("the backup is complete", is_backed_up).await;
+        wait_until("the backup is complete", is_backed_up).await;
         for (name, flags) in [("tiered", ""), ("downloaded", " --download --skip-damaged")] {
             broker.command(&format!("restore {url} --topic {TOPIC} --as {name}{flags}"));
             let consume =
@@ -131,8 +135,9 @@ async fn a_restore_never_commits_a_transaction_whose_abort_marker_is_lost() {
 #[tokio::test]
 async fn compaction_drops_aborted_records_and_then_the_markers_without_records() {
     let root = tempfile::tempdir().unwrap();
-    let serve =
-        small(Serve::at(root.path())).set("log.cleaner.backoff.ms=20").set("log.initial.task.delay.ms=0");
+    let serve = with_small_internal_topics(Serve::at(root.path()))
+        .set("log.cleaner.backoff.ms=20")
+        .set("log.initial.task.delay.ms=0");
     let broker = serve.start();
     let client = Client::connect(broker.address()).await;
     let eager = [
@@ -143,34 +148,34 @@ async fn compaction_drops_aborted_records_and_then_the_markers_without_records()
     ];
     client.create_topic(TOPIC, 1, &eager).await;
     let mut writer = Writer::new(&client, "a").await;
-    for (word, committed) in [("apple", true), ("avocado", false), ("banana", true), ("berry", true)] {
-        writer.transact(word, committed).await;
+    for (value, committed) in [("apple", true), ("avocado", false), ("banana", true), ("berry", true)] {
+        writer.transact(value, committed).await;
     }
     let offsets = async || {
         Vec::from_iter(
             client.read_all(TOPIC, 0).await.iter().map(|(offset, _)| *offset).filter(|offset| *offset < 8),
         )
     };
-    until("two records with their markers", async || {
+    wait_until("two records with their markers", async || {
         writer.transact("zero", false).await;
         offsets().await == [0, 1, 6, 7]
     })
     .await;
-    assert_eq!(committed(&broker), "apple berry");
+    assert_eq!(read_committed(&broker), "apple berry");
     broker.kill();
-    assert_eq!(committed(&serve.start()), "apple berry");
+    assert_eq!(read_committed(&serve.start()), "apple berry");
 }
 
 #[tokio::test]
 async fn a_share_group_gets_the_records_before_and_between_markers() {
     let (broker, client) = start().await;
     let mut writer = Writer::new(&client, "a").await;
-    for (word, committed) in [("one;", true), ("none;", false), ("two;", true)] {
-        writer.transact(word, committed).await;
+    for (value, committed) in [("one;", true), ("none;", false), ("two;", true)] {
+        writer.transact(value, committed).await;
     }
     broker.command("group alter careful --config share.isolation.level=read_committed");
-    for (group, words) in [("careful", "one;two;"), ("hasty", "one;none;two;")] {
-        let worked = broker.command(&format!("work words -g {group} --from-beginning --idle 2 -- cat"));
-        assert!(worked.replace('\n', "").starts_with(words), "{worked}");
+    for (group, expected) in [("careful", "one;two;"), ("hasty", "one;none;two;")] {
+        let output = broker.command(&format!("work words -g {group} --from-beginning --idle 2 -- cat"));
+        assert!(output.replace('\n', "").starts_with(expected), "{output}");
     }
 }

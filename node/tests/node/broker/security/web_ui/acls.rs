@@ -1,4 +1,5 @@
-//! For random ACLs, the UI shows and allows just what Kafka's protocol does. No rule is written down here: the same user asks both.
+//! For random ACLs, the web UI must show and allow exactly what the Kafka protocol does. The test encodes no
+//! rules: it sends equivalent requests to both as the same user.
 
 use super::super::super::client::produce_request;
 use super::super::random_acls::{passes, random_acls};
@@ -8,11 +9,11 @@ use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_core::security::{Acl, AclFilter};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Each is a topic, a group that has read both topics, and an open transaction.
+/// Each name is used for a topic, for a group with offsets in both topics, and for an open transaction.
 const NAMES: [&str; 2] = ["a1", "b1"];
-/// A topic and a group that are deleted.
+/// The name of the topic and the group that each round creates and deletes.
 const SPARE: &str = "a2";
-/// `HIGHWATER_ACL_SEEDS` asks for more.
+/// The default number of seeds. `HIGHWATER_ACL_SEEDS` overrides it.
 const SEEDS: u64 = 18;
 
 fn row<'a>(rows: &'a Value, key: &str, name: &str) -> &'a Value {
@@ -24,15 +25,15 @@ async fn registry(client: &Client, method: &str, target: String, body: Value) ->
     client.connection.schema_registry(&request).await.unwrap().status == 200
 }
 
-async fn fill(root: &Client) {
+async fn populate(root: &Client) {
     for key_type in [0, 1] {
         let request = FindCoordinatorRequest {
             coordinator_keys: vec!["any".to_owned()],
             key_type,
             ..Default::default()
         };
-        patiently("a coordinator", || async {
-            accept(ask(root, request.clone()).await.coordinators[0].error_code)
+        with_retries("a coordinator", || async {
+            accept(send_request(root, request.clone()).await.coordinators[0].error_code)
         })
         .await;
     }
@@ -40,7 +41,7 @@ async fn fill(root: &Client) {
         root.create_topic(name, 1, &[("retention.ms", "-1")]).await;
         root.append(name, 0, &[b"first"]).await.unwrap();
         for group in NAMES {
-            patiently("a commit", || reset(root, group, name)).await;
+            with_retries("a commit", || reset(root, group, name)).await;
         }
         assert!(
             registry(root, "POST", format!("/subjects/{name}/versions"), json!({ "schema": "\"int\"" }))
@@ -52,9 +53,9 @@ async fn fill(root: &Client) {
             transaction_timeout_ms: 900_000,
             ..Default::default()
         };
-        let producer = patiently("an epoch", || async {
-            let answer = ask(root, init.clone()).await;
-            accept(answer.error_code).map(|()| answer)
+        let producer = with_retries("an epoch", || async {
+            let response = send_request(root, init.clone()).await;
+            accept(response.error_code).map(|()| response)
         })
         .await;
         let (id, epoch) = (ProducerId(producer.producer_id), ProducerEpoch(producer.producer_epoch));
@@ -71,120 +72,131 @@ struct Comparison {
     ada: Client,
     tab: Tab,
     seed: u64,
-    /// What the protocol has answered to each question.
+    /// The outcomes (allowed or denied) that the protocol has returned for each check.
     verdicts: BTreeMap<&'static str, BTreeSet<bool>>,
     differences: Vec<String>,
 }
 
 impl Comparison {
-    fn note(&mut self, what: &'static str, by_protocol: bool, by_ui: bool, evidence: &Value) {
-        self.verdicts.entry(what).or_default().insert(by_protocol);
+    fn compare(&mut self, check: &'static str, by_protocol: bool, by_ui: bool, evidence: &Value) {
+        self.verdicts.entry(check).or_default().insert(by_protocol);
         if by_protocol != by_ui {
             self.differences.push(format!(
-                "seed {}, {what}: the protocol says {by_protocol}, the UI {evidence}",
+                "seed {}, {check}: the protocol says {by_protocol}, the UI {evidence}",
                 self.seed
             ));
         }
     }
 
-    fn shown(&mut self, what: &'static str, by_protocol: bool, value: &Value) {
-        self.note(what, by_protocol, !value.is_null() && *value != false, value);
+    fn compare_field(&mut self, check: &'static str, by_protocol: bool, value: &Value) {
+        self.compare(check, by_protocol, !value.is_null() && *value != false, value);
     }
 
-    fn viewed(&mut self, what: &'static str, by_protocol: bool, view: &str) -> Value {
-        let (status, answer) = self.tab.get(view);
-        assert!(matches!(status, 200 | 403), "{view}: {status} {answer}");
-        self.note(what, by_protocol, status == 200, &answer);
-        answer
+    fn compare_view(&mut self, check: &'static str, by_protocol: bool, view: &str) -> Value {
+        let (status, response) = self.tab.get(view);
+        assert!(matches!(status, 200 | 403), "{view}: {status} {response}");
+        self.compare(check, by_protocol, status == 200, &response);
+        response
     }
 
-    fn acted(&mut self, action: &'static str, by_protocol: bool, fields: Value) {
-        let (status, answer) = self.tab.act(action, fields);
-        assert!(matches!(status, 200 | 403), "{action}: {status} {answer}");
-        self.note(action, by_protocol, status == 200, &answer);
+    fn compare_action(&mut self, action: &'static str, by_protocol: bool, fields: Value) {
+        let (status, response) = self.tab.act(action, fields);
+        assert!(matches!(status, 200 | 403), "{action}: {status} {response}");
+        self.compare(action, by_protocol, status == 200, &response);
     }
 
-    async fn shows_sizes(&self) -> bool {
-        passes(ask(&self.ada, DescribeLogDirsRequest::default()).await.error_code)
+    async fn can_describe_log_dirs(&self) -> bool {
+        passes(send_request(&self.ada, DescribeLogDirsRequest::default()).await.error_code)
     }
 
     async fn cluster(&mut self) {
         let overview = self.tab.get("overview").1;
-        // The snapshot may still have the spare topic of the seed before.
+        // The snapshot may still contain the previous seed's spare topic.
         let listed = self.ada.topics().await.keys().filter(|name| NAMES.contains(&name.as_str())).count();
-        until("the overview counts the listed topics", || {
+        wait_until("the overview counts the listed topics", || {
             let spare = usize::from(self.tab.get(&format!("topic?name={SPARE}")).0 == 200);
             self.tab.get("overview").1["topics"] == listed + spare
         });
-        self.shown("disks", self.shows_sizes().await, &overview["nodes"][0]["disk_total_bytes"]);
-        self.shown(
+        self.compare_field(
+            "disks",
+            self.can_describe_log_dirs().await,
+            &overview["nodes"][0]["disk_total_bytes"],
+        );
+        self.compare_field(
             "listeners",
             self.ada.broker_config("1", "listeners").await.is_some(),
             &self.tab.get("doors").1["doors"][0],
         );
-        self.viewed("mirrors", self.shows_sizes().await, "mirrors");
-        let health = self.viewed("health", self.shows_sizes().await, "health");
+        self.compare_view("mirrors", self.can_describe_log_dirs().await, "mirrors");
+        let health = self.compare_view("health", self.can_describe_log_dirs().await, "health");
         for name in NAMES {
-            let is_visible = self.shows_sizes().await && self.ada.topics().await.contains_key(name);
-            self.note("topic at risk", is_visible, health["risks"].to_string().contains(name), &health);
+            let is_visible = self.can_describe_log_dirs().await && self.ada.topics().await.contains_key(name);
+            self.compare("topic at risk", is_visible, health["risks"].to_string().contains(name), &health);
         }
-        self.viewed("acls", passes(ask(&self.ada, AclFilter::describe_all()).await.error_code), "acls");
-        self.viewed(
+        self.compare_view(
+            "acls",
+            passes(send_request(&self.ada, AclFilter::describe_all()).await.error_code),
+            "acls",
+        );
+        self.compare_view(
             "users",
-            passes(ask(&self.ada, DescribeUserScramCredentialsRequest::default()).await.error_code),
+            passes(send_request(&self.ada, DescribeUserScramCredentialsRequest::default()).await.error_code),
             "users",
         );
     }
 
-    /// The UI finds a topic before it reads or writes, as every client does. An ACL can deny just that.
+    /// Like any client, the UI describes a topic before it reads or writes. An ACL can deny only that step.
     async fn topic(&mut self, name: &str) {
         let is_listed = self.ada.topics().await.contains_key(name);
         let has_settings = self.ada.topic_config(name, "retention.ms").await.is_some();
-        let reads = is_listed && passes(self.ada.fetch(name, 0, 0).await.error_code);
-        let writes = is_listed && self.ada.append(name, 0, &[b"more"]).await.is_ok();
+        let can_read = is_listed && passes(self.ada.fetch(name, 0, 0).await.error_code);
+        let can_write = is_listed && self.ada.append(name, 0, &[b"more"]).await.is_ok();
         let list = self.tab.get("topics").1;
-        let page = self.viewed("topic", is_listed, &format!("topic?name={name}"));
+        let page = self.compare_view("topic", is_listed, &format!("topic?name={name}"));
         for view in [row(&list["topics"], "name", name), &page] {
-            self.shown("partitions", is_listed, &view["partitions"]);
-            self.shown("own settings", is_listed && has_settings, &view["settings"]["retention.ms"]);
-            self.shown("size", is_listed && self.shows_sizes().await, &view["bytes"]);
+            self.compare_field("partitions", is_listed, &view["partitions"]);
+            self.compare_field("own settings", is_listed && has_settings, &view["settings"]["retention.ms"]);
+            self.compare_field("size", is_listed && self.can_describe_log_dirs().await, &view["bytes"]);
         }
-        self.shown("may read", reads, &page["may"]["read"]);
-        self.shown("may write", writes, &page["may"]["write"]);
-        self.viewed("settings", has_settings, &format!("settings?name={name}"));
-        self.viewed("record", reads, &format!("record?topic={name}&partition=0&offset=0"));
-        self.viewed("records", reads, &format!("records?topic={name}"));
+        self.compare_field("may read", can_read, &page["may"]["read"]);
+        self.compare_field("may write", can_write, &page["may"]["write"]);
+        self.compare_view("settings", has_settings, &format!("settings?name={name}"));
+        self.compare_view("record", can_read, &format!("record?topic={name}&partition=0&offset=0"));
+        self.compare_view("records", can_read, &format!("records?topic={name}"));
         let sample = self.tab.get(&format!("carried?name={name}")).1;
-        self.note("carried", reads, sample["records"].as_u64() > Some(0), &sample);
+        self.compare("carried", can_read, sample["records"].as_u64() > Some(0), &sample);
         let found = self.tab.get(&format!("search?topic={name}&export=jsonl")).1;
-        self.note("export", reads, found.to_string().contains("first"), &found);
+        self.compare("export", can_read, found.to_string().contains("first"), &found);
         let (status, sent) = self.tab.send("POST /api/records", &json!({ "topic": name, "value": "more" }));
-        self.note("send", writes, status == 200, &sent);
+        self.compare("send", can_write, status == 200, &sent);
     }
 
     async fn group(&mut self, name: &str) {
-        let is_listed =
-            ask(&self.ada, ListGroupsRequest::default()).await.groups.iter().any(|it| it.group_id == name);
+        let is_listed = send_request(&self.ada, ListGroupsRequest::default())
+            .await
+            .groups
+            .iter()
+            .any(|it| it.group_id == name);
         let group = OffsetFetchRequestGroup { group_id: name.to_owned(), topics: None, ..Default::default() };
         let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
         let offsets = self.ada.send_in(&request, 8).await.unwrap().groups.remove(0);
         let (groups, topics) = (self.tab.get("groups").1, self.tab.get("topics").1);
         let listed = row(&groups["groups"], "group", name);
-        self.shown("listed group", is_listed, listed);
-        let page = self.viewed("group", passes(offsets.error_code), &format!("group?name={name}"));
+        self.compare_field("listed group", is_listed, listed);
+        let page = self.compare_view("group", passes(offsets.error_code), &format!("group?name={name}"));
         for topic in NAMES {
             let has_offset = offsets.topics.iter().any(|it| it.name == topic);
-            self.shown("lag", has_offset, row(&listed["topics"], "topic", topic));
-            self.shown("offset", has_offset, row(&page["partitions"], "topic", topic));
-            self.shown(
+            self.compare_field("lag", has_offset, row(&listed["topics"], "topic", topic));
+            self.compare_field("offset", has_offset, row(&page["partitions"], "topic", topic));
+            self.compare_field(
                 "reader",
                 has_offset,
                 row(&row(&topics["topics"], "name", topic)["groups"], "group", name),
             );
-            let resets = has_offset && reset(&self.ada, name, topic).await.is_ok();
-            self.acted(
+            let can_reset = has_offset && reset(&self.ada, name, topic).await.is_ok();
+            self.compare_action(
                 "reset-offsets",
-                resets,
+                can_reset,
                 json!({ "group": name, "topic": topic, "to": "to-earliest" }),
             );
         }
@@ -192,16 +204,16 @@ impl Comparison {
 
     async fn transaction(&mut self, name: &str) {
         let request = DescribeTransactionsRequest { transactional_ids: vec![name.to_owned()] };
-        let described = ask(&self.ada, request).await.transaction_states.remove(0);
+        let described = send_request(&self.ada, request).await.transaction_states.remove(0);
         let topic =
             DescribeProducersRequestTopicRequest { name: name.to_owned(), partition_indexes: vec![0] };
-        let producers = ask(&self.ada, DescribeProducersRequest { topics: vec![topic] }).await;
+        let producers = send_request(&self.ada, DescribeProducersRequest { topics: vec![topic] }).await;
         let page = self.tab.get("transactions").1;
         let listed = row(&page["transactions"], "transactional_id", name);
         let has_topic = !described.topics.is_empty();
-        self.shown("transaction", passes(described.error_code), listed);
-        self.shown("its partition", has_topic, &listed["partitions"][0]);
-        self.shown(
+        self.compare_field("transaction", passes(described.error_code), listed);
+        self.compare_field("its partition", has_topic, &listed["partitions"][0]);
+        self.compare_field(
             "hold",
             self.ada.topics().await.contains_key(name)
                 && passes(producers.topics[0].partitions[0].error_code),
@@ -211,24 +223,28 @@ impl Comparison {
 
     async fn subject(&mut self, name: &str) {
         let versions = format!("/subjects/{name}/versions");
-        let reads = registry(&self.ada, "GET", versions.clone(), Value::Null).await;
-        let registers = registry(&self.ada, "POST", versions, json!({ "schema": "\"int\"" })).await;
-        let sets =
+        let can_read = registry(&self.ada, "GET", versions.clone(), Value::Null).await;
+        let can_register = registry(&self.ada, "POST", versions, json!({ "schema": "\"int\"" })).await;
+        let can_configure =
             registry(&self.ada, "PUT", format!("/config/{name}"), json!({ "compatibility": "FULL" })).await;
-        self.shown("listed subject", reads, row(&self.tab.get("subjects").1["subjects"], "subject", name));
-        self.viewed("subject", reads, &format!("subject?name={name}"));
-        let may = self.tab.get(&format!("may?subject={name}")).1;
-        self.shown("may register", registers, &may["register"]);
-        self.shown("may set a level", sets, &may["set_level"]);
-        self.acted(
+        self.compare_field(
+            "listed subject",
+            can_read,
+            row(&self.tab.get("subjects").1["subjects"], "subject", name),
+        );
+        self.compare_view("subject", can_read, &format!("subject?name={name}"));
+        let permissions = self.tab.get(&format!("may?subject={name}")).1;
+        self.compare_field("may register", can_register, &permissions["register"]);
+        self.compare_field("may set a level", can_configure, &permissions["set_level"]);
+        self.compare_action(
             "register-schema",
-            reads && registers,
+            can_read && can_register,
             json!({ "subject": name, "type": "AVRO", "schema": "\"int\"" }),
         );
-        self.acted("set-level", sets, json!({ "subject": name, "level": "FULL" }));
+        self.compare_action("set-level", can_configure, json!({ "subject": name, "level": "FULL" }));
     }
 
-    /// The UI has to make each change. The protocol only has to get past the ACLs.
+    /// The UI must complete each change. The protocol request only has to pass authorization.
     async fn changes(&mut self) {
         let (ada, name) = (self.ada.clone(), || SPARE.to_owned());
         let fields = json!({ "topic": SPARE, "confirm": SPARE });
@@ -239,46 +255,51 @@ impl Comparison {
             ..Default::default()
         }];
         let creation = CreateTopicsRequest { topics, ..Default::default() };
-        let tried = ask(&ada, CreateTopicsRequest { validate_only: true, ..creation.clone() }).await;
-        self.acted("create-topic", passes(tried.topics[0].error_code), json!({ "topic": SPARE }));
-        ask(&self.root, creation).await;
+        let result =
+            send_request(&ada, CreateTopicsRequest { validate_only: true, ..creation.clone() }).await;
+        self.compare_action("create-topic", passes(result.topics[0].error_code), json!({ "topic": SPARE }));
+        send_request(&self.root, creation).await;
         reset(&self.root, SPARE, SPARE).await.unwrap();
         let is_listed = ada.topics().await.contains_key(SPARE);
 
         let resources =
             vec![AlterConfigsResource { resource_type: 2, resource_name: name(), configs: Vec::new() }];
-        let tried = ask(&ada, AlterConfigsRequest { resources, validate_only: true }).await;
+        let result = send_request(&ada, AlterConfigsRequest { resources, validate_only: true }).await;
         let change = json!({ "topic": SPARE, "confirm": SPARE, "settings": [["retention.ms", "-1"]] });
-        self.acted("alter-topic", passes(tried.responses[0].error_code), change);
+        self.compare_action("alter-topic", passes(result.responses[0].error_code), change);
         let topics = vec![CreatePartitionsTopic { name: name(), count: 2, assignments: None }];
-        let tried =
-            ask(&ada, CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: true }).await;
-        self.acted(
+        let result =
+            send_request(&ada, CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: true })
+                .await;
+        self.compare_action(
             "add-partitions",
-            passes(tried.results[0].error_code),
+            passes(result.results[0].error_code),
             json!({ "topic": SPARE, "partitions": 2 }),
         );
         self.root.append(SPARE, 0, &[b"doomed"]).await.unwrap();
         let topics =
             vec![DeleteRecordsTopic { name: name(), partitions: vec![DeleteRecordsPartition::default()] }];
-        let tried = ask(&ada, DeleteRecordsRequest { topics, timeout_ms: 30_000 }).await;
-        self.acted(
+        let result = send_request(&ada, DeleteRecordsRequest { topics, timeout_ms: 30_000 }).await;
+        self.compare_action(
             "empty-topic",
-            is_listed && passes(tried.topics[0].partitions[0].error_code),
+            is_listed && passes(result.topics[0].partitions[0].error_code),
             fields.clone(),
         );
 
-        let (status, answer) = self.tab.act("delete-group", json!({ "group": SPARE, "confirm": SPARE }));
-        let found =
-            ask(&ada, FindCoordinatorRequest { coordinator_keys: vec![name()], ..Default::default() }).await;
-        let tried = ask(&ada, DeleteGroupsRequest { groups_names: vec![name()] }).await;
-        let deletes = passes(found.coordinators[0].error_code) && passes(tried.results[0].error_code);
-        self.note("delete-group", deletes, status == 200, &answer);
+        let (status, response) = self.tab.act("delete-group", json!({ "group": SPARE, "confirm": SPARE }));
+        let found = send_request(
+            &ada,
+            FindCoordinatorRequest { coordinator_keys: vec![name()], ..Default::default() },
+        )
+        .await;
+        let result = send_request(&ada, DeleteGroupsRequest { groups_names: vec![name()] }).await;
+        let can_delete = passes(found.coordinators[0].error_code) && passes(result.results[0].error_code);
+        self.compare("delete-group", can_delete, status == 200, &response);
         let deletion =
             DeleteTopicsRequest { topic_names: vec![name()], timeout_ms: 30_000, ..Default::default() };
-        let (status, answer) = self.tab.act("delete-topic", fields);
-        let tried = ada.send_in(&deletion, 5).await.unwrap();
-        self.note("delete-topic", passes(tried.responses[0].error_code), status == 200, &answer);
+        let (status, response) = self.tab.act("delete-topic", fields);
+        let result = ada.send_in(&deletion, 5).await.unwrap();
+        self.compare("delete-topic", passes(result.responses[0].error_code), status == 200, &response);
         self.root.send_in(&deletion, 5).await.unwrap();
     }
 }
@@ -287,7 +308,7 @@ impl Comparison {
 async fn a_user_sees_its_transactions_and_no_forbidden_topic_of_a_group() {
     let broker = serve().start();
     let root = connect(&broker, "root").await;
-    fill(&root).await;
+    populate(&root).await;
     let join = ConsumerGroupHeartbeatRequest {
         group_id: "team".to_owned(),
         member_id: "member".to_owned(),
@@ -296,9 +317,9 @@ async fn a_user_sees_its_transactions_and_no_forbidden_topic_of_a_group() {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    accept(ask(&root, join).await.error_code).unwrap();
+    accept(send_request(&root, join).await.error_code).unwrap();
     run(&broker, "root", "acl allow -u ada -o describe --group team --transactional-id a1");
-    has(&run(&broker, "ada", "txn list"), &["a1", "Ongoing"]);
+    assert_contains(&run(&broker, "ada", "txn list"), &["a1", "Ongoing"]);
     let tab = Tab::of(&broker, "ada");
     assert_eq!(tab.get("group?name=team").0, 403);
     run(&broker, "root", "acl allow -u ada -o describe --topic b1");
@@ -319,7 +340,7 @@ async fn a_user_sees_its_transactions_and_no_forbidden_topic_of_a_group() {
         warmup_tasks: Some(Vec::new()),
         ..Default::default()
     };
-    accept(ask(&root, join).await.error_code).unwrap();
+    accept(send_request(&root, join).await.error_code).unwrap();
     run(&broker, "root", "acl allow -u ada -o describe --group app");
     let names_missing_topic = |view| tab.get(view).1.to_string().contains("merger");
     assert_eq!(["group?name=app", "groups", "overview"].map(names_missing_topic), [false; 3]);
@@ -330,7 +351,7 @@ async fn a_user_sees_its_transactions_and_no_forbidden_topic_of_a_group() {
 #[tokio::test]
 async fn a_missing_resource_is_404_only_for_a_user_who_may_describe_it() {
     let broker = serve().start();
-    fill(&connect(&broker, "root").await).await;
+    populate(&connect(&broker, "root").await).await;
     let (root, ada) = (Tab::of(&broker, "root"), Tab::of(&broker, "ada"));
     let routes = [
         "topic?name",
@@ -344,10 +365,10 @@ async fn a_missing_resource_is_404_only_for_a_user_who_may_describe_it() {
     ];
     for route in routes {
         let (existing, missing) = (format!("{route}=a1"), format!("{route}=missing"));
-        until(&existing, || root.get(&existing).0 == 200);
+        wait_until(&existing, || root.get(&existing).0 == 200);
         let (status, body) = root.get(&missing);
         assert_eq!(status, 404, "{missing}: {body}");
-        has(body["error"].as_str().unwrap(), &["missing"]);
+        assert_contains(body["error"].as_str().unwrap(), &["missing"]);
 
         let (status, denial) = ada.get(&existing);
         assert_eq!(status, 403, "{existing}: {denial}");
@@ -357,7 +378,7 @@ async fn a_missing_resource_is_404_only_for_a_user_who_may_describe_it() {
     for route in ["record?offset=0&", "records?"] {
         let (status, body) = root.get(&format!("{route}topic=a1&partition=9"));
         assert_eq!(status, 404, "{route}: {body}");
-        has(body["error"].as_str().unwrap(), &["there is no partition 9 in topic a1"]);
+        assert_contains(body["error"].as_str().unwrap(), &["there is no partition 9 in topic a1"]);
     }
     assert_eq!(root.get("subject?name=a1&version=99").0, 404);
     assert_eq!(root.get("subject-of?id=999&usual=a1").0, 404);
@@ -376,15 +397,15 @@ async fn carried_reports_a_missing_topic_when_the_registry_is_empty() {
     let broker = serve().start();
     connect(&broker, "root").await.create_topic("a1", 1, &[]).await;
     let root = Tab::of(&broker, "root");
-    until("the existing topic", || root.get("carried?name=a1").0 == 200);
+    wait_until("the existing topic", || root.get("carried?name=a1").0 == 200);
     assert_eq!(root.get("carried?name=missing").0, 404);
 
     // This user passes the check for Read, but must not learn which topics exist.
-    has(&run(&broker, "root", "acl allow -u ada -o read -t a1,missing"), &["added"]);
-    has(&run(&broker, "root", "acl deny -u ada -o describe -t a1,missing"), &["added"]);
+    assert_contains(&run(&broker, "root", "acl allow -u ada -o read -t a1,missing"), &["added"]);
+    assert_contains(&run(&broker, "root", "acl deny -u ada -o describe -t a1,missing"), &["added"]);
     let ada = Tab::of(&broker, "ada");
     for route in ["carried?name=a1", "carried?name=missing"] {
-        until(route, || {
+        wait_until(route, || {
             let (status, body) = ada.get(route);
             status == 403 && body.to_string().contains("TOPIC_AUTHORIZATION_FAILED")
         });
@@ -407,7 +428,7 @@ fn a_malformed_api_request_gets_a_json_error() {
     ] {
         let (status, body) = root.send(request, &json!({}));
         assert_eq!(status, expected_status, "{request}: {body}");
-        has(body["error"].as_str().expect(request), &[expected_text]);
+        assert_contains(body["error"].as_str().expect(request), &[expected_text]);
     }
     assert_eq!(root.send("GET /page/nothing", &Value::Null), (404, json!("there is no such page\n")));
 }
@@ -416,11 +437,11 @@ fn a_malformed_api_request_gets_a_json_error() {
 async fn for_random_acls_the_ui_shows_and_allows_what_the_protocol_does() {
     let broker = serve().start();
     let root = connect(&broker, "root").await;
-    fill(&root).await;
+    populate(&root).await;
     let admin = Tab::of(&broker, "");
-    until("the records are counted", || admin.get("topic?name=a1").1["records"] == 2);
+    wait_until("the records are counted", || admin.get("topic?name=a1").1["records"] == 2);
     let (ada, tab) = (connect(&broker, "ada").await, Tab::of(&broker, "ada"));
-    let mut both = Comparison {
+    let mut comparison = Comparison {
         root: root.clone(),
         ada,
         tab,
@@ -430,20 +451,29 @@ async fn for_random_acls_the_ui_shows_and_allows_what_the_protocol_does() {
     };
     for seed in 0..std::env::var("HIGHWATER_ACL_SEEDS").map_or(SEEDS, |count| count.parse().unwrap()) {
         let acls = random_acls(seed);
-        ask(&root, CreateAclsRequest { creations: acls.iter().map(Acl::to_creation).collect() }).await;
-        both.seed = seed;
-        both.cluster().await;
+        send_request(&root, CreateAclsRequest { creations: acls.iter().map(Acl::to_creation).collect() })
+            .await;
+        comparison.seed = seed;
+        comparison.cluster().await;
         for name in NAMES {
-            both.topic(name).await;
-            both.group(name).await;
-            both.transaction(name).await;
-            both.subject(name).await;
+            comparison.topic(name).await;
+            comparison.group(name).await;
+            comparison.transaction(name).await;
+            comparison.subject(name).await;
         }
-        both.changes().await;
-        ask(&root, DeleteAclsRequest { filters: acls.iter().map(AclFilter::delete_exactly).collect() }).await;
+        comparison.changes().await;
+        send_request(
+            &root,
+            DeleteAclsRequest { filters: acls.iter().map(AclFilter::delete_exactly).collect() },
+        )
+        .await;
     }
     broker.stop_cleanly();
-    assert!(both.differences.is_empty(), "{}", both.differences.join("\n"));
-    both.verdicts.retain(|_, verdicts| verdicts.len() < 2);
-    assert!(both.verdicts.is_empty(), "these were never allowed, or never denied: {:?}", both.verdicts);
+    assert!(comparison.differences.is_empty(), "{}", comparison.differences.join("\n"));
+    comparison.verdicts.retain(|_, verdicts| verdicts.len() < 2);
+    assert!(
+        comparison.verdicts.is_empty(),
+        "these were never allowed, or never denied: {:?}",
+        comparison.verdicts
+    );
 }

@@ -1,4 +1,4 @@
-//! What the lines of the audit log say. `doors.rs` checks which requests get one.
+//! The contents of audit log entries. `permissions.rs` checks which requests are audited.
 
 use super::*;
 
@@ -7,11 +7,11 @@ fn lines(log: &str) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn each_change_has_one_line_on_the_node_that_was_asked() {
+async fn each_change_is_audited_once_on_the_node_that_received_it() {
     let first = serve().start();
-    let controller = format!("1@{}", first.told("peer").unwrap());
+    let controller = format!("1@{}", first.ready_value("peer").unwrap());
     let second = serve().args(["--node-id", "2", "--initial-controllers", &controller, "--admin-write"]);
-    let second = second.under(&["env", "HIGHWATER_LOG=warn"]).start();
+    let second = second.wrapped_in(&["env", "HIGHWATER_LOG=warn"]).start();
     let (root, ada) = (connect(&second, "root").await, connect(&second, "ada").await);
     root.create_topic("orders", 1, &[("retention.ms", "77777")]).await;
     let secrets = [("ssl.key.password", "s3cret"), ("ssl.key.pasword", "s3cret")];
@@ -23,7 +23,7 @@ async fn each_change_has_one_line_on_the_node_that_was_asked() {
         ..Default::default()
     };
     for validate_only in [true, false] {
-        ask(
+        send_request(
             &root,
             CreateTopicsRequest {
                 topics: vec![topic("orders"), topic("new")],
@@ -36,22 +36,24 @@ async fn each_change_has_one_line_on_the_node_that_was_asked() {
     run(&second, "root", "acl allow -u ada -o write --topic orders");
     let tab = Tab::of(&second, "ada");
     // The command talks to the controller, and the second node applies the ACL a little later.
-    until("the second node lacks the ACL", || tab.get("topics").1.to_string().contains("orders"));
+    wait_until("the second node lacks the ACL", || tab.get("topics").1.to_string().contains("orders"));
     assert_eq!(tab.send("POST /api/records", &json!({ "topic": "orders", "value": "s3cret" })).0, 200);
     assert_eq!(tab.send("POST /api/send-again?topic=orders&partition=0&offset=0", &json!({})).0, 403);
     let deletion = json!({ "topic": "orders", "confirm": "orders" });
     tab.act("delete-topic", deletion.clone());
     Tab::of(&second, "").act("delete-topic", deletion);
-    let registry =
-        Tab { address: second.told("schemas").unwrap().replace("http://", ""), headers: String::new() };
+    let registry = Tab {
+        address: second.ready_value("schemas").unwrap().replace("http://", ""),
+        headers: String::new(),
+    };
     // printf ada:ada-pw | base64
     registry
         .with("Authorization: Basic YWRhOmFkYS1wdw==")
         .send("PUT /config", &json!({ "compatibility": "NONE" }));
 
-    let of_second = second.stop_cleanly();
-    has(&of_second, &["77777"]);
-    let log = of_second + &first.stop_cleanly();
+    let second_log = second.stop_cleanly();
+    assert_contains(&second_log, &["77777"]);
+    let log = second_log + &first.stop_cleanly();
     let expected: [&[&str]; 9] = [
         &["WebUI outcome=denied", "send-again", "lacks the read permission", "orders"],
         &[
@@ -82,8 +84,9 @@ async fn producers_and_consumers_do_not_fill_the_log() {
     let broker = serve().start();
     let root = connect(&broker, "root").await;
     let topics = Some(vec![MetadataRequestTopic { name: Some("auto".to_owned()), ..Default::default() }]);
-    ask(&root, MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() }).await;
-    broker.says(r#"CreateTopics outcome=done user="User:root""#);
+    send_request(&root, MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() })
+        .await;
+    broker.wait_for_log(r#"CreateTopics outcome=done user="User:root""#);
     let member = root.join("members").await;
     for offset in 0..15 {
         root.append("auto", 0, &[b"x"]).await.unwrap();
@@ -94,6 +97,6 @@ async fn producers_and_consumers_do_not_fill_the_log() {
     let log = broker.stop_cleanly();
     let lines = lines(&log);
     assert_eq!(lines.len(), 12, "{lines:#?}");
-    has(lines[10], &["alone", "commits like a consumer"]);
-    has(lines[11], &["OffsetCommit outcome=done", "another", r#""committed_offset":0"#]);
+    assert_contains(lines[10], &["alone", "commits like a consumer"]);
+    assert_contains(lines[11], &["OffsetCommit outcome=done", "another", r#""committed_offset":0"#]);
 }

@@ -5,9 +5,9 @@ mod audit;
 mod overview;
 mod sessions;
 
-use super::super::client::{Client, accept, patiently};
-use super::super::harness::{Broker, PATIENCE, Serve};
-use super::has;
+use super::super::client::{Client, accept, with_retries};
+use super::super::harness::{Broker, Serve, TEST_TIMEOUT};
+use super::assert_contains;
 use crate::retry::Retry;
 use highwater_client::Login;
 use highwater_protocol::Request;
@@ -42,14 +42,14 @@ async fn connect(broker: &Broker, user: &str) -> Client {
     client
 }
 
-async fn ask<R: Request>(client: &Client, request: R) -> R::Response {
+async fn send_request<R: Request>(client: &Client, request: R) -> R::Response {
     client.connection.send(&request).await.unwrap()
 }
 
-fn run(broker: &Broker, user: &str, words: &str) -> String {
+fn run(broker: &Broker, user: &str, command_line: &str) -> String {
     let login =
         format!("-X sasl.mechanism=PLAIN -X sasl.username={user} -X sasl.password={}", password(user));
-    broker.command(&format!("{words} -X security.protocol=SASL_PLAINTEXT {login}"))
+    broker.command(&format!("{command_line} -X security.protocol=SASL_PLAINTEXT {login}"))
 }
 
 /// Commits offset 0 from outside the group.
@@ -63,29 +63,30 @@ async fn reset(client: &Client, group: &str, topic: &str) -> Result<(), highwate
 }
 
 #[track_caller]
-fn until(what: &str, holds: impl FnMut() -> bool) {
-    Retry::within(PATIENCE).interval_ms(20).until(what, holds);
+fn wait_until(description: &str, condition: impl FnMut() -> bool) {
+    Retry::within(TEST_TIMEOUT).interval_ms(20).until(description, condition);
 }
 
 /// A client of the UI's routes.
 #[derive(Clone)]
 struct Tab {
     address: String,
-    /// Whole lines.
+    /// Additional header lines, each ending with CRLF.
     headers: String,
 }
 
 impl Tab {
-    fn of_stranger(broker: &Broker) -> Self {
-        Self { address: broker.told("admin").unwrap().to_owned(), headers: String::new() }
+    fn unauthenticated(broker: &Broker) -> Self {
+        Self { address: broker.ready_value("admin").unwrap().to_owned(), headers: String::new() }
     }
 
-    /// Logs in with the form. The empty name stands for the admin password.
+    /// Logs in with the form. An empty user name selects the admin password.
     fn of(broker: &Broker, user: &str) -> Self {
-        let tab = Self::of_stranger(broker);
-        let answer = tab.whole("POST /api/login", &json!({ "user": user, "password": password(user) }));
-        has(&answer, &["HttpOnly", "SameSite=Strict"]);
-        let cookie = answer.lines().find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next());
+        let tab = Self::unauthenticated(broker);
+        let response =
+            tab.raw_response("POST /api/login", &json!({ "user": user, "password": password(user) }));
+        assert_contains(&response, &["HttpOnly", "SameSite=Strict"]);
+        let cookie = response.lines().find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next());
         tab.with(&format!("Cookie: other=1; {}", cookie.unwrap()))
     }
 
@@ -93,11 +94,11 @@ impl Tab {
         Self { address: self.address.clone(), headers: format!("{}{header}\r\n", self.headers) }
     }
 
-    /// HTTP/1.0 has no chunks.
+    /// Sends a request, and returns the stream. HTTP/1.0 avoids chunked responses.
     fn open(&self, line: &str, body: &Value) -> TcpStream {
         let (Self { address, headers }, body) = (self, body.to_string());
         let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         let content = format!("Content-Type: application/json\r\nContent-Length: {}", body.len());
         stream
             .write_all(
@@ -107,15 +108,15 @@ impl Tab {
         stream
     }
 
-    fn whole(&self, line: &str, body: &Value) -> String {
-        let mut answer = String::new();
-        self.open(line, body).read_to_string(&mut answer).unwrap();
-        answer
+    fn raw_response(&self, line: &str, body: &Value) -> String {
+        let mut response = String::new();
+        self.open(line, body).read_to_string(&mut response).unwrap();
+        response
     }
 
     fn send(&self, line: &str, body: &Value) -> (u16, Value) {
-        let answer = self.whole(line, body);
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let response = self.raw_response(line, body);
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         (
             head.split(' ').nth(1).unwrap().parse().unwrap(),
             serde_json::from_str(body).unwrap_or_else(|_| body.into()),
@@ -131,11 +132,11 @@ impl Tab {
         self.send(&format!("POST /api/actions/{action}"), &fields)
     }
 
-    /// The lines of a view's stream. Fails if that is still read after [`PATIENCE`].
+    /// Returns the lines of a view's event stream. Panics if a line arrives after [`TEST_TIMEOUT`].
     fn follow(&self, view: &str) -> impl Iterator<Item = String> + use<> {
         let stream = self.open(&format!("GET /api/live?follow={view}"), &Value::Null);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         let lines = BufReader::new(stream).lines().map(Result::unwrap);
-        lines.inspect(move |_| assert!(Instant::now() < deadline, "the stream goes on"))
+        lines.inspect(move |_| assert!(Instant::now() < deadline, "the stream is still open at the deadline"))
     }
 }

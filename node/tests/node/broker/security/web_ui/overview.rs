@@ -15,7 +15,7 @@ async fn history_and_problems_need_no_open_view_and_respect_the_acls() {
         overview["history"].as_array().unwrap().iter().rev().skip(1).any(|row| row[1].as_f64() > Some(0.0))
     };
     let root = Tab::of(&broker, "root");
-    until("the history has the records, and the group without members is a problem", || {
+    wait_until("the history has the records, and the group without members is a problem", || {
         let overview = root.get("overview").1;
         let link = json!({ "view": "group", "name": "billing" });
         has_past_records(&overview)
@@ -38,7 +38,7 @@ fn the_name_and_colour_change_without_a_restart() {
     assert_eq!(Tab::of(&broker, "ada").get("about").1["cluster"]["name"], "staging");
     run(&broker, "root", "config set highwater.cluster.name=production highwater.cluster.color=red");
     let expected = json!({ "name": "production", "color": "red", "id": null });
-    assert_eq!(Tab::of_stranger(&broker).get("login").1["cluster"], expected);
+    assert_eq!(Tab::unauthenticated(&broker).get("login").1["cluster"], expected);
 }
 
 #[test]
@@ -61,6 +61,6 @@ async fn a_reset_preview_does_not_count_deleted_records_as_skipped() {
     for (to, skipped) in [("to-earliest", "skip 0"), ("to-latest", "skip 1")] {
         let preview =
             root.send("POST /api/actions/reset-offsets", &json!({ "group": "billing", "to": to })).1;
-        has(&preview.to_string(), &[skipped, "2 unread records are already deleted"]);
+        assert_contains(&preview.to_string(), &[skipped, "2 unread records are already deleted"]);
     }
 }

@@ -1,20 +1,20 @@
-//! What is asked right behind a change, without waiting for its answer, is answered from after the change: on the active
-//! controller, and on a node that carries the change to it.
+//! A request that is pipelined after a change must observe that change, both on the active controller and on a
+//! node that forwards to it.
 
 use super::client::{Client, batch_of, produce_request};
 use super::harness::{Broker, Serve};
-use super::quorum::done;
+use super::quorum::run_ok;
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Request};
 
 const ROUNDS: usize = 10;
 
-/// Sends a change and a question in one go; answers what the question heard.
-async fn ask_behind<C: Request, Q: Request>(client: &Client, change: &C, question: &Q) -> Q::Response {
-    let changed = client.connection.begin(change).await.unwrap();
-    let asked = client.connection.begin(question).await.unwrap();
-    changed.answer().await.unwrap();
-    asked.answer().await.unwrap()
+/// Pipelines a change and a query, and returns the response to the query.
+async fn pipeline<C: Request, Q: Request>(client: &Client, change: &C, query: &Q) -> Q::Response {
+    let pending_change = client.connection.begin(change).await.unwrap();
+    let pending_query = client.connection.begin(query).await.unwrap();
+    pending_change.answer().await.unwrap();
+    pending_query.answer().await.unwrap()
 }
 
 fn create(name: &str) -> CreateTopicsRequest {
@@ -60,59 +60,63 @@ fn metadata_of(name: &str) -> MetadataRequest {
     MetadataRequest { topics: Some(vec![topic]), allow_auto_topic_creation: false, ..Default::default() }
 }
 
-async fn changes_are_seen(at: &Broker) {
-    let client = Client::connect(at.address()).await;
+async fn assert_changes_are_visible(broker: &Broker) {
+    let client = Client::connect(broker.address()).await;
     for round in 0..ROUNDS {
         let name = format!("words-{round}");
-        let seen = ask_behind(&client, &create(&name), &metadata_of(&name)).await;
-        assert_eq!(seen.topics[0].error_code, ErrorCode::None, "created, round {round}");
+        let response = pipeline(&client, &create(&name), &metadata_of(&name)).await;
+        assert_eq!(response.topics[0].error_code, ErrorCode::None, "created, round {round}");
         let value = (60_000 + round).to_string();
-        let seen = ask_behind(&client, &set_retention(&name, &value), &describe_retention(&name)).await;
-        assert_eq!(seen.results[0].configs[0].value, Some(value), "altered, round {round}");
-        let seen = ask_behind(&client, &delete(&name), &metadata_of(&name)).await;
-        assert_eq!(seen.topics[0].error_code, ErrorCode::UnknownTopicOrPartition, "deleted, round {round}");
+        let response = pipeline(&client, &set_retention(&name, &value), &describe_retention(&name)).await;
+        assert_eq!(response.results[0].configs[0].value, Some(value), "altered, round {round}");
+        let response = pipeline(&client, &delete(&name), &metadata_of(&name)).await;
+        assert_eq!(
+            response.topics[0].error_code,
+            ErrorCode::UnknownTopicOrPartition,
+            "deleted, round {round}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_question_behind_a_change_is_answered_from_after_it() {
+async fn a_pipelined_query_observes_the_preceding_change() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     let one = Serve::at(dirs[0].path()).start();
-    let controllers = format!("1@{}", one.told("peer").expect("a peer listener"));
+    let controllers = format!("1@{}", one.ready_value("peer").expect("a peer listener"));
     let two =
         Serve::at(dirs[1].path()).args(["--node-id", "2", "--initial-controllers", &controllers]).start();
-    assert!(done(&two, &["cluster", "nodes"]).contains("2 "));
-    changes_are_seen(&one).await;
-    changes_are_seen(&two).await;
+    assert!(run_ok(&two, &["cluster", "nodes"]).contains("2 "));
+    assert_changes_are_visible(&one).await;
+    assert_changes_are_visible(&two).await;
     for node in [two, one] {
         node.stop_cleanly();
     }
 }
 
-/// The log start moves up before a question behind it is answered.
+/// The log start offset advances before the broker handles the next request.
 #[tokio::test]
-async fn deleted_records_are_gone_for_whoever_asks_behind() {
+async fn pipelined_list_offsets_observes_delete_records() {
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 1, &[]).await;
     client.append("words", 0, &[b"one", b"two", b"three"]).await.unwrap();
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
     let topics = vec![DeleteRecordsTopic { name: "words".to_owned(), partitions }];
-    let cut = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
+    let deletion = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
     let earliest = ListOffsetsPartition { timestamp: -2, current_leader_epoch: -1, ..Default::default() };
     let topics = vec![ListOffsetsTopic { name: "words".to_owned(), partitions: vec![earliest] }];
-    let question = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let seen = ask_behind(&client, &cut, &question).await;
-    assert_eq!(seen.topics[0].partitions[0].offset, 2);
+    let query = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+    let response = pipeline(&client, &deletion, &query).await;
+    assert_eq!(response.topics[0].partitions[0].offset, 2);
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn produce_requests_that_are_read_together_keep_their_order_and_get_their_own_answers() {
+async fn pipelined_produce_requests_keep_their_order_and_get_matching_responses() {
     let broker = Serve::ephemeral().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("t", 2, &[]).await;
-    // Long enough that the connection takes its wide buffer. Partition 2 does not exist.
+    // The values are large enough that the connection switches to its large buffer. Partition 2 does not exist.
     let value = |number: i32| vec![number as u8; if number % 5 == 0 { 10 } else { 60_000 }];
     let mut sent = Vec::new();
     for number in 0..90 {
@@ -120,21 +124,21 @@ async fn produce_requests_that_are_read_together_keep_their_order_and_get_their_
         sent.push(client.connection.begin_in(&request, 9).await.unwrap());
     }
     for (number, pending) in (0..).zip(sent) {
-        let answer = pending.answer().await.unwrap().responses.remove(0).partition_responses.remove(0);
+        let response = pending.answer().await.unwrap().responses.remove(0).partition_responses.remove(0);
         let expected = match number % 3 {
             2 => (ErrorCode::UnknownTopicOrPartition, -1),
             _ => (ErrorCode::None, i64::from(number / 3)),
         };
-        assert_eq!((answer.index, (answer.error_code, answer.base_offset)), (number % 3, expected));
+        assert_eq!((response.index, (response.error_code, response.base_offset)), (number % 3, expected));
     }
-    // One request that is longer than the queue.
+    // One request with more batches than the queue holds.
     let mut long = produce_request("t", 0, batch_of(&[&value(90)]));
     long.topic_data[0].partition_data = (90..180)
         .filter(|number| number % 3 < 2)
         .map(|number| PartitionProduceData { index: number % 3, records: Some(batch_of(&[&value(number)])) })
         .collect();
-    let answers = client.send_in(&long, 9).await.unwrap().responses.remove(0).partition_responses;
-    assert!(answers.iter().map(|answer| answer.base_offset).eq((60..120).map(|nth| nth / 2)));
+    let responses = client.send_in(&long, 9).await.unwrap().responses.remove(0).partition_responses;
+    assert!(responses.iter().map(|response| response.base_offset).eq((60..120).map(|nth| nth / 2)));
     for partition in 0..2 {
         let stored = client.read_all("t", partition).await.into_iter().map(|(_, value)| value.to_vec());
         assert!(stored.eq((partition..180).step_by(3).map(value)), "partition {partition}");

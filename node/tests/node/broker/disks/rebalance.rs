@@ -15,32 +15,33 @@ fn a_new_node_gets_its_share_of_all_topics_after_a_plan_and_an_interruption() {
     assert!(produce(&one, "orders", 2000));
     run(&one, "group reset-offsets readers --topic orders --to-latest --execute");
     let four = serve(4).start();
-    let plan = || parsed(&run(&one, "cluster rebalance-replicas --json"));
+    let plan = || parse_json(&run(&one, "cluster rebalance-replicas --json"));
 
     run(&one, "cluster drain 4");
     assert_eq!(plan()["copies"], 0);
     assert!(run(&one, "cluster rebalance-replicas").contains("node 4 is drained"));
     run(&one, "cluster undrain 4");
-    let shown = plan();
-    assert_eq!((&shown["copies"], &shown["executed"]), (&json!(6), &json!(false)), "{shown}");
+    let preview = plan();
+    assert_eq!((&preview["copies"], &preview["executed"]), (&json!(6), &json!(false)), "{preview}");
     assert_eq!(
-        (column(&shown, "replicas_after"), column(&shown, "preferred_after")),
+        (column(&preview, "replicas_after"), column(&preview, "preferred_after")),
         (vec![6; 4], vec![2; 4])
     );
     assert_eq!(column(&plan(), "replicas_before"), [8, 8, 8, 0], "a plan moves nothing");
 
     run(&one, "cluster rebalance-replicas --execute --throttle 10000 --no-wait");
-    assert_eq!(column(&plan(), "replicas_after"), [6; 4], "moves that are under way count once");
-    let ended = parsed(&run(&one, "cluster rebalance-replicas --execute --throttle 100000000 --json"));
-    assert_eq!(ended["done"], true);
+    assert_eq!(column(&plan(), "replicas_after"), [6; 4], "ongoing reassignments count once");
+    let result = parse_json(&run(&one, "cluster rebalance-replicas --execute --throttle 100000000 --json"));
+    assert_eq!(result["done"], true);
     let after = plan();
     assert_eq!((&after["moves"], column(&after, "replicas_before")), (&json!([]), vec![6; 4]));
     assert!(!run(&one, "topic describe orders").contains("throttled"));
     assert_eq!(count_records(&one, "orders"), 2000);
 
     four.stop_cleanly();
-    let said = until(&one, &["cluster", "rebalance-replicas"], |said| said.contains("node 4 is down"));
-    assert!(said.contains("highwater cluster decommission 4"), "{said}");
+    let output =
+        wait_for_output(&one, &["cluster", "rebalance-replicas"], |output| output.contains("node 4 is down"));
+    assert!(output.contains("highwater cluster decommission 4"), "{output}");
     run(&one, "cluster decommission 4");
     assert_eq!(column(&plan(), "replicas_before"), [8, 8, 8]);
 }

@@ -1,10 +1,10 @@
-//! What clients are told while brokers start, and after one has gone.
+//! Responses to clients while a broker starts or stops, and after it has failed.
 
 use super::client::Client;
-use super::harness::{PATIENCE, Serve};
-use super::quorum::done;
+use super::harness::{Serve, TEST_TIMEOUT};
+use super::quorum::run_ok;
 use crate::launcher::program;
-use crate::ports::lasting_addresses;
+use crate::ports::stable_addresses;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AddOffsetsToTxnRequest, ApiVersionsRequest, EndTxnRequest, FetchRequest, FindCoordinatorRequest,
@@ -16,13 +16,13 @@ use std::time::{Duration, Instant};
 
 /// Node 1, which is the only controller, and broker 2 with its address.
 fn two_nodes(dirs: &[tempfile::TempDir; 2]) -> (Serve, Serve, SocketAddr) {
-    let [peer, second] = lasting_addresses();
+    let [peer, second] = stable_addresses();
     let one = Serve::at(dirs[0].path()).args(["--peer-listen", &peer]);
-    let words = ["--node-id", "2", "--initial-controllers", &format!("1@{peer}")];
-    (one, Serve::at(dirs[1].path()).args(words).listen(&second), second.parse().expect("an address"))
+    let args = ["--node-id", "2", "--initial-controllers", &format!("1@{peer}")];
+    (one, Serve::at(dirs[1].path()).args(args).listen(&second), second.parse().expect("an address"))
 }
 
-fn hello(name: &str, version: &str) -> ApiVersionsRequest {
+fn api_versions(name: &str, version: &str) -> ApiVersionsRequest {
     ApiVersionsRequest { client_software_name: name.into(), client_software_version: version.into() }
 }
 
@@ -33,13 +33,13 @@ async fn librdkafka(address: SocketAddr) -> Client {
 async fn librdkafka_of(version: &str, address: SocketAddr) -> Client {
     let client = Client::connect(address).await;
     let version = format!("2.16.0-rdkafka-{version}");
-    client.send_in(&hello("confluent-kafka-python", &version), 3).await.expect("an answer");
+    client.send_in(&api_versions("confluent-kafka-python", &version), 3).await.expect("a response");
     client
 }
 
-/// Begins a transaction and announces offsets. Returns the request that commits them.
+/// Starts a transaction with AddOffsetsToTxn. Returns the matching TxnOffsetCommit request.
 async fn add_offsets(client: &Client, id: &str) -> TxnOffsetCommitRequest {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     let init = InitProducerIdRequest {
         transactional_id: Some(id.into()),
         transaction_timeout_ms: 600_000,
@@ -47,10 +47,10 @@ async fn add_offsets(client: &Client, id: &str) -> TxnOffsetCommitRequest {
     };
     let find = FindCoordinatorRequest { key: id.into(), key_type: 1, ..Default::default() };
     let producer = loop {
-        client.send_in(&find, 2).await.expect("an answer");
-        let answer = client.send_in(&init, 4).await.expect("an answer");
-        if answer.error_code == ErrorCode::None {
-            break answer;
+        client.send_in(&find, 2).await.expect("a response");
+        let response = client.send_in(&init, 4).await.expect("a response");
+        if response.error_code == ErrorCode::None {
+            break response;
         }
         pause(deadline, "the producer has an id").await;
     };
@@ -60,8 +60,8 @@ async fn add_offsets(client: &Client, id: &str) -> TxnOffsetCommitRequest {
         producer_epoch: producer.producer_epoch,
         group_id: "kitchen".into(),
     };
-    while client.send_in(&add, 0).await.expect("an answer").error_code != ErrorCode::None {
-        pause(deadline, "the offsets are announced").await;
+    while client.send_in(&add, 0).await.expect("a response").error_code != ErrorCode::None {
+        pause(deadline, "AddOffsetsToTxn succeeds").await;
     }
     let partitions = vec![Default::default()];
     TxnOffsetCommitRequest {
@@ -74,63 +74,66 @@ async fn add_offsets(client: &Client, id: &str) -> TxnOffsetCommitRequest {
     }
 }
 
-async fn listed(client: &Client) -> Vec<i32> {
-    let answer = client.connection.send(&MetadataRequest::default()).await.expect("an answer");
-    answer.brokers.iter().map(|broker| broker.node_id).collect()
+async fn broker_ids(client: &Client) -> Vec<i32> {
+    let response = client.connection.send(&MetadataRequest::default()).await.expect("a response");
+    response.brokers.iter().map(|broker| broker.node_id).collect()
 }
 
 async fn pause(deadline: Instant, waited_for: &str) {
-    assert!(Instant::now() < deadline, "waited in vain until {waited_for}");
+    assert!(Instant::now() < deadline, "timed out waiting until {waited_for}");
     tokio::time::sleep(Duration::from_millis(20)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_serves_no_client_before_it_is_let_in() {
+async fn a_broker_serves_no_client_before_the_controller_admits_it() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     let (first, second, address) = two_nodes(&dirs);
     let one = first.start();
     second.start().stop_cleanly();
-    done(&one, &["topic", "create", "news", "--replication-factor", "1"]);
+    run_ok(&one, &["topic", "create", "news", "--replication-factor", "1"]);
     one.kill();
 
     let mut two = second.spawn();
-    two.says("waiting for");
+    two.wait_for_log("waiting for");
     let topics = Some(vec![MetadataRequestTopic { name: Some("news".to_owned()), ..Default::default() }]);
-    let news = MetadataRequest { topics, ..Default::default() };
-    assert!(Client::connect(address).await.connection.send(&news).await.is_err());
+    let metadata = MetadataRequest { topics, ..Default::default() };
+    assert!(Client::connect(address).await.connection.send(&metadata).await.is_err());
     assert!(Client::connect(address).await.send_in(&FindCoordinatorRequest::default(), 2).await.is_err());
-    assert!(Client::connect(address).await.send_in(&hello("librdkafka", "2.16.0"), 3).await.is_err());
-    two.says("this broker is starting and serves no clients yet");
+    assert!(Client::connect(address).await.send_in(&api_versions("librdkafka", "2.16.0"), 3).await.is_err());
+    two.wait_for_log("this broker is starting and serves no clients yet");
 
-    // Our commands ask for the age, and learn that the broker cannot know.
-    let with_age = MetadataRequest { include_age: true, ..news.clone() };
-    let answer = Client::connect(address).await.connection.send(&with_age).await.expect("an answer");
-    assert_eq!(answer.topics[0].error_code, ErrorCode::LeaderNotAvailable);
-    for words in [["topic", "list"], ["group", "list"]] {
-        let ran =
-            program().args(words).args(["--bootstrap", &address.to_string()]).output().expect("it runs");
-        let said = String::from_utf8_lossy(&ran.stderr);
-        assert!(!ran.status.success() && said.contains("is starting"), "{words:?}: {said}");
+    // Highwater's commands request the metadata age, and get a retriable error instead of a disconnect.
+    let with_age = MetadataRequest { include_age: true, ..metadata.clone() };
+    let early_response = Client::connect(address).await.connection.send(&with_age).await.expect("a response");
+    assert_eq!(early_response.topics[0].error_code, ErrorCode::LeaderNotAvailable);
+    for args in [["topic", "list"], ["group", "list"]] {
+        let output = program()
+            .args(args)
+            .args(["--bootstrap", &address.to_string()])
+            .output()
+            .expect("the process runs");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && stderr.contains("is starting"), "{args:?}: {stderr}");
     }
 
     let _one = first.start();
     two.wait_ready();
     let client = librdkafka(address).await;
-    let response = client.connection.send(&news).await.expect("a response");
+    let response = client.connection.send(&metadata).await.expect("a response");
     assert_eq!(response.topics[0].error_code, ErrorCode::None);
     assert!(response.brokers.iter().any(|broker| broker.node_id == 2));
     // Broker 2 can become ready first, and learns of broker 1 only with its next fetch of the metadata.
-    let deadline = Instant::now() + PATIENCE;
-    while listed(&client).await != [1, 2] {
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while broker_ids(&client).await != [1, 2] {
         pause(deadline, "broker 2 lists both brokers").await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn librdkafka_is_led_past_a_coordinator_that_has_gone() {
+async fn only_stuck_librdkafka_producers_are_disconnected_after_a_coordinator_fails() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     let (first, second, _) = two_nodes(&dirs);
-    let (one, deadline) = (first.start(), Instant::now() + PATIENCE);
+    let (one, deadline) = (first.start(), Instant::now() + TEST_TIMEOUT);
     let (other, admin) = (Client::connect(one.address()).await, librdkafka(one.address()).await);
     let old = librdkafka_of("2.8.0", one.address()).await;
     let (busy, slow) = (librdkafka(one.address()).await, librdkafka(one.address()).await);
@@ -138,42 +141,42 @@ async fn librdkafka_is_led_past_a_coordinator_that_has_gone() {
     other.create_topic("news", 1, &[]).await;
     let find = FindCoordinatorRequest { key: "till".into(), key_type: 1, ..Default::default() };
     for producer in [&old, &busy] {
-        producer.send_in(&find, 2).await.expect("an answer");
+        producer.send_in(&find, 2).await.expect("a response");
     }
-    // Its coordinator leaves while it sends its offsets.
+    // For this producer, the broker leaves between AddOffsetsToTxn and TxnOffsetCommit.
     add_offsets(&early, "early").await;
     second.start().kill();
-    while listed(&other).await != [1] {
+    while broker_ids(&other).await != [1] {
         pause(deadline, "broker 2 is fenced").await;
     }
-    assert_eq!(listed(&busy).await, [1, 2]);
-    assert_eq!(listed(&admin).await, [1]);
-    assert_eq!(listed(&old).await, [1]);
+    assert_eq!(broker_ids(&busy).await, [1, 2]);
+    assert_eq!(broker_ids(&admin).await, [1]);
+    assert_eq!(broker_ids(&old).await, [1]);
 
     add_offsets(&other, "other").await;
     add_offsets(&old, "old").await;
     add_offsets(&busy, "busy").await;
     let end = EndTxnRequest { transactional_id: "busy".into(), ..Default::default() };
-    busy.connection.send(&end).await.expect("an answer");
+    busy.connection.send(&end).await.expect("a response");
     let commit = add_offsets(&slow, "slow").await;
-    while slow.send_in(&commit, 3).await.expect("an answer").topics[0].partitions[0].error_code
+    while slow.send_in(&commit, 3).await.expect("a response").topics[0].partitions[0].error_code
         != ErrorCode::None
     {
-        pause(deadline, "the offsets are taken").await;
+        pause(deadline, "TxnOffsetCommit succeeds").await;
     }
     add_offsets(&stuck, "stuck").await;
     while !stuck.connection.is_closed() || !early.connection.is_closed() {
-        pause(deadline, "the stuck producers are woken").await;
+        pause(deadline, "the stuck producers are disconnected").await;
     }
-    // Their alarms would have rung first.
+    // If the broker had timers to disconnect these clients, they would have fired earlier.
     for client in [other, old, busy, slow] {
-        assert!(listed(&client).await.contains(&1));
+        assert!(broker_ids(&client).await.contains(&1));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopping_broker_waits_for_consumers_of_librdkafka_and_for_nobody_else() {
-    const WAITS: &str = "waits for consumers of librdkafka";
+async fn a_stopping_broker_waits_only_for_librdkafka_consumers() {
+    const WAIT_MESSAGE: &str = "waits for consumers of librdkafka";
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     let (first, second, address) = two_nodes(&dirs);
     let _one = first.start();
@@ -182,16 +185,16 @@ async fn a_stopping_broker_waits_for_consumers_of_librdkafka_and_for_nobody_else
     let (other_reader, _writer) = (Client::connect(address).await, librdkafka(address).await);
     let old_reader = librdkafka_of("2.8.0", address).await;
     for reader in [&other_reader, &old_reader] {
-        reader.connection.send(&FetchRequest::default()).await.expect("an answer");
+        reader.connection.send(&FetchRequest::default()).await.expect("a response");
     }
-    assert!(!two.stop_cleanly().contains(WAITS));
+    assert!(!two.stop_cleanly().contains(WAIT_MESSAGE));
 
     let mut two = second.start();
     let reader = librdkafka(address).await;
-    reader.connection.send(&FetchRequest::default()).await.expect("an answer");
+    reader.connection.send(&FetchRequest::default()).await.expect("a response");
     two.terminate();
-    two.says(WAITS);
-    assert!(listed(&reader).await.contains(&1));
+    two.wait_for_log(WAIT_MESSAGE);
+    assert!(broker_ids(&reader).await.contains(&1));
     drop(reader);
-    assert!(two.wait_end().success());
+    assert!(two.wait_for_exit().success());
 }

@@ -1,4 +1,5 @@
-//! Features that are not there: each is refused in the fields of its own request, with a reason wherever there is room for one.
+//! Requests for disabled features. Each gets a regular error response, with a message if the response has a field
+//! for one.
 
 use super::client::Client;
 use super::harness::{Broker, Serve};
@@ -13,39 +14,40 @@ async fn start() -> (Broker, Client) {
     (broker, client)
 }
 
-/// It connects again at once, for as long as it runs; the log has room for others.
+/// Such a client reconnects continuously, and must not flood the log.
 #[test]
-fn a_client_that_speaks_tls_is_called_that_once_in_a_while() {
+fn tls_on_a_plaintext_listener_is_logged_with_a_rate_limit() {
     let broker = Serve::ephemeral().start();
     let hello = [&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3][..], &[0; 64]].concat();
     for _ in 0..5 {
-        let mut client = std::net::TcpStream::connect(broker.address()).expect("it takes connections");
-        client.write_all(&hello).expect("it reads");
-        // The end comes as a reset if bytes are left unread.
+        let mut client =
+            std::net::TcpStream::connect(broker.address()).expect("the broker accepts connections");
+        client.write_all(&hello).expect("the connection is open");
+        // The connection is reset if the broker leaves bytes unread.
         let _ = client.read_to_end(&mut Vec::new());
     }
     let log = broker.stop_cleanly();
     assert_eq!(log.matches("the client speaks TLS").count(), 1, "{log}");
 }
 
-/// A client that is set up for SASL is told so; without an answer it would look for a firewall.
+/// A SASL client must get an error response. Without one, its user would suspect a firewall.
 #[tokio::test]
 async fn sasl_is_refused_on_a_plain_listener() {
     let (broker, client) = start().await;
     for version in [0, 1] {
         let request = SaslHandshakeRequest { mechanism: "PLAIN".to_owned() };
-        let answer = client.connection.begin_in(&request, version).await.unwrap().answer().await.unwrap();
-        assert_eq!((answer.error_code, answer.mechanisms.len()), (ErrorCode::IllegalSaslState, 0));
+        let response = client.connection.begin_in(&request, version).await.unwrap().answer().await.unwrap();
+        assert_eq!((response.error_code, response.mechanisms.len()), (ErrorCode::IllegalSaslState, 0));
     }
-    let answer = client.connection.send(&SaslAuthenticateRequest::default()).await.unwrap();
-    assert_eq!(answer.error_code, ErrorCode::IllegalSaslState);
-    assert!(answer.error_message.unwrap().contains("security.protocol=PLAINTEXT"));
+    let response = client.connection.send(&SaslAuthenticateRequest::default()).await.unwrap();
+    assert_eq!(response.error_code, ErrorCode::IllegalSaslState);
+    assert!(response.error_message.unwrap().contains("security.protocol=PLAINTEXT"));
     assert_eq!(client.topics().await.len(), 0, "the connection stays usable");
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn there_are_no_access_rules_to_read_or_write() {
+async fn acl_requests_return_security_disabled_without_an_authorizer() {
     let (broker, client) = start().await;
     let described = client.connection.send(&DescribeAclsRequest::default()).await.unwrap();
     assert_eq!(described.error_code, ErrorCode::SecurityDisabled);
@@ -59,7 +61,7 @@ async fn there_are_no_access_rules_to_read_or_write() {
     broker.stop_cleanly();
 }
 
-/// `kafka-configs --describe --entity-type users` asks for all of them, and must end well.
+/// `kafka-configs --describe --entity-type users` requests all users, and must succeed.
 #[tokio::test]
 async fn no_user_has_scram_credentials() {
     let (broker, client) = start().await;
@@ -75,23 +77,23 @@ async fn no_user_has_scram_credentials() {
     broker.stop_cleanly();
 }
 
-/// The code is Kafka's where such groups are switched off: the Java client, librdkafka and franz-go know what it means.
+/// Kafka returns the same code when the protocol is disabled. The Java client, librdkafka and franz-go recognise it.
 #[tokio::test]
-async fn members_of_the_next_group_protocol_are_sent_to_the_classic_one() {
+async fn the_disabled_consumer_protocol_refers_clients_to_the_classic_protocol() {
     let (broker, client) = start().await;
     broker.command("cluster features downgrade group.version=0");
     let request = ConsumerGroupHeartbeatRequest { group_id: "readers".to_owned(), ..Default::default() };
-    let answer = client.connection.send(&request).await.unwrap();
-    assert_eq!(answer.error_code, ErrorCode::UnsupportedVersion);
-    assert!(answer.error_message.unwrap().contains("group.protocol=classic"));
+    let response = client.connection.send(&request).await.unwrap();
+    assert_eq!(response.error_code, ErrorCode::UnsupportedVersion);
+    assert!(response.error_message.unwrap().contains("group.protocol=classic"));
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn a_transactional_producer_learns_that_transactions_are_not_turned_on() {
+async fn a_transactional_producer_is_rejected_if_transactions_are_disabled() {
     let (broker, client) = start().await;
     broker.command("cluster features downgrade transaction.version=0");
-    // librdkafka, which asks with version 2, takes nothing but a missing permission as final.
+    // librdkafka uses version 2, and treats only an authorization error as fatal.
     for (software, version, code) in [
         ("librdkafka", 2, ErrorCode::ClusterAuthorizationFailed),
         ("sarama", 2, ErrorCode::UnsupportedVersion),
@@ -107,34 +109,34 @@ async fn a_transactional_producer_learns_that_transactions_are_not_turned_on() {
             coordinator_keys: vec!["payments".to_owned()],
             key_type: 1,
         };
-        let answer = client.connection.begin_in(&request, version).await.unwrap().answer().await.unwrap();
-        let (told, message) = match answer.coordinators.first() {
+        let response = client.connection.begin_in(&request, version).await.unwrap().answer().await.unwrap();
+        let (actual_code, message) = match response.coordinators.first() {
             Some(coordinator) => (coordinator.error_code, coordinator.error_message.clone()),
-            None => (answer.error_code, answer.error_message),
+            None => (response.error_code, response.error_message),
         };
-        assert_eq!(told, code, "version {version}");
+        assert_eq!(actual_code, code, "version {version}");
         assert!(message.unwrap().contains("no transactions"));
     }
-    // One that does not tell what it is finds a coordinator, which refuses it later.
+    // A client that does not identify its software finds a coordinator, which rejects it later.
     let mut old = TcpStream::connect(broker.address()).unwrap();
     old.write_all(b"\0\0\0\x15\0\x0a\0\x02\0\0\0\x07\xff\xff\0\x08payments\x01").unwrap();
-    let mut answer = [0; 14];
-    old.read_exact(&mut answer).unwrap();
-    assert_eq!(answer[4..], [0, 0, 0, 7, 0, 0, 0, 0, 0, 0], "correlation id, throttle time and no error");
+    let mut response = [0; 14];
+    old.read_exact(&mut response).unwrap();
+    assert_eq!(response[4..], [0, 0, 0, 7, 0, 0, 0, 0, 0, 0], "correlation id, throttle time and no error");
     let log = broker.stop_cleanly();
     assert_eq!(log.matches("a transactional producer is refused").count(), 1, "{log}");
 }
 
 #[tokio::test]
-async fn a_broker_that_waits_for_its_metadata_refuses_no_feature_for_good() {
-    let [clients, own, other] = crate::ports::lasting_addresses();
+async fn a_broker_without_metadata_disconnects_instead_of_rejecting_a_feature() {
+    let [clients, own, other] = crate::ports::stable_addresses();
     let controllers = format!("1@{own},2@{other}");
     let broker = Serve::ephemeral()
         .listen(&clients)
         .args(["--peer-listen", &own, "--initial-controllers", &controllers])
         .spawn();
-    broker.says("cannot be reached");
-    // An error about the feature would end a client. After a closed connection it asks again.
+    broker.wait_for_log("cannot be reached");
+    // An error about the feature would be fatal to a client, whereas it retries after a closed connection.
     let connect = async || Client::connect(clients.parse().unwrap()).await.connection;
     let request = FindCoordinatorRequest {
         coordinator_keys: vec!["payments".to_owned()],

@@ -1,7 +1,7 @@
-//! A node's claim on its object store, its backups and sweeps, and what it tells people about them.
+//! Object store ownership, metadata backups and garbage collection, and how a node reports them.
 
 use super::client::Client;
-use super::harness::{Broker, PATIENCE, Serve};
+use super::harness::{Broker, Serve, TEST_TIMEOUT};
 use crate::launcher::program;
 use crate::retry::Retry;
 use serde_json::Value;
@@ -20,18 +20,18 @@ fn serve(root: &Path, data: &str) -> Serve {
 }
 
 #[track_caller]
-fn until(what: &str, holds: impl Fn() -> bool) {
-    Retry::within(PATIENCE).until(what, holds);
+fn wait_until(description: &str, condition: impl Fn() -> bool) {
+    Retry::within(TEST_TIMEOUT).until(description, condition);
 }
 
 fn metric(broker: &Broker, series: &str) -> Option<f64> {
-    let (_, page) = broker.page("/metrics");
+    let (_, page) = broker.admin_get("/metrics");
     page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }
 
-/// What `topic describe --json` says of the store, for the first partition.
-fn described(broker: &Broker, topic: &str) -> Value {
-    let output = super::quorum::until(broker, &["topic", "describe", topic, "--json"], |_| true);
+/// Returns the `object_store` field of partition 0 from `topic describe --json`.
+fn store_status(broker: &Broker, topic: &str) -> Value {
+    let output = super::quorum::wait_for_output(broker, &["topic", "describe", topic, "--json"], |_| true);
     let all: Value = serde_json::from_str(&output).unwrap();
     all["topics"][0]["partitions"][0]["object_store"].clone()
 }
@@ -46,45 +46,47 @@ async fn with_one_upload(broker: &Broker) -> Client {
     // The client's records are years old.
     client.create_topic("words", 1, &[("remote.storage.enable", "true"), ("retention.ms", "-1")]).await;
     client.append("words", 0, &[b"one", b"two"]).await.unwrap();
-    until("the records are uploaded", || described(broker, "words")["store_end_offset"] == 2);
+    wait_until("the records are uploaded", || store_status(broker, "words")["store_end_offset"] == 2);
     client
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn people_see_an_outage_of_the_store_and_its_end() {
+async fn a_store_outage_and_its_recovery_are_reported() {
     let root = tempfile::tempdir().unwrap();
     let broker = serve(root.path(), "data").start();
     let client = with_one_upload(&broker).await;
     client.create_topic("plain", 1, &[]).await;
-    assert_eq!(described(&broker, "plain"), Value::Null);
+    assert_eq!(store_status(&broker, "plain"), Value::Null);
     let text = broker.command("topic describe words");
     assert!(text.contains("IN THE STORE") && text.matches("0-1").count() >= 2, "{text}");
     assert!(metric(&broker, "highwater_store_bytes{topic=\"words\"}") > Some(0.0));
 
     fs::rename(root.path().join("store"), root.path().join("away")).unwrap();
     client.append("words", 0, &[b"three"]).await.unwrap();
-    until("the lag grows", || {
+    wait_until("the lag grows", || {
         metric(&broker, "highwater_store_upload_lag_seconds{topic=\"words\"}") > Some(1.0)
     });
-    until("the alarm rises", || metric(&broker, "highwater_store_failing") == Some(1.0));
-    assert!(described(&broker, "words")["upload_lag_bytes"].as_u64() > Some(0));
+    wait_until("the failure gauge is set", || metric(&broker, "highwater_store_failing") == Some(1.0));
+    assert!(store_status(&broker, "words")["upload_lag_bytes"].as_u64() > Some(0));
     assert!(broker.command("cluster nodes").contains("node 1: the object store has failed"));
-    assert_eq!(broker.page("/readyz").0, 200);
+    assert_eq!(broker.admin_get("/readyz").0, 200);
 
     fs::rename(root.path().join("away"), root.path().join("store")).unwrap();
-    broker.says("the object store works again");
-    until("all is uploaded", || described(&broker, "words")["store_end_offset"] == 3);
-    until("the backup is current", || metric(&broker, "highwater_store_backup_lag_seconds") == Some(0.0));
+    broker.wait_for_log("the object store works again");
+    wait_until("all records are uploaded", || store_status(&broker, "words")["store_end_offset"] == 3);
+    wait_until("the backup is current", || {
+        metric(&broker, "highwater_store_backup_lag_seconds") == Some(0.0)
+    });
 
     broker.command("topic delete words");
-    until("the topic's objects are gone", || files_below(&root.path().join("store/topics")) == 0);
-    until("one backup is left", || files_below(&root.path().join("store/metadata")) == 1);
+    wait_until("the topic's objects are gone", || files_below(&root.path().join("store/topics")) == 0);
+    wait_until("one backup is left", || files_below(&root.path().join("store/metadata")) == 1);
     let log = broker.stop_cleanly();
     assert_eq!(log.matches("the object store fails").count(), 1, "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_new_cluster_with_the_old_id_leaves_the_store_alone() {
+async fn a_new_cluster_with_the_old_id_does_not_modify_the_store() {
     const ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
     let root = tempfile::tempdir().unwrap();
     let start = |data: &str| {
@@ -99,12 +101,12 @@ async fn a_new_cluster_with_the_old_id_leaves_the_store_alone() {
     lost.stop_cleanly();
 
     let new = start("new");
-    new.says(&format!("the object store belongs to another cluster with the id {ID}"));
+    new.wait_for_log(&format!("the object store belongs to another cluster with the id {ID}"));
     let client = Client::connect(new.address()).await;
     client.create_topic("later", 1, &[]).await;
     client.append("later", 0, &[b"one"]).await.unwrap();
-    // By then it would have written and swept.
-    until("its backup is late", || metric(&new, "highwater_store_backup_lag_seconds") > Some(1.5));
+    // After this delay, the node would have uploaded objects and collected garbage.
+    wait_until("the backup lag grows", || metric(&new, "highwater_store_backup_lag_seconds") > Some(1.5));
     assert_eq!(metric(&new, "highwater_store_owned"), Some(0.0));
     assert_eq!(metric(&new, &format!("highwater_store_generation{{cluster=\"{ID}\"}}")), Some(0.0));
     for operation in ["put", "delete"] {

@@ -1,11 +1,11 @@
-//! Data that a container's image brings along: on overlayfs, whose directories from below cannot be renamed.
+//! Data that is part of a container image. On overlayfs, directories of the lower layer cannot be renamed.
 
 use super::client::Client;
 use super::harness::Serve;
 use super::mounts::Mounted;
 
 #[tokio::test]
-async fn topics_of_an_image_can_be_deleted_and_made_anew() {
+async fn topics_in_an_image_can_be_deleted_and_recreated() {
     let root = tempfile::tempdir().unwrap();
     for dir in ["image", "upper", "work", "there"] {
         std::fs::create_dir(root.path().join(dir)).unwrap();
@@ -17,7 +17,7 @@ async fn topics_of_an_image_can_be_deleted_and_made_anew() {
         assert_eq!(client.append(topic, 0, &[b"baked in"]).await, Ok(0));
     }
     broker.stop_cleanly();
-    // A log that the metadata do not explain.
+    // Add a stray log, which is absent from the metadata.
     let stray = root.path().join("image/data/stray-0");
     std::fs::create_dir(&stray).unwrap();
     std::fs::write(stray.join("partition.metadata"), "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAABA\n")
@@ -29,7 +29,7 @@ async fn topics_of_an_image_can_be_deleted_and_made_anew() {
     let Some(disk) = Mounted::new(root.path(), overlay) else { return };
     let serve = disk.serve("there/data");
     let broker = serve.start();
-    broker.says("its log is set aside");
+    broker.wait_for_log("its log is set aside");
     let retained = disk.path("there/data/0.AAAAAAAAAAAAAAAAAAAABA.1-stray/00000000000000000000.log");
     assert_eq!(std::fs::read(retained).unwrap(), b"records");
     assert!(!disk.path("there/data/stray-0").exists());
@@ -49,9 +49,9 @@ async fn topics_of_an_image_can_be_deleted_and_made_anew() {
 }
 
 #[tokio::test]
-async fn a_log_that_cannot_be_swept_away_keeps_no_broker_from_starting() {
+async fn an_unmovable_stray_log_does_not_prevent_startup() {
     let root = tempfile::tempdir().unwrap();
-    // It is mounted, and nothing can be written there.
+    // The stray log is a read-only mount point.
     let mount = "mkdir -p \"$1/data/stray-0\" && mount -t tmpfs none \"$1/data/stray-0\" \
                  && printf 'version: 0\\ntopic_id: AAAAAAAAAAAAAAAAAAAABA\\n' >\"$1/data/stray-0/partition.metadata\" \
                  && mount -o remount,ro \"$1/data/stray-0\"";

@@ -1,7 +1,8 @@
-//! Every request that is served, with the rights that it checks and with the errors for a client that has none. `doors.txt` is the list.
+//! Compares every served API with `permissions.txt`, which lists the permissions that it checks and the errors
+//! that an unauthorized client receives.
 
 use super::client::Client;
-use super::harness::{PATIENCE, Serve};
+use super::harness::{Serve, TEST_TIMEOUT};
 use bytes::{Buf, BufMut};
 use highwater_protocol::messages::{MetadataRequest, MirrorRequest, RestoreRequest};
 use highwater_protocol::schema::{FieldSchema, Type};
@@ -11,23 +12,23 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 /// Writes a request with one element in each array and "t" for each name, so that its handler has something to do.
-struct Plain {
+struct RequestWriter {
     version: i16,
     is_flexible: bool,
     topic_id: Uuid,
     out: Vec<u8>,
 }
 
-impl Plain {
+impl RequestWriter {
     fn request(api: &Api, version: i16, topic_id: Uuid) -> Vec<u8> {
-        let mut plain =
+        let mut writer =
             Self { version, is_flexible: api.flexible.contains(version), topic_id, out: Vec::new() };
-        plain.out.put_i16(api.key.code());
-        plain.out.put_i16(version);
+        writer.out.put_i16(api.key.code());
+        writer.out.put_i16(version);
         // The correlation id, and an empty client id.
-        plain.out.put_bytes(0, 6 + usize::from(plain.is_flexible));
-        plain.value(&api.request);
-        [&(plain.out.len() as i32).to_be_bytes()[..], &plain.out].concat()
+        writer.out.put_bytes(0, 6 + usize::from(writer.is_flexible));
+        writer.value(&api.request);
+        [&(writer.out.len() as i32).to_be_bytes()[..], &writer.out].concat()
     }
 
     fn length(&mut self, length: i64, bytes: usize) {
@@ -84,15 +85,15 @@ impl Plain {
     }
 }
 
-/// Finds the error codes in an answer.
-struct Errors<'a> {
+/// Collects the error codes in a response.
+struct ErrorCollector<'a> {
     version: i16,
     is_flexible: bool,
     rest: &'a [u8],
     found: BTreeSet<&'static str>,
 }
 
-impl Errors<'_> {
+impl ErrorCollector<'_> {
     fn varint(&mut self) -> usize {
         match usize::from(self.rest.get_u8()) {
             last @ ..0x80 => last,
@@ -147,22 +148,22 @@ impl Errors<'_> {
     }
 }
 
-/// The errors in the answer to a request.
-fn ask(
+/// Sends a minimal request, and returns the error codes in the response.
+fn request_errors(
     address: SocketAddr,
     api: &Api,
     version: i16,
     topic_id: Uuid,
 ) -> std::io::Result<BTreeSet<&'static str>> {
     let (mut stream, mut length) = (TcpStream::connect(address)?, [0; 4]);
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.write_all(&Plain::request(api, version, topic_id))?;
+    stream.set_read_timeout(Some(TEST_TIMEOUT))?;
+    stream.write_all(&RequestWriter::request(api, version, topic_id))?;
     stream.read_exact(&mut length)?;
-    let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut answer)?;
+    let mut response = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut response)?;
     let is_flexible = api.flexible.contains(version);
-    let rest = &answer[4 + usize::from(is_flexible && api.key != ApiKey::ApiVersions)..];
-    let mut errors = Errors { version, is_flexible, rest, found: BTreeSet::new() };
+    let rest = &response[4 + usize::from(is_flexible && api.key != ApiKey::ApiVersions)..];
+    let mut errors = ErrorCollector { version, is_flexible, rest, found: BTreeSet::new() };
     errors.value(&api.response);
     Ok(errors.found)
 }
@@ -174,23 +175,23 @@ async fn create_topic(client: &Client) -> Uuid {
 }
 
 #[tokio::test]
-async fn every_request_passes_the_doors_of_its_line() {
+async fn every_api_checks_its_listed_permissions() {
     let traced = ["env", "HIGHWATER_LOG=info,highwater_broker::api::authorization=trace"];
     let dir = tempfile::tempdir().unwrap();
     let serve = Serve::at(dir.path()).set("authorizer.class.name=StandardAuthorizer");
     let broker = serve
         .clone()
         .set("allow.everyone.if.no.acl.found=true")
-        .under(&traced)
+        .wrapped_in(&traced)
         .set("group.initial.rebalance.delay.ms=0")
         .set("offsets.topic.num.partitions=1")
         .start();
     let client = Client::connect(broker.address()).await;
     let topic_id = create_topic(&client).await;
-    // The coordinator is loaded after this, so each run takes the same ways.
+    // This loads the coordinator, so that every run takes the same code paths.
     client.join("another").await;
     let mut served: Vec<&Api> = API_TABLE.iter().filter(|api| api.advertised.is_some()).collect();
-    // The group "t" is a share group for those that ask for one, and group and topic go last.
+    // AlterShareGroupOffsets comes first, to make "t" a share group. The group and the topic are deleted last.
     served.sort_by_key(|api| {
         (
             matches!(api.key, ApiKey::DeleteTopics),
@@ -200,49 +201,53 @@ async fn every_request_passes_the_doors_of_its_line() {
         )
     });
     for api in &served {
-        ask(broker.address(), api, api.versions.min, topic_id)
+        request_errors(broker.address(), api, api.versions.min, topic_id)
             .unwrap_or_else(|error| panic!("{}: {error}", api.key.name()));
     }
     client.connection.mirror(&MirrorRequest::default()).await.unwrap();
     client.connection.restore(&RestoreRequest::default()).await.unwrap();
     let topic_id = create_topic(&client).await;
     let log = broker.stop_cleanly();
-    let closed = serve.start();
+    let denying_broker = serve.start();
 
     served.sort_by_key(|api| api.key.code());
     let line = |request: &str, errors: BTreeSet<&str>| {
-        let passes = format!(" {request} needs ");
-        let doors: BTreeSet<&str> =
-            log.lines().filter_map(|line| Some(line.split_once(&passes)?.1)).collect();
-        let words = |words: BTreeSet<&str>| {
-            if words.is_empty() { "-".to_owned() } else { Vec::from_iter(words).join(" ") }
+        let marker = format!(" {request} needs ");
+        let permissions: BTreeSet<&str> =
+            log.lines().filter_map(|line| Some(line.split_once(&marker)?.1)).collect();
+        let join_names = |names: BTreeSet<&str>| {
+            if names.is_empty() { "-".to_owned() } else { Vec::from_iter(names).join(" ") }
         };
-        format!("{request:<30}{:<50} {}\n", words(doors), words(errors))
+        format!("{request:<30}{:<50} {}\n", join_names(permissions), join_names(errors))
     };
     let mut found = String::new();
     for api in &served {
         let errors = (api.versions.min..=api.versions.max).flat_map(|version| {
-            ask(closed.address(), api, version, topic_id)
+            request_errors(denying_broker.address(), api, version, topic_id)
                 .unwrap_or_else(|error| panic!("{}: {error}", api.key.name()))
         });
         found += &line(api.key.name(), errors.collect());
     }
     // Our own requests are not in Kafka's table.
-    let stranger = Client::connect(closed.address()).await;
-    let refusal = stranger.connection.mirror(&MirrorRequest::default()).await.unwrap();
+    let unauthorized = Client::connect(denying_broker.address()).await;
+    let refusal = unauthorized.connection.mirror(&MirrorRequest::default()).await.unwrap();
     found += &line("Mirror", BTreeSet::from([refusal.error_code.name()]));
-    let refusal = stranger.connection.restore(&RestoreRequest::default()).await.unwrap();
+    let refusal = unauthorized.connection.restore(&RestoreRequest::default()).await.unwrap();
     found += &line("Restore", BTreeSet::from([refusal.error_code.name()]));
-    assert!(found == include_str!("doors.txt"), "doors.txt differs from what requests pass:\n{found}");
-    assert_changes_are_audited(&found, &closed.stop_cleanly());
+    assert!(
+        found == include_str!("permissions.txt"),
+        "permissions.txt differs from the observed checks:\n{found}"
+    );
+    assert_changes_are_audited(&found, &denying_broker.stop_cleanly());
 }
 
-/// A request that needs a permission to create, alter or delete has lines in the audit log, in each version, and they say "denied".
-fn assert_changes_are_audited(doors: &str, log: &str) {
-    for line in doors.lines() {
+/// Asserts that each API that needs a create, alter or delete permission has logged a denial in the audit log for
+/// each version.
+fn assert_changes_are_audited(permissions: &str, log: &str) {
+    for line in permissions.lines() {
         let request = line.split(' ').next().unwrap();
         let is_change = match request {
-            // The first only lists permissions, and an empty Restore only asks.
+            // DescribeTopicPartitions only lists permissions, and an empty Restore request is a query.
             "DescribeTopicPartitions" | "Restore" => false,
             "AlterShareGroupOffsets"
             | "CreateDelegationToken"

@@ -1,16 +1,16 @@
-//! What the metrics and the log show of latencies, topics, producers and voters.
+//! Metrics and log messages about latencies, topics, producers and voters.
 
 use super::admin::value;
 use super::client::{Client, FETCH_VERSION, batch_of};
-use super::harness::{Broker, PATIENCE, Serve};
-use crate::ports::lasting_addresses;
+use super::harness::{Broker, Serve, TEST_TIMEOUT};
+use crate::ports::stable_addresses;
 use crate::retry::Retry;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Makes each write and each sync of a process take 300 ms while the file `SWITCH` exists, and wait for as long as that file has content.
+/// Delays each write and sync by 300 ms while the file `SWITCH` exists, and blocks them while it is not empty.
 const SLOW_DISK: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -35,21 +35,21 @@ int fdatasync(int fd) {
 }
 "#;
 
-fn watched() -> Serve {
+fn serve_with_metrics() -> Serve {
     Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).set("group.initial.rebalance.delay.ms=0")
 }
 
-fn shown(broker: &Broker, series: &str) -> Option<f64> {
-    value(&broker.page("/metrics").1, series)
+fn metric(broker: &Broker, series: &str) -> Option<f64> {
+    value(&broker.admin_get("/metrics").1, series)
 }
 
-fn until_shown(broker: &Broker, series: &str, wanted: Option<f64>) {
-    let result = Retry::within(PATIENCE).try_run(|| {
-        let actual = shown(broker, series);
-        if actual == wanted { Ok(()) } else { Err(actual) }
+fn wait_for_metric(broker: &Broker, series: &str, expected: Option<f64>) {
+    let result = Retry::within(TEST_TIMEOUT).try_run(|| {
+        let actual = metric(broker, series);
+        if actual == expected { Ok(()) } else { Err(actual) }
     });
     if let Err(actual) = result {
-        panic!("{series} is {actual:?}, not {wanted:?}\n{}", broker.page("/metrics").1);
+        panic!("{series} is {actual:?}, not {expected:?}\n{}", broker.admin_get("/metrics").1);
     }
 }
 
@@ -68,13 +68,14 @@ fn slow_disk(dir: &Path, switch: &Path) -> String {
 async fn a_slow_disk_shows_in_the_metrics_and_once_in_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let switch = dir.path().join("is-slow");
-    let broker = watched().under(&["env", &slow_disk(dir.path(), &switch)]).start();
+    let broker = serve_with_metrics().wrapped_in(&["env", &slow_disk(dir.path(), &switch)]).start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 1, &[("flush.messages", "1")]).await;
-    let slow = |what: &str| {
-        let (_, page) = broker.page("/metrics");
-        let series =
-            |suffix: &str| value(&page, &format!("highwater_{what}_duration_seconds_{suffix}")).expect(&page);
+    let slow_count = |operation: &str| {
+        let (_, page) = broker.admin_get("/metrics");
+        let series = |suffix: &str| {
+            value(&page, &format!("highwater_{operation}_duration_seconds_{suffix}")).expect(&page)
+        };
         assert_eq!(series("bucket{le=\"+Inf\"}"), series("count"));
         series("count") - series("bucket{le=\"0.25\"}")
     };
@@ -85,10 +86,10 @@ async fn a_slow_disk_shows_in_the_metrics_and_once_in_the_log() {
     }
     std::fs::remove_file(&switch).unwrap();
 
-    assert_eq!(slow("produce"), 10.0);
-    assert!(slow("disk_write") >= 10.0);
-    assert!(slow("disk_sync") >= 1.0);
-    assert!(shown(&broker, "highwater_disk_write_duration_seconds_sum") >= Some(3.0));
+    assert_eq!(slow_count("produce"), 10.0);
+    assert!(slow_count("disk_write") >= 10.0);
+    assert!(slow_count("disk_sync") >= 1.0);
+    assert!(metric(&broker, "highwater_disk_write_duration_seconds_sum") >= Some(3.0));
     let log = broker.stop_cleanly();
     assert_eq!(log.matches("writes took over 100 ms").count(), 1, "{log}");
 }
@@ -97,38 +98,38 @@ async fn a_slow_disk_shows_in_the_metrics_and_once_in_the_log() {
 async fn a_node_whose_disk_stalls_still_shows_its_metrics() {
     let dir = tempfile::tempdir().unwrap();
     let switch = dir.path().join("is-slow");
-    let broker = watched().under(&["env", &slow_disk(dir.path(), &switch)]).start();
+    let broker = serve_with_metrics().wrapped_in(&["env", &slow_disk(dir.path(), &switch)]).start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 1, &[]).await;
     client.append("words", 0, &[b"one"]).await.unwrap();
     let log_bytes = "highwater_log_bytes{topic=\"words\"}";
-    let before = shown(&broker, log_bytes);
+    let before = metric(&broker, log_bytes);
     assert!(before > Some(0.0));
-    assert_eq!(shown(&broker, "highwater_disk_stalled"), Some(0.0));
+    assert_eq!(metric(&broker, "highwater_disk_stalled"), Some(0.0));
 
     std::fs::write(&switch, "stalls").unwrap();
     let stalled = tokio::spawn(async move { client.append("words", 0, &[b"two"]).await });
     // The write holds the partition's lock, and the collection that waits for it holds a second thread.
-    let deadline = Instant::now() + PATIENCE;
-    while shown(&broker, "highwater_metrics_age_seconds") < Some(4.0) {
-        assert!(Instant::now() < deadline, "the figures do not age");
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while metric(&broker, "highwater_metrics_age_seconds") < Some(4.0) {
+        assert!(Instant::now() < deadline, "the metrics age does not increase");
     }
-    until_shown(&broker, "highwater_disk_stalled", Some(1.0));
-    let (_, page) = broker.page("/metrics");
+    wait_for_metric(&broker, "highwater_disk_stalled", Some(1.0));
+    let (_, page) = broker.admin_get("/metrics");
     assert_eq!(value(&page, "highwater_requests_total{api=\"Produce\"}"), Some(2.0), "counters are fresh");
-    assert_eq!(value(&page, log_bytes), before, "the figures of partitions are the last ones");
+    assert_eq!(value(&page, log_bytes), before, "partition metrics keep their last values");
 
     std::fs::remove_file(&switch).unwrap();
-    // The node may have given the partition up meanwhile, so any answer will do.
-    let _answer = stalled.await.unwrap();
-    assert!(shown(&broker, "highwater_disk_write_duration_seconds_sum") > Some(4.0));
+    // The node may have resigned the leadership during the stall, so any response is valid.
+    let _response = stalled.await.unwrap();
+    assert!(metric(&broker, "highwater_disk_write_duration_seconds_sum") > Some(4.0));
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn a_fetch_that_waits_for_records_is_not_slow() {
+async fn fetch_latency_excludes_the_wait_for_records() {
     const WAIT: Duration = Duration::from_secs(2);
-    let broker = watched().start();
+    let broker = serve_with_metrics().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 1, &[]).await;
     let fetch = |max_wait: Duration| {
@@ -136,30 +137,30 @@ async fn a_fetch_that_waits_for_records_is_not_slow() {
         let topics = vec![FetchTopic { topic: "words".to_owned(), partitions, ..Default::default() }];
         FetchRequest { max_wait_ms: max_wait.as_millis() as i32, min_bytes: 1, topics, ..Default::default() }
     };
-    // The first fetch waits until its time is over, and the second until a record comes.
+    // The first fetch waits until it times out, and the second until a record arrives.
     client.send_in(&fetch(WAIT), FETCH_VERSION).await.unwrap();
     let producer = Client::connect(broker.address()).await;
     let produce = async {
         tokio::time::sleep(WAIT).await;
         producer.append("words", 0, &[b"one"]).await
     };
-    let patient = fetch(PATIENCE);
-    let (fetched, produced) = tokio::join!(client.send_in(&patient, FETCH_VERSION), produce);
+    let long_poll = fetch(TEST_TIMEOUT);
+    let (fetched, produced) = tokio::join!(client.send_in(&long_poll, FETCH_VERSION), produce);
     assert!(fetched.is_ok() && produced.is_ok());
 
-    assert_eq!(shown(&broker, "highwater_fetch_duration_seconds_count"), Some(2.0));
-    let sum = shown(&broker, "highwater_fetch_duration_seconds_sum").unwrap();
+    assert_eq!(metric(&broker, "highwater_fetch_duration_seconds_count"), Some(2.0));
+    let sum = metric(&broker, "highwater_fetch_duration_seconds_sum").unwrap();
     assert!(sum > 0.0 && sum < WAIT.as_secs_f64() * 0.9, "{sum}");
 
     let member = client.join("readers").await;
     client.commit(&member, "words", 0, 1).await.unwrap();
-    assert_eq!(shown(&broker, "highwater_offset_commit_duration_seconds_count"), Some(1.0));
+    assert_eq!(metric(&broker, "highwater_offset_commit_duration_seconds_count"), Some(1.0));
     broker.stop_cleanly();
 }
 
 #[tokio::test]
-async fn bytes_are_counted_for_each_topic_and_go_with_it() {
-    let broker = watched().start();
+async fn byte_counters_are_per_topic_and_removed_with_the_topic() {
+    let broker = serve_with_metrics().start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 3, &[]).await;
     client.create_topic("quiet", 1, &[]).await;
@@ -170,39 +171,39 @@ async fn bytes_are_counted_for_each_topic_and_go_with_it() {
     client.fetch("words", 2, 0).await;
     let produced = "highwater_topic_produced_bytes_total{topic=\"words\"}";
     let fetched = "highwater_topic_fetched_bytes_total{topic=\"words\"}";
-    assert_eq!(shown(&broker, produced), Some(3.0 * batch_bytes));
-    assert_eq!(shown(&broker, fetched), Some(2.0 * batch_bytes));
-    assert_eq!(shown(&broker, "highwater_topic_produced_bytes_total{topic=\"quiet\"}"), Some(0.0));
+    assert_eq!(metric(&broker, produced), Some(3.0 * batch_bytes));
+    assert_eq!(metric(&broker, fetched), Some(2.0 * batch_bytes));
+    assert_eq!(metric(&broker, "highwater_topic_produced_bytes_total{topic=\"quiet\"}"), Some(0.0));
 
     broker.command("work words --group cooks --from-beginning --idle 2 -- true");
-    assert!(shown(&broker, fetched) >= Some(5.0 * batch_bytes), "share groups count, too");
-    assert_eq!(shown(&broker, fetched), shown(&broker, "highwater_fetched_bytes_total"));
+    assert!(metric(&broker, fetched) >= Some(5.0 * batch_bytes), "share groups count, too");
+    assert_eq!(metric(&broker, fetched), metric(&broker, "highwater_fetched_bytes_total"));
 
     client.delete_topic("words").await;
-    until_shown(&broker, produced, None);
-    assert_eq!(shown(&broker, fetched), None);
+    wait_for_metric(&broker, produced, None);
+    assert_eq!(metric(&broker, fetched), None);
     client.create_topic("words", 1, &[]).await;
-    until_shown(&broker, produced, Some(0.0));
+    wait_for_metric(&broker, produced, Some(0.0));
     broker.stop_cleanly();
 }
 
 #[test]
-fn each_idempotent_producer_leaves_its_id() {
-    let broker = watched().start();
+fn each_idempotent_producer_increments_the_producer_id_gauge() {
+    let broker = serve_with_metrics().start();
     let record = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(record.path(), "one\n").unwrap();
     broker.command("topic create words --partitions 1");
     for producers in 0..3 {
-        assert_eq!(shown(&broker, "highwater_producer_ids"), Some(f64::from(producers)));
+        assert_eq!(metric(&broker, "highwater_producer_ids"), Some(f64::from(producers)));
         broker.command(&format!("produce words --file {}", record.path().display()));
     }
     broker.stop_cleanly();
 }
 
 #[test]
-fn a_voter_that_is_away_or_has_another_disk_is_missing() {
+fn a_stopped_or_wiped_voter_does_not_count_as_caught_up() {
     let dirs = [(); 4].map(|()| tempfile::tempdir().unwrap());
-    let peers: [String; 3] = lasting_addresses();
+    let peers: [String; 3] = stable_addresses();
     let first_two = format!("1@{},2@{}", peers[0], peers[1]);
     let all = format!("{first_two},3@{}", peers[2]);
     let serve = |id: usize, dir: usize, controllers: &str| {
@@ -213,24 +214,24 @@ fn a_voter_that_is_away_or_has_another_disk_is_missing() {
     };
     let mut nodes: Vec<Broker> = (1..=3).map(|id| serve(id, id, &all).spawn()).collect();
     nodes.iter_mut().for_each(Broker::wait_ready);
-    // Whichever node leads shows the figure, and no other.
-    let until_sum = |nodes: &[Broker], series: &str, wanted: f64| {
-        let deadline = Instant::now() + PATIENCE;
-        while nodes.iter().filter_map(|node| shown(node, series)).sum::<f64>() != wanted {
-            assert!(Instant::now() < deadline, "the sum of {series} is not {wanted}");
+    // Only the quorum leader exports the voter counts, so the sum works for any leader.
+    let wait_for_sum = |nodes: &[Broker], series: &str, expected: f64| {
+        let deadline = Instant::now() + TEST_TIMEOUT;
+        while nodes.iter().filter_map(|node| metric(node, series)).sum::<f64>() != expected {
+            assert!(Instant::now() < deadline, "the sum of {series} is not {expected}");
             std::thread::sleep(Duration::from_millis(50));
         }
     };
-    until_sum(&nodes, "highwater_quorum_voters_caught_up", 3.0);
-    until_sum(&nodes, "highwater_quorum_has_vote", 3.0);
+    wait_for_sum(&nodes, "highwater_quorum_voters_caught_up", 3.0);
+    wait_for_sum(&nodes, "highwater_quorum_has_vote", 3.0);
 
     nodes.pop().unwrap().stop_cleanly();
-    until_sum(&nodes, "highwater_quorum_voters_caught_up", 2.0);
-    until_sum(&nodes, "highwater_quorum_voters", 3.0);
+    wait_for_sum(&nodes, "highwater_quorum_voters_caught_up", 2.0);
+    wait_for_sum(&nodes, "highwater_quorum_voters", 3.0);
 
-    // As a mere broker it cannot get its vote back, so the state lasts.
+    // A broker-only node cannot regain its vote, so this state is stable.
     let replaced = serve(3, 0, &first_two).set("process.roles=broker").start();
-    until_shown(&replaced, "highwater_quorum_has_vote", Some(0.0));
+    wait_for_metric(&replaced, "highwater_quorum_has_vote", Some(0.0));
     nodes.push(replaced);
-    until_sum(&nodes, "highwater_quorum_voters_caught_up", 2.0);
+    wait_for_sum(&nodes, "highwater_quorum_voters_caught_up", 2.0);
 }

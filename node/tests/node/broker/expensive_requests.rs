@@ -1,7 +1,7 @@
-//! A client that asks for costly work keeps nobody else waiting.
+//! An expensive request must not delay other clients.
 
 use super::client::Client;
-use super::harness::{PATIENCE, Serve};
+use super::harness::{Serve, TEST_TIMEOUT};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     ConsumerGroupHeartbeatRequest, CreatableTopic, CreateTopicsRequest, FindCoordinatorRequest,
@@ -20,7 +20,7 @@ fn join(group: &str, pattern: &str) -> ConsumerGroupHeartbeatRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_pattern_holds_up_neither_new_topics_nor_other_patterns() {
+async fn a_slow_subscription_regex_blocks_neither_topic_creation_nor_other_regexes() {
     let broker = Serve::ephemeral().set("offsets.topic.num.partitions=1").start();
     let (client, slow) = (Client::connect(broker.address()).await, Client::connect(broker.address()).await);
     let topic = |n| CreatableTopic {
@@ -34,23 +34,23 @@ async fn a_slow_pattern_holds_up_neither_new_topics_nor_other_patterns() {
         timeout_ms: 60_000,
         ..Default::default()
     };
-    client.connection.send(&topics).await.expect("an answer");
+    client.connection.send(&topics).await.expect("a response");
     client
         .send_in(&FindCoordinatorRequest { key: "g".into(), ..Default::default() }, 2)
         .await
-        .expect("an answer");
-    let deadline = Instant::now() + PATIENCE;
-    while client.connection.send(&join("first", "x")).await.expect("an answer").error_code.is_error() {
+        .expect("a response");
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while client.connection.send(&join("first", "x")).await.expect("a response").error_code.is_error() {
         assert!(Instant::now() < deadline, "the coordinator does not load");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
     let costly = join("slow", &"(?:[ -~]*){1000}".repeat(8));
-    let answer = slow.connection.begin_in(&costly, 1).await.expect("it is sent");
-    let matching = tokio::spawn(answer.answer());
+    let pending = slow.connection.begin_in(&costly, 1).await.expect("the request is sent");
+    let matching = tokio::spawn(pending.answer());
     client.create_topic("orders", 1, &[]).await;
     assert_eq!(client.append("orders", 0, &[b"one"]).await, Ok(0));
-    let invalid = client.connection.send(&join("quick", "(")).await.expect("an answer");
+    let invalid = client.connection.send(&join("quick", "(")).await.expect("a response");
     assert_eq!(invalid.error_code, ErrorCode::InvalidRegularExpression);
     assert!(!matching.is_finished(), "the others have waited for the slow pattern");
 }
