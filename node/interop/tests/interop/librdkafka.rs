@@ -1,7 +1,7 @@
 //! The three processes as librdkafka meets them, the client below most languages'. Not whether all of the protocol is
 //! right for it, but whether its own view of a fail-over and of a silent replica is the one it would have of Kafka.
 
-use crate::harness::{DevCluster, PATIENCE};
+use crate::harness::{DevCluster, TEST_TIMEOUT};
 use highwater_core::client::partitioner::partition_for_key;
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
@@ -28,7 +28,9 @@ fn client(cluster: &DevCluster) -> ClientConfig {
 fn producer(cluster: &DevCluster) -> FutureProducer {
     let mut config = client(cluster);
     config.set("enable.idempotence", "true").set("compression.type", "lz4").set("linger.ms", "1");
-    config.set("partitioner", "murmur2_random").set("message.timeout.ms", PATIENCE.as_millis().to_string());
+    config
+        .set("partitioner", "murmur2_random")
+        .set("message.timeout.ms", TEST_TIMEOUT.as_millis().to_string());
     config.create().expect("settings that librdkafka knows")
 }
 
@@ -65,7 +67,7 @@ fn member(cluster: &DevCluster, topic: &str) -> StreamConsumer {
 /// The next report that a member of the group gets: of which rider, the how manieth, and where it lay.
 async fn next(consumer: &StreamConsumer) -> (String, i32, (i32, i64)) {
     let received = loop {
-        match timeout(PATIENCE, consumer.recv()).await.expect("something comes") {
+        match timeout(TEST_TIMEOUT, consumer.recv()).await.expect("something comes") {
             Ok(received) => break received,
             // It tells of every connection that is lost and of every answer that is late, and goes on by itself.
             Err(KafkaError::MessageConsumption(
@@ -87,7 +89,7 @@ async fn next(consumer: &StreamConsumer) -> (String, i32, (i32, i64)) {
 async fn it_writes_and_reads_through_the_death_of_a_leader() {
     let cluster = DevCluster::start(&[]);
     cluster.cli(&["topic", "create", "places", "--partitions", &PARTITIONS.to_string()]);
-    cluster.whole();
+    cluster.wait_in_sync();
     let producer = producer(&cluster);
     let mut written = report(&producer, "places", 0..20).await;
     let leader = cluster.leader("places", 0);
@@ -133,7 +135,7 @@ async fn delete(
 ) -> Result<Offset, RDKafkaErrorCode> {
     let mut asked = TopicPartitionList::new();
     asked.add_partition_offset("places", 0, Offset::Offset(before)).unwrap();
-    let options = AdminOptions::new().operation_timeout(Some(patience)).request_timeout(Some(PATIENCE));
+    let options = AdminOptions::new().operation_timeout(Some(patience)).request_timeout(Some(TEST_TIMEOUT));
     let done = admin.delete_records(&asked, &options).await.expect("the leader answers");
     let partition = done.elements().remove(0);
     match partition.error() {
@@ -147,21 +149,21 @@ async fn delete(
 async fn it_is_told_in_time_of_a_deletion_that_a_replica_has_not_followed() {
     let cluster = DevCluster::start(&[]);
     cluster.cli(&["topic", "create", "places", "--partitions", "1"]);
-    cluster.whole();
+    cluster.wait_in_sync();
     report(&producer(&cluster), "places", 0..2).await;
     let admin: AdminClient<DefaultClientContext> = client(&cluster).create().expect("settings");
-    assert_eq!(delete(&admin, 2, PATIENCE).await, Ok(Offset::Offset(2)));
+    assert_eq!(delete(&admin, 2, TEST_TIMEOUT).await, Ok(Offset::Offset(2)));
 
     let follower = cluster.leader("places", 0) % 3 + 1;
     cluster.node("pause", follower);
     // It stays in the ISR for much longer than that.
     let told = delete(&admin, 5, Duration::from_millis(50)).await;
     assert_eq!(told, Err(RDKafkaErrorCode::RequestTimedOut));
-    let told = delete(&admin, 6, PATIENCE).await;
+    let told = delete(&admin, 6, TEST_TIMEOUT).await;
     assert_eq!(told, Ok(Offset::Offset(6)), "outside of the ISR it is not waited for");
     cluster.node("resume", follower);
-    cluster.whole();
-    assert_eq!(delete(&admin, 7, PATIENCE).await, Ok(Offset::Offset(7)));
+    cluster.wait_in_sync();
+    assert_eq!(delete(&admin, 7, TEST_TIMEOUT).await, Ok(Offset::Offset(7)));
     drop(admin);
     cluster.stop();
 }

@@ -1,4 +1,4 @@
-//! A local cluster of the binary under test, on ports of its own, which goes with its guard.
+//! A local `highwater dev` cluster that has its own ports, and is killed when dropped.
 
 use crate::launcher::{Server, program};
 use crate::ports::cluster_ports;
@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Long enough for a loaded machine: whoever waits that long has failed.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+/// The limit for every wait. It is long enough for a loaded machine, so reaching it means failure.
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 const NODES: u16 = 3;
 
@@ -23,13 +23,13 @@ pub(crate) struct DevCluster {
 }
 
 impl DevCluster {
-    /// A new cluster.
+    /// Starts a new cluster.
     pub(crate) fn start(args: &[&str]) -> Self {
         Self::spawn(tempfile::tempdir().expect("a directory"), cluster_ports(), args)
     }
 
-    /// The cluster that a directory has.
-    pub(crate) fn again(dir: TempDir, bootstrap: &str) -> Self {
+    /// Restarts the cluster in `dir` on its previous ports.
+    pub(crate) fn restart(dir: TempDir, bootstrap: &str) -> Self {
         let port = bootstrap.split(',').next().and_then(|address| address.rsplit_once(':'));
         let port = port.and_then(|(_, port)| port.parse().ok()).expect("a bootstrap line");
         Self::spawn(dir, port, &[])
@@ -38,42 +38,42 @@ impl DevCluster {
     fn spawn(dir: TempDir, port: u16, args: &[&str]) -> Self {
         let mut dev = command(dir.path(), "dev");
         dev.args(["--port", &port.to_string()]).args(args);
-        let mut cluster = Self { dev: Server::spawn(&mut dev, PATIENCE), dir: Some(dir), port };
+        let mut cluster = Self { dev: Server::spawn(&mut dev, TEST_TIMEOUT), dir: Some(dir), port };
         cluster.dev.wait_ready();
         assert!(cluster.ready().starts_with("ready bootstrap=127.0.0.1:"), "{}", cluster.ready());
         cluster
     }
 
-    /// The line that says where everything is.
+    /// Returns the ready line, which lists the cluster's addresses.
     #[allow(dead_code, reason = "not every test that shares this reads it")]
     pub(crate) fn ready(&self) -> &str {
         self.dev.ready()
     }
 
     fn dir(&self) -> &Path {
-        self.dir.as_ref().expect("it is there until the cluster is stopped").path()
+        self.dir.as_ref().expect("the cluster has not been stopped").path()
     }
 
-    /// Where clients begin.
+    /// Returns the bootstrap servers.
     pub(crate) fn bootstrap(&self) -> String {
         let addresses: Vec<_> = (0..NODES).map(|n| format!("127.0.0.1:{}", self.port + n)).collect();
         addresses.join(",")
     }
 
-    /// What `highwater dev` has told on standard error.
-    pub(crate) fn said(&self) -> String {
+    /// Returns the standard error of `highwater dev`.
+    pub(crate) fn log(&self) -> String {
         self.dev.log()
     }
 
-    /// Runs a verb of `dev-node`, which must succeed; what it printed.
-    pub(crate) fn verb(&self, words: &[&str]) -> String {
+    /// Runs a `dev-node` subcommand, which must succeed. Returns its output.
+    pub(crate) fn dev_node(&self, args: &[&str]) -> String {
         let mut command = command(self.dir(), "dev-node");
-        succeed(command.args(words), self)
+        run_ok(command.args(args), self)
     }
 
-    /// A verb about one node.
-    pub(crate) fn node(&self, verb: &str, node: i32) {
-        self.verb(&[verb, &node.to_string()]);
+    /// Runs a `dev-node` subcommand on one node.
+    pub(crate) fn node(&self, subcommand: &str, node: i32) {
+        self.dev_node(&[subcommand, &node.to_string()]);
     }
 
     /// Kills a node and starts it again with an empty disk.
@@ -84,54 +84,54 @@ impl DevCluster {
         self.node("start", node);
     }
 
-    /// Who leads a partition.
+    /// Returns the node id of a partition's leader.
     pub(crate) fn leader(&self, topic: &str, partition: i32) -> i32 {
-        let printed = self.verb(&["leader", topic, &partition.to_string()]);
+        let printed = self.dev_node(&["leader", topic, &partition.to_string()]);
         printed.trim().parse().expect("a node's id")
     }
 
-    /// The documented rolling restart.
+    /// Performs the documented rolling restart.
     pub(crate) fn roll(&self) {
-        self.verb(&["roll"]);
+        self.dev_node(&["roll"]);
     }
 
-    /// Where a node that is ready serves records over HTTP.
+    /// Returns the address of a ready node's HTTP port.
     #[allow(dead_code, reason = "not every test that shares this reads it")]
     pub(crate) fn http_address(&self, node: i32) -> String {
         let ready = text(&self.dir().join(node.to_string()).join("out"));
-        let address = ready.split_whitespace().find_map(|word| word.strip_prefix("http=http://"));
+        let address = ready.split_whitespace().find_map(|field| field.strip_prefix("http=http://"));
         address.unwrap_or_else(|| panic!("node {node} names no HTTP port: {ready}")).to_owned()
     }
 
-    /// The nodes' processes.
+    /// Returns the process ids of the nodes.
     pub(crate) fn pids(&self) -> Vec<String> {
         (1..=NODES).map(|id| text(&self.dir().join(id.to_string()).join("pid"))).collect()
     }
 
-    /// Runs another command against the cluster, which must succeed; what it printed.
-    pub(crate) fn cli(&self, words: &[&str]) -> String {
-        let mut command = plain();
-        succeed(command.args(words).args(["--bootstrap", &self.bootstrap()]), self)
+    /// Runs a command against the cluster, which must succeed. Returns its output.
+    pub(crate) fn cli(&self, args: &[&str]) -> String {
+        let mut command = program_without_stdin();
+        run_ok(command.args(args).args(["--bootstrap", &self.bootstrap()]), self)
     }
 
     /// Like [`Self::cli`], but returns a failure as an error, so that a polling caller can retry.
-    pub(crate) fn try_cli(&self, words: &[&str]) -> Result<String, String> {
-        try_run(plain().args(words).args(["--bootstrap", &self.bootstrap()]))
+    pub(crate) fn try_cli(&self, args: &[&str]) -> Result<String, String> {
+        try_run(program_without_stdin().args(args).args(["--bootstrap", &self.bootstrap()]))
     }
 
     /// Waits until every replica is in sync.
-    pub(crate) fn whole(&self) {
+    pub(crate) fn wait_in_sync(&self) {
         self.cli(&["cluster", "under-replicated", "--wait", "100"]);
     }
 
-    /// Stops it as Ctrl-C does, which must end in order; its directory and bootstrap line.
+    /// Stops the cluster with SIGTERM, and asserts a clean shutdown. Returns its directory and bootstrap servers.
     pub(crate) fn stop(mut self) -> (TempDir, String) {
         self.dev.terminate();
-        let status = self.dev.wait_end();
-        assert_eq!(status.code(), Some(0), "{}", self.said());
-        assert!(!self.said().contains("is killed"), "every node stopped in order: {}", self.said());
+        let status = self.dev.wait_for_exit();
+        assert_eq!(status.code(), Some(0), "{}", self.log());
+        assert!(!self.log().contains("is killed"), "a node did not stop cleanly: {}", self.log());
         let bootstrap = self.bootstrap();
-        (self.dir.take().expect("it is taken once"), bootstrap)
+        (self.dir.take().expect("the cluster is stopped only once"), bootstrap)
     }
 
     fn logs(&self) -> String {
@@ -154,34 +154,34 @@ impl Drop for DevCluster {
         }
         self.dev.kill_if_running();
         for id in 1..=NODES {
-            // One that is not there any more is dead enough.
+            // The command may fail if the node has already exited.
             let _ = command(self.dir(), "dev-node").args(["kill", &id.to_string()]).status();
         }
     }
 }
 
-/// A command of the binary, free of the settings of whoever runs the tests.
-pub(crate) fn plain() -> Command {
+/// Returns a command for the program that inherits neither settings nor standard input.
+pub(crate) fn program_without_stdin() -> Command {
     let mut command = program();
     command.stdin(Stdio::null());
     command
 }
 
-fn command(dir: &Path, verb: &str) -> Command {
-    let mut command = plain();
-    command.arg(verb).arg("--data-dir").arg(dir);
+fn command(dir: &Path, subcommand: &str) -> Command {
+    let mut command = program_without_stdin();
+    command.arg(subcommand).arg("--data-dir").arg(dir);
     command
 }
 
-fn succeed(command: &mut Command, cluster: &DevCluster) -> String {
-    try_run(command).unwrap_or_else(|error| panic!("{error}\n{}", cluster.said()))
+fn run_ok(command: &mut Command, cluster: &DevCluster) -> String {
+    try_run(command).unwrap_or_else(|error| panic!("{error}\n{}", cluster.log()))
 }
 
 fn try_run(command: &mut Command) -> Result<String, String> {
     let output = command.output().expect("the binary runs");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     if !output.status.success() {
-        return Err(format!("{command:?}: {}\n{said}", output.status));
+        return Err(format!("{command:?}: {}\n{stderr}", output.status));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -189,7 +189,7 @@ fn try_run(command: &mut Command) -> Result<String, String> {
 fn text(path: &Path) -> String {
     let mut text = Vec::new();
     if let Ok(mut file) = File::open(path) {
-        file.read_to_end(&mut text).expect("a file that is open can be read");
+        file.read_to_end(&mut text).expect("the file is readable");
     }
     String::from_utf8_lossy(&text).into_owned()
 }

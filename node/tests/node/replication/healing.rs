@@ -1,6 +1,6 @@
-//! A cluster of four nodes loses one for ever, and restores its redundancy without a command.
+//! A cluster of four nodes loses one permanently, and restores its redundancy automatically.
 
-use super::{Cluster, PATIENCE, Retry, ensure};
+use super::{Cluster, Retry, TEST_TIMEOUT, ensure};
 use serde_json::Value;
 
 const TOPIC: &str = "orders";
@@ -25,9 +25,9 @@ impl Cluster {
         let are_survivors = |ids: &[Value]| ids.len() == 3 && ids.iter().all(|id| *id != 1);
         let described = self.json("topic describe orders __consumer_offsets")?;
         for partition in items(&described["topics"]).iter().flat_map(|topic| items(&topic["partitions"])) {
-            let is_whole =
+            let is_redundant =
                 are_survivors(items(&partition["replicas"])) && are_survivors(items(&partition["isr"]));
-            ensure(is_whole, || format!("{partition}\n{:?}", self.json("cluster healing")))?;
+            ensure(is_redundant, || format!("{partition}\n{:?}", self.json("cluster healing")))?;
         }
         let quorum = self.json("cluster quorum")?;
         let voters = items(&quorum["members"]).iter().filter(|member| member["role"] != "observer");
@@ -50,7 +50,7 @@ fn four_nodes_survive_the_loss_of_one_and_later_of_another() {
     };
     write(&cluster);
     cluster.run(&["consume", TOPIC, "--from-beginning", "--group", "billing", "--count", "1"], "");
-    Retry::within(PATIENCE).run(|| {
+    Retry::within(TEST_TIMEOUT).run(|| {
         let forecast = cluster.try_run(&["cluster", "healing", "--without", "1"], "")?;
         ensure(forecast.contains("everything would fit"), || forecast.clone())
     });
@@ -58,11 +58,11 @@ fn four_nodes_survive_the_loss_of_one_and_later_of_another() {
     assert!(refusal.contains("node 9 is not a registered broker"), "{refusal}");
 
     cluster.kill(1);
-    Retry::within(PATIENCE * 2).interval_ms(200).run(|| {
+    Retry::within(TEST_TIMEOUT * 2).interval_ms(200).run(|| {
         write(&cluster);
         cluster.check_redundant_without_node_1()
     });
-    let status = Retry::within(PATIENCE).run(|| cluster.json("cluster healing"));
+    let status = Retry::within(TEST_TIMEOUT).run(|| cluster.json("cluster healing"));
     assert!(status["mode"] == "on" && items(&status["moves"]).is_empty(), "{status}");
 
     cluster.kill(2);

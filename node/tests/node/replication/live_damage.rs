@@ -2,7 +2,7 @@
 //! records, because the other replicas are intact.
 
 use super::Cluster;
-use crate::broker::harness::PATIENCE;
+use crate::broker::harness::TEST_TIMEOUT;
 use crate::retry::Retry;
 use highwater_core::batch::complete_batches;
 use std::os::unix::fs::FileExt;
@@ -83,7 +83,7 @@ fn a_share_group_continues_with_another_replica() {
         let name = topic.name.as_str();
         let work =
             ["work", name, "--group", name, "--from-beginning", "--idle", "1", "--", "sh", "-c", &script];
-        Retry::within(PATIENCE).until(&format!("{damage:?}: the group lacks records"), || {
+        Retry::within(TEST_TIMEOUT).until(&format!("{damage:?}: the group lacks records"), || {
             cluster.run(&work, "");
             let processed = std::fs::read_to_string(&output).unwrap_or_default();
             all_records().iter().all(|number| processed.lines().any(|line| line == number.to_string()))
@@ -103,7 +103,8 @@ fn a_new_follower_continues_with_another_replica() {
         cluster.run(&["cluster", "reassign", &topic.name, "--to", &target, "--no-wait"], "");
         topic.wait_for_repair(&cluster);
         let is_reassigned = || cluster.replicas(&topic.name).len() == 2;
-        Retry::within(PATIENCE).until(&format!("{damage:?}: the reassignment does not end"), is_reassigned);
+        Retry::within(TEST_TIMEOUT)
+            .until(&format!("{damage:?}: the reassignment does not end"), is_reassigned);
         assert_eq!(cluster.consume(&topic.name), all_records(), "{damage:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of `highwater cluster strays` on a cluster whose nodes have all lost their metadata.
 
-use crate::broker::harness::{Broker, PATIENCE, Serve};
+use crate::broker::harness::{Broker, Serve, TEST_TIMEOUT};
 use crate::ports::cluster_ports;
 use crate::retry::{Retry, ensure};
 use std::process::Command;
@@ -16,7 +16,7 @@ fn dedicated_cluster() -> (super::Cluster, Vec<Serve>) {
         Serve::at(&dir.path().join(id.to_string()))
             .listen(listen)
             .args(["--node-id", &id.to_string(), "--peer-listen", peer, "--initial-controllers", &controller])
-            .under(&["env", "KAFKA_CLUSTER_ID=ZGVkaWNhdGVkLWNsdXN0ZQ", "KAFKA_MIN_INSYNC_REPLICAS=1"])
+            .wrapped_in(&["env", "KAFKA_CLUSTER_ID=ZGVkaWNhdGVkLWNsdXN0ZQ", "KAFKA_MIN_INSYNC_REPLICAS=1"])
             .args(["--admin", "127.0.0.1:0"])
             .set(if id == 1 { "process.roles=controller" } else { "process.roles=broker" })
     };
@@ -25,9 +25,9 @@ fn dedicated_cluster() -> (super::Cluster, Vec<Serve>) {
 }
 
 fn expect_reported_conflict(broker: &Broker) {
-    broker.says("lacks metadata that this node has seen committed");
-    Retry::within(PATIENCE).run(|| {
-        let (status, text) = broker.page("/readyz");
+    broker.wait_for_log("lacks metadata that this node has seen committed");
+    Retry::within(TEST_TIMEOUT).run(|| {
+        let (status, text) = broker.admin_get("/readyz");
         ensure(status == 503 && text.contains("recover-quorum"), || text.clone())
     });
 }
@@ -55,13 +55,13 @@ fn topics_return_from_their_longest_logs_after_all_metadata_are_lost() {
         std::fs::remove_dir_all(cluster.topic_dir(node, "__cluster_metadata-0")).unwrap();
         cluster.nodes[node - 1] = Some(commands[node - 1].start());
     }
-    let strays = |words: &str| {
-        let args: Vec<_> = ["cluster", "strays"].into_iter().chain(words.split_whitespace()).collect();
+    let strays = |command_line: &str| {
+        let args: Vec<_> = ["cluster", "strays"].into_iter().chain(command_line.split_whitespace()).collect();
         cluster.try_run(&args, "")
     };
     let count = || strays("").unwrap().matches("-stray").count();
     cluster.run(&["topic", "create", "reused", "--replication-factor", "2"], "");
-    Retry::within(PATIENCE).run(|| ensure(count() == 6, || format!("{:?}", strays(""))));
+    Retry::within(TEST_TIMEOUT).run(|| ensure(count() == 6, || format!("{:?}", strays(""))));
 
     strays("delete --all").unwrap();
     strays("adopt orders").unwrap();
@@ -82,30 +82,30 @@ fn topics_return_from_their_longest_logs_after_all_metadata_are_lost() {
 #[test]
 fn a_former_replica_keeps_the_last_copy_for_an_election() {
     let (cluster, _controller) = cluster_with_last_copy_set_aside(&[]);
-    Retry::within(PATIENCE).run(|| cluster.try_run(&words(REASSIGN), ""));
-    cluster.run(&words(ELECT), "");
+    Retry::within(TEST_TIMEOUT).run(|| cluster.try_run(&split_args(REASSIGN), ""));
+    cluster.run(&split_args(ELECT), "");
     assert_eq!(cluster.consume("orders"), Vec::from_iter(0..10));
 }
 
 #[test]
 fn the_last_copy_stays_aside_once_an_empty_replica_leads() {
     let (cluster, _controller) = cluster_with_last_copy_set_aside(&[]);
-    cluster.run(&words(ELECT), "");
-    Retry::within(PATIENCE).run(|| cluster.try_run(&words(REASSIGN), ""));
-    cluster.run(&words("cluster under-replicated --wait 60"), "");
-    assert!(cluster.run(&words("cluster strays"), "").contains("-stray"));
+    cluster.run(&split_args(ELECT), "");
+    Retry::within(TEST_TIMEOUT).run(|| cluster.try_run(&split_args(REASSIGN), ""));
+    cluster.run(&split_args("cluster under-replicated --wait 60"), "");
+    assert!(cluster.run(&split_args("cluster strays"), "").contains("-stray"));
 }
 
 #[test]
 fn a_former_replica_keeps_its_log_if_it_has_missed_an_unclean_election() {
     let (cluster, _controller) = cluster_with_last_copy_set_aside(&[ELECT]);
-    assert!(cluster.run(&words("cluster strays"), "").contains("-stray"));
+    assert!(cluster.run(&split_args("cluster strays"), "").contains("-stray"));
 }
 
 const REASSIGN: &str = "cluster reassign orders --partition 0 --to 2,3 --replication-factor 2 --no-wait";
 const ELECT: &str = "cluster elect orders:0 --unclean --execute";
 
-fn words(line: &str) -> Vec<&str> {
+fn split_args(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
@@ -117,15 +117,15 @@ fn cluster_with_last_copy_set_aside(missed_commands: &[&str]) -> (super::Cluster
     for index in [1, 2] {
         cluster.nodes[index] = Some(commands[index].start());
     }
-    cluster.run(&words("topic create orders --partitions 1 --replication-factor 2"), "");
+    cluster.run(&split_args("topic create orders --partitions 1 --replication-factor 2"), "");
     cluster.produce("orders", 0..10);
     cluster.nodes[2].take().unwrap().stop_cleanly();
-    cluster.run(&words("cluster reassign orders --to 2 --replication-factor 1"), "");
+    cluster.run(&split_args("cluster reassign orders --to 2 --replication-factor 1"), "");
     cluster.nodes[1].take().unwrap().stop_cleanly();
     std::fs::remove_dir_all(cluster.dir.path().join("2")).unwrap();
     cluster.nodes[1] = Some(commands[1].start());
     for command in missed_commands {
-        cluster.run(&words(command), "");
+        cluster.run(&split_args(command), "");
     }
     cluster.nodes[2] = Some(commands[2].start());
     cluster.wait_logged(3, "may be the last copy");
@@ -159,7 +159,7 @@ fn a_broker_refuses_metadata_that_are_older_than_its_logs() {
     let controller = commands[0].start();
     for _ in 0..2 {
         let mut broker = commands[1].spawn();
-        assert!(!broker.wait_end().success());
+        assert!(!broker.wait_for_exit().success());
         assert!(broker.log().contains("Start with empty metadata"), "{}", broker.log());
     }
 
@@ -168,7 +168,7 @@ fn a_broker_refuses_metadata_that_are_older_than_its_logs() {
     std::fs::remove_dir_all(&broker_metadata).unwrap();
     let _controller = commands[0].start();
     cluster.nodes[1] = Some(commands[1].start());
-    Retry::within(PATIENCE)
+    Retry::within(TEST_TIMEOUT)
         .run(|| cluster.try_run(&["cluster", "strays", "adopt", "orders", "--execute"], ""));
     assert_eq!(cluster.consume("orders"), Vec::from_iter(0..4));
 }

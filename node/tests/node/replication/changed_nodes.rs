@@ -1,13 +1,13 @@
-//! Nodes that come back as others than they were: with another file, or with a copy of their directory.
+//! Nodes that restart with a different configuration, or with a stale copy of their data directory.
 
 use super::Cluster;
-use crate::broker::harness::PATIENCE;
+use crate::broker::harness::TEST_TIMEOUT;
 use crate::retry::{Retry, ensure};
 use std::process::Command;
 
 impl Cluster {
     fn stop(&mut self, node: usize) {
-        self.nodes[node - 1].take().expect("it is up").stop_cleanly();
+        self.nodes[node - 1].take().expect("the node is running").stop_cleanly();
     }
 
     fn restart_with(&mut self, node: usize, setting: &str) {
@@ -17,50 +17,51 @@ impl Cluster {
 
     /// Waits until a node has this `min.insync.replicas` for the topic `t`.
     #[track_caller]
-    fn wait_minimum(&self, node: usize, wanted: &str) {
-        let broker = self.nodes[node - 1].as_ref().expect("it is up");
-        Retry::within(PATIENCE).run(|| {
+    fn wait_for_min_isr(&self, node: usize, expected: &str) {
+        let broker = self.nodes[node - 1].as_ref().expect("the node is running");
+        Retry::within(TEST_TIMEOUT).run(|| {
             let settings = broker.command("config get --topic t --all");
-            let is_wanted = |line: &str| line.split_whitespace().take(2).eq(["min.insync.replicas", wanted]);
-            if settings.lines().any(is_wanted) { Ok(()) } else { Err(settings) }
+            let is_expected =
+                |line: &str| line.split_whitespace().take(2).eq(["min.insync.replicas", expected]);
+            if settings.lines().any(is_expected) { Ok(()) } else { Err(settings) }
         });
     }
 
-    /// A topic `t` that node 1 leads, with node 2 as its other replica.
+    /// Creates the topic `t` with node 1 as its leader and node 2 as its follower.
     fn create_pair(&self) {
         self.run(&["topic", "create", "t", "--replication-factor", "3"], "");
         let plan = self.dir.path().join("plan.json");
         let text = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2]}]}"#;
-        std::fs::write(&plan, text).expect("the directory is ours");
+        std::fs::write(&plan, text).expect("the directory is writable");
         self.run(&["cluster", "reassign", "--file", plan.to_str().expect("text")], "");
         self.run(&["cluster", "elect", "t"], "");
         self.wait_leader(1);
     }
 
     #[track_caller]
-    fn wait_leader(&self, wanted: usize) {
-        Retry::within(PATIENCE).run(|| {
+    fn wait_leader(&self, expected: usize) {
+        Retry::within(TEST_TIMEOUT).run(|| {
             let leader = self.leader("t");
-            ensure(leader.0 == wanted, || format!("{leader:?} leads instead of {wanted}"))
+            ensure(leader.0 == expected, || format!("{leader:?} leads instead of {expected}"))
         });
     }
 }
 
 #[test]
-fn a_lower_minimum_applies_once_the_last_node_has_it() {
+fn a_lower_min_isr_applies_once_all_nodes_have_it() {
     let mut cluster = Cluster::start();
     cluster.restart_with(1, "min.insync.replicas=1");
     let warning = cluster.wait_logged(1, "min.insync.replicas=2 applies");
     assert!(warning.contains("broker 2 was started with a safer value"), "{warning}");
     cluster.create_pair();
-    cluster.wait_minimum(1, "2");
+    cluster.wait_for_min_isr(1, "2");
 
     cluster.restart_with(2, "min.insync.replicas=1");
     cluster.stop(2);
-    cluster.wait_minimum(1, "2");
+    cluster.wait_for_min_isr(1, "2");
     cluster.nodes[1] = Some(cluster.serve(2).set("min.insync.replicas=1").start());
     cluster.restart_with(3, "min.insync.replicas=1");
-    cluster.wait_minimum(1, "1");
+    cluster.wait_for_min_isr(1, "1");
     // Node 1 has not restarted since, and acknowledges alone now.
     cluster.stop(2);
     cluster.produce("t", 0..10);
@@ -75,21 +76,21 @@ fn a_killed_node_stays_eligible_but_not_with_a_copy_of_its_directory() {
     let (dir, copy) = (cluster.dir.path().join("1"), cluster.dir.path().join("copy"));
     cluster.stop(2);
     cluster.kill(1);
-    cluster.start_again(1);
+    cluster.restart(1);
     cluster.wait_leader(1);
 
-    cluster.start_again(2);
+    cluster.restart(2);
     cluster.run(&["cluster", "under-replicated", "--wait", "60"], "");
-    // This copy knows the present registration, and lacks the last records.
-    // `cp` complains of files that the running node replaces meanwhile.
+    // This copy has the current registration, but lacks the last records. `cp` may fail on files that the running
+    // node replaces during the copy, so its status is ignored.
     Command::new("cp").arg("-a").args([&dir, &copy]).status().expect("cp starts");
     cluster.produce("t", 10..20);
     cluster.stop(2);
     cluster.kill(1);
-    std::fs::remove_dir_all(&dir).expect("it is ours");
-    std::fs::rename(&copy, &dir).expect("it is ours");
-    cluster.start_again(1);
-    cluster.start_again(2);
+    std::fs::remove_dir_all(&dir).expect("the path is writable");
+    std::fs::rename(&copy, &dir).expect("the path is writable");
+    cluster.restart(1);
+    cluster.restart(2);
     cluster.run(&["cluster", "under-replicated", "--wait", "60"], "");
     assert_eq!(cluster.consume("t"), Vec::from_iter(0..20));
 }
