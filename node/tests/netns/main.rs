@@ -1,20 +1,20 @@
-//! Three real processes on three machines, as far as the kernel is concerned: each in a network namespace of its own,
-//! with a router between them that drops packets, one way or both. Clients sit at the router and reach every node all
-//! the time, so that whoever still believes to lead would be written to.
+//! Network partition tests. Three nodes run in separate network namespaces, connected by a router that drops
+//! packets in one or both directions. The clients run in the router's namespace and always reach every node, so a
+//! stale leader still receives writes.
 //!
-//! It takes minutes, root and iproute2, so it runs only when it is named: `cargo test --test netns`. Every trouble lasts just
-//! longer than the time-outs of the cluster; with `HIGHWATER_NETNS=long`, half a minute.
+//! The tests take minutes and need root and iproute2, so they run only on request: `cargo test --test netns`.
+//! Each fault lasts slightly longer than the cluster's timeouts, or 30 seconds with `HIGHWATER_NETNS=long`.
 
+mod faults;
 #[path = "../node/broker/harness.rs"]
 #[allow(dead_code, reason = "shared with the tests of one broker")]
 mod harness;
-mod lab;
 #[path = "../node/launcher.rs"]
 #[allow(dead_code, reason = "shared with the `node` tests")]
 mod launcher;
+mod network;
 mod nodes;
 #[path = "../node/retry.rs"]
 #[allow(dead_code, reason = "shared with the `node` tests")]
 mod retry;
-mod stories;
 mod writers;

@@ -1,30 +1,30 @@
-//! The processes: started on their machines, killed, stopped, and their logs held against each other.
+//! Starts, kills and pauses the nodes in their namespaces, and compares their logs.
 
 use crate::harness::{Broker, Serve};
-use crate::lab::{Lab, NODES};
 use crate::launcher::program;
+use crate::network::{NODES, Network};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Where clients connect.
+/// The port of the client listener.
 const PORT: u16 = 9092;
-/// Where nodes connect.
+/// The port of the peer listener.
 const PEER_PORT: u16 = 9192;
 
-/// A cluster of one process per machine.
+/// A cluster with one process in each namespace.
 pub(crate) struct Nodes {
-    lab: Lab,
+    network: Network,
     dir: TempDir,
     running: Vec<Option<Broker>>,
 }
 
 impl Nodes {
-    /// Starts all of them on blank disks.
-    pub(crate) fn start(lab: Lab) -> Self {
+    /// Starts all nodes with empty data directories.
+    pub(crate) fn start(network: Network) -> Self {
         let dir = TempDir::new().expect("a temporary directory");
-        let mut nodes = Self { lab, dir, running: Vec::new() };
+        let mut nodes = Self { network, dir, running: Vec::new() };
         let spawned: Vec<Broker> = (1..=NODES).map(|node| nodes.serve(node).spawn()).collect();
         for mut broker in spawned {
             broker.wait_ready();
@@ -33,8 +33,8 @@ impl Nodes {
         nodes
     }
 
-    pub(crate) fn lab(&self) -> &Lab {
-        &self.lab
+    pub(crate) fn network(&self) -> &Network {
+        &self.network
     }
 
     fn data_dir(&self, node: u8) -> PathBuf {
@@ -42,47 +42,47 @@ impl Nodes {
     }
 
     fn serve(&self, node: u8) -> Serve {
-        let address = Lab::address(node);
+        let address = Network::address(node);
         let voters: Vec<String> =
-            (1..=NODES).map(|voter| format!("{voter}@{}:{PEER_PORT}", Lab::address(voter))).collect();
-        let wrapper = self.lab.on(node);
+            (1..=NODES).map(|voter| format!("{voter}@{}:{PEER_PORT}", Network::address(voter))).collect();
+        let wrapper = self.network.exec_prefix(node);
         let wrapper: Vec<&str> = wrapper.iter().map(String::as_str).collect();
         let (id, voters) = (node.to_string(), voters.join(","));
         let peer = format!("{address}:{PEER_PORT}");
         Serve::at(&self.data_dir(node))
-            .under(&wrapper)
+            .wrapped_in(&wrapper)
             .listen(&format!("{address}:{PORT}"))
             .args(["--node-id", &id, "--peer-listen", &peer, "--initial-controllers", &voters])
             .set("highwater.disk.free.bytes.min=0")
-            // Who is not cut off from the controller leaves the in-sync replicas by this; Kafka's half a minute is
-            // longer than a short trouble.
+            // A follower that still reaches the controller leaves the ISR only after this timeout. Kafka's
+            // default of 30 seconds is longer than a short fault.
             .set("replica.lag.time.max.ms=4000")
     }
 
-    /// Where a client begins.
+    /// Returns the bootstrap servers.
     pub(crate) fn bootstrap() -> String {
         let addresses: Vec<String> =
-            (1..=NODES).map(|node| format!("{}:{PORT}", Lab::address(node))).collect();
+            (1..=NODES).map(|node| format!("{}:{PORT}", Network::address(node))).collect();
         addresses.join(",")
     }
 
-    /// SIGKILL.
+    /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, node: u8) {
-        self.running[usize::from(node) - 1].take().expect("it runs").kill();
+        self.running[usize::from(node) - 1].take().expect("the process runs").kill();
     }
 
-    /// Starts one that was killed, on its old disk.
+    /// Restarts a killed node with its existing data directory.
     pub(crate) fn restart(&mut self, node: u8) {
         let mut broker = self.serve(node).spawn();
         broker.wait_ready();
         self.running[usize::from(node) - 1] = Some(broker);
     }
 
-    /// Stops a process in the middle of whatever it does, for a while.
+    /// Pauses a node with SIGSTOP for `time`.
     pub(crate) async fn freeze(&self, node: u8, time: Duration) {
-        let pid = self.running[usize::from(node) - 1].as_ref().expect("it runs").pid().to_string();
+        let pid = self.running[usize::from(node) - 1].as_ref().expect("the process runs").pid().to_string();
         let signal = |name: &str| {
-            let sent = Command::new("kill").args([name, &pid]).status().expect("kill is there");
+            let sent = Command::new("kill").args([name, &pid]).status().expect("kill is installed");
             assert!(sent.success());
         };
         signal("-STOP");
@@ -90,7 +90,7 @@ impl Nodes {
         signal("-CONT");
     }
 
-    /// Stops everything in order, and compares what each of them holds of a partition.
+    /// Stops all nodes cleanly, and asserts that the replicas of each partition have not diverged.
     pub(crate) fn stop_and_compare(mut self, topic: &str, partitions: i32) {
         for broker in self.running.iter().flatten() {
             broker.terminate();
@@ -102,16 +102,21 @@ impl Nodes {
         for partition in 0..partitions {
             let logs: Vec<_> = (1..=NODES).map(|node| self.batches(node, topic, partition)).collect();
             let shortest = logs.iter().map(Vec::len).min().expect("there are nodes");
-            assert!(shortest > 0, "{topic}-{partition} is empty somewhere");
+            assert!(shortest > 0, "a replica of {topic}-{partition} is empty");
             for (other, log) in logs.iter().enumerate() {
-                for (at, (ours, theirs)) in logs[0].iter().zip(log).enumerate() {
-                    assert_eq!(ours, theirs, "batch {at} of {topic}-{partition} on node {}", other + 1);
+                for (index, (expected, actual)) in logs[0].iter().zip(log).enumerate() {
+                    assert_eq!(
+                        expected,
+                        actual,
+                        "batch {index} of {topic}-{partition} on node {}",
+                        other + 1
+                    );
                 }
             }
         }
     }
 
-    /// The batches of a log, each as text, whatever segment they are in.
+    /// Returns the batches of a log as JSON, without their segments and file positions.
     fn batches(&self, node: u8, topic: &str, partition: i32) -> Vec<String> {
         let dir = self.data_dir(node).join(format!("{topic}-{partition}"));
         let dumped = program()
@@ -132,27 +137,27 @@ impl Nodes {
     }
 }
 
-/// As the harness does, but with a patience for many.
+/// Waits for a terminated broker to exit. Returns its exit code and log.
 fn wait(mut broker: Broker) -> (Option<i32>, String) {
-    let status = broker.wait_end();
+    let status = broker.wait_for_exit();
     (status.code(), broker.log())
 }
 
-/// How long a trouble lasts: beyond every time-out, or as long as people fear.
-pub(crate) fn trouble(long: Duration) -> Duration {
-    if Lab::is_long() { long } else { Duration::from_secs(6).min(long) }
+/// Returns `long` if long faults are selected, and otherwise a duration just above the cluster's timeouts.
+pub(crate) fn fault_duration(long: Duration) -> Duration {
+    if Network::is_long() { long } else { Duration::from_secs(6).min(long) }
 }
 
-/// Waits until `holds` says so, at most this long; how long it took.
+/// Waits until `condition` is true, and returns the elapsed time. Panics after `timeout`.
 pub(crate) async fn eventually(
-    what: &str,
-    at_most: Duration,
-    mut holds: impl AsyncFnMut() -> bool,
+    description: &str,
+    timeout: Duration,
+    mut condition: impl AsyncFnMut() -> bool,
 ) -> Duration {
-    let begun = Instant::now();
-    while !holds().await {
-        assert!(begun.elapsed() < at_most, "{what}: not within {at_most:?}");
+    let started = Instant::now();
+    while !condition().await {
+        assert!(started.elapsed() < timeout, "{description}: not within {timeout:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    begun.elapsed()
+    started.elapsed()
 }
