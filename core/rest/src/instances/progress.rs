@@ -37,8 +37,6 @@ pub struct PartitionProgress {
     /// epoch. `InstanceProgress::with_epoch` uses them to find the leader epoch for a commit.
     epochs: Vec<Position>,
     committed: Option<Offset>,
-    /// The offset at which `auto.offset.reset=latest` started the partition, until the next seek or commit.
-    uncommitted_start: Option<Offset>,
     /// The offset that the client last committed explicitly, unless a seek has followed.
     explicit_commit: Option<Offset>,
     /// The offset at which the last response started, while the instance executes requests that arrived before
@@ -99,25 +97,16 @@ impl PartitionProgress {
         self.unacknowledged_from = None;
         self.replay_from = None;
         self.explicit_commit = None;
-        self.uncommitted_start = None;
         self.epochs = vec![position];
         self.staged = None;
         self.is_out_of_range = false;
         self.error = None;
     }
 
-    /// Seeks to the position that `auto.offset.reset=latest` has chosen. Until the group has an offset, a successor
-    /// would choose a later one.
-    pub fn reset_to_latest(&mut self, position: Position) {
-        self.seek(position);
-        self.uncommitted_start = Some(position.offset);
-    }
-
     /// Records that the group's committed offset is `offset`. If the commit covers all records that the client
     /// was still processing, they count as finished.
     pub fn record_commit(&mut self, offset: Offset) {
         self.committed = Some(offset);
-        self.uncommitted_start = None;
         self.unfinished_end.take_if(|end| *end <= offset);
     }
 }
@@ -397,19 +386,6 @@ impl InstanceProgress {
                     .is_none_or(|explicit| explicit <= offset)
                     .then_some((*partition, offset))
             })
-            .collect()
-    }
-
-    /// Returns the start offsets that the current poll must commit before it responds. A numbered poll promises
-    /// at-least-once delivery, so a successor must not start at a later log end. A plain poll commits nothing, as in
-    /// Kafka's consumer.
-    pub fn start_offsets_to_commit(&self) -> Vec<(TopicPartition, Offset)> {
-        if !self.numbering.is_active() {
-            return Vec::new();
-        }
-        self.partitions
-            .iter()
-            .filter_map(|(partition, progress)| Some((*partition, progress.uncommitted_start?)))
             .collect()
     }
 

@@ -2,7 +2,7 @@
 
 use super::fields::JsonFields;
 use crate::formats::RenderMode;
-use crate::{EmbeddedFormat, RestApiError, RestErrorCode};
+use crate::{EmbeddedFormat, QueryParameters, RestApiError, RestErrorCode};
 use highwater_core::replica::Isolation;
 use std::time::Duration;
 
@@ -58,6 +58,20 @@ pub struct InstanceSettings {
 }
 
 impl InstanceSettings {
+    /// Refuses a numbered poll if the instance could skip records, because such a poll promises at-least-once
+    /// delivery. With `latest`, an instance skips each partition whose committed offset is missing or deleted.
+    pub fn check_numbered_poll(&self, query: &QueryParameters) -> Result<(), RestApiError> {
+        if self.reset != OffsetReset::Latest || query.number("poll")?.is_none() {
+            return Ok(());
+        }
+        let message = format!(
+            "Numbered polls deliver each record at least once, but with {RESET}=latest this instance can skip \
+             records. Create it with earliest or none. To skip the existing records once, POST to /positions/end \
+             and commit."
+        );
+        Err(RestApiError::new(RestErrorCode::BadRequest, message))
+    }
+
     /// Parses the body of `POST /consumers/GROUP`, which may be empty.
     pub fn parse(body: &[u8]) -> Result<Self, RestApiError> {
         let mut fields = JsonFields::parse(body, RestErrorCode::InvalidConsumerConfig)?

@@ -155,6 +155,7 @@ impl Instance {
         if matches!(command, InstanceCommand::Commit(None)) {
             self.progress.check_implicit_commit(&request.query)?;
         }
+        self.settings.check_numbered_poll(&request.query)?;
         self.progress.apply_poll_numbers(request.action, &request.query)?;
         self.caller = caller;
         Ok(command)

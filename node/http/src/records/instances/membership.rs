@@ -112,24 +112,13 @@ impl Instance {
             .all(|operation| self.caller.is_allowed(operation, Resource::group(&self.registration.id.group)))
     }
 
-    /// Commits the finished records if automatic commits are enabled.
+    /// Commits the finished records if automatic commits are enabled. Returns only retriable errors: as in Kafka's
+    /// consumer, a rejected commit does not stop consumption.
     pub(super) async fn commit_automatically(&mut self) -> Result<(), RestApiError> {
-        if !self.settings.auto_commit {
+        if !self.settings.auto_commit || !self.may_use_group() || self.registration.is_lost() {
             return Ok(());
         }
-        self.commit_unrequested(self.progress.done_and_uncommitted()).await
-    }
-
-    /// Commits offsets without a request from the client. Returns only retriable errors: as in Kafka's consumer, a
-    /// rejected commit does not stop consumption.
-    pub(super) async fn commit_unrequested(
-        &mut self,
-        offsets: Vec<(TopicPartition, Offset)>,
-    ) -> Result<(), RestApiError> {
-        if offsets.is_empty() || !self.may_use_group() || self.registration.is_lost() {
-            return Ok(());
-        }
-        match self.commit(self.readable(offsets)).await {
+        match self.commit(self.readable(self.progress.done_and_uncommitted())).await {
             Err(error) if !error.is_retriable() => {
                 if !std::mem::replace(&mut self.has_warned, true) {
                     let id = &self.registration.id;

@@ -156,7 +156,6 @@ impl Instance {
                 None => {}
             }
         }
-        self.commit_unrequested(self.progress.start_offsets_to_commit()).await?;
         self.registration.require_ownership().await?;
         // Report the error, because an empty list would imply that no records exist.
         let is_outside = self.source.is_subscription() && !self.coordinator.has_joined();

@@ -71,9 +71,6 @@ impl Instance {
                     );
                 }
                 match found {
-                    Ok(position) if self.settings.reset == OffsetReset::Latest => {
-                        cursor.reset_to_latest(position);
-                    }
                     Ok(position) => cursor.seek(position),
                     Err(error) => cursor.error = Some(error),
                 }

@@ -67,18 +67,19 @@ fn numbered_polls_repeat_a_lost_response_and_never_commit_it() {
 }
 
 #[test]
-fn a_successor_repeats_the_unacknowledged_records_of_a_numbered_poll_from_latest() {
+fn numbered_polls_refuse_latest_but_can_start_at_the_end() {
     let (_broker, http) = start(&serve());
     write(&http, "t", 0, 0..1);
-    let settings = json!({"auto.offset.reset": "latest", "auto.commit.enable": false});
-    let reader = Instance::subscriber(&http, &settings);
-    assert!(reader.poll("timeout=100").is_empty());
-    assert_eq!(reader.committed(0), None, "a plain poll commits nothing");
+    let refused = Instance::subscriber(&http, &json!({"auto.offset.reset": "latest"}));
+    assert_eq!(refused.get("records?poll=1&received=0").status, 400);
+    refused.delete();
+
+    let reader = Instance::subscriber(&http, &json!({"auto.offset.reset": "earliest"}));
+    reader.post_ok("positions/end", &json!({"partitions": []}));
+    reader.post_ok("offsets", &json!({}));
     write(&http, "t", 0, 1..3);
     assert_eq!(reader.poll("timeout=20000&poll=1&received=0"), [1, 2]);
-    reader.delete();
-
-    assert_eq!(Instance::subscriber(&http, &settings).read(2), [1, 2]);
+    assert_eq!(reader.committed(0), Some(1));
 }
 
 #[test]
