@@ -196,6 +196,8 @@ impl ConfigLoader {
             Err(_) if name.len() >= PEM_LINE_BYTES && !name.contains('.') => self.warnings.push(format!(
                 "{origin}: this line is no setting; does the one before lack a \\ at its end?"
             )),
+            // If this restriction were ignored, tokens without a key would cover all keys.
+            Err(reason) if name.contains("bound.user") => self.errors.push(format!("{origin}: {reason}")),
             Err(reason) => self.warnings.push(format!("{origin}: {reason}; it has no effect")),
         }
     }

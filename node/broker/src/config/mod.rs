@@ -47,6 +47,7 @@ use highwater_core::config::{
 };
 use highwater_core::ids::BrokerId;
 use highwater_core::security::is_per_listener;
+use highwater_core::security::sasl::BoundUsers;
 use highwater_core::sorted::SortedMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -293,7 +294,16 @@ impl ConfigLoader {
         for (name, (value, origin)) in settings {
             let definition = BROKER.definition(&name).expect("only known settings are stored");
             let warning = warnings::value_warning(&value, definition, &origin);
+            // A mistake in this restriction would let tokens without a key cover all keys.
+            let is_bound_users = definition.name == BoundUsers::SETTING;
             match (definition.validate(&value), warning) {
+                _ if is_bound_users && name != definition.name => self.errors.push(format!(
+                    "{origin}: {} applies to all listeners; remove its prefix",
+                    definition.name
+                )),
+                (Ok(()), Some(warning)) if is_bound_users => {
+                    self.errors.push(format!("{origin}: {name}: {warning}"))
+                }
                 (Err(error), None) => self.errors.push(format!("{origin}: {error}")),
                 (Err(error), Some(warning)) => self.errors.push(format!("{origin}: {error}; {warning}")),
                 (Ok(()), Some(warning)) => self.value_warnings.push(format!("{origin}: {name}: {warning}")),

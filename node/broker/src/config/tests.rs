@@ -362,3 +362,16 @@ fn a_protected_controller_listener_is_not_opened_in_plain_text() {
     let nodes = config.access.nodes;
     assert_eq!((nodes.tls, nodes.tls_listener.as_str()), (super::EnforcementLevel::Required, "CONTROLLER"));
 }
+
+#[test]
+fn a_mistake_in_the_bound_users_prevents_the_start() {
+    for line in [
+        "listener.name.http.highwater.oauth.bound.users=*",
+        "highwater.oauth.bound.user=*",
+        "highwater.oauth.bound.users=\"riders\"",
+        "highwater.oauth.bound.users=riders # phones",
+    ] {
+        let error = properties(&format!("node.id=1\n{line}")).finish().expect_err(line);
+        assert!(error.to_string().contains("highwater.oauth.bound.user"), "{error}");
+    }
+}
