@@ -1,5 +1,5 @@
 //! The third oracle: the operator can recover the cluster. Recovery uses only the commands that the program's messages
-//! suggest, and those in `docs/operations.md` and `docs/cluster.md`. It accepts data loss only where a step has
+//! suggest, and those in the manual (`docs/operations.md` is the index). It accepts data loss only where a step has
 //! destroyed the last complete copy.
 
 use super::drill::{Drill, highwater, highwater_within};

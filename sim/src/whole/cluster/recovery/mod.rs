@@ -1,4 +1,4 @@
-//! The endings of a run in which a cluster loses its own state, and an operator follows `docs/operations.md` to
+//! The endings of a run in which a cluster loses its own state, and an operator follows `docs/recovery.md` to
 //! recover it.
 //!
 //! - O89: `recover-quorum` reports and writes what the survivor's disk holds, and its refusals change nothing.
