@@ -5,35 +5,47 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import subprocess
 import sys
-import tempfile
-from collections.abc import Mapping, Sequence
+import traceback
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
-from importlib import metadata
-from pathlib import Path
 from typing import Any
+from unittest import SkipTest
 
-from highwater._control import HighwaterError, call
+from highwater._control import TIMEOUT_SECONDS, HighwaterError, RefusedError, call, call_with_error
 from highwater._marks import MARKS
+from highwater._process import ClusterProcess
+from highwater._records import ExpectationError, RecordPosition, StoredRecord, decode_record, encode, encode_list
 from highwater._service import BOOTSTRAP_VARIABLES, Service
 
-__all__ = ["Cluster", "HighwaterError", "HighwaterWarning", "Service"]
+__all__ = [
+    "Cluster",
+    "ExpectationError",
+    "HighwaterError",
+    "HighwaterWarning",
+    "RecordPosition",
+    "Service",
+    "StoredRecord",
+]
+
+# Makes pytest show a failure at the test's line, not in this module.
+__tracebackhide__ = True
+
+_OPEN_CLUSTERS: list[Cluster] = []
+"""The clusters that this process has started and not closed."""
 
 
 class HighwaterWarning(UserWarning):
     """A test has not tested what it seems to, such as a fault that never fired."""
 
 
-def _find_binary() -> str:
-    """Prefers the wheel's own binary to the PATH, because its virtual environment may not be activated."""
-    if configured := os.environ.get("HIGHWATER_BIN"):
-        return configured
-    # `pip install --target` installs the binary next to the package, but records a wrong path.
-    candidates = [str(Path(__file__).parent.parent / "bin" / "highwater")]
-    with contextlib.suppress(metadata.PackageNotFoundError):
-        candidates += [str(file.locate()) for file in metadata.files("highwater") or [] if file.name == "highwater"]
-    return next(filter(os.path.isfile, candidates), "highwater")
+def _is_test_failure(error: BaseException) -> bool:
+    # `pytest.fail` raises `Failed`, which is no `Exception`. This module must also work without pytest.
+    return type(error).__name__ == "Failed" or (isinstance(error, Exception) and not isinstance(error, SkipTest))
+
+
+def _to_timedelta(time: timedelta | float) -> timedelta:
+    return time if isinstance(time, timedelta) else timedelta(seconds=time)
 
 
 def _format_settings(settings: Mapping[str, object] | None) -> dict[str, str]:
@@ -53,9 +65,13 @@ class Cluster:
     """A cluster with its data in memory. It ends with `close`, with its `with` block, or with this process."""
 
     bootstrap: str
-    """For `bootstrap.servers`."""
+    """The `bootstrap.servers` of the code under test. Faults hit its requests."""
+    fault_free_bootstrap: str
+    """The `bootstrap.servers` of the test's own clients. No fault hits their requests."""
     client_settings: dict[str, str]
     """For librdkafka: `bootstrap.servers`, and what TLS and authentication need."""
+    fault_free_client_settings: dict[str, str]
+    """`client_settings` with the fault-free address."""
     variables: dict[str, str]
     """The addresses and client settings as environment variables, for a process that the test starts."""
     schema_registry: str
@@ -85,34 +101,94 @@ class Cluster:
         `login` and `page` are aliases of `credentials` and `web_ui`.
         """
         credentials = login if credentials is None else credentials
-        command = [
-            _find_binary(),
-            "test",
-            "--serve",
-            *(f"--set={name}={value}" for name, value in _format_settings(settings).items()),
-        ]
-        command += [] if nodes is None else [f"--nodes={nodes}"]
-        command += [] if replay is None else [f"--replay={os.fspath(replay)}"]
-        command += [] if port is None else [f"--port={port}"]
-        command += [] if credentials is None else [_credentials_flag(credentials)]
-        command += ["--tls"] if tls else []
-        command += ["--page"] if web_ui or page else []
-        self._services: list[Service] = []
-        self._errors = tempfile.TemporaryFile()  # noqa: SIM115
-        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors)
-        assert self._process.stdout is not None
-        line = self._process.stdout.readline()
-        if not line:
-            raise HighwaterError(self._end().strip() or f"highwater ended with code {self._process.returncode}")
-        ready = json.loads(line)
-        self.bootstrap, self._url, self.page = ready["bootstrap"], ready["url"], ready.get("page")
-        self.web_ui = self.page
-        # A program of an older release has neither of these ports.
-        self.schema_registry = ready.get("schema_registry", "")
-        self.rest_proxy = ready.get("rest_proxy", "")
-        self.client_settings = {"bootstrap.servers": self.bootstrap, **ready.get("librdkafka", {})}
-        self.variables = {**dict.fromkeys(BOOTSTRAP_VARIABLES, self.bootstrap), **ready.get("variables", {})}
+        flags = [f"--set={name}={value}" for name, value in _format_settings(settings).items()]
+        flags += [] if nodes is None else [f"--nodes={nodes}"]
+        flags += [] if replay is None else [f"--replay={os.fspath(replay)}"]
+        flags += [] if port is None else [f"--port={port}"]
+        flags += [] if credentials is None else [_credentials_flag(credentials)]
+        flags += ["--tls"] if tls else []
+        flags += ["--page"] if web_ui or page else []
+        process = ClusterProcess(flags)
+        self._initialize(process.description, process)
+        self._should_check_replay = replay is not None
         MARKS.add(self._url)
+        _OPEN_CLUSTERS.append(self)
+
+    @classmethod
+    def attach(cls) -> Cluster:
+        """Returns the cluster that `highwater test` has started for this run. `close` leaves it running."""
+        url = os.environ.get("HIGHWATER_TEST_URL")
+        if not url:
+            raise HighwaterError("there is no cluster to attach to: run `highwater test -- pytest`, or use Cluster()")
+        cluster = cls.__new__(cls)
+        cluster._initialize(json.loads(call(url, "describe", {})), None)
+        return cluster
+
+    def _initialize(self, description: Mapping[str, Any], process: ClusterProcess | None) -> None:
+        self._process = process
+        self._url: str = description["url"]
+        self._services: list[Service] = []
+        self._started_in = MARKS.test
+        self._should_check_replay = False
+        self.bootstrap = description["bootstrap"]
+        # Older releases lack the remaining fields.
+        self.fault_free_bootstrap = description.get("fault_free_bootstrap", "")
+        self.web_ui = self.page = description.get("page")
+        self.schema_registry = description.get("schema_registry", "")
+        self.rest_proxy = description.get("rest_proxy", "")
+        self.client_settings = {"bootstrap.servers": self.bootstrap, **description.get("librdkafka", {})}
+        self.fault_free_client_settings = {**self.client_settings, "bootstrap.servers": self.fault_free_bootstrap}
+        self.variables = {**dict.fromkeys(BOOTSTRAP_VARIABLES, self.bootstrap), **description.get("variables", {})}
+
+    def send(
+        self,
+        topic: str,
+        value: str | bytes | None,
+        key: str | bytes | None = None,
+        *,
+        headers: Mapping[str, str | bytes | None] | None = None,
+        partition: int | None = None,
+    ) -> RecordPosition:
+        """Writes a record through the fault-free address, and waits until it is stored. None is a tombstone."""
+        encoded_headers = [{"key": name, "value_base64": encode(data)} for name, data in (headers or {}).items()]
+        fields = {"key_base64": encode(key), "value_base64": encode(value)}
+        position = json.loads(self._call("send", topic=topic, partition=partition, headers=encoded_headers, **fields))
+        return RecordPosition(position["partition"], position["offset"])
+
+    def wait_for(
+        self,
+        topic: str,
+        count: int | None = None,
+        *,
+        values: Iterable[str | bytes] | None = None,
+        keys: Iterable[str | bytes] | None = None,
+        timeout: timedelta | float = 30,
+        from_beginning: bool = False,
+    ) -> list[StoredRecord]:
+        """Waits for at least `count` records, or for all `values` or `keys`; by default, for one record.
+
+        Considers and returns the records stored since the test began, or with `from_beginning` all records.
+        Raises `ExpectationError` after `timeout` seconds.
+        """
+        expected = {"count": count, **encode_list("values", values), **encode_list("keys", keys)}
+        return self._expect("wait-for", timeout, topic=topic, from_beginning=from_beginning, **expected)
+
+    def assert_at_least_once(
+        self,
+        topic: str,
+        values: Iterable[str | bytes] | None = None,
+        *,
+        keys: Iterable[str | bytes] | None = None,
+        timeout: timedelta | float = 30,
+        from_beginning: bool = False,
+    ) -> list[StoredRecord]:
+        """Like `wait_for`, but also fails on a record that is not listed. Duplicates and any order are allowed."""
+        expected = {**encode_list("values", values), **encode_list("keys", keys)}
+        return self._expect("assert-delivered", timeout, topic=topic, from_beginning=from_beginning, **expected)
+
+    def end_faults(self) -> None:
+        """Ends all faults for the rest of the test, and waits until the cluster has recovered."""
+        self._call("end-faults")
 
     def create_topic(self, name: str, partitions: int = 1, settings: Mapping[str, object] | None = None) -> None:
         """Creates a topic, and waits until all nodes know it."""
@@ -169,7 +245,7 @@ class Cluster:
 
     def advance(self, time: timedelta | float = 0, **units: float) -> None:
         """Skips time on the brokers: seconds, a timedelta, or its units, as in `advance(days=2)`."""
-        total = (time if isinstance(time, timedelta) else timedelta(seconds=time)) + timedelta(**units)
+        total = _to_timedelta(time) + timedelta(**units)
         if total < timedelta():
             raise HighwaterError("time cannot go back")
         self._call("advance", ms=total // timedelta(milliseconds=1))
@@ -192,24 +268,25 @@ class Cluster:
 
     def timeline(self) -> dict[str, Any]:
         """Returns the timeline so far: steps, records, findings and faults (under the key `troubles`)."""
-        return dict(json.loads(self._call("timeline")))
+        return dict(json.loads(call(self._url, "timeline", None)))
 
     def timeline_html(self) -> str:
         """Returns the timeline as a self-contained HTML page."""
-        return self._call("timeline.html")
+        return call(self._url, "timeline.html", None)
 
-    def report_failure(self, test: str) -> str:
-        """Saves the timeline of a test that has failed, and returns what to print."""
-        return self._call("failed", test=test)
+    def report_failure(self, test: str, error: str | None = None) -> str:
+        """Saves the timeline of a failed test with its error, and returns the report to print."""
+        return call_with_error(self._url, "failed", {"test": test}, error)
 
     def close(self) -> None:
-        """Ends the cluster."""
-        if not self._errors.closed:
-            for service in self._services:
-                service.stop()
-            MARKS.remove(self._url)
-            self._process.terminate()
-            sys.stderr.write(self._end())
+        """Stops the cluster. Raises `HighwaterError` if it replays a file and none of the file's faults has fired."""
+        try:
+            self._finish()
+        finally:
+            if self._process is not None and self in _OPEN_CLUSTERS:
+                _OPEN_CLUSTERS.remove(self)
+                MARKS.remove(self._url)
+                self._process.stop()
 
     def __enter__(self) -> Cluster:  # noqa: PYI034
         return self
@@ -221,20 +298,48 @@ class Cluster:
     def __repr__(self) -> str:
         return f"Cluster({self.bootstrap})"
 
-    def _report_exception(self, raised: tuple[object, ...]) -> None:
-        """A cluster in a test's `with` block is gone before pytest reports the failure."""
-        has_failed = any(isinstance(it, Exception) for it in raised)
-        if has_failed and MARKS.test is not None and not self._errors.closed:
-            try:
-                print(self.report_failure(MARKS.test.name), file=sys.stderr)
-            except HighwaterError as error:
-                print(f"There is no timeline: {error}", file=sys.stderr)
+    def _finish(self) -> None:
+        """Stops the services and checks the replay, but leaves the cluster running."""
+        for service in self._services:
+            service.stop()
+        if not self._should_check_replay:
+            return
+        self._should_check_replay = False
+        test = self._started_in
+        if test is not None and test is MARKS.test and (test.is_skipped or test.error is not None):
+            # The cluster's only test ended early, so it may not have reached the fault.
+            return
+        # Releases up to 0.1.5 reject this command.
+        with contextlib.suppress(RefusedError):
+            if replay_error := json.loads(self._call("check-replay"))["replay_error"]:
+                raise HighwaterError(replay_error)
 
-    def _end(self) -> str:
-        self._process.communicate()
-        with self._errors:
-            self._errors.seek(0)
-            return self._errors.read().decode(errors="replace")
+    def _report_exception(self, raised: tuple[object, ...]) -> None:
+        """Reports an exception that leaves a `with` block, because the cluster closes before pytest sees it."""
+        error = next((it for it in raised if isinstance(it, BaseException)), None)
+        if error is None:
+            return
+        # A replay error must not replace this exception.
+        self._should_check_replay = False
+        if _is_test_failure(error) and MARKS.test is not None and self in _OPEN_CLUSTERS:
+            message = "".join(traceback.format_exception_only(type(error), error)).strip()
+            print(self._try_report_failure(MARKS.test.name, message), file=sys.stderr)
+
+    def _try_report_failure(self, test: str, test_error: str) -> str:
+        try:
+            return self.report_failure(test, test_error)
+        except Exception as error:  # noqa: BLE001
+            # The cluster has died, or the test has blocked sockets. Neither may hide the test's own error.
+            return f"There is no timeline: {error}"
+
+    def _expect(self, command: str, timeout: timedelta | float, /, **fields: object) -> list[StoredRecord]:
+        seconds = _to_timedelta(timeout).total_seconds()
+        fields.update(timeout_ms=round(seconds * 1000), test=MARKS.test.name if MARKS.test else None)
+        try:
+            response = call(self._url, command, fields, seconds + TIMEOUT_SECONDS)
+        except RefusedError as error:
+            raise ExpectationError(str(error).removeprefix(f"{command}: ")) from None
+        return [decode_record(record) for record in json.loads(response)["records"]]
 
     def _call(self, command: str, /, **fields: object) -> str:
-        return call(self._url, command, fields or None)
+        return call(self._url, command, fields)

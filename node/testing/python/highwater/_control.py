@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import json
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 TIMEOUT_SECONDS = 90
+_ERROR_CHARS_MAX = 4000
 
 
 class HighwaterError(Exception):
@@ -37,3 +39,13 @@ def call(url: str, command: str, fields: Mapping[str, object] | None, timeout: f
     if response.status != http.client.OK:
         raise RefusedError(text.strip())
     return text
+
+
+def call_with_error(url: str, command: str, fields: Mapping[str, object], error: str | None) -> str:
+    """Adds a test's error to the request. Releases up to 0.1.5 reject that field, and get the request without it."""
+    if error:
+        # The cluster's JSON parser rejects unpaired surrogates.
+        text = error[:_ERROR_CHARS_MAX].encode(errors="replace").decode()
+        with contextlib.suppress(RefusedError):
+            return call(url, command, {**fields, "error": text})
+    return call(url, command, fields)

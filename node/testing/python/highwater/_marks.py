@@ -1,25 +1,24 @@
-"""Tells clusters where tests begin and end, so that seeds give each test faults and the timeline has its name."""
+"""Notifies clusters when tests begin and end, so that seeds give each test faults and reports can name the test."""
 
 from __future__ import annotations
 
 import json
 from dataclasses import dataclass, field
-from typing import Any
 
-from highwater._control import HighwaterError, RefusedError, call
-
-_TIMEOUT_SECONDS = 10
+from highwater._control import HighwaterError, RefusedError, call_with_error
 
 
 @dataclass
 class Test:
     name: str
-    has_failed: bool = False
+    error: str | None = None
+    """The first error of the test's setup, body or teardown."""
+    is_skipped: bool = False
     warnings: list[str] = field(default_factory=list)
 
 
 class Marks:
-    """The clusters of this process, by their URLs, and the test that runs. No method raises an error."""
+    """The control URLs of this process's clusters, and the running test. No method raises an error."""
 
     def __init__(self) -> None:
         self._urls: list[str] = []
@@ -31,10 +30,10 @@ class Marks:
 
     def add(self, url: str) -> None:
         self._urls.append(url)
-        self._begin_at(url)
+        self._notify(url, "begin-test")
 
     def remove(self, url: str) -> None:
-        """A cluster that ends before its test does still has to name the faults that never fired."""
+        """Ends the running test on a cluster that is about to close, to collect the faults that never fired."""
         if url in self._urls:
             self._end_at(url)
         self.forget(url)
@@ -45,39 +44,41 @@ class Marks:
     def begin(self, test: Test) -> None:
         self._test = test
         for url in list(self._urls):
-            self._begin_at(url)
+            self._notify(url, "begin-test")
 
-    def fail(self) -> None:
-        if self._test is not None:
-            self._test.has_failed = True
+    def report_error(self, url: str) -> None:
+        """Sends the running test's error before its teardown, which may hang until the run is killed."""
+        if self._test is not None and url in self._urls:
+            self._notify(url, "failed", self._test.error)
 
     def end(self) -> None:
         for url in list(self._urls):
             self._end_at(url)
         self._test = None
 
-    def _begin_at(self, url: str) -> None:
-        if self._test is not None:
-            self._notify(url, self._test, "begin-test")
-
     def _end_at(self, url: str) -> None:
-        if self._test is not None:
-            response = self._notify(url, self._test, "end-test", failed=self._test.has_failed)
-            self._test.warnings += [f"This fault never fired: {fault}" for fault in response.get("unmet", [])]
+        if (test := self._test) is None:
+            return
+        response = json.loads(self._notify(url, "end-test", test.error, failed=test.error is not None) or "{}")
+        test.warnings += [f"This fault never fired: {fault}" for fault in response.get("unmet", [])]
+        if recovery_error := response.get("recovery_error"):
+            test.warnings.append(recovery_error)
 
-    def _notify(self, url: str, test: Test, command: str, **fields: object) -> dict[str, Any]:
+    def _notify(self, url: str, command: str, test_error: str | None = None, **fields: object) -> str | None:
+        if (test := self._test) is None:
+            return None
         try:
-            return dict(json.loads(call(url, command, {"test": test.name, **fields}, _TIMEOUT_SECONDS)))
+            return call_with_error(url, command, {"test": test.name, **fields}, test_error)
         except RefusedError:
-            # An older program knows no marks.
+            # Older releases do not support marks.
             self.forget(url)
         except HighwaterError as error:
             self.forget(url)
-            test.warnings.append(f"A cluster is no longer told where tests begin and end: {error}")
+            test.warnings.append(f"A cluster no longer receives test marks: {error}")
         except Exception as error:  # noqa: BLE001
-            # The test has blocked or replaced sockets. The next test may have them again.
-            test.warnings.append(f"A cluster was not told of this test: {error!r}")
-        return {}
+            # The test has blocked or mocked sockets. They may work again in the next test.
+            test.warnings.append(f"A cluster was not notified of this test: {error!r}")
+        return None
 
 
 MARKS = Marks()

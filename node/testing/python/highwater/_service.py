@@ -57,7 +57,8 @@ class Service:
         _check_program(self._arguments, {**inherited, **env}.get("PATH"), cwd)
         response = json.loads(call(url, "service", {}))
         self._id, self.bootstrap, self.starts = response["id"], response["bootstrap"], 0
-        expanded = {name: _expand_template(template, self.bootstrap) for name, template in env.items()}
+        fault_free = inherited.get("HIGHWATER_FAULT_FREE_BOOTSTRAP", "")
+        expanded = {name: _expand_template(template, self.bootstrap, fault_free) for name, template in env.items()}
         self._environment = {**inherited, **dict.fromkeys(BOOTSTRAP_VARIABLES, self.bootstrap), **expanded}
         self._kill_requested, self._stop_requested = threading.Event(), threading.Event()
         self._kill_completed = threading.Event()
@@ -189,6 +190,7 @@ def _check_program(arguments: Sequence[str], path: str | None, cwd: str | os.Pat
         raise HighwaterError(f"the service cannot be started: there is no program {arguments[0]}")
 
 
-def _expand_template(template: str, bootstrap: str) -> str:
+def _expand_template(template: str, bootstrap: str, fault_free_bootstrap: str) -> str:
+    template = template.replace("{fault_free_bootstrap}", fault_free_bootstrap)
     host, _, port = bootstrap.split(",")[0].rpartition(":")
     return template.replace("{bootstrap}", bootstrap).replace("{host}", host).replace("{port}", port)

@@ -85,9 +85,9 @@ class KafkaContainer:
         return self
 
     def stop(self, force: bool = True, delete_volume: bool = True) -> None:
-        if self._cluster is not None:
-            self._cluster.close()
+        if (cluster := self._cluster) is not None:
             self._cluster = None
+            cluster.close()
 
     def __enter__(self) -> Self:
         return self.start()
@@ -100,6 +100,10 @@ class KafkaContainer:
     def get_bootstrap_server(self) -> str:
         """Returns the first node's address. Callers expect a single address, even if the cluster has more nodes."""
         return self.cluster.bootstrap.split(",")[0]
+
+    def get_fault_free_bootstrap_server(self) -> str:
+        """Not in Testcontainers. Returns the address for the test's own clients, which faults do not hit."""
+        return self.cluster.fault_free_bootstrap.split(",")[0]
 
     def get_container_host_ip(self) -> str:
         return self.get_bootstrap_server().rpartition(":")[0]

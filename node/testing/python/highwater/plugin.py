@@ -1,4 +1,4 @@
-"""The plugin of pytest: the `kafka` fixture, and the marks of where tests begin and end."""
+"""The pytest plugin: provides the `kafka` fixture, and reports each test's start, end and error to the clusters."""
 
 from __future__ import annotations
 
@@ -9,14 +9,17 @@ from typing import Any
 
 import pytest
 
-from highwater import Cluster, HighwaterError, HighwaterWarning
+from highwater import _OPEN_CLUSTERS, Cluster, HighwaterWarning
 from highwater._marks import MARKS, Test
 from highwater._service import RUNNING
 from highwater.kafka import KafkaContainer
 
+_FIXTURE_CLUSTERS: list[Cluster] = []
+"""The clusters of the `kafka` fixture that close after the running test's teardown."""
+
 
 def pytest_configure(config: pytest.Config) -> None:
-    marker = "highwater(nodes, settings, replay, port, tls, login, page): the cluster of the kafka fixture"
+    marker = "highwater(nodes, settings, replay, port, tls, credentials, web_ui): the cluster of the kafka fixture"
     config.addinivalue_line("markers", marker)
     if url := os.environ.get("HIGHWATER_TEST_URL"):
         MARKS.add(url)
@@ -30,10 +33,13 @@ def kafka(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> It
     arguments, options = (marker.args, dict(marker.kwargs)) if marker else ((), {})
     if options.get("replay"):
         options["replay"] = request.path.parent / options["replay"]
-    with Cluster(*arguments, **options) as cluster:
-        for name, value in cluster.variables.items():
-            monkeypatch.setenv(name, value)
-        yield cluster
+    cluster = Cluster(*arguments, **options)
+    _FIXTURE_CLUSTERS.append(cluster)
+    for name, value in cluster.variables.items():
+        monkeypatch.setenv(name, value)
+    yield cluster
+    # pytest reports teardown errors after all fixtures have ended, so `pytest_runtest_makereport` closes the cluster.
+    cluster._finish()
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -71,20 +77,38 @@ def _adopt_new_services(add_finalizer: Callable[[Callable[[], None]], None]) -> 
             add_finalizer(service.stop)
 
 
-@pytest.hookimpl(hookwrapper=True)
+# `tryfirst` makes this the outermost wrapper, which sees the outcome after pytest has applied `xfail`.
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
-    """Adds the timeline to the report of a failed test."""
+    """Reports a test's first error to its clusters, whether it comes from setup, the test itself or teardown."""
     report = (yield).get_result()
-    if report.failed:
-        MARKS.fail()
-    if not report.failed or report.when == "teardown":
-        return
-    for value in (getattr(item, "funcargs", None) or {}).values():
-        is_running_container = isinstance(value, KafkaContainer) and value.status == "running"
-        cluster = value.cluster if is_running_container else value
-        if isinstance(cluster, Cluster):
-            try:
-                text = cluster.report_failure(item.nodeid)
-            except HighwaterError as error:
-                text = f"There is no timeline: {error}"
-            report.sections.extend([("Highwater", text)] if text else [])
+    if (test := MARKS.test) is not None:
+        test.is_skipped |= report.skipped
+        if report.failed and test.error is None:
+            test.error = _describe_error(report)
+            if url := os.environ.get("HIGHWATER_TEST_URL"):
+                MARKS.report_error(url)
+            for cluster in _clusters_used_by(item):
+                if text := cluster._try_report_failure(test.name, test.error):
+                    report.sections.append(("Highwater", text))
+    while report.when == "teardown" and _FIXTURE_CLUSTERS:
+        _FIXTURE_CLUSTERS.pop().close()
+
+
+def _describe_error(report: pytest.TestReport) -> str:
+    crash = getattr(report.longrepr, "reprcrash", None)
+    if crash is None:
+        return report.longreprtext
+    phase = "" if report.when == "call" else f", during {report.when}"
+    return f"{crash.message}\nat {os.path.basename(crash.path)}:{crash.lineno}{phase}"
+
+
+def _clusters_used_by(item: pytest.Item) -> list[Cluster]:
+    """Returns the open clusters that the test has started, or has received from a fixture."""
+    fixtures = (getattr(item, "funcargs", None) or {}).values()
+    received = [value._cluster if isinstance(value, KafkaContainer) else value for value in fixtures]
+    return [
+        cluster
+        for cluster in _OPEN_CLUSTERS
+        if cluster._started_in is MARKS.test or any(value is cluster for value in received)
+    ]

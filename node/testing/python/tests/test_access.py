@@ -38,7 +38,7 @@ def test_faults_and_the_timeline_work_under_each_mechanism(kafka: Cluster) -> No
         kafka.lose_response("Produce")
         assert send({**kafka.client_settings, "sasl.mechanism": mechanism}) == offset
     assert len(kafka.timeline()["records"]) == 3
-    assert json.dumps(kafka.timeline()).count("its answer is lost") >= 3
+    assert json.dumps(kafka.timeline()).count("its response is lost") >= 3
     assert first_error({**kafka.client_settings, "sasl.password": "wrong"}).code() == KafkaError._AUTHENTICATION
 
 

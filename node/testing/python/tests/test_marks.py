@@ -29,12 +29,14 @@ class Runner(HTTPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.received: list[tuple[object, ...]] = []
+        self.errors: list[str] = []
 
 
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         fields = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.server.received.append((self.path, fields["test"].split("::")[1], fields.get("failed")))
+        self.server.errors += [fields["error"]] if self.path == "/end-test" and "error" in fields else []
         self.send_response(self.server.status)
         self.end_headers()
         self.wfile.write(b"{}")
@@ -53,10 +55,16 @@ def test_tests_without_our_fixture_are_marked(pytester: pytest.Pytester, runner:
     pytester.makepyfile(SUITE)
     pytester.runpytest_subprocess().assert_outcomes(passed=2, failed=1, errors=1)
     assert runner.received == [
-        mark
-        for test, has_failed in [("test_passes", False), ("test_fails", True), ("test_breaks_late", True)]
-        for mark in [("/begin-test", test, None), ("/end-test", test, has_failed)]
+        ("/begin-test", "test_passes", None),
+        ("/end-test", "test_passes", False),
+        ("/begin-test", "test_fails", None),
+        ("/failed", "test_fails", None),
+        ("/end-test", "test_fails", True),
+        ("/begin-test", "test_breaks_late", None),
+        ("/failed", "test_breaks_late", None),
+        ("/end-test", "test_breaks_late", True),
     ]
+    assert [error.splitlines()[0] for error in runner.errors] == ["assert False", "OSError: in the teardown"]
 
 
 def test_an_older_program_gets_one_request(pytester: pytest.Pytester, runner: Runner) -> None:
@@ -86,3 +94,58 @@ def test_a_fault_that_never_fires_is_a_warning_of_its_test(pytester: pytest.Pyte
     result.assert_outcomes(passed=3, warnings=2)
     for test, topic in [("test_own", "odrers"), ("test_shared", "tpis")]:
         result.stdout.fnmatch_lines([f"test_unmet.py::{test}", f"*never fired: *{topic}*"], consecutive=True)
+
+
+def test_the_timeline_has_errors_of_setup_and_teardown(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        import pytest
+
+        @pytest.fixture
+        def bad_setup(kafka): raise OSError("no database")
+
+        @pytest.fixture
+        def bad_teardown(kafka):
+            yield
+            raise OSError("still connected")
+
+        def test_setup(bad_setup): pass
+        def test_teardown(bad_teardown): pass
+
+        @pytest.mark.xfail
+        def test_expected(kafka): assert False
+        """
+    )
+    pytester.runpytest_subprocess().assert_outcomes(passed=1, errors=2, xfailed=1)
+    setup, teardown = sorted(pytester.path.glob("highwater-test/*.html"))
+    assert "OSError: no database" in setup.read_text()
+    assert "OSError: still connected" in teardown.read_text()
+
+
+def test_a_replay_fails_if_no_fault_fires_before_its_cluster_closes(pytester: pytest.Pytester) -> None:
+    pytester.makefile(".toml", faults="fault = [{request = 'Produce', topic = 'orders', effect = 'delay', ms = 1}]")
+    pytester.makepyfile(
+        """
+        import pytest
+        from confluent_kafka import Producer
+        from highwater import Cluster
+
+        pytestmark = pytest.mark.highwater(replay="faults.toml")
+
+        @pytest.fixture(scope="module")
+        def shared():
+            with Cluster(replay="faults.toml") as cluster:
+                yield cluster
+
+        def test_unfired(kafka): kafka.send("orders", "fault-free")
+        def test_skipped(kafka): pytest.skip()
+        def test_before_the_fault(shared): shared.create_topic("orders")
+        def test_fired(shared):
+            producer = Producer(shared.client_settings)
+            producer.produce("orders", "pizza")
+            producer.flush()
+        """
+    )
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(passed=3, skipped=1, errors=1)
+    result.stdout.fnmatch_lines(["*ERROR at teardown of test_unfired*", "E *orders*"])
