@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>highwater</groupId>
   <artifactId>highwater-junit</artifactId>
-  <version>0.1.5</version>
+  <version>0.2.0</version>
   <description>A Kafka-compatible cluster for each JUnit 5 test. deploy/package builds it with the program inside.</description>
 
   <properties>

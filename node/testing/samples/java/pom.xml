@@ -19,13 +19,20 @@
     <dependency>
       <groupId>highwater</groupId>
       <artifactId>highwater-junit</artifactId>
-      <version>0.1.5</version>
+      <version>0.2.0</version>
       <scope>test</scope>
     </dependency>
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
       <version>5.13.4</version>
+      <scope>test</scope>
+    </dependency>
+    <!-- Only FailureTest needs this. -->
+    <dependency>
+      <groupId>org.junit.platform</groupId>
+      <artifactId>junit-platform-launcher</artifactId>
+      <version>1.13.4</version>
       <scope>test</scope>
     </dependency>
     <!-- Only ContainerTest needs these two. -->

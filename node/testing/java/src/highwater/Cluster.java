@@ -8,31 +8,36 @@ import java.io.InputStreamReader;
 import java.io.UncheckedIOException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Base64;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.stream.Collectors;
 
 /** A Kafka-compatible cluster with its data in memory. It ends with {@link #close}, or with this process. */
 public final class Cluster implements AutoCloseable {
-    private final Process process;
-    private final String bootstrap;
-    private final Map<String, Object> ready;
-    private final Control control;
-    private final Marks marks;
-    private final List<Service> services = new CopyOnWriteArrayList<>();
+    private static final List<String> ASSUMPTION_FAILURES =
+            List.of("org.opentest4j.TestAbortedException", "org.junit.AssumptionViolatedException");
 
-    private Cluster(Process process) throws IOException {
-        String line = new BufferedReader(new InputStreamReader(process.getInputStream(), UTF_8)).readLine();
-        if (line == null) {
-            throw new IllegalStateException("The cluster does not start: " + Control.text(process.getErrorStream()));
-        }
+    /** Null for an attached cluster, as is {@link #marks}. */
+    private final Process process;
+    private final Marks marks;
+    private final String bootstrap;
+    private final Map<String, Object> description;
+    private final Control control;
+    private final Scope startedIn = Scope.current();
+    private final List<Service> services = new CopyOnWriteArrayList<>();
+    private boolean hasReplay;
+    private boolean isClosed;
+
+    private Cluster(Control control, Map<String, Object> description, Process process) {
         this.process = process;
-        this.ready = Json.read(line);
-        this.bootstrap = (String) ready.get("bootstrap");
-        this.control = new Control((String) ready.get("url"));
-        this.marks = Marks.open(control);
+        this.description = description;
+        this.bootstrap = (String) description.get("bootstrap");
+        this.control = control;
+        this.marks = process == null ? null : Marks.open(control);
     }
 
     /** Starts a cluster with flags of {@code highwater test}, such as {@code --nodes=3}. */
@@ -40,37 +45,108 @@ public final class Cluster implements AutoCloseable {
         try {
             List<String> command = new ArrayList<>(List.of(Program.path(), "test", "--serve"));
             command.addAll(List.of(flags));
-            return new Cluster(new ProcessBuilder(command).start());
+            Process process = new ProcessBuilder(command).start();
+            String line = new BufferedReader(new InputStreamReader(process.getInputStream(), UTF_8)).readLine();
+            if (line == null) {
+                throw new IllegalStateException("The cluster does not start: " + Control.text(process.getErrorStream()));
+            }
+            Map<String, Object> description = Json.read(line);
+            Cluster cluster = new Cluster(new Control((String) description.get("url")), description, process);
+            cluster.hasReplay = command.stream().anyMatch(flag -> flag.startsWith("--replay"));
+            return cluster;
         } catch (IOException error) {
-            throw new UncheckedIOException("The program does not start; HIGHWATER_BIN names another one", error);
+            throw new UncheckedIOException("Cannot run highwater; set HIGHWATER_BIN to its path", error);
         }
     }
 
-    /** For {@code bootstrap.servers}. */
+    /** Returns the cluster that {@code highwater test} has started for this run. {@link #close} leaves it running. */
+    public static Cluster attach() {
+        String url = System.getenv("HIGHWATER_TEST_URL");
+        if (url == null || url.isEmpty()) {
+            throw new IllegalStateException(
+                    "There is no cluster to attach to: run `highwater test -- mvn test`, or use Cluster.start()");
+        }
+        Control control = new Control(url);
+        return new Cluster(control, Json.read(control.post("describe", Map.of())), null);
+    }
+
+    /** The {@code bootstrap.servers} of the code under test. Faults hit its requests. */
     public String bootstrap() {
         return bootstrap;
     }
 
+    /** The {@code bootstrap.servers} of the test's own clients. No fault hits their requests. */
+    public String faultFreeBootstrap() {
+        return (String) description.get("fault_free_bootstrap");
+    }
+
     /** For a client: {@code bootstrap.servers}, and what TLS and authentication need. The caller may change the map. */
     public Map<String, Object> clientSettings() {
-        Map<String, Object> settings = new HashMap<>(Json.strings(ready.get("java")));
+        Map<String, Object> settings = new HashMap<>(Json.strings(description.get("java")));
         settings.put("bootstrap.servers", bootstrap);
+        return settings;
+    }
+
+    /** {@link #clientSettings} with the fault-free address. */
+    public Map<String, Object> faultFreeClientSettings() {
+        Map<String, Object> settings = clientSettings();
+        settings.put("bootstrap.servers", faultFreeBootstrap());
         return settings;
     }
 
     /** For {@code schema.registry.url}. */
     public String schemaRegistry() {
-        return (String) ready.get("schema_registry");
+        return (String) description.get("schema_registry");
     }
 
     /** The URL for records over HTTP. */
     public String restProxy() {
-        return (String) ready.get("rest_proxy");
+        return (String) description.get("rest_proxy");
     }
 
     /** The address of the web UI, if the cluster was started with {@code --web-ui}. */
     public Optional<String> webUi() {
-        return Optional.ofNullable((String) ready.get("page"));
+        return Optional.ofNullable((String) description.get("page"));
+    }
+
+    /** Writes a record without a key through the fault-free address, and waits until it is stored. */
+    public RecordPosition send(String topic, String value) {
+        return send(topic, null, value);
+    }
+
+    /** Writes a record with a key. A null value is a tombstone. */
+    public RecordPosition send(String topic, String key, String value) {
+        byte[] keyBytes = key == null ? null : key.getBytes(UTF_8);
+        byte[] valueBytes = value == null ? null : value.getBytes(UTF_8);
+        return send(topic, null, keyBytes, valueBytes, Map.of());
+    }
+
+    /** Writes a binary record with headers. The partition, the key and the value may be null. */
+    public RecordPosition send(String topic, Integer partition, byte[] key, byte[] value, Map<String, String> headers) {
+        Map<String, Object> fields = new HashMap<>(Map.of("topic", topic, "headers", headers));
+        fields.put("partition", partition);
+        fields.put("key_base64", encode(key));
+        fields.put("value_base64", encode(value));
+        return new RecordPosition(Json.read(control.post("send", fields)));
+    }
+
+    /**
+     * Waits until the topic has the expected records, and returns all records stored since the test began.
+     *
+     * @throws AssertionError if they do not arrive in time
+     */
+    public List<StoredRecord> waitFor(String topic, Expected expected) {
+        return expect("wait-for", topic, expected);
+    }
+
+    /** Like {@link #waitFor}, but also fails on a record that is not listed. Duplicates and any order are allowed. */
+    public List<StoredRecord> assertAtLeastOnce(String topic, Expected expected) {
+        return expect("assert-delivered", topic, expected);
+    }
+
+    /** Ends all faults for the rest of the test, and waits until the cluster has recovered. */
+    public void endFaults() {
+        control.post("end-faults", Map.of());
     }
 
     /** Creates a topic, and waits until all nodes know it. */
@@ -156,7 +232,7 @@ public final class Cluster implements AutoCloseable {
 
     /** Runs the service with additional variables, whose values may contain {bootstrap}, {host} and {port}. */
     public Service service(List<String> command, Map<String, String> env) {
-        Service service = new Service(control, command, Json.strings(ready.get("variables")), env);
+        Service service = new Service(control, command, Json.strings(description.get("variables")), env);
         services.add(service);
         Optional.ofNullable(Scope.current()).ifPresent(scope -> scope.services.add(service));
         return service;
@@ -192,16 +268,88 @@ public final class Cluster implements AutoCloseable {
         fault(request, effect, fields);
     }
 
-    /** Saves the timeline of a test that has failed, and returns what to print. */
+    /** Saves the timeline of a failed test, and returns the report to print. */
     public String reportFailure(String test) {
-        // The cluster may end before JUnit tells of the failure.
-        Optional.ofNullable(Scope.current()).ifPresent(scope -> scope.hasFailed = true);
-        return control.post("failed", Map.of("test", test));
+        return reportFailure(test, null);
     }
 
+    /** Saves the timeline of a failed test with its error, and returns the report to print. */
+    public String reportFailure(String test, Throwable error) {
+        // The cluster may close before JUnit reports the failure.
+        Optional.ofNullable(Scope.current()).ifPresent(scope -> scope.fail(error));
+        return control.postWithError("failed", Map.of("test", test), error);
+    }
+
+    /**
+     * For JUnit extensions: prints the report for the running test or class, which has thrown an exception. A failed
+     * assumption gets no report. The default name applies if JUnit runs no test on this thread.
+     */
+    public void reportOutcome(String defaultName, Throwable thrown) {
+        Scope scope = Scope.current();
+        // Compares names, because a project has only one of the JUnit versions.
+        if (!ASSUMPTION_FAILURES.contains(thrown.getClass().getName())) {
+            System.err.println(reportFailure(scope == null ? defaultName : scope.name, thrown));
+        } else if (scope != null) {
+            scope.isAborted = true;
+        }
+    }
+
+    /**
+     * Stops the cluster.
+     *
+     * @throws AssertionError if the cluster replays a file, and none of the file's faults has fired
+     */
     @Override
-    public void close() {
+    public synchronized void close() {
         services.forEach(Service::close);
+        if (process == null || isClosed) {
+            return;
+        }
+        isClosed = true;
+        try {
+            checkReplay();
+        } finally {
+            stop();
+        }
+    }
+
+    private void checkReplay() {
+        boolean hasEndedEarly = startedIn != null && !startedIn.hasEnded && (startedIn.hasFailed || startedIn.isAborted);
+        if (!hasReplay || hasEndedEarly) {
+            return;
+        }
+        try {
+            Object replayError = Json.read(control.post("check-replay", Map.of())).get("replay_error");
+            if (replayError != null) {
+                throw new AssertionError(replayError);
+            }
+        } catch (IllegalStateException refusal) {
+            // Releases up to 0.1.5 reject this command.
+        }
+    }
+
+    private List<StoredRecord> expect(String command, String topic, Expected expected) {
+        Map<String, Object> fields = expected.toFields();
+        fields.put("topic", topic);
+        Scope scope = Scope.current();
+        if (scope != null && scope.isTest) {
+            fields.put("test", scope.name);
+        }
+        String response;
+        try {
+            response = control.post(command, fields, Math.toIntExact(expected.timeoutMs() + Control.TIMEOUT_MS));
+        } catch (IllegalStateException refusal) {
+            throw new AssertionError(refusal.getMessage());
+        }
+        List<?> records = (List<?>) Json.read(response).get("records");
+        return records.stream().map(record -> new StoredRecord((Map<?, ?>) record)).collect(Collectors.toList());
+    }
+
+    private static String encode(byte[] bytes) {
+        return bytes == null ? null : Base64.getEncoder().encodeToString(bytes);
+    }
+
+    private void stop() {
         marks.close();
         try {
             process.getOutputStream().close();

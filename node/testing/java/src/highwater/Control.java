@@ -8,6 +8,7 @@ import java.io.UncheckedIOException;
 import java.net.HttpURLConnection;
 import java.net.Proxy;
 import java.net.URI;
+import java.util.HashMap;
 import java.util.Map;
 
 /**
@@ -15,7 +16,9 @@ import java.util.Map;
  * UncheckedIOException if the cluster does not respond.
  */
 final class Control {
-    private static final int TIMEOUT_MS = 90_000;
+    static final int TIMEOUT_MS = 90_000;
+    private static final int ERROR_CHARS_MAX = 4000;
+    private static final int CAUSES_MAX = 5;
 
     private final String url;
 
@@ -33,6 +36,31 @@ final class Control {
 
     String post(String command, Map<String, ?> fields, int timeoutMs) {
         return send(command, Json.write(fields), timeoutMs);
+    }
+
+    /** Adds a test's error to the request, unless it is null. */
+    String postWithError(String command, Map<String, ?> fields, Throwable error) {
+        if (error == null) {
+            return post(command, fields);
+        }
+        Map<String, Object> withError = new HashMap<>(fields);
+        withError.put("error", describe(error));
+        try {
+            return post(command, withError);
+        } catch (IllegalStateException refusal) {
+            // Releases up to 0.1.5 reject the field.
+            return post(command, fields);
+        }
+    }
+
+    private static String describe(Throwable error) {
+        StringBuilder text = new StringBuilder(error.toString());
+        Throwable cause = error.getCause();
+        for (int depth = 0; cause != null && depth < CAUSES_MAX; depth++) {
+            text.append("\nCaused by: ").append(cause);
+            cause = cause.getCause();
+        }
+        return text.substring(0, Math.min(text.length(), ERROR_CHARS_MAX));
     }
 
     private String send(String command, String body, int timeoutMs) {

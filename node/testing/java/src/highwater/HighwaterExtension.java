@@ -24,26 +24,25 @@ public final class HighwaterExtension implements ParameterResolver, AfterEachCal
 
     @Override
     public void afterEach(ExtensionContext context) {
-        Cluster cluster = store(context).get(Cluster.class, Cluster.class);
-        try {
-            if (cluster != null && context.getExecutionException().isPresent()) {
-                System.err.println(cluster.reportFailure(name(context)));
-            }
-        } finally {
-            afterAll(context);
-        }
+        finish(context);
     }
 
-    /** A store removes only its own values, so a test does not end the cluster of its class. */
     @Override
     public void afterAll(ExtensionContext context) {
-        Optional.ofNullable(store(context).remove(Cluster.class, Cluster.class)).ifPresent(Cluster::close);
+        finish(context);
     }
 
-    /** The name that the cluster knows from the marks, if it has had them. */
-    private static String name(ExtensionContext context) {
-        String own = context.getRequiredTestClass().getSimpleName() + "." + context.getDisplayName();
-        return Optional.ofNullable(Scope.current()).map(scope -> scope.test).orElse(own);
+    private static void finish(ExtensionContext context) {
+        Cluster cluster = store(context).get(Cluster.class, Cluster.class);
+        if (cluster == null) {
+            return;
+        }
+        try {
+            context.getExecutionException().ifPresent(error -> cluster.reportOutcome(context.getDisplayName(), error));
+        } finally {
+            // A store removes only its own values, so a test does not close the cluster of its class.
+            Optional.ofNullable(store(context).remove(Cluster.class, Cluster.class)).ifPresent(Cluster::close);
+        }
     }
 
     private static ExtensionContext.Store store(ExtensionContext context) {

@@ -21,10 +21,18 @@ final class Json {
             var entries = ((Map<?, ?>) value).entrySet().stream();
             return entries.map(it -> write(it.getKey()) + ":" + write(it.getValue())).collect(joining(",", "{", "}"));
         }
-        if (value instanceof Number || value instanceof Boolean) {
-            return value.toString();
+        if (value instanceof List) {
+            return ((List<?>) value).stream().map(Json::write).collect(joining(",", "[", "]"));
         }
-        return value.toString().chars().mapToObj(it -> String.format("\\u%04x", it)).collect(joining("", "\"", "\""));
+        if (value == null || value instanceof Number || value instanceof Boolean) {
+            return String.valueOf(value);
+        }
+        return value.toString().codePoints().mapToObj(Json::escape).collect(joining("", "\"", "\""));
+    }
+
+    private static String escape(int codePoint) {
+        boolean needsEscape = codePoint < ' ' || codePoint == '"' || codePoint == '\\';
+        return needsEscape ? String.format("\\u%04x", codePoint) : Character.toString(codePoint);
     }
 
     /** Reads an object as the program writes it: without spaces, and with whole numbers. */

@@ -9,7 +9,6 @@ import java.util.concurrent.ConcurrentHashMap;
 
 /** Notifies one cluster when tests begin and end. No method throws: a mark never fails a test. */
 final class Marks {
-    private static final int TIMEOUT_MS = 10_000;
     /** The clusters of this process, and that of {@code highwater test}. */
     private static final Set<Marks> ALL = ConcurrentHashMap.newKeySet();
 
@@ -33,7 +32,7 @@ final class Marks {
     /** Registers a new cluster, and marks the running test on it, if there is one. */
     static Marks open(Control control) {
         Scope scope = Scope.current();
-        Marks marks = new Marks(control, scope != null && scope.test != null ? scope : null);
+        Marks marks = new Marks(control, scope != null && scope.isTest ? scope : null);
         ALL.add(marks);
         if (marks.owner != null) {
             marks.begin(marks.owner);
@@ -63,27 +62,32 @@ final class Marks {
 
     private void begin(Scope test) {
         runningTests.add(test);
-        send("begin-test", test, Map.of());
+        send("begin-test", test, Map.of(), null);
     }
 
     private void end(Scope test) {
-        if (!runningTests.remove(test)) {
+        // A class has no begin mark, but shared clusters still get the error of its BeforeAll or AfterAll method.
+        boolean isFailedClass = !test.isTest && test.hasFailed && owner == null;
+        if (!runningTests.remove(test) && !isFailedClass) {
             return;
         }
-        Map<String, Object> response = send("end-test", test, Map.of("failed", test.hasFailed));
+        Map<String, Object> response = send("end-test", test, Map.of("failed", test.hasFailed), test.error);
         for (Object fault : (List<?>) response.getOrDefault("unmet", List.of())) {
             warn(test, "This fault never fired: " + fault);
         }
+        if (response.get("recovery_error") != null) {
+            warn(test, (String) response.get("recovery_error"));
+        }
     }
 
-    private Map<String, Object> send(String command, Scope test, Map<String, ?> more) {
+    private Map<String, Object> send(String command, Scope test, Map<String, ?> more, Throwable error) {
         Map<String, Object> fields = new HashMap<>(more);
-        fields.put("test", test.test);
+        fields.put("test", test.name);
         try {
-            return ALL.contains(this) ? Json.read(control.post(command, fields, TIMEOUT_MS)) : Map.of();
-        } catch (UncheckedIOException error) {
+            return ALL.contains(this) ? Json.read(control.postWithError(command, fields, error)) : Map.of();
+        } catch (UncheckedIOException unreachable) {
             if (ALL.remove(this)) {
-                warn(test, "A cluster no longer receives test marks: " + error.getCause());
+                warn(test, "A cluster no longer receives test marks: " + unreachable.getCause());
             }
         } catch (IllegalStateException refusal) {
             // Older releases do not support marks.
@@ -93,6 +97,6 @@ final class Marks {
     }
 
     private static void warn(Scope test, String text) {
-        System.err.println("highwater: warning: " + test.test + ": " + text);
+        System.err.println("highwater: warning: " + test.name + ": " + text);
     }
 }

@@ -5,31 +5,47 @@ import java.util.concurrent.CopyOnWriteArrayList;
 
 /** A test or a class of tests that runs. JUnit runs each on one thread, with its setup and teardown. */
 final class Scope {
+    enum Kind { TEST, CONTAINER }
+
     private static final ThreadLocal<Scope> CURRENT = new ThreadLocal<>();
 
     final String id;
-    /** Null unless it is a test. */
-    final String test;
+    /** The name under which clusters know the test or class. */
+    final String name;
+    final boolean isTest;
     /** The services that end with it. */
     final List<Service> services = new CopyOnWriteArrayList<>();
 
     volatile boolean hasFailed;
+    /** The first error of its setup, body or teardown, or null. */
+    volatile Throwable error;
+    /** Whether a failed assumption has ended it early. */
+    volatile boolean isAborted;
     volatile boolean hasEnded;
     private final Scope outer = CURRENT.get();
 
-    private Scope(String id, String test) {
+    private Scope(String id, String name, Kind kind) {
         this.id = id;
-        this.test = test;
+        this.name = name;
+        this.isTest = kind == Kind.TEST;
     }
 
-    /** The innermost one of this thread, or null. */
+    /** Returns the innermost scope of this thread, or null. */
     static Scope current() {
         return CURRENT.get();
     }
 
-    static Scope enter(String id, String test) {
-        CURRENT.set(new Scope(id, test));
+    static Scope enter(String id, String name, Kind kind) {
+        CURRENT.set(new Scope(id, name, kind));
         return CURRENT.get();
+    }
+
+    /** Records a failure. The cause may be null. */
+    void fail(Throwable cause) {
+        hasFailed = true;
+        if (error == null) {
+            error = cause;
+        }
     }
 
     void leave() {

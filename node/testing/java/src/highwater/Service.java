@@ -206,7 +206,9 @@ public final class Service implements AutoCloseable {
     private String expandTemplate(String template) {
         String first = bootstrap.split(",")[0];
         int colon = first.lastIndexOf(':');
+        String faultFree = builder.environment().getOrDefault("HIGHWATER_FAULT_FREE_BOOTSTRAP", "");
         return template.replace("{bootstrap}", bootstrap)
+                .replace("{fault_free_bootstrap}", faultFree)
                 .replace("{host}", first.substring(0, colon))
                 .replace("{port}", first.substring(colon + 1));
     }

@@ -13,7 +13,8 @@ import org.junit.platform.launcher.TestIdentifier;
 public final class TestMarks implements TestExecutionListener {
     @Override
     public void executionStarted(TestIdentifier started) {
-        Scope scope = Scope.enter(started.getUniqueId(), started.isTest() ? name(started) : null);
+        Scope.Kind kind = started.isTest() ? Scope.Kind.TEST : Scope.Kind.CONTAINER;
+        Scope scope = Scope.enter(started.getUniqueId(), name(started), kind);
         if (started.isTest()) {
             Marks.beginEverywhere(scope);
         }
@@ -26,7 +27,9 @@ public final class TestMarks implements TestExecutionListener {
         if (scope == null || !scope.id.equals(finished.getUniqueId())) {
             return;
         }
-        scope.hasFailed |= result.getStatus() == TestExecutionResult.Status.FAILED;
+        if (result.getStatus() == TestExecutionResult.Status.FAILED) {
+            scope.fail(result.getThrowable().orElse(null));
+        }
         try {
             scope.services.forEach(Service::close);
             Marks.endEverywhere(scope);

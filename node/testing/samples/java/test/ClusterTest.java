@@ -1,15 +1,19 @@
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import highwater.Cluster;
+import highwater.Expected;
 import highwater.Highwater;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.time.Duration;
+import java.util.List;
+import java.util.Map;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.junit.jupiter.api.RepeatedTest;
@@ -38,7 +42,7 @@ class ClusterTest {
         kafka.failNext("Produce", 2);
         kafka.loseResponse("Produce");
         assertEquals(0, send(kafka));
-        assertTrue(kafka.timeline().contains("its answer is lost"));
+        assertTrue(kafka.timeline().contains("its response is lost"));
         assertTrue(kafka.timelineHtml().contains("NOT_ENOUGH_REPLICAS"));
     }
 
@@ -49,8 +53,33 @@ class ClusterTest {
         kafka.loseResponse("Produce");
         assertEquals("SASL_SSL", kafka.clientSettings().get("security.protocol"));
         assertEquals(0, send(kafka));
-        assertTrue(kafka.timeline().contains("its answer is lost"));
+        assertTrue(kafka.timeline().contains("its response is lost"));
         assertTrue(kafka.webUi().orElseThrow().startsWith("http://127.0.0.1:"));
+    }
+
+    @Test
+    void textBytesAndTombstonesRoundTrip(Cluster kafka) {
+        kafka.createTopic("orders", 2);
+        byte[] binary = {-1, 0};
+        assertEquals(1, kafka.send("orders", 1, null, binary, Map.of("trace", "\"ä\"\n")).partition());
+        var record = kafka.waitFor("orders", Expected.valueBytes(List.of(binary))).get(0);
+        assertEquals(-1, record.valueBytes()[0]);
+        assertEquals(Map.of("trace", "\"ä\"\n"), record.headers());
+        kafka.send("users", "ada", null);
+        assertNull(kafka.waitFor("users", Expected.keys("ada")).get(0).value());
+    }
+
+    @Test
+    void atLeastOnceAllowsDuplicatesButNoLoss(Cluster kafka) throws Exception {
+        kafka.fault("Produce", "refuse", Map.of("times", 100, "error", "UNKNOWN_SERVER_ERROR"));
+        kafka.send("orders", "pizza");
+        assertThrows(Exception.class, () -> send(kafka));
+        kafka.endFaults();
+        send(kafka);
+        assertEquals(2, kafka.assertAtLeastOnce("orders", Expected.values("pizza")).size());
+        var withSalad = Expected.values("pizza", "salad").within(Duration.ofMillis(100));
+        var error = assertThrows(AssertionError.class, () -> kafka.assertAtLeastOnce("orders", withSalad));
+        assertTrue(error.getMessage().contains("salad"), error.getMessage());
     }
 
     @Test

@@ -26,6 +26,7 @@ class ContainerTest {
     void variablesBecomeSettings() {
         assertEquals(KAFKA.getHost() + ":" + KAFKA.getMappedPort(9092), KAFKA.getBootstrapServers());
         assertEquals(4, partitions(KAFKA.getBootstrapServers()));
+        assertEquals(4, partitions(KAFKA.getFaultFreeBootstrapServers()));
     }
 
     @Test

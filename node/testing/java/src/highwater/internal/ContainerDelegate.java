@@ -76,8 +76,9 @@ public final class ContainerDelegate {
 
     public synchronized void stop() {
         if (cluster != null) {
-            cluster.close();
+            Cluster stopping = cluster;
             cluster = null;
+            stopping.close();
         }
     }
 
@@ -101,7 +102,7 @@ public final class ContainerDelegate {
 
     public void afterTest(TestDescription test, Optional<Throwable> failure) {
         if (failure.isPresent() && isRunning()) {
-            System.err.println(cluster().reportFailure(test.getFilesystemFriendlyName()));
+            cluster().reportOutcome(test.getFilesystemFriendlyName(), failure.get());
         }
     }
 

@@ -42,6 +42,11 @@ public class ConfluentKafkaContainer extends org.testcontainers.kafka.ConfluentK
         return delegate.cluster();
     }
 
+    /** Returns the addresses for the test's own clients, which faults do not hit. */
+    public String getFaultFreeBootstrapServers() {
+        return getCluster().faultFreeBootstrap();
+    }
+
     /** Adds flags of {@code highwater test}, such as {@code --nodes=3} or {@code --tls}. */
     public ConfluentKafkaContainer withFlags(String... flags) {
         delegate.addFlags(flags);

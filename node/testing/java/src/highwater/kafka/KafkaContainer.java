@@ -41,6 +41,11 @@ public class KafkaContainer extends org.testcontainers.kafka.KafkaContainer impl
         return delegate.cluster();
     }
 
+    /** Returns the addresses for the test's own clients, which faults do not hit. */
+    public String getFaultFreeBootstrapServers() {
+        return getCluster().faultFreeBootstrap();
+    }
+
     /** Adds flags of {@code highwater test}, such as {@code --nodes=3} or {@code --tls}. */
     public KafkaContainer withFlags(String... flags) {
         delegate.addFlags(flags);
