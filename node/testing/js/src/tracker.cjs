@@ -1,0 +1,145 @@
+// Tracks the running tests, and marks their start and end on clusters. Each test runner has an adapter that calls it.
+"use strict";
+
+const { relative } = require("node:path");
+const { inspect, stripVTControlCharacters } = require("node:util");
+const { call, callForText } = require("./control.cjs");
+
+/** Test runners may load this module several times, so the copies share one tracker through this global. */
+const TRACKER_KEY = Symbol.for("highwater-test.tracker");
+const NAME_SEPARATOR = " > ";
+const ERROR_CHARS_MAX = 4000;
+
+/** @typedef {{ status: "passed" | "skipped" } | { status: "failed", error: unknown }} Outcome */
+
+class RunningTest {
+  /** @type {Set<string>} The control URLs of the clusters on which the test has begun. */
+  #urls = new Set();
+  /** @type {{ close(): Promise<void> }[]} The clusters that close with the test. */
+  ownClusters = [];
+
+  /**
+   * @param {string} file
+   * @param {string[]} titles Those of the enclosing suites, and the test's own.
+   * @param {() => Outcome} outcome Reads the outcome so far from the test runner.
+   */
+  constructor(file, titles, outcome) {
+    this.name = [relative(process.cwd(), file), ...titles].join(NAME_SEPARATOR);
+    this.outcome = outcome;
+  }
+
+  /** @param {string} url */
+  async beginOn(url) {
+    this.#urls.add(url);
+    await call(url, "begin-test", { test: this.name }).catch((error) => this.#warn(error.message));
+  }
+
+  /** @param {string} url */
+  async endOn(url) {
+    if (this.#urls.delete(url)) await this.reportOutcome(url);
+  }
+
+  /**
+   * Never rejects, because a mark must not fail a test.
+   * @param {string} url
+   */
+  async reportOutcome(url) {
+    const outcome = this.outcome();
+    const failed = outcome.status === "failed";
+    const fields = { test: this.name, error: failed ? describeError(outcome.error) : undefined };
+    try {
+      const report = failed && (await callForText(url, "failed", fields));
+      if (report) process.stderr.write(`${report}\n`);
+      const response = await call(url, "end-test", { ...fields, failed });
+      for (const fault of response.unmet) this.#warn(`This fault never fired: ${fault}`);
+      if (response.recovery_error) this.#warn(response.recovery_error);
+    } catch (error) {
+      this.#warn(describeError(error));
+    }
+  }
+
+  /** @param {string} message */
+  #warn(message) {
+    process.stderr.write(`highwater: warning: ${this.name}: ${message}\n`);
+  }
+}
+
+class Tracker {
+  /** @type {Map<object, RunningTest>} The running tests by their runner's context object, oldest first. */
+  #tests = new Map();
+  /** The control URLs of the clusters on which every test is marked. */
+  #sharedUrls = new Set(process.env.HIGHWATER_TEST_URL ? [process.env.HIGHWATER_TEST_URL] : []);
+
+  /**
+   * Returns the tracker of a global scope, and creates it on first use.
+   * @param {any} scope
+   * @returns {Tracker}
+   */
+  static of(scope) {
+    return (scope[TRACKER_KEY] ??= new Tracker());
+  }
+
+  /**
+   * @param {object} context
+   * @param {RunningTest} test
+   */
+  async begin(context, test) {
+    this.#tests.set(context, test);
+    for (const url of [...this.#sharedUrls]) await test.beginOn(url);
+  }
+
+  /**
+   * Ends a test and closes its own clusters. Rejects if one of them replays a file whose faults never fired.
+   * @param {object} context
+   */
+  async end(context) {
+    const test = this.#tests.get(context);
+    if (!test) return;
+    this.#tests.delete(context);
+    const results = await Promise.allSettled(test.ownClusters.map((cluster) => cluster.close()));
+    const rejected = results.find((result) => result.status === "rejected");
+    if (rejected) test.outcome = () => ({ status: "failed", error: rejected.reason });
+    for (const url of this.#sharedUrls) await test.endOn(url);
+    if (rejected) throw rejected.reason;
+  }
+
+  /**
+   * Reports a failed hook that belongs to no test, such as `beforeAll`.
+   * @param {RunningTest} hook
+   */
+  async reportHook(hook) {
+    for (const url of this.#sharedUrls) await hook.reportOutcome(url);
+  }
+
+  /**
+   * Returns the tests from which a call may come, oldest first: the one with this context, or else all that run no subtest.
+   * @param {object} [context]
+   */
+  callers(context) {
+    const exact = context && this.#tests.get(context);
+    if (exact) return [exact];
+    const all = [...this.#tests.values()];
+    return all.filter((test) => !all.some((other) => other.name.startsWith(test.name + NAME_SEPARATOR)));
+  }
+
+  /** @param {string} url */
+  async addShared(url) {
+    this.#sharedUrls.add(url);
+    await Promise.all([...this.#tests.values()].map((test) => test.beginOn(url)));
+  }
+
+  /** @param {string} url */
+  async removeShared(url) {
+    this.#sharedUrls.delete(url);
+    for (const test of this.#tests.values()) await test.endOn(url);
+  }
+}
+
+/** @param {any} error Anything can be thrown, and runners pass errors from other realms or as plain objects. */
+function describeError(error) {
+  let text = typeof error === "string" ? error : inspect(error);
+  if (typeof error?.message === "string") text = `${error.name ?? "Error"}: ${error.message}`;
+  return stripVTControlCharacters(text).slice(0, ERROR_CHARS_MAX).toWellFormed();
+}
+
+module.exports = { RunningTest, Tracker };

@@ -1,0 +1,38 @@
+// A suite for all three runners. Some of its tests fail on purpose: see runners.test.mjs.
+const { Cluster } = require("highwater-test");
+
+/** @param {Record<"describe" | "test" | "beforeAll" | "afterAll" | "beforeEach" | "afterEach", Function>} runner */
+module.exports = function defineSuite({ describe, test, beforeAll, afterAll, beforeEach, afterEach }) {
+  describe("shared", () => {
+    /** @type {Cluster[]} */
+    const clusters = [];
+    beforeAll(async () => {
+      clusters.push(await Cluster.start(), await Cluster.attach());
+    });
+    afterAll(() => Promise.all(clusters.map((kafka) => kafka.close())));
+    for (const value of ["first", "second"]) {
+      test(`sees only the ${value} record`, async () => {
+        for (const kafka of clusters) {
+          await kafka.send("orders", value);
+          await kafka.assertAtLeastOnce("orders", { values: [value] });
+        }
+      });
+    }
+  });
+
+  describe("setup", () => {
+    beforeEach(() => Promise.reject(new RangeError("no database")));
+    test("fails", () => {});
+  });
+
+  describe("teardown", () => {
+    afterEach(() => Promise.reject(new RangeError("still connected")));
+    test("fails", () => {});
+  });
+
+  test("body", () => Promise.reject(new RangeError("wrong total")));
+
+  test("replay", async () => {
+    await Cluster.forTest({ replay: `${__dirname}/unfired.toml` });
+  });
+};

@@ -1,0 +1,1 @@
+require("./common.cjs")(require("@jest/globals"));

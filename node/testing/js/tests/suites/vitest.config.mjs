@@ -1,0 +1,1 @@
+export default { test: { setupFiles: ["highwater-test/vitest"], include: ["vitest.mjs"], testTimeout: 60_000 } };
