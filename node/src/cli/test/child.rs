@@ -8,8 +8,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-const GRACE: Duration = Duration::from_secs(2);
-/// As timeout(1).
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// The exit code that timeout(1) uses.
 const TIMED_OUT: u8 = 124;
 
 /// A script that leads the command's process group and kills the group when its standard input closes, even after `kill
@@ -18,12 +18,12 @@ const WATCHDOG: &str = "trap '' TERM HUP; read _; kill 0; sleep 1; kill -9 0";
 
 /// How the command ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum End {
+pub(super) enum Termination {
     Exited(ExitStatus),
     TimedOut(Duration),
 }
 
-impl End {
+impl Termination {
     /// The exit code, by the shell's convention.
     pub(super) fn code(self) -> u8 {
         match self {
@@ -35,7 +35,7 @@ impl End {
     }
 }
 
-impl fmt::Display for End {
+impl fmt::Display for Termination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exited(_) => write!(f, "exit code {}", self.code()),
@@ -50,9 +50,16 @@ pub(super) struct ProcessGroup {
     watchdog: Option<Child>,
 }
 
-impl ProcessGroup {
+/// The process group in which a command runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Grouping {
+    Separate,
     /// A command that reads the terminal, such as a debugger, has to stay in the terminal's process group.
-    pub(super) fn start(mut command: Command, has_terminal: bool) -> Result<Self, CliError> {
+    Foreground,
+}
+
+impl ProcessGroup {
+    pub(super) fn start(mut command: Command, grouping: Grouping) -> Result<Self, CliError> {
         let mut shell = Command::new("/bin/sh");
         shell
             .args(["-c", WATCHDOG])
@@ -60,20 +67,20 @@ impl ProcessGroup {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .process_group(0);
-        let watchdog = (!has_terminal).then(|| spawn(&mut shell)).transpose()?;
+        let watchdog = (grouping == Grouping::Separate).then(|| spawn(&mut shell)).transpose()?;
         if let Some(watchdog) = &watchdog {
             command.process_group(watchdog.id().cast_signed());
         }
         Ok(Self { command: spawn(&mut command)?, watchdog })
     }
 
-    /// Waits for the command, and then asks the other processes to end.
-    pub(super) async fn wait(&mut self, timeout: Option<Duration>) -> Result<End, CliError> {
+    /// Waits for the command, and then sends SIGTERM to the remaining processes.
+    pub(super) async fn wait(&mut self, timeout: Option<Duration>) -> Result<Termination, CliError> {
         let limit = timeout.unwrap_or(Duration::MAX);
         let status = self.exit_within(limit).await?;
         self.signal(ProcessSignal::Terminate);
-        self.exit_within(GRACE).await?;
-        Ok(status.map_or(End::TimedOut(limit), End::Exited))
+        self.exit_within(GRACE_PERIOD).await?;
+        Ok(status.map_or(Termination::TimedOut(limit), Termination::Exited))
     }
 
     async fn exit_within(&mut self, limit: Duration) -> Result<Option<ExitStatus>, CliError> {
@@ -107,7 +114,7 @@ impl Drop for ProcessGroup {
 fn spawn(command: &mut Command) -> Result<Child, CliError> {
     let program = command.get_program().to_string_lossy().into_owned();
     let advice = if program.contains(' ') {
-        "\n  leave out the quotes around the command, or put sh -c before it"
+        "\n  remove the quotes around the command, or put sh -c before it"
     } else {
         ""
     };

@@ -1,21 +1,25 @@
-//! The admin port of a test cluster: JSON for tests in any language.
+//! The control API of a test cluster: JSON over HTTP, for tests in any language.
 
-use super::CliError;
-use axum::extract::{Path, State};
+use super::secured::ClientSettings;
+use super::web_ui::WebUi;
+use super::{CliError, variables};
+use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
 use highwater_admin::serve_router;
+use highwater_core::config::ConfigMap;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use highwater_operations::random::random;
+use highwater_test::control::EndTest;
 use highwater_test::sweep::Report;
 use highwater_test::timeline::{self, Heading};
-use highwater_test::{Cluster, Fault, Selector, Service, World};
-use serde::Deserialize;
+use highwater_test::{Cluster, Expectation, Fault, Record, Selector, Service, World};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -24,30 +28,92 @@ use std::time::Duration;
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 enum Command {
-    CreateTopic { name: String, partitions: Option<i32>, settings: Option<SortedMap<String, String>> },
-    Leader { topic: String, partition: i32 },
-    Kill { node: i32 },
-    Restart { node: i32 },
-    Cut { node: i32 },
-    Heal { node: i32 },
-    Trouble(Fault),
-    Spare { requests: Selector },
-    Only { requests: Selector },
-    ExpireMember { group: String, member: String },
-    Advance { ms: u64 },
-    Failed { test: String },
-    BeginTest { test: String },
-    EndTest { test: String, failed: Option<bool> },
+    CreateTopic {
+        name: String,
+        partitions: Option<i32>,
+        settings: Option<SortedMap<String, String>>,
+    },
+    Leader {
+        topic: String,
+        partition: i32,
+    },
+    Kill {
+        node: i32,
+    },
+    Restart {
+        node: i32,
+    },
+    #[serde(alias = "cut")]
+    Isolate {
+        node: i32,
+    },
+    Heal {
+        node: i32,
+    },
+    #[serde(alias = "trouble")]
+    Fault(Fault),
+    EndFaults {},
+    CheckReplay {},
+    Describe {},
+    Send(Record),
+    WaitFor(Expectation),
+    AssertDelivered(Expectation),
+    Spare {
+        requests: Selector,
+    },
+    Only {
+        requests: Selector,
+    },
+    ExpireMember {
+        group: String,
+        member: String,
+    },
+    Advance {
+        ms: u64,
+    },
+    Failed {
+        test: String,
+        error: Option<String>,
+    },
+    BeginTest {
+        test: String,
+    },
+    EndTest(EndTest),
     Service {},
-    ServiceWait { id: u64 },
-    ServiceDied { id: u64 },
-    ServiceEnd { id: u64 },
+    ServiceWait {
+        id: u64,
+    },
+    ServiceDied {
+        id: u64,
+    },
+    ServiceEnd {
+        id: u64,
+    },
 }
 
-/// Shorter than the time-outs of HTTP clients.
+/// Leaves room for `send` with a large record in Base64.
+const BODY_BYTES_MAX: usize = 64 << 20;
+/// Shorter than the timeouts of HTTP clients.
 const SERVICE_WAIT_MAX: Duration = Duration::from_secs(20);
 
+/// How to reach a cluster: the line that `--serve` prints, and the response to `describe`.
+#[derive(Clone, Serialize)]
+pub(super) struct Description {
+    bootstrap: String,
+    fault_free_bootstrap: String,
+    /// The URL of the control API. Its random path keeps out other users, and web pages in a browser.
+    pub(super) url: String,
+    #[serde(rename = "page")]
+    web_ui: Option<String>,
+    librdkafka: ConfigMap,
+    java: ConfigMap,
+    pub(super) variables: ConfigMap,
+    schema_registry: String,
+    rest_proxy: String,
+}
+
 struct Control {
+    description: Description,
     cluster: Arc<Cluster>,
     /// The services that fixtures run. This port never starts or kills a process.
     services: Mutex<SortedMap<u64, Arc<Service>>>,
@@ -56,41 +122,58 @@ struct Control {
 type Shared = State<Arc<Control>>;
 type Error = Box<dyn std::error::Error>;
 
-/// Serves while `work` runs, which gets the URL. Its random part keeps out other users and pages in a browser.
+/// Serves the control API while `work` runs.
 pub(super) fn serve<T>(
     cluster: &Arc<Cluster>,
-    work: impl AsyncFnOnce(String) -> Result<T, CliError>,
+    clients: &ClientSettings,
+    web_ui: Option<&WebUi>,
+    work: impl AsyncFnOnce(&Description) -> Result<T, CliError>,
 ) -> Result<T, CliError> {
     let path = format!("/test/{:032x}", u128::from_le_bytes(random()?));
     let routes = Router::new()
         .route("/timeline", get(async |control: Shared| Json(timeline_json(&control.cluster))))
         .route("/timeline.html", get(async |control: Shared| Html(timeline_page(&control.cluster))))
         .route("/{command}", post(command))
-        .with_state(Arc::new(Control { cluster: cluster.clone(), services: Mutex::default() }));
+        .layer(DefaultBodyLimit::max(BODY_BYTES_MAX));
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let listener = TcpListen::bind((Ipv4Addr::LOCALHOST, 0).into(), SocketOptions::default()).await?;
-        let url = format!("http://{}{path}", listener.local_addr()?);
+        let description = Description {
+            bootstrap: cluster.bootstrap(),
+            fault_free_bootstrap: cluster.fault_free_bootstrap(),
+            url: format!("http://{}{path}", listener.local_addr()?),
+            web_ui: web_ui.map(|web_ui| web_ui.url.clone()),
+            librdkafka: clients.librdkafka.clone(),
+            java: clients.java.clone(),
+            variables: clients.variables.clone().into_iter().chain(variables::shared(cluster)).collect(),
+            schema_registry: cluster.schema_registry().to_owned(),
+            rest_proxy: cluster.rest_proxy().to_owned(),
+        };
+        let control = Control {
+            description: description.clone(),
+            cluster: cluster.clone(),
+            services: Mutex::default(),
+        };
         tokio::spawn(serve_router(
             "the control port",
             listener,
-            Router::new().nest(&path, routes),
+            Router::new().nest(&path, routes.with_state(Arc::new(control))),
             usize::MAX,
         ));
-        work(url).await
+        work(&description).await
     })
 }
 
 fn timeline_json(world: &World) -> Value {
     let mut json = json!(world.timeline());
-    json["troubles"] = json!(world.faults_met());
-    json["unmet"] = json!(world.faults_unmet());
+    json["troubles"] = json!(world.fired_faults());
+    json["unmet"] = json!(world.unfired_faults());
     json
 }
 
 fn timeline_page(world: &World) -> String {
     let report = Report::of(world);
-    let troubles = report.met.iter().map(Fault::to_string).collect();
-    let heading = Heading { failed_tests: report.failed_tests, troubles, ..Heading::default() };
+    let faults = report.fired.iter().map(Fault::to_string).collect();
+    let heading = Heading { failed_tests: report.failed_tests, faults, ..Heading::default() };
     timeline::page(&heading, &[(&report.timeline, &report.details)])
 }
 
@@ -99,15 +182,16 @@ async fn command(
     Path(name): Path<String>,
     body: Bytes,
 ) -> Result<Response, (StatusCode, String)> {
-    let refusal = |error: &dyn std::fmt::Display| (StatusCode::BAD_REQUEST, format!("{name}: {error}\n"));
-    let fields: Value =
-        serde_json::from_slice(&body).map_err(|error| refusal(&format!("the body is not JSON: {error}")))?;
-    let command = serde_json::from_value(json!({ &name: fields })).map_err(|error| refusal(&error))?;
-    execute(&control, command).await.map_err(|error| refusal(&error))
+    let bad_request = |error: &dyn std::fmt::Display| (StatusCode::BAD_REQUEST, format!("{name}: {error}\n"));
+    let fields: Value = serde_json::from_slice(&body)
+        .map_err(|error| bad_request(&format!("the body is not JSON: {error}")))?;
+    let command = serde_json::from_value(json!({ &name: fields })).map_err(|error| bad_request(&error))?;
+    execute(&control, command).await.map_err(|error| bad_request(&error))
 }
 
 async fn execute(control: &Control, command: Command) -> Result<Response, Error> {
-    let (cluster, reply) = (&*control.cluster, |json: Value| Ok(Json(json).into_response()));
+    let cluster = &*control.cluster;
+    let reply = |json: Value| Ok(Json(json).into_response());
     let world: &World = cluster;
     match command {
         Command::CreateTopic { name, partitions, settings } => {
@@ -121,27 +205,41 @@ async fn execute(control: &Control, command: Command) -> Result<Response, Error>
         }
         Command::Kill { node } => world.kill(node)?,
         Command::Restart { node } => world.restart(node).await?,
-        Command::Cut { node } => world.cut(node)?,
+        Command::Isolate { node } => world.isolate(node)?,
         Command::Heal { node } => world.heal(node).await?,
-        Command::Trouble(fault) => world.fault(fault)?,
+        Command::Fault(fault) => world.fault(fault)?,
+        Command::EndFaults {} => world.end_faults().await?,
+        Command::CheckReplay {} => return reply(json!({ "replay_error": cluster.replay_error() })),
+        Command::Describe {} => return reply(json!(control.description)),
+        Command::Send(record) => return reply(json!(world.send(record).await?)),
+        Command::WaitFor(expected) => {
+            let records = world.wait_for(expected).await?;
+            return reply(json!({ "records": records }));
+        }
+        Command::AssertDelivered(expected) => {
+            let records = world.assert_at_least_once(expected).await?;
+            return reply(json!({ "records": records }));
+        }
         Command::Spare { requests } => world.spare(requests),
         Command::Only { requests } => world.only(requests),
         Command::ExpireMember { group, member } => world.expire_member(&group, &member).await?,
         Command::Advance { ms } => world.advance(Duration::from_millis(ms)).await?,
-        Command::Failed { test } => return Ok(cluster.report_failure(&test).into_response()),
-        Command::BeginTest { test } => world.begin_test(&test),
-        Command::EndTest { test, failed } => {
-            let unmet = world.end_test(&test, failed.unwrap_or(false));
-            return reply(json!({ "unmet": unmet.iter().map(Fault::to_string).collect::<Vec<_>>() }));
+        Command::Failed { test, error } => {
+            if let Some(error) = &error {
+                world.record_error(&test, error);
+            }
+            return Ok(cluster.report_failure(&test).into_response());
         }
+        Command::BeginTest { test } => world.begin_test(&test),
+        Command::EndTest(request) => return reply(json!(cluster.finish_test(request).await)),
         Command::Service {} => return reply(control.add_service()),
         Command::ServiceWait { id } => {
             let service = control.service(id)?;
             return reply(
-                json!({ "kill": tokio::time::timeout(SERVICE_WAIT_MAX, service.doomed()).await.is_ok() }),
+                json!({ "kill": tokio::time::timeout(SERVICE_WAIT_MAX, service.kill_requested()).await.is_ok() }),
             );
         }
-        Command::ServiceDied { id } => control.service(id)?.died(),
+        Command::ServiceDied { id } => control.service(id)?.report_exit(),
         Command::ServiceEnd { id } => control.services.lock().remove(&id).iter().for_each(|it| it.withdraw()),
     }
     reply(json!({}))

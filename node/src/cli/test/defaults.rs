@@ -12,27 +12,28 @@ use toml::{Table, Value};
 
 const FILE_NAME: &str = "highwater-test.toml";
 const FILE_BYTES_MAX: usize = 1 << 20;
-const KEYS: &str = "nodes, first-node-id, port, topic, env, service, without, keep-going, no-shrink, jobs, timeout, timeline, out, junit, \
-                    spare, only, beyond-client-limits, tls, credentials and set";
+const KEYS: &str = "nodes, first-node-id, port, topic, env, service, without, keep-going, no-shrink, jobs, \
+                    timeout, timeline, out, junit, spare, only, beyond-client-limits, tls, credentials and set";
 
 /// Applies the defaults from the project's file. The flags and the replay file take precedence.
-pub(super) fn fill(args: &mut TestArgs, replay: Option<&Setup>) -> Result<(), CliError> {
+pub(super) fn apply(args: &mut TestArgs, replay: Option<&Setup>) -> Result<(), CliError> {
     let Some(path) = find() else { return Ok(()) };
-    let bad = |error: &dyn std::fmt::Display| CliError::usage(format!("{}: {error}", path.display()));
+    let invalid = |error: &dyn std::fmt::Display| CliError::usage(format!("{}: {error}", path.display()));
     let text = text::read_file(&path, FILE_BYTES_MAX, text::EncodingFallback::Reject)
-        .map_err(|error| bad(&error))?;
-    let table: Table = text.parse().map_err(|error| bad(&error))?;
-    let typed = args.clone();
+        .map_err(|error| invalid(&error))?;
+    let table: Table = text.parse().map_err(|error| invalid(&error))?;
+    let explicit = args.clone();
     let directory = path.parent().unwrap_or(Path::new(""));
     for (key, value) in &table {
-        take(args, &key.replace('_', "-"), value, directory)
-            .map_err(|error| bad(&format!("{key}: {error}")))?;
+        apply_key(args, &key.replace('_', "-"), value, directory)
+            .map_err(|error| invalid(&format!("{key}: {error}")))?;
     }
     if let Some(replay) = replay {
         (args.nodes, args.first_node_id) =
-            (typed.nodes, typed.first_node_id.or(replay.first_node_id).or(args.first_node_id));
-        args.timeout = if replay.timeout_ms.is_some() { typed.timeout } else { args.timeout };
-        args.set.retain(|setting| typed.set.contains(setting) || !replay.settings.contains_key(&setting.0));
+            (explicit.nodes, explicit.first_node_id.or(replay.first_node_id).or(args.first_node_id));
+        args.timeout = if replay.timeout_ms.is_some() { explicit.timeout } else { args.timeout };
+        args.set
+            .retain(|setting| explicit.set.contains(setting) || !replay.settings.contains_key(&setting.0));
     }
     note(format!("using the defaults of {}", path.display()));
     Ok(())
@@ -41,14 +42,15 @@ pub(super) fn fill(args: &mut TestArgs, replay: Option<&Setup>) -> Result<(), Cl
 /// Searches the current directory and its ancestors up to the repository's root. The file can name programs to run, so
 /// one outside the repository is ignored.
 fn find() -> Option<PathBuf> {
-    let here = std::env::current_dir().ok()?;
-    let levels_to_root = here.ancestors().position(|directory| directory.join(".git").exists()).unwrap_or(0);
+    let current = std::env::current_dir().ok()?;
+    let levels_to_root =
+        current.ancestors().position(|directory| directory.join(".git").exists()).unwrap_or(0);
     let candidates = (0..=levels_to_root).map(|levels| PathBuf::from("../".repeat(levels)).join(FILE_NAME));
     candidates.into_iter().find(|path| path.exists())
 }
 
 /// Applies one key of the file. Lists begin with the file's entries, so that the flags override them.
-fn take(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Result<(), String> {
+fn apply_key(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Result<(), String> {
     let path = || Ok::<_, String>(directory.join(scalar(value)?));
     let selector = |text: &str| text.parse::<Selector>().map_err(|error| error.to_string());
     match key {
@@ -56,17 +58,17 @@ fn take(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Resu
         "first-node-id" => args.first_node_id = args.first_node_id.or(Some(number(value)?)),
         "port" => args.port = args.port.or(Some(number(value)?)),
         "jobs" => args.jobs = args.jobs.or(Some(number(value)?)),
-        "timeout" => args.timeout = args.timeout.or(Some(values::limit(&scalar(value)?)?)),
+        "timeout" => args.timeout = args.timeout.or(Some(values::timeout(&scalar(value)?)?)),
         "out" => args.out = args.out.take().or(Some(path()?)),
         "junit" => args.junit = args.junit.take().or(Some(path()?)),
-        "keep-going" => args.keep_going |= switch(value)?,
-        "no-shrink" => args.no_shrink |= switch(value)?,
-        "beyond-client-limits" => args.beyond_client_limits |= switch(value)?,
-        "tls" => args.tls |= switch(value)?,
+        "keep-going" => args.keep_going |= boolean(value)?,
+        "no-shrink" => args.no_shrink |= boolean(value)?,
+        "beyond-client-limits" => args.beyond_client_limits |= boolean(value)?,
+        "tls" => args.tls |= boolean(value)?,
         "login" | "credentials" => {
-            args.login = args.login.take().or(Some(secured::account(&scalar(value)?)?));
+            args.credentials = args.credentials.take().or(Some(secured::account(&scalar(value)?)?));
         }
-        "timeline" => args.timeline |= switch(value)?,
+        "timeline" => args.timeline |= boolean(value)?,
         "topic" | "topics" => prepend(&mut args.topics, &list(value, Some(':'))?, values::topic)?,
         "env" => prepend(&mut args.variables, &list(value, Some('='))?, Variable::parse)?,
         "set" | "settings" => prepend(&mut args.set, &list(value, Some('='))?, values::setting)?,
@@ -128,16 +130,16 @@ fn scalar(value: &Value) -> Result<String, String> {
         Value::String(text) => Ok(text.clone()),
         Value::Integer(number) => Ok(number.to_string()),
         Value::Float(number) => Ok(number.to_string()),
-        Value::Boolean(switch) => Ok(switch.to_string()),
-        other => Err(format!("write a text or a number, not this {}", other.type_str())),
+        Value::Boolean(boolean) => Ok(boolean.to_string()),
+        other => Err(format!("write a string or a number, not this {}", other.type_str())),
     }
 }
 
 fn number<T: FromStr<Err: std::fmt::Display>>(value: &Value) -> Result<T, String> {
     let text = scalar(value)?;
-    text.trim().parse().map_err(|error| format!("{text:?} is not a number that fits: {error}"))
+    text.trim().parse().map_err(|error| format!("{text:?} is not a valid number: {error}"))
 }
 
-fn switch(value: &Value) -> Result<bool, String> {
+fn boolean(value: &Value) -> Result<bool, String> {
     scalar(value)?.trim().to_ascii_lowercase().parse().map_err(|_| "write true or false".to_owned())
 }

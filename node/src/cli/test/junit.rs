@@ -1,15 +1,17 @@
 //! `--junit`: the report that CI servers show, with a test case for each seed.
 
 use super::CliError;
-use super::verdict::{Failure, Verdict};
+use super::verdict::{FailedRun, Verdict};
 use std::path::Path;
 use std::time::Duration;
 use std::{fmt, fs};
 
+pub(super) const CLASS_NAME: &str = "highwater";
+
 #[derive(Clone, Debug)]
 pub(super) struct Case {
     name: String,
-    took: Duration,
+    duration: Duration,
     outcome: Outcome,
 }
 
@@ -21,33 +23,38 @@ enum Outcome {
 }
 
 impl Case {
-    pub(super) fn of(name: &str, verdict: &Verdict, took: Duration) -> Self {
+    pub(super) fn new(name: &str, verdict: &Verdict, duration: Duration) -> Self {
         let outcome = if verdict.passed {
             Outcome::Passed
         } else {
-            let message = verdict.troubles.first().map(ToString::to_string).or(verdict.end.clone());
-            Outcome::Failed { message: message.unwrap_or_default(), text: Failure(verdict).to_string() }
+            let error = verdict.failures.first().and_then(|failure| {
+                let flaky = if failure.is_flaky() { " (flaky or broken)" } else { "" };
+                Some(format!("{}{flaky}: {}", failure.name(), failure.displayed_error()?.headline))
+            });
+            let message = verdict.replay_error.map(str::to_owned).or(error).or(verdict.end.clone());
+            Outcome::Failed { message: message.unwrap_or_default(), text: FailedRun(verdict).to_string() }
         };
-        Self { name: name.to_owned(), took, outcome }
+        Self { name: name.to_owned(), duration, outcome }
     }
 
-    /// Without it, the report of a sweep that was cut short would be green.
+    /// Without this case, the report of an interrupted sweep would be green.
     pub(super) fn interrupted() -> Self {
         let outcome = Outcome::Failed {
             message: "interrupted".to_owned(),
             text: "Only finished seeds count.".to_owned(),
         };
-        Self { name: "the sweep".to_owned(), took: Duration::ZERO, outcome }
+        Self { name: "the sweep".to_owned(), duration: Duration::ZERO, outcome }
     }
 
-    pub(super) fn skipped(name: &str, reason: &'static str, took: Duration) -> Self {
-        Self { name: name.to_owned(), took, outcome: Outcome::Skipped(reason) }
+    pub(super) fn skipped(name: &str, reason: &'static str, duration: Duration) -> Self {
+        Self { name: name.to_owned(), duration, outcome: Outcome::Skipped(reason) }
     }
 }
 
 pub(super) fn write(path: &Path, verdict: &Verdict) -> Result<(), CliError> {
-    let made = path.parent().map_or(Ok(()), fs::create_dir_all);
-    made.and_then(|()| fs::write(path, Report(verdict).to_string()))
+    let created = path.parent().map_or(Ok(()), fs::create_dir_all);
+    created
+        .and_then(|()| fs::write(path, Report(verdict).to_string()))
         .map_err(|error| CliError::new(format!("{} cannot be written: {error}", path.display())))
 }
 
@@ -58,18 +65,17 @@ impl fmt::Display for Report<'_> {
         let cases = &self.0.cases;
         let failures = cases.iter().filter(|it| matches!(it.outcome, Outcome::Failed { .. })).count();
         let skipped = cases.iter().filter(|it| matches!(it.outcome, Outcome::Skipped(_))).count();
-        let (tests, seconds) = (cases.len(), cases.iter().map(|it| it.took).sum::<Duration>().as_secs_f64());
+        let tests = cases.len();
+        let seconds = cases.iter().map(|it| it.duration).sum::<Duration>().as_secs_f64();
         writeln!(f, "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>")?;
-        writeln!(
-            f,
-            r#"<testsuite name="highwater test" tests="{tests}" failures="{failures}" errors="0" skipped="{skipped}" time="{seconds:.3}">"#
-        )?;
-        for Case { name, took, outcome } in cases {
+        write!(f, r#"<testsuite name="highwater test" tests="{tests}" failures="{failures}" "#)?;
+        writeln!(f, r#"errors="0" skipped="{skipped}" time="{seconds:.3}">"#)?;
+        for Case { name, duration, outcome } in cases {
             write!(
                 f,
-                r#"<testcase classname="highwater" name="{}" time="{:.3}">"#,
+                r#"<testcase classname="{CLASS_NAME}" name="{}" time="{:.3}">"#,
                 Xml(name),
-                took.as_secs_f64()
+                duration.as_secs_f64()
             )?;
             match outcome {
                 Outcome::Passed => {}
@@ -80,8 +86,8 @@ impl fmt::Display for Report<'_> {
             }
             writeln!(f, "</testcase>")?;
         }
-        if let Some(tried) = &self.0.tried {
-            writeln!(f, "<system-out>{}</system-out>", Xml(&tried.to_string()))?;
+        if let Some(coverage) = &self.0.coverage {
+            writeln!(f, "<system-out>{}</system-out>", Xml(&format!("{coverage}{}", self.0.summary)))?;
         }
         writeln!(f, "</testsuite>\n</testsuites>")
     }

@@ -1,11 +1,14 @@
 //! A sweep: learns what the command does without faults, and then looks for seeds that make it fail.
 
 use super::CliError;
+use super::coverage::FaultCoverage;
+use super::experiment::{Controls, REPETITIONS};
 use super::junit::Case;
-use super::shrink::{REPLAYS, Shrinker, report_trial};
-use super::tally::Tally;
-use super::trial::{Trial, Trials};
-use super::values::Limit;
+use super::results::TestError;
+use super::shrink::Shrinker;
+use super::summary::{GroupKey, Summary};
+use super::trial::{Runner, Trial};
+use super::values::Timeout;
 use super::verdict::Verdict;
 use highwater_command_support::output::note;
 use highwater_core::sorted::SortedSet;
@@ -18,107 +21,106 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-const LIMIT_BASE: Duration = Duration::from_secs(120);
-const LIMIT_FACTOR: u32 = 10;
+const TIMEOUT_BASE: Duration = Duration::from_secs(120);
+const TIMEOUT_FACTOR: u32 = 10;
 /// The maximum number of failures to examine in search of one that every replay reproduces.
 const FAILURES_MAX: u32 = 3;
 
-pub(super) fn run(trials: Trials<'_>, base: &Setup, seeds: Range<u64>) -> Result<Verdict, CliError> {
-    let args = trials.args;
-    note("running the command without faults to learn what it does, and then again to see what is random");
-    let baseline = match run_without_faults(trials, base)? {
-        Ok(baseline) => baseline,
-        Err(failure) => {
-            note("the command fails without any fault, so no seed is tried");
-            let mut verdict = Verdict::of(args, &failure, None, "timeline")?;
-            verdict.cases = vec![Case::of("without faults", &verdict, failure.took)];
-            return Ok(verdict);
+pub(super) fn run(runner: Runner<'_>, base: &Setup, seeds: Range<u64>) -> Result<Verdict, CliError> {
+    let args = runner.args;
+    note("running the command twice without faults, to learn which requests it sends");
+    // The runs are sequential, since the first may build the tests.
+    let mut baseline = Vec::new();
+    for index in 0..2 {
+        baseline.push(runner.run(base)?);
+        if !baseline[index].has_passed() {
+            return report_failed_baseline(runner, &baseline);
         }
-    };
+    }
     let mut survey = Survey::of(&baseline[0].reports, &baseline[1].reports);
-    let misses_services = args.aims_at_services() && !base.only.is_empty() && !survey.has_service();
+    let misses_services = args.should_target_services() && !base.only.is_empty() && !survey.has_service();
     if misses_services {
         note("no request is known to come from a service, so faults hit all clients");
         let mut for_all = base.clone();
         for_all.only.clear();
-        return run(trials, &for_all, seeds);
+        return run(runner, &for_all, seeds);
     }
     if args.beyond_client_limits {
         survey.forget_client_limits();
     }
-    let unmet = baseline[0].unmet_of_tests();
-    check_and_warn(trials, &baseline[0], &survey)?;
-    let took = baseline[0].took.max(baseline[1].took);
+    let unfired_faults = baseline[0].unfired_faults();
+    check_and_warn(runner, &baseline[0], &survey)?;
+    let duration = baseline[0].duration.max(baseline[1].duration);
+    let controls = Mutex::new(Controls::with_baseline(&baseline));
     drop(baseline);
     note(format!(
         "it passes in {:.1} s; trying {}",
-        took.as_secs_f32(),
+        duration.as_secs_f32(),
         count(seeds.end - seeds.start, "seed", "seeds")
     ));
-    let usual = Limit::Of(LIMIT_BASE + Duration::from_secs((took * LIMIT_FACTOR).as_secs()));
-    let trials = Trials { limit: args.timeout.unwrap_or(usual), ..trials };
+    let default_timeout =
+        Timeout::After(TIMEOUT_BASE + Duration::from_secs((duration * TIMEOUT_FACTOR).as_secs()));
+    let runner = Runner { timeout: args.timeout.unwrap_or(default_timeout), ..runner };
     let mut without = args.without.clone();
     if base.sets_default_partitions() {
         without.push(FaultEffect::MorePartitions.name().to_owned());
     }
-    let sweep = Sweep { trials, base, survey: &survey, without: &without };
+    let sweep = Sweep { runner, base, survey: &survey, without: &without, controls };
     let verdict = sweep.conclude(sweep.search(seeds)?);
-    Ok(Verdict { unmet, ..verdict })
+    Ok(Verdict { unfired_faults, ..verdict })
 }
 
-/// The inner error is a failed run. The runs are sequential, since the first may build the tests.
-fn run_without_faults(trials: Trials<'_>, base: &Setup) -> Result<Result<[Trial; 2], Trial>, CliError> {
-    let first = trials.run(base)?;
-    if !first.has_passed() {
-        return Ok(Err(first));
-    }
-    let second = trials.run(base)?;
-    if !second.has_passed() {
-        note(
-            "the first run has passed: the command is flaky, or leaves something behind that its next run finds",
-        );
-        return Ok(Err(second));
-    }
-    Ok(Ok([first, second]))
+fn report_failed_baseline(runner: Runner<'_>, baseline: &[Trial]) -> Result<Verdict, CliError> {
+    note("the command fails before the first seed, so no seed is tried");
+    let failed = baseline.last().expect("the last run has failed");
+    let mut controls = Controls::default();
+    baseline.iter().for_each(|trial| controls.add(trial));
+    let mut verdict = Verdict::new(failed, None);
+    controls.apply_to(&mut verdict);
+    verdict.save_run(runner.args, failed)?;
+    verdict.cases = vec![Case::new("without faults", &verdict, failed.duration)];
+    Ok(verdict)
 }
 
 /// Reports conditions under which the sweep would test less than its user expects.
-fn check_and_warn(trials: Trials<'_>, baseline: &Trial, survey: &Survey) -> Result<(), CliError> {
-    if baseline.shown_reports().is_empty() {
+fn check_and_warn(runner: Runner<'_>, baseline: &Trial, survey: &Survey) -> Result<(), CliError> {
+    if baseline.relevant_reports().is_empty() {
         return Err(CliError::new(
-            "the command wrote and read no record, so seeds would test nothing\n  \
-             its clients must take their address from KAFKA_BOOTSTRAP_SERVERS, or from a variable that --env names, or use --port;\n  \
+            "the cluster received no write, read or group request, so seeds would test nothing\n  \
+             its clients must take their address from KAFKA_BOOTSTRAP_SERVERS, or from a variable that --env names, \
+             or use --port;\n  \
              a test runner must not cache results",
         ));
     }
-    let has_selectors = !trials.args.spare.is_empty() || !trials.args.only.is_empty();
+    let has_selectors = !runner.args.spare.is_empty() || !runner.args.only.is_empty();
     if has_selectors && survey.is_empty() {
         return Err(CliError::new(
             "--spare and --only leave no request, so seeds would test nothing\n  \
              a run with --timeline shows the names of the clients, topics and groups",
         ));
     }
-    for selector in trials.args.spare.iter().chain(&trials.args.only) {
+    for selector in runner.args.spare.iter().chain(&runner.args.only) {
         if !baseline.reports.iter().any(|report| report.has_match(selector)) {
             note(format!("{selector} matches no request; a run with --timeline shows the names"));
         }
     }
-    for fault in baseline.unmet_of_tests() {
-        note(fault.as_unmet());
+    for fault in baseline.unfired_faults() {
+        note(fault.unfired_warning());
     }
-    if trials.args.aims_at_services() && !survey.has_service() {
+    if runner.args.should_target_services() && !survey.has_service() {
         note(
             "no service used the address in its KAFKA_BOOTSTRAP_SERVERS or --env variables, so no fault can kill one",
         );
     }
     if survey.lacks_commits() {
         note(
-            "seeds find no commit to hit, so early commits may go unnoticed; if commits are automatic, lower auto.commit.interval.ms",
+            "seeds find no commit to hit, so early commits may go unnoticed; \
+             if commits are automatic, lower auto.commit.interval.ms",
         );
     }
     if survey.has_client_limits() {
         note(
-            "seeds leave out faults that a client library of this run does not survive; --beyond-client-limits adds them",
+            "seeds omit faults that a client library of this run does not survive; --beyond-client-limits adds them",
         );
     }
     if survey.have_tests_overlapped {
@@ -135,136 +137,184 @@ fn check_and_warn(trials: Trials<'_>, baseline: &Trial, survey: &Survey) -> Resu
 }
 
 struct Sweep<'a> {
-    trials: Trials<'a>,
+    runner: Runner<'a>,
     base: &'a Setup,
     survey: &'a Survey,
     without: &'a [String],
+    controls: Mutex<Controls>,
 }
 
 /// The result of one seed. The `Trial` itself is too large to retain.
-struct Outcome {
+struct SeedResult {
     seed: u64,
-    took: Duration,
-    met: Vec<Fault>,
+    duration: Duration,
+    fired: Vec<Fault>,
     verdict: Verdict,
 }
 
 impl Sweep<'_> {
     /// Tries seeds and shrinks their failures, until one reproduces reliably.
-    fn search(&self, mut seeds: Range<u64>) -> Result<Vec<Outcome>, CliError> {
-        let (args, mut outcomes) = (self.trials.args, Vec::new());
+    fn search(&self, mut seeds: Range<u64>) -> Result<Vec<SeedResult>, CliError> {
+        let mut results = Vec::new();
         for attempt in 1..=FAILURES_MAX {
             let mut tried = self.try_seeds(&seeds)?;
-            if !args.no_shrink {
-                self.trials.unless_interrupted(self.explain(&mut tried))?;
+            if tried.iter().any(|result| !result.verdict.passed) {
+                self.runner.unless_interrupted(self.run_experiment(&mut tried))?;
             }
             let Some(last) = tried.last() else { break };
-            let repeats_badly = last.verdict.replays_failed.is_some_and(|failed| failed < REPLAYS);
+            let is_unreliable = last.verdict.replays_failed.is_some_and(|failed| failed < REPETITIONS);
             seeds.start = last.seed + 1;
-            outcomes.append(&mut tried);
-            if !repeats_badly || seeds.is_empty() || self.trials.is_interrupted() || attempt == FAILURES_MAX {
+            results.append(&mut tried);
+            if !is_unreliable || seeds.is_empty() || self.runner.is_interrupted() || attempt == FAILURES_MAX {
                 break;
             }
-            note("some replays pass; trying further seeds for a failure that repeats better");
+            note("some replays pass; trying further seeds for a more reliable failure");
         }
-        Ok(outcomes)
+        for result in results.iter_mut().filter(|result| !result.verdict.passed) {
+            self.controls.lock().apply_to(&mut result.verdict);
+            result.verdict.finish_timeline(self.runner.args)?;
+        }
+        Ok(results)
     }
 
-    /// Shrinking takes many runs, so it is done once for each cause in each set of failing tests.
-    fn explain(&self, outcomes: &mut [Outcome]) -> Result<(), CliError> {
-        let mut explained = SortedSet::new();
-        for Outcome { seed, verdict, .. } in outcomes {
-            let cause = verdict.diagnosis.as_ref().map(|it| it.cause);
-            if !verdict.passed && explained.insert((cause, verdict.failed_tests.clone())) {
-                self.shrinker(*seed).explain(verdict)?;
+    /// Runs the controls, and shrinks and replays the first seed with each distinct failure.
+    ///
+    /// The early controls avoid shrinking a broken test. The last one detects state that the replays left behind.
+    fn run_experiment(&self, results: &mut [SeedResult]) -> Result<(), CliError> {
+        let mut controls = self.controls.lock();
+        controls.run(self.runner, self.base, REPETITIONS - 1)?;
+        let mut examined = SortedSet::new();
+        for SeedResult { seed, verdict, .. } in results {
+            if self.runner.args.no_shrink || verdict.passed || verdict.faults.is_empty() {
+                continue;
+            }
+            controls.apply_to(verdict);
+            if !distinct_failures(verdict).is_subset(&examined) {
+                let shrinker = self.shrinker(*seed, &controls);
+                shrinker.shrink(verdict)?;
+                // Shrinking can remove rows, so record the groups under which the summary lists this seed.
+                examined.extend(distinct_failures(verdict));
+                shrinker.replay(verdict)?;
             }
         }
-        Ok(())
+        controls.run(self.runner, self.base, 1)
     }
 
     /// Seeds start in order, and running ones always finish, so the result does not depend on the number of jobs.
-    fn try_seeds(&self, seeds: &Range<u64>) -> Result<Vec<Outcome>, CliError> {
-        let (args, next, outcomes) = (self.trials.args, AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
+    fn try_seeds(&self, seeds: &Range<u64>) -> Result<Vec<SeedResult>, CliError> {
+        let args = self.runner.args;
+        let next = AtomicU64::new(seeds.start);
+        let results = Mutex::new(Vec::new());
         let job = || {
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
                 if seed >= seeds.end {
                     return Ok::<_, CliError>(());
                 }
-                let outcome = self.try_seed(seed);
-                if !outcome.as_ref().is_ok_and(|it| it.verdict.passed || args.keep_going) {
+                let result = self.try_seed(seed);
+                if !result.as_ref().is_ok_and(|it| it.verdict.passed || args.keep_going) {
                     next.store(seeds.end, Ordering::Relaxed);
                 }
-                outcomes.lock().push(outcome?);
+                results.lock().push(result?);
             }
         };
         thread::scope(|scope| {
             let jobs: Vec<_> = seeds.clone().take(args.jobs()).map(|_| scope.spawn(job)).collect();
             jobs.into_iter()
-                .try_for_each(|job| self.trials.unless_interrupted(job.join().expect("a job does not panic")))
+                .try_for_each(|job| self.runner.unless_interrupted(job.join().expect("a job does not panic")))
         })?;
-        let mut outcomes = std::mem::take(&mut *outcomes.lock());
-        outcomes.sort_by_key(|outcome| outcome.seed);
-        if let Some(first) = outcomes.iter().position(|it| !it.verdict.passed).filter(|_| !args.keep_going) {
-            if outcomes.len() > first + 1 {
+        let mut results = std::mem::take(&mut *results.lock());
+        results.sort_by_key(|result| result.seed);
+        if !args.keep_going
+            && let Some(first) = results.iter().position(|it| !it.verdict.passed)
+        {
+            if results.len() > first + 1 {
                 note(format!(
                     "the results end at seed {}; --keep-going counts later seeds, too",
-                    outcomes[first].seed
+                    results[first].seed
                 ));
             }
-            outcomes.truncate(first + 1);
+            results.truncate(first + 1);
         }
-        Ok(outcomes)
+        Ok(results)
     }
 
-    fn try_seed(&self, seed: u64) -> Result<Outcome, CliError> {
+    fn try_seed(&self, seed: u64) -> Result<SeedResult, CliError> {
         let mut setup = self.base.clone();
         setup.troubles = self.survey.draw(seed, self.without);
-        let older = Options { seed: Some(seed), ..self.base.nearest_options() };
-        let mut trial = self.trials.run_with(&setup, &older)?;
-        let has_missed = trial.has_passed() && trial.all_faults().is_empty();
+        let legacy_options = Options { seed: Some(seed), ..self.base.nearest_options() };
+        let mut trial = self.runner.run_with(&setup, &legacy_options)?;
+        let has_missed = trial.has_passed() && trial.all_fired_faults().is_empty();
         if has_missed && setup.troubles.iter().any(|fault| fault.nth > 1) {
             // This run batched its records into fewer requests than the baseline. Target the first, which always
             // exists.
             setup.troubles.iter_mut().for_each(|fault| fault.nth = 1);
-            trial = self.trials.run_with(&setup, &older)?;
+            trial = self.runner.run_with(&setup, &legacy_options)?;
         }
-        report_trial(&format!("seed {seed}"), &trial);
+        trial.log(&format!("seed {seed}"));
         let verdict = if trial.has_passed() {
-            Verdict::of(self.trials.args, &trial, Some(seed), &format!("seed-{seed}"))?
+            let mut verdict = Verdict::new(&trial, Some(seed));
+            verdict.save_run(self.runner.args, &trial)?;
+            verdict
         } else {
+            let mut controls = self.controls.lock();
+            if !trial.may_have_fired_fault()
+                && !setup.troubles.iter().any(|it| it.effect == FaultEffect::MorePartitions)
+            {
+                // Nothing distinguishes this run from a control run.
+                controls.add(&trial);
+            }
             // Save immediately, so that Ctrl-C loses nothing.
-            self.shrinker(seed).save(&trial, &setup.troubles)?
+            self.shrinker(seed, &controls).save(&trial)?
         };
         if let Some(path) = verdict.replay.as_ref().or(verdict.timeline.as_ref()) {
             note(format!("it is saved as {path}"));
         }
-        Ok(Outcome { seed, took: trial.took, met: trial.all_faults(), verdict })
+        Ok(SeedResult { seed, duration: trial.duration, fired: trial.all_fired_faults(), verdict })
     }
 
-    const fn shrinker(&self, seed: u64) -> Shrinker<'_> {
-        Shrinker { trials: self.trials, base: self.base, seed }
+    const fn shrinker<'a>(&'a self, seed: u64, controls: &'a Controls) -> Shrinker<'a> {
+        Shrinker { runner: self.runner, base: self.base, controls, seed }
     }
 
-    fn conclude(&self, outcomes: Vec<Outcome>) -> Verdict {
-        let tally = Tally::of(self.survey, outcomes.iter().flat_map(|outcome| &outcome.met));
-        let (mut seeds_passed, mut seeds_without_trouble) = (0, Vec::new());
-        let (mut failures, mut cases) = (Vec::new(), Vec::new());
-        for Outcome { seed, took, met, verdict } in outcomes {
+    fn conclude(&self, results: Vec<SeedResult>) -> Verdict {
+        let coverage = FaultCoverage::new(self.survey, results.iter().flat_map(|result| &result.fired));
+        let mut seeds_passed = 0;
+        let mut seeds_without_faults = Vec::new();
+        let mut failures = Vec::new();
+        let mut cases = Vec::new();
+        for SeedResult { seed, duration, fired, verdict } in results {
             let name = format!("seed {seed}");
-            if verdict.passed && met.is_empty() {
-                seeds_without_trouble.push(seed);
-                cases.push(Case::skipped(&name, "no fault happened", took));
+            if verdict.passed && fired.is_empty() {
+                seeds_without_faults.push(seed);
+                cases.push(Case::skipped(&name, "no fault fired", duration));
                 continue;
             }
-            cases.push(Case::of(&name, &verdict, took));
+            cases.push(Case::new(&name, &verdict, duration));
             if verdict.passed { seeds_passed += 1 } else { failures.push(verdict) }
         }
         // The most reproducible failure comes first. Ties stay in the order of their seeds.
         failures.sort_by_key(|failure: &Verdict| std::cmp::Reverse(failure.replays_failed));
+        let summary = Summary::new(&failures);
         let mut failures = failures.into_iter();
         let first = failures.next().unwrap_or(Verdict { passed: seeds_passed > 0, ..Verdict::default() });
         let more_failures = failures.collect();
-        Verdict { seeds_passed, seeds_without_trouble, tried: Some(tally), more_failures, cases, ..first }
+        Verdict {
+            seeds_passed,
+            seeds_without_faults,
+            coverage: Some(coverage),
+            summary,
+            more_failures,
+            cases,
+            ..first
+        }
     }
+}
+
+/// Identifies each failure by its group in the summary and the pattern of its error.
+fn distinct_failures(verdict: &Verdict) -> SortedSet<(GroupKey, Option<String>)> {
+    verdict
+        .stable_failures()
+        .map(|it| (GroupKey::new(it), it.error.as_ref().map(TestError::pattern)))
+        .collect()
 }

@@ -1,6 +1,6 @@
-//! `--tls` and `--login`: a generated certificate, and the settings that clients need to connect.
+//! `--tls` and `--credentials`: a generated certificate, and the settings that clients need to connect.
 
-use super::CliError;
+use super::{CliError, TestArgs};
 use crate::cli::secure::files::{jaas_entry, lines};
 use highwater_client::Stream;
 use highwater_core::config::ConfigMap;
@@ -23,53 +23,58 @@ pub(super) struct ClientSettings {
     pub(super) librdkafka: ConfigMap,
     pub(super) java: ConfigMap,
     pub(super) variables: ConfigMap,
-    /// Has the files that the settings name, and removes them when it is dropped.
+    /// Holds the files that the settings refer to, and removes them when it is dropped.
     files: Option<TempDir>,
 }
 
-/// Reads the value of `--login`.
+/// Reads the value of `--credentials`.
 pub(super) fn account(text: &str) -> Result<Account, String> {
     let (user, password) = text.split_once(':').ok_or("write a user, a colon and a password")?;
     Account::new(user, password).map_err(|error| error.to_string())
 }
 
-/// Returns what the cluster demands, and what its clients need for it.
-pub(super) fn prepare(has_tls: bool, login: Option<&Account>) -> Result<(Access, ClientSettings), CliError> {
-    let (mut access, mut clients) = (Access::default(), ClientSettings::default());
-    let protocol = match (has_tls, login.is_some()) {
+/// Returns the cluster's security configuration and the matching client settings.
+pub(super) fn prepare(args: &TestArgs) -> Result<(Access, ClientSettings), CliError> {
+    let mut access = Access::default();
+    let mut clients = ClientSettings::default();
+    let protocol = match (args.tls, args.credentials.is_some()) {
         (false, false) => return Ok((access, clients)),
         (true, false) => "SSL",
         (false, true) => "SASL_PLAINTEXT",
         (true, true) => "SASL_SSL",
     };
     clients.set_both("security.protocol", protocol);
-    if has_tls {
-        let (acceptor, authority) = certify()?;
+    if args.tls {
+        let (acceptor, authority) = generate_certificates()?;
         access.tls = Some(acceptor);
         let path = clients.save("ca.pem", &authority)?;
         clients.trust(&path);
     }
-    if let Some(account) = login {
+    if let Some(account) = &args.credentials {
         access.login = Some(account.clone());
-        clients.log_in(account);
+        clients.set_credentials(account);
     }
-    clients.fill_variables()?;
+    clients.export_variables()?;
     Ok((access, clients))
 }
 
-/// Returns the server's side of TLS, and the certificate of its authority. The keys never leave the memory.
-fn certify() -> Result<(TlsAcceptor, String), CliError> {
-    let failed =
-        |error: &dyn std::fmt::Display| CliError::new(format!("--tls: no certificate can be made: {error}"));
+/// Returns the server's side of TLS, and the certificate of its authority. The keys stay in memory.
+fn generate_certificates() -> Result<(TlsAcceptor, String), CliError> {
+    let failed = |error: &dyn std::fmt::Display| {
+        CliError::new(format!("--tls: cannot generate a certificate: {error}"))
+    };
     let valid = SystemTime::now() - DAY..SystemTime::now() + 365 * DAY;
     let (authority, key) = CertificateAuthority::create(valid.clone()).map_err(|error| failed(&error))?;
-    let own = CertificateAuthority::open(&authority, &key)
+    let server_pem = CertificateAuthority::open(&authority, &key)
         .and_then(|authority| authority.issue("localhost", &HOSTS.map(str::to_owned), valid))
         .map_err(|error| failed(&error))?;
     let store = [
         ("ssl.keystore.type", "PEM"),
-        ("ssl.keystore.key", &own),
-        ("ssl.keystore.certificate.chain", &own[own.find("-----BEGIN CERTIFICATE").unwrap_or_default()..]),
+        ("ssl.keystore.key", &server_pem),
+        (
+            "ssl.keystore.certificate.chain",
+            &server_pem[server_pem.find("-----BEGIN CERTIFICATE").unwrap_or_default()..],
+        ),
     ];
     let store = ConfigMap::from_iter(store.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let tls = TlsContext::load(ListenerSettings::from_static_config(&store, ""), TlsRole::Listener)
@@ -97,7 +102,7 @@ impl ClientSettings {
         set(&mut self.java, "ssl.truststore.location", authority);
     }
 
-    fn log_in(&mut self, account: &Account) {
+    fn set_credentials(&mut self, account: &Account) {
         self.set_both("sasl.mechanism", MECHANISM.name());
         set(&mut self.librdkafka, "sasl.username", account.user());
         set(&mut self.librdkafka, "sasl.password", account.password());
@@ -108,7 +113,7 @@ impl ClientSettings {
     }
 
     /// Exports each setting as a variable, and writes configuration files for Java and librdkafka.
-    fn fill_variables(&mut self) -> Result<(), CliError> {
+    fn export_variables(&mut self) -> Result<(), CliError> {
         for (prefix, settings) in [("HIGHWATER_", &self.librdkafka), ("SPRING_KAFKA_PROPERTIES_", &self.java)]
         {
             for (name, value) in settings {
@@ -135,7 +140,7 @@ impl ClientSettings {
 
     /// Returns the file's path.
     fn save(&mut self, name: &str, text: &str) -> Result<String, CliError> {
-        let failed = |error| CliError::new(format!("{name} for the clients cannot be written: {error}"));
+        let failed = |error| CliError::new(format!("cannot write {name} for the clients: {error}"));
         let directory = match self.files.take() {
             Some(directory) => directory,
             None => TempDir::with_prefix("highwater-test-").map_err(failed)?,

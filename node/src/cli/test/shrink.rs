@@ -1,83 +1,121 @@
 //! Shrinks a failure to a minimal set of faults, and saves it after every step.
 
 use super::CliError;
-use super::trial::{Trial, Trials};
+use super::experiment::{Controls, REPETITIONS};
+use super::failure::{TestFailure, may_target};
+use super::trial::{Runner, Trial};
 use super::verdict::Verdict;
 use highwater_command_support::output::note;
-use highwater_operations::words::count;
 use highwater_test::{Fault, Setup};
 
-/// The number of replays that measure how reproducible the result is.
-pub(super) const REPLAYS: u32 = 3;
+/// How many subsets of one seed's faults are tried. Each costs one or two runs.
+const CANDIDATES_MAX: u32 = 30;
 
 pub(super) struct Shrinker<'a> {
-    pub(super) trials: Trials<'a>,
+    pub(super) runner: Runner<'a>,
     pub(super) base: &'a Setup,
+    pub(super) controls: &'a Controls,
     pub(super) seed: u64,
 }
 
 impl Shrinker<'_> {
-    /// Saves a failed run with its replay file. `planned` are the faults with which it began.
-    pub(super) fn save(&self, trial: &Trial, planned: &[Fault]) -> Result<Verdict, CliError> {
-        // A cluster that was killed with its test has not reported which faults fired.
-        let faults = if trial.reports_lost > 0 { planned.to_vec() } else { trial.faults() };
-        Verdict::with_replay(self.trials.args, trial, self.seed, &self.setup(faults))
+    /// Saves a failed run with its replay file.
+    pub(super) fn save(&self, trial: &Trial) -> Result<Verdict, CliError> {
+        let mut verdict = self.evaluate(trial);
+        if !verdict.faults.is_empty() {
+            verdict.save_replay(self.runner.args, self.setup(verdict.faults.clone()))?;
+        }
+        verdict.save_run(self.runner.args, trial)?;
+        Ok(verdict)
     }
 
-    /// After an error, `failure` still agrees with its saved files.
-    pub(super) fn explain(&self, failure: &mut Verdict) -> Result<(), CliError> {
-        if failure.troubles.is_empty() {
+    /// Removes the faults that no failed test needs. After an error, `verdict` still agrees with its saved files.
+    pub(super) fn shrink(&self, verdict: &mut Verdict) -> Result<(), CliError> {
+        let all = verdict.faults.clone();
+        if all.len() <= 1 {
             return Ok(());
         }
-        if failure.troubles.len() > 1 {
-            note(format!("looking for faults of seed {} that the failure does not need", self.seed));
-            let (tests, all) = (failure.failed_tests.clone(), failure.troubles.clone());
-            let mut still_fails = |fewer: Vec<Fault>| {
-                let Some(trial) = self.fails_twice(&fewer, &tests)? else { return Ok(None) };
-                *failure = self.save(&trial, &fewer)?;
-                Ok::<_, CliError>(Some(failure.troubles.clone()))
-            };
-            // Faults of other tests are hardly ever needed, and a large suite has many.
-            let is_near = |fault: &&Fault| fault.test.as_ref().is_none_or(|test| tests.first() == Some(test));
-            let near: Vec<_> = all.iter().filter(is_near).cloned().collect();
-            let smaller = if (1..all.len()).contains(&near.len()) { still_fails(near)? } else { None };
-            minimize(smaller.unwrap_or(all), still_fails)?;
-        }
-        let (replay, mut replays_failed) = (self.setup(failure.troubles.clone()), 0);
-        for _ in 0..REPLAYS {
-            let again = self.trials.run(&replay)?;
-            report_trial("a replay", &again);
-            replays_failed += u32::from(!again.has_passed());
-        }
-        failure.replays_failed = Some(replays_failed);
-        // Something else may have broken since the sweep began, such as a database.
-        if replays_failed == REPLAYS {
-            let baseline = self.trials.run(&self.setup(Vec::new()))?;
-            report_trial("a control run", &baseline);
-            failure.fails_without_faults = !baseline.has_passed();
+        note(format!("removing the faults of seed {} that its failures do not need", self.seed));
+        let (flaky, expected): (Vec<_>, Vec<_>) =
+            verdict.failures.iter().cloned().partition(TestFailure::is_flaky);
+        let mut candidates = 0;
+        let mut still_fails = |subset: Vec<Fault>| {
+            candidates += 1;
+            if candidates > CANDIDATES_MAX {
+                return Ok(None);
+            }
+            let Some(trial) = self.reproduce_twice(subset, &expected)? else { return Ok(None) };
+            *verdict = self.save(&trial)?;
+            // A flaky test may pass by chance, and must not vanish from the report.
+            for failure in &flaky {
+                if verdict.failures.iter().all(|it| it.test != failure.test) {
+                    verdict.failures.push(failure.clone());
+                }
+            }
+            Ok::<_, CliError>(Some(verdict.faults.clone()))
+        };
+        // Faults of other tests are rarely needed, and a large suite has many.
+        let mut targeted = all.clone();
+        targeted.retain(|fault| {
+            expected.iter().any(|it| it.test.as_ref().is_none_or(|test| may_target(fault, test)))
+        });
+        let smaller = if (1..all.len()).contains(&targeted.len()) { still_fails(targeted)? } else { None };
+        minimize(smaller.unwrap_or(all), still_fails)?;
+        if candidates > CANDIDATES_MAX {
+            note(format!(
+                "stopped after {CANDIDATES_MAX} subsets; to remove more faults, run one test at a time"
+            ));
         }
         Ok(())
     }
 
-    /// A single failure may be chance, and would yield a replay that seldom fails. Failures of other tests do not
-    /// count.
-    fn fails_twice(&self, faults: &[Fault], tests: &[String]) -> Result<Option<Trial>, CliError> {
-        let setup = self.setup(faults.to_vec());
-        let fails = || {
-            let trial = self.trials.run(&setup)?;
-            report_trial("a part", &trial);
-            let is_same = tests.is_empty() || trial.failed_tests().iter().any(|test| tests.contains(test));
-            let had_fault = trial.reports_lost > 0 || !trial.faults().is_empty();
-            Ok((!trial.has_passed() && is_same && had_fault).then_some(trial))
+    /// Measures how often each test fails with the saved faults. The runs that selected them would bias the count.
+    pub(super) fn replay(&self, verdict: &mut Verdict) -> Result<(), CliError> {
+        let setup = self.setup(verdict.faults.clone());
+        let replays =
+            (0..REPETITIONS).map(|_| self.runner.run(&setup).inspect(|trial| trial.log("a replay")));
+        verdict.count_replays(&replays.collect::<Result<Vec<_>, _>>()?);
+        Ok(())
+    }
+
+    /// Returns a run in which all `expected` failures recur. A single such run may be chance.
+    fn reproduce_twice(
+        &self,
+        faults: Vec<Fault>,
+        expected: &[TestFailure],
+    ) -> Result<Option<Trial>, CliError> {
+        let setup = self.setup(faults);
+        let reproduce = || {
+            let trial = self.runner.run(&setup)?;
+            trial.log("a subset");
+            let actual = self.evaluate(&trial);
+            let has_all =
+                expected.iter().all(|failure| actual.failures.iter().any(|it| failure.is_reproduced_by(it)));
+            Ok((has_all && !actual.faults.is_empty()).then_some(trial))
         };
-        if fails()?.is_some() { fails() } else { Ok(None) }
+        if reproduce()?.is_some() { reproduce() } else { Ok(None) }
+    }
+
+    fn evaluate(&self, trial: &Trial) -> Verdict {
+        let mut verdict = Verdict::new(trial, Some(self.seed));
+        // A cluster that was killed with its test has not reported which faults fired.
+        if trial.reports_lost > 0 {
+            verdict.faults.clone_from(&trial.planned_faults);
+        } else if verdict.faults.is_empty() {
+            verdict.faults = trial.all_fired_faults();
+        }
+        self.controls.apply_to(&mut verdict);
+        verdict
     }
 
     fn setup(&self, faults: Vec<Fault>) -> Setup {
         let mut setup = self.base.clone();
         setup.troubles = faults;
-        setup.timeout_ms =
-            self.trials.limit.time().map(|time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX) as u64);
+        setup.timeout_ms = self
+            .runner
+            .timeout
+            .duration()
+            .map(|time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX) as u64);
         setup
     }
 }
@@ -90,7 +128,8 @@ fn minimize<T: Clone, E>(
 ) -> Result<Vec<T>, E> {
     let mut size = needed.len().div_ceil(2);
     loop {
-        let (before, mut first) = (needed.len(), 0);
+        let before = needed.len();
+        let mut first = 0;
         while first < needed.len() && size < needed.len() {
             let mut fewer = needed.clone();
             fewer.drain(first..needed.len().min(first + size));
@@ -99,21 +138,12 @@ fn minimize<T: Clone, E>(
                 None => first += size,
             }
         }
-        // Once one is gone, an earlier one may no longer be needed. So the last round must find nothing.
+        // Removing an element can make an earlier one unnecessary, so the last round must remove nothing.
         if size == 1 && needed.len() == before {
             return Ok(needed);
         }
         size = size.min(needed.len()).div_ceil(2).max(1);
     }
-}
-
-pub(super) fn report_trial(what: &str, trial: &Trial) {
-    let outcome = if trial.has_passed() { "passes" } else { "fails" };
-    let faults = match trial.all_faults().len() {
-        0 => "without meeting a fault".to_owned(),
-        many => format!("with {}", count(many as u64, "fault", "faults")),
-    };
-    note(format!("{what} {outcome} {faults} ({:.1} s)", trial.took.as_secs_f32()));
 }
 
 #[cfg(test)]
@@ -138,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_only_cancels_a_later_one_goes_too() {
+    fn an_element_that_only_cancels_a_later_one_is_removed() {
         let fails = |left: &[u32]| {
             left.contains(&1) && (!left.contains(&2) || left.contains(&0)) && left != [0, 1, 3]
         };

@@ -1,7 +1,7 @@
 //! `--service`: runs a service alongside the command, kills it when a fault requires that, and restarts it.
 
 use super::CliError;
-use super::child::{End, ProcessGroup};
+use super::child::{Grouping, ProcessGroup, Termination};
 use super::variables::{self, Variable};
 use highwater_command_support::output::note;
 use highwater_operations::words::count;
@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Between a failure of the service and its next start.
-const RESTART_PAUSE: Duration = Duration::from_millis(500);
+/// The delay before a crashed service restarts.
+const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// The shell's exit codes if it cannot run or find the command. A restart would not help.
 const CANNOT_RUN: [u8; 2] = [126, 127];
 
-/// A line for the shell.
+/// The shell command of a `--service`.
 #[derive(Clone, Debug)]
 pub(super) struct ServiceCommand {
     line: String,
@@ -47,23 +47,23 @@ impl fmt::Display for ServiceCommand {
 
 /// Records the exits of a service that no fault caused, during one run.
 #[derive(Clone, Default)]
-pub(super) struct Exits {
+pub(super) struct ServiceExits {
     crashes: Cell<u64>,
     has_finished: Cell<bool>,
 }
 
-impl Exits {
+impl ServiceExits {
     /// A sentence for the verdict, since the brokers cannot see why a service is silent.
     pub(super) fn describe(&self, command: &ServiceCommand) -> Option<String> {
         let crashed = format!("crashed {}", count(self.crashes.get(), "time", "times"));
-        let finished = "exited with code 0. It restarts only after another code";
-        let what = match (self.crashes.get(), self.has_finished.get()) {
+        let finished = "exited with code 0. It restarts only after a non-zero code";
+        let event = match (self.crashes.get(), self.has_finished.get()) {
             (0, false) => return None,
             (0, true) => finished.to_owned(),
             (_, false) => crashed,
             (_, true) => format!("{crashed}, and then {finished}"),
         };
-        Some(format!("The service `{command}` {what}."))
+        Some(format!("The service `{command}` {event}."))
     }
 }
 
@@ -73,8 +73,9 @@ pub(super) struct Supervisor<'a> {
     pub(super) variables: &'a [Variable],
     /// The variables that the service shares with the command under test.
     pub(super) environment: &'a [(String, String)],
+    pub(super) fault_free_bootstrap: &'a str,
     pub(super) service: Service,
-    pub(super) exits: &'a Exits,
+    pub(super) exits: &'a ServiceExits,
     /// If `None`, the service inherits this process's output.
     pub(super) output: Option<&'a File>,
 }
@@ -96,10 +97,10 @@ impl Supervisor<'_> {
 
     /// Runs the service until it exits or is killed. Returns whether to restart it.
     async fn run_once(&self) -> Result<bool, CliError> {
-        let mut processes = ProcessGroup::start(self.shell()?, false)?;
+        let mut processes = ProcessGroup::start(self.shell()?, Grouping::Separate)?;
         let end = tokio::select! {
             biased;
-            () = self.service.doomed() => None,
+            () = self.service.kill_requested() => None,
             end = processes.wait(None) => Some(end?),
         };
         drop(processes);
@@ -107,14 +108,14 @@ impl Supervisor<'_> {
             self.exits.has_finished.set(true);
             return Ok(false);
         }
-        self.service.died();
+        self.service.report_exit();
         match end {
-            None => self.report("is killed by a fault, and starts again"),
+            None => self.report("is killed by a fault, and restarts"),
             Some(end) if CANNOT_RUN.contains(&end.code()) => return Err(self.cannot_run(end)),
             Some(end) => {
                 self.exits.crashes.set(self.exits.crashes.get() + 1);
-                self.report(&format!("has failed with {end}, and starts again"));
-                tokio::time::sleep(RESTART_PAUSE).await;
+                self.report(&format!("has failed with {end}, and restarts"));
+                tokio::time::sleep(RESTART_DELAY).await;
             }
         }
         Ok(true)
@@ -123,7 +124,7 @@ impl Supervisor<'_> {
     fn shell(&self) -> Result<Command, CliError> {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", &self.command.line]).stdin(Stdio::null()).envs(self.environment.iter().cloned());
-        variables::set(&mut shell, self.variables, self.service.bootstrap());
+        variables::set(&mut shell, self.variables, self.service.bootstrap(), self.fault_free_bootstrap);
         if let Some(directory) = &self.command.directory {
             shell.current_dir(directory);
         }
@@ -133,12 +134,12 @@ impl Supervisor<'_> {
         Ok(shell)
     }
 
-    fn cannot_run(&self, end: End) -> CliError {
+    fn cannot_run(&self, end: Termination) -> CliError {
         CliError::usage(format!("the shell cannot find or run the service `{}` ({end})", self.command))
     }
 
-    fn report(&self, what: &str) {
-        let text = format!("the service `{}` {what}", self.command);
+    fn report(&self, event: &str) {
+        let text = format!("the service `{}` {event}", self.command);
         match self.output {
             // The same file has the service's output, so a full disk shows there.
             Some(mut file) => drop(writeln!(file, "highwater: {text}")),

@@ -1,53 +1,60 @@
 //! One run of the command against one fresh cluster.
 
-use super::child::{End, ProcessGroup};
+use super::child::{Grouping, ProcessGroup, Termination};
 use super::interruption::Interruption;
-use super::page::Page;
-use super::supervisor::{Exits, Supervisor};
-use super::values::Limit;
+use super::results::{Source, TestError, TestResults, xml};
+use super::secured::ClientSettings;
+use super::supervisor::{ServiceExits, Supervisor};
+use super::values::Timeout;
+use super::web_ui::WebUi;
 use super::{CliError, TestArgs, control, variables};
 use futures_util::future::select_all;
 use highwater_command_support::output::note;
 use highwater_core::sorted::SortedSet;
+use highwater_operations::words::count;
 use highwater_test::sweep::{Collector, Report};
-use highwater_test::timeline::{Diagnosis, Finding};
 use highwater_test::{Cluster, Fault, Options, Selector, Setup};
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::os::unix::fs::FileExt;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
-const OTHER_CLUSTER: &str = "A test has its own cluster, which --service does not reach. Start the service there with kafka.service(...).";
+const OTHER_CLUSTER: &str = "A test has its own cluster, which --service does not reach. \
+                             Start the service there with kafka.service(...).";
 
-/// How the command is run.
+/// Runs the command.
 #[derive(Clone, Copy)]
-pub(super) struct Trials<'a> {
+pub(super) struct Runner<'a> {
     pub(super) args: &'a TestArgs,
-    pub(super) limit: Limit,
+    pub(super) clients: &'a ClientSettings,
+    pub(super) timeout: Timeout,
     /// Only a sweep has one.
     pub(super) interruption: Option<&'a Interruption>,
     /// Whether to capture the command's output. Otherwise it inherits this process's standard streams.
-    pub(super) capture_output: bool,
+    pub(super) should_capture_output: bool,
 }
 
 pub(super) struct Trial {
-    pub(super) end: End,
-    pub(super) took: Duration,
-    pub(super) output: Option<String>,
-    /// What may explain a silent `--service`, in sentences.
+    pub(super) end: Termination,
+    pub(super) duration: Duration,
+    output: Option<String>,
+    /// Lists no failure if the command passed, even if a test needed a retry.
+    pub(super) results: TestResults,
+    pub(super) planned_faults: Vec<Fault>,
+    /// Sentences about each `--service` that exited or could not reach the tests.
     pub(super) service_notes: Vec<String>,
     /// The reports of the runner's cluster, and of the clusters that the command started itself.
     pub(super) reports: Vec<Report>,
     /// How many clusters were killed before they could report.
     pub(super) reports_lost: usize,
-    /// With `--page`. It keeps the cluster running.
-    pub(super) page: Option<Page>,
+    /// With `--web-ui`. It keeps the cluster running.
+    pub(super) web_ui: Option<WebUi>,
 }
 
-impl Trials<'_> {
+impl Runner<'_> {
     pub(super) fn is_interrupted(&self) -> bool {
         self.interruption.and_then(Interruption::exit_code).is_some()
     }
@@ -65,75 +72,123 @@ impl Trials<'_> {
         self.run_with(setup, &setup.nearest_options())
     }
 
-    /// Clusters that the command starts with release 547a25a of our packages get `older`.
-    pub(super) fn run_with(&self, setup: &Setup, older: &Options) -> Result<Trial, CliError> {
+    /// Clusters that the command starts with release 547a25a of our packages get `legacy_options`.
+    pub(super) fn run_with(&self, setup: &Setup, legacy_options: &Options) -> Result<Trial, CliError> {
         self.check_interruption()?;
         let started_at = Instant::now();
+        let start_time = SystemTime::now();
         let mut cluster = Cluster::start_from(setup.clone()).map_err(CliError::new)?;
         cluster.keep_quiet();
         let cluster = Arc::new(cluster);
-        let page = setup.access.has_page.then(|| Page::open(&cluster)).transpose()?;
-        if let Some(page) = &page {
-            note(format!("the cluster's page is at {}", page.url));
+        let web_ui = setup.access.has_page.then(|| WebUi::open(&cluster)).transpose()?;
+        if let Some(web_ui) = &web_ui {
+            note(format!("the web UI is at {}", web_ui.url));
         }
         let mut for_fixtures = setup.clone();
         // Our services do not reach the clusters that the command starts, which would then get no fault at all.
-        if self.args.aims_at_services() && setup.only == [Selector::service()] {
+        if self.args.should_target_services() && setup.only == [Selector::service()] {
             for_fixtures.only.clear();
         }
-        let collector = Collector::start(&for_fixtures, older).map_err(CliError::new)?;
-        let output = self.capture_output.then(tempfile::tempfile).transpose()?;
+        let collector = Collector::start(&for_fixtures, legacy_options).map_err(CliError::new)?;
+        let output = self.should_capture_output.then(tempfile::tempfile).transpose()?;
         let addresses = collector.variables().map(|(name, address)| (name.to_owned(), address.to_string()));
-        let exits = vec![Exits::default(); self.args.services.len()];
-        let (end, (mut reports, reports_lost)) = control::serve(&cluster, async |url| {
-            let mut environment = Vec::from(addresses);
-            environment.extend(self.args.client_variables.clone());
-            environment.extend(variables::of_http_ports(&cluster));
-            environment.push(("HIGHWATER_TEST_URL".to_owned(), url));
-            let (end, _processes) =
-                self.run_processes(&cluster, &environment, &exits, output.as_ref()).await?;
-            // The command's other processes are killed only after their clusters have reported.
-            Ok((end, collector.finish()))
-        })?;
+        let exits = vec![ServiceExits::default(); self.args.services.len()];
+        let (end, (mut reports, reports_lost)) =
+            control::serve(&cluster, self.clients, web_ui.as_ref(), async |description| {
+                let mut environment = Vec::from(addresses);
+                environment.extend(description.variables.clone());
+                environment.push(("HIGHWATER_TEST_URL".to_owned(), description.url.clone()));
+                let (end, _processes) =
+                    self.run_processes(&cluster, &environment, &exits, output.as_ref()).await?;
+                // The command's other processes are killed only after their clusters have reported.
+                Ok((end, collector.finish()))
+            })?;
         reports.insert(0, Report::of(&cluster));
         // Only this cluster outlives all tests.
         reports[0].fail_running_tests();
         let output = output.as_ref().map(read_end).transpose()?;
-        let mut service_notes: Vec<_> = exits
-            .iter()
-            .zip(&self.args.services)
-            .filter_map(|(exits, service)| exits.describe(service))
-            .collect();
-        let has_own_clusters = reports[1..].iter().any(Report::has_requests);
-        if has_own_clusters && !self.args.services.is_empty() {
-            service_notes.push(OTHER_CLUSTER.to_owned());
+        let mut trial = Trial {
+            end,
+            duration: started_at.elapsed(),
+            output,
+            results: TestResults::default(),
+            planned_faults: setup.troubles.clone(),
+            service_notes: self.service_notes(&exits, &reports[1..]),
+            reports,
+            reports_lost,
+            web_ui,
+        };
+        if !trial.has_passed() {
+            trial.results = self.collect_results(&trial, start_time);
         }
-        Ok(Trial { end, took: started_at.elapsed(), output, service_notes, reports, reports_lost, page })
+        Ok(trial)
+    }
+
+    fn service_notes(&self, exits: &[ServiceExits], fixture_reports: &[Report]) -> Vec<String> {
+        let services = &self.args.services;
+        let mut notes: Vec<_> =
+            exits.iter().zip(services).filter_map(|(exits, service)| exits.describe(service)).collect();
+        if !services.is_empty() && fixture_reports.iter().any(Report::has_requests) {
+            notes.push(OTHER_CLUSTER.to_owned());
+        }
+        notes
+    }
+
+    fn collect_results(&self, trial: &Trial, start_time: SystemTime) -> TestResults {
+        let mut results = TestResults::default();
+        for report in &trial.reports {
+            results.passed.extend(report.passed_tests.iter().cloned());
+            for test in &report.failed_tests {
+                results.add_failure(
+                    test,
+                    report.errors.get(test).and_then(|text| TestError::new(text, Source::Fixture)),
+                );
+            }
+        }
+        // While seeds run in parallel, a new file may belong to any of them.
+        let is_parallel = self.args.seeds.is_some() && self.args.jobs() > 1;
+        let from_xml = if is_parallel {
+            TestResults::default()
+        } else {
+            xml::read_since(start_time, &self.args.command)
+        };
+        results.complete(from_xml, trial.output.as_deref().unwrap_or_default())
     }
 
     async fn run_processes(
         &self,
         cluster: &Cluster,
         environment: &[(String, String)],
-        exits: &[Exits],
+        exits: &[ServiceExits],
         output: Option<&File>,
-    ) -> Result<(End, ProcessGroup), CliError> {
+    ) -> Result<(Termination, ProcessGroup), CliError> {
         let args = self.args;
         let mut command = Command::new(&args.command[0]);
         command.args(&args.command[1..]).envs(environment.iter().cloned());
-        variables::set(&mut command, &args.variables, &cluster.bootstrap());
+        let fault_free_bootstrap = &cluster.fault_free_bootstrap();
+        variables::set(&mut command, &args.variables, &cluster.bootstrap(), fault_free_bootstrap);
         if let Some(file) = output {
             command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file.try_clone()?);
         }
         let supervise = |(command, exits)| {
             let variables = &args.variables;
             Box::pin(
-                Supervisor { command, variables, environment, service: cluster.service(), exits, output }
-                    .run(),
+                Supervisor {
+                    command,
+                    variables,
+                    environment,
+                    fault_free_bootstrap,
+                    service: cluster.service(),
+                    exits,
+                    output,
+                }
+                .run(),
             )
         };
         let supervisors: Vec<_> = args.services.iter().zip(exits).map(supervise).collect();
-        let mut processes = ProcessGroup::start(command, output.is_none() && io::stdin().is_terminal())?;
+        let is_interactive = output.is_none() && io::stdin().is_terminal();
+        let grouping = if is_interactive { Grouping::Foreground } else { Grouping::Separate };
+        let mut processes = ProcessGroup::start(command, grouping)?;
         let interrupted = async {
             match self.interruption {
                 Some(interruption) => interruption.wait().await,
@@ -144,7 +199,7 @@ impl Trials<'_> {
             biased;
             () = interrupted => processes.wait(Some(Duration::ZERO)).await,
             (error, ..) = async { select_all(supervisors).await }, if !args.services.is_empty() => Err(error),
-            end = processes.wait(self.limit.time()) => end,
+            end = processes.wait(self.timeout.duration()) => end,
         };
         self.check_interruption()?;
         Ok((end?, processes))
@@ -156,52 +211,62 @@ impl Trial {
         self.end.code() == 0
     }
 
-    /// The tests that reported a failure. Empty if the run passed, even if a test needed a retry.
-    pub(super) fn failed_tests(&self) -> Vec<String> {
-        let reports = self.reports.iter().filter(|_| !self.has_passed());
-        let all: SortedSet<_> = reports.flat_map(|report| &report.failed_tests).collect();
-        all.into_iter().cloned().collect()
+    pub(super) fn failed_output(&self) -> Option<&str> {
+        if self.has_passed() { None } else { self.output.as_deref() }
     }
 
-    /// The reports of the clusters that were used. If tests reported failures, only those of their clusters.
-    pub(super) fn shown_reports(&self) -> Vec<&Report> {
-        let used = || self.reports.iter().filter(|report| report.has_requests());
-        let of_failures: Vec<_> =
-            used().filter(|it| !self.has_passed() && !it.failed_tests.is_empty()).collect();
-        if of_failures.is_empty() { used().collect() } else { of_failures }
+    /// Whether the names of the failed tests can only be in output that was not captured.
+    pub(super) fn has_unknown_failures(&self) -> bool {
+        self.output.is_none() && self.results.failed.iter().any(|test| test.name.is_none())
     }
 
-    /// The faults that happened in the [shown](Self::shown_reports) clusters.
-    pub(super) fn faults(&self) -> Vec<Fault> {
-        deduplicate(self.shown_reports().into_iter().flat_map(|report| &report.met))
-    }
-
-    /// The findings of the shown clusters. If some tests failed, omits the findings of those that passed.
-    pub(super) fn findings_of_failure(&self) -> Vec<Finding> {
-        let failed_tests = self.failed_tests();
-        let mut findings = Vec::new();
-        for Report { timeline, details, .. } in self.shown_reports() {
-            findings
-                .extend(timeline.findings.iter().filter(|it| details.explains(it, &failed_tests)).cloned());
+    /// The reports of the clusters that clients used, without those that only passing tests used.
+    pub(super) fn relevant_reports(&self) -> Vec<&Report> {
+        let used: Vec<_> = self.reports.iter().filter(|report| report.has_requests()).collect();
+        // A cluster that is closed within its test does not learn that the test fails.
+        let has_seen = |report: &Report, test: &Option<String>| {
+            let mut tests =
+                report.failed_tests.iter().chain(&report.passed_tests).chain(&report.running_tests);
+            tests.any(|name| Some(name) == test.as_ref())
+        };
+        let failed = &self.results.failed;
+        if failed.is_empty()
+            || !failed.iter().all(|test| used.iter().any(|report| has_seen(report, &test.name)))
+        {
+            return used;
         }
-        findings
+        used.into_iter().filter(|report| failed.iter().any(|test| has_seen(report, &test.name))).collect()
     }
 
-    /// The likely cause of its failure. Of several clusters, the one with the gravest cause counts.
-    pub(super) fn diagnosis(&self) -> Diagnosis {
-        let failed_tests = self.failed_tests();
-        let all = self.shown_reports().into_iter().filter_map(|it| it.details.diagnosis(&failed_tests));
-        all.min_by_key(|it| it.cause).cloned().unwrap_or_default()
+    /// The faults that fired in the [relevant](Self::relevant_reports) clusters.
+    pub(super) fn relevant_faults(&self) -> Vec<Fault> {
+        deduplicate(self.relevant_reports().into_iter().flat_map(|report| &report.fired))
     }
 
-    /// The faults that happened in any cluster.
-    pub(super) fn all_faults(&self) -> Vec<Fault> {
-        deduplicate(self.reports.iter().flat_map(|report| &report.met))
+    pub(super) fn all_fired_faults(&self) -> Vec<Fault> {
+        deduplicate(self.reports.iter().flat_map(|report| &report.fired))
     }
 
-    /// The faults that tests injected themselves and that matched no request.
-    pub(super) fn unmet_of_tests(&self) -> Vec<Fault> {
-        deduplicate(self.reports.iter().flat_map(|report| &report.unmet))
+    pub(super) fn may_have_fired_fault(&self) -> bool {
+        self.reports_lost > 0 || self.reports.iter().any(|report| !report.fired.is_empty())
+    }
+
+    /// The faults of the run and of its tests that matched no request.
+    pub(super) fn unfired_faults(&self) -> Vec<Fault> {
+        let fired = self.all_fired_faults();
+        let planned = self.planned_faults.iter().filter(|fault| !fired.contains(fault));
+        deduplicate(planned.chain(self.reports.iter().flat_map(|report| &report.unfired)))
+    }
+
+    /// Prints a progress line about this run.
+    pub(super) fn log(&self, subject: &str) {
+        let outcome = if self.has_passed() { "passes" } else { "fails" };
+        let faults = match self.all_fired_faults().len() {
+            0 if self.planned_faults.is_empty() || self.reports_lost > 0 => String::new(),
+            0 => ", and no fault fired".to_owned(),
+            fired => format!(" with {}", count(fired as u64, "fault", "faults")),
+        };
+        note(format!("{subject} {outcome}{faults} ({:.1} s)", self.duration.as_secs_f32()));
     }
 }
 
@@ -216,6 +281,6 @@ fn read_end(file: &File) -> io::Result<String> {
     let mut bytes = vec![0; (len - skipped) as usize];
     file.read_exact_at(&mut bytes, skipped)?;
     let notice =
-        if skipped > 0 { format!("[the first {skipped} bytes are left out]\n") } else { String::new() };
+        if skipped > 0 { format!("[the first {skipped} bytes are omitted]\n") } else { String::new() };
     Ok(notice + &String::from_utf8_lossy(&bytes))
 }

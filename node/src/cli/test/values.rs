@@ -1,21 +1,22 @@
-//! The values of flags, as the command line and the project's file write them.
+//! Parsers for flag values, shared by the command line and `highwater-test.toml`.
 
 use highwater_input::datetime;
+use highwater_test::sweep;
 use std::ops::Range;
 use std::time::Duration;
 
 /// How long a run may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Limit {
-    Of(Duration),
-    Endless,
+pub(super) enum Timeout {
+    After(Duration),
+    Unlimited,
 }
 
-impl Limit {
-    pub(super) const fn time(self) -> Option<Duration> {
+impl Timeout {
+    pub(super) const fn duration(self) -> Option<Duration> {
         match self {
-            Self::Of(time) => Some(time),
-            Self::Endless => None,
+            Self::After(time) => Some(time),
+            Self::Unlimited => None,
         }
     }
 }
@@ -33,11 +34,11 @@ pub(super) fn seeds(text: &str) -> Result<Range<u64>, String> {
         .ok_or_else(|| "write 0..50 for fifty seeds, or 7 for one".to_owned())
 }
 
-pub(super) fn limit(text: &str) -> Result<Limit, String> {
+pub(super) fn timeout(text: &str) -> Result<Timeout, String> {
     if text.eq_ignore_ascii_case("none") {
-        return Ok(Limit::Endless);
+        return Ok(Timeout::Unlimited);
     }
-    datetime::parse_positive_duration(text).map(Limit::Of).map_err(|error| format!("{error}, or none"))
+    datetime::parse_positive_duration(text).map(Timeout::After).map_err(|error| format!("{error}, or none"))
 }
 
 pub(super) fn setting(text: &str) -> Result<(String, String), String> {
@@ -54,7 +55,6 @@ pub(super) fn topic(text: &str) -> Result<(String, i32), String> {
 }
 
 pub(super) fn kind(text: &str) -> Result<String, String> {
-    let kinds = highwater_test::sweep::kinds();
-    let kind = text.trim().to_ascii_lowercase().replace('_', "-");
-    if kinds.contains(&kind.as_str()) { Ok(kind) } else { Err(format!("the kinds are {}", kinds.join(", "))) }
+    let kind = sweep::parse_kind(&text.trim().to_ascii_lowercase().replace('_', "-"));
+    kind.map(str::to_owned).ok_or_else(|| format!("the kinds are {}", sweep::kinds().join(", ")))
 }

@@ -5,13 +5,16 @@ use std::fmt;
 use std::process::Command;
 
 /// The bootstrap variables of Highwater, Quarkus and Micronaut, Spring Boot, and many Node.js and Go services.
-const USUAL: [&str; 4] =
+const BOOTSTRAP_VARIABLES: [&str; 4] =
     ["HIGHWATER_BOOTSTRAP", "KAFKA_BOOTSTRAP_SERVERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS", "KAFKA_BROKERS"];
 /// The schema registry's variables: the conventional one, and Spring Boot's.
 const SCHEMA_REGISTRY: [&str; 2] = ["SCHEMA_REGISTRY_URL", "SPRING_KAFKA_PROPERTIES_SCHEMA_REGISTRY_URL"];
-/// Records over HTTP. A broker would take a name with `KAFKA_` or `HIGHWATER_` for one of its settings.
+/// Records over HTTP. A broker would mistake a name with `KAFKA_` or `HIGHWATER_` for one of its settings.
 const REST_PROXY: &str = "REST_PROXY_URL";
+/// The address for the test's own clients.
+const FAULT_FREE: &str = "HIGHWATER_FAULT_FREE_BOOTSTRAP";
 const BOOTSTRAP: &str = "{bootstrap}";
+const FAULT_FREE_BOOTSTRAP: &str = "{fault_free_bootstrap}";
 const HOST: &str = "{host}";
 const PORT: &str = "{port}";
 
@@ -37,19 +40,26 @@ impl Variable {
         let in_braces = template.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
         let words = in_braces
             .filter(|word| !word.is_empty() && word.chars().all(|it| it.is_ascii_alphabetic() || it == '_'));
-        if let Some(unknown) =
-            words.map(|word| format!("{{{word}}}")).find(|it| ![BOOTSTRAP, HOST, PORT].contains(&&**it))
+        if let Some(unknown) = words
+            .map(|word| format!("{{{word}}}"))
+            .find(|it| ![BOOTSTRAP, FAULT_FREE_BOOTSTRAP, HOST, PORT].contains(&&**it))
         {
-            return Err(format!("{unknown} is unknown: a template may have {BOOTSTRAP}, {HOST} and {PORT}"));
+            return Err(format!(
+                "{unknown} is unknown: use {BOOTSTRAP}, {HOST}, {PORT} or {FAULT_FREE_BOOTSTRAP}"
+            ));
         }
         Ok(Self { name: name.to_owned(), template: template.to_owned() })
     }
 
     /// Host and port are those of the first node.
-    fn value(&self, bootstrap: &str) -> String {
+    fn value(&self, bootstrap: &str, fault_free: &str) -> String {
         let first = bootstrap.split(',').next().unwrap_or(bootstrap);
         let (host, port) = first.rsplit_once(':').expect("our addresses have a port");
-        self.template.replace(BOOTSTRAP, bootstrap).replace(HOST, host).replace(PORT, port)
+        self.template
+            .replace(BOOTSTRAP, bootstrap)
+            .replace(FAULT_FREE_BOOTSTRAP, fault_free)
+            .replace(HOST, host)
+            .replace(PORT, port)
     }
 }
 
@@ -63,15 +73,16 @@ impl fmt::Display for Variable {
     }
 }
 
-/// The variables that name the cluster's HTTP ports. Services find them at the same addresses as the command.
-pub(super) fn of_http_ports(cluster: &Cluster) -> impl Iterator<Item = (String, String)> {
-    let of_registry = SCHEMA_REGISTRY.map(|name| (name, cluster.schema_registry()));
-    let all = of_registry.into_iter().chain([(REST_PROXY, cluster.rest_proxy())]);
+/// The variables that have the same value for the command and its services.
+pub(super) fn shared(cluster: &Cluster) -> impl Iterator<Item = (String, String)> {
+    let registry = SCHEMA_REGISTRY.map(|name| (name, cluster.schema_registry()));
+    let all = registry.into_iter().chain([(REST_PROXY, cluster.rest_proxy())]);
     all.map(|(name, url)| (name.to_owned(), url.to_owned()))
+        .chain([(FAULT_FREE.to_owned(), cluster.fault_free_bootstrap())])
 }
 
-/// Sets the usual variables and the chosen ones. A later one wins.
-pub(super) fn set(command: &mut Command, chosen: &[Variable], bootstrap: &str) {
-    command.envs(USUAL.map(|name| (name, bootstrap)));
-    command.envs(chosen.iter().map(|variable| (&variable.name, variable.value(bootstrap))));
+/// Sets the standard bootstrap variables and those of `--env`. Later ones override earlier ones.
+pub(super) fn set(command: &mut Command, custom: &[Variable], bootstrap: &str, fault_free: &str) {
+    command.envs(BOOTSTRAP_VARIABLES.map(|name| (name, bootstrap)));
+    command.envs(custom.iter().map(|variable| (&variable.name, variable.value(bootstrap, fault_free))));
 }

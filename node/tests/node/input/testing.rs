@@ -1,22 +1,22 @@
 //! `highwater test` around shell commands.
 
-use super::harness::{Ran, command, ran};
+use super::harness::{CommandOutput, command, run_to_exit};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 
-/// The script has the program in `$0`.
-fn test(dir: &Path, flags: &str, script: &str) -> Ran {
+/// Runs a shell script, which finds the program in `$0`.
+pub(super) fn test(dir: &Path, flags: &str, script: &str) -> CommandOutput {
     let mut test = command(&["test"]);
     test.args(flags.split_whitespace())
         .args(["--", "sh", "-c", script, env!("CARGO_BIN_EXE_highwater")])
         .current_dir(dir);
-    ran(test, b"")
+    run_to_exit(test, b"")
 }
 
 #[test]
-fn only_a_failed_run_leaves_something() {
+fn only_a_failed_run_leaves_files() {
     let dir = tempfile::tempdir().unwrap();
     let script = "$0 topic create orders; echo pizza | $0 produce orders 
                   $0 consume orders -b $SPRING_KAFKA_BOOTSTRAP_SERVERS";
@@ -55,42 +55,42 @@ fn the_command_and_its_children_end_with_a_killed_runner() {
     assert!(lines.next().is_none());
 }
 
-fn verdict(ran: &Ran) -> Value {
-    serde_json::from_str(&ran.out).expect(&ran.err)
+pub(super) fn verdict(output: &CommandOutput) -> Value {
+    serde_json::from_str(&output.out).expect(&output.err)
 }
 
 #[test]
-fn a_sweep_says_what_it_tried_and_counts_no_idle_seed() {
+fn a_sweep_reports_its_coverage_and_counts_no_idle_seed() {
     let dir = tempfile::tempdir().unwrap();
     let flags =
         "--json --topic orders --seeds 0..3 --jobs 3 --without delay,refuse,kill-node --junit out/report.xml";
-    let swept = verdict(&test(dir.path(), flags, "echo pizza | $0 produce orders"));
-    assert_eq!((&swept["seeds_passed"], &swept["tried"]["topics"]["all"]), (&3.into(), &1.into()), "{swept}");
+    let sweep = verdict(&test(dir.path(), flags, "echo pizza | $0 produce orders"));
+    assert_eq!((&sweep["seeds_passed"], &sweep["tried"]["topics"]["all"]), (&3.into(), &1.into()), "{sweep}");
     assert!(
-        swept["tried"]["troubles"]
+        sweep["tried"]["troubles"]
             .as_object()
             .is_some_and(|kinds| !kinds.is_empty() && !kinds.contains_key("delay"))
     );
 
-    // Only the two runs without troubles write.
+    // Only the two runs without faults write.
     let idle =
         test(dir.path(), flags, "echo >>runs; [ $(wc -l <runs) -gt 2 ] || echo pizza | $0 produce orders");
-    let swept = verdict(&idle);
-    assert_eq!((idle.code, &swept["seeds_passed"]), (Some(1), &0.into()));
-    assert_eq!(swept["seeds_without_trouble"], serde_json::json!([0, 1, 2]));
+    let sweep = verdict(&idle);
+    assert_eq!((idle.code, &sweep["seeds_passed"]), (Some(1), &0.into()));
+    assert_eq!(sweep["seeds_without_trouble"], serde_json::json!([0, 1, 2]));
     assert!(std::fs::read_to_string(dir.path().join("out/report.xml")).unwrap().contains(r#"skipped="3""#));
 }
 
 #[test]
 fn every_failing_seed_is_saved_with_its_flags_and_its_time_limit() {
     let dir = tempfile::tempdir().unwrap();
-    let flags = "--json --topic orders --env AT={port} --seeds 0..2 --keep-going --no-shrink --timeout 77s --junit report.xml \
-                 --without delay,refuse,kill-node";
+    let flags = "--json --topic orders --env AT={port} --seeds 0..2 --keep-going --no-shrink --timeout 77s \
+                 --junit report.xml --without delay,refuse,kill-node";
     let script = r"echo >>runs; echo pizza | $0 produce orders; printf '<\033>\n'; [ $(wc -l <runs) -le 2 ]";
-    let swept = verdict(&test(dir.path(), flags, script));
-    assert_eq!((&swept["seed"], &swept["more_failures"][0]["seed"]), (&0.into(), &1.into()), "{swept}");
+    let sweep = verdict(&test(dir.path(), flags, script));
+    assert_eq!((&sweep["seed"], &sweep["more_failures"][0]["seed"]), (&0.into(), &1.into()), "{sweep}");
     assert!(
-        swept["replay_command"]
+        sweep["replay_command"]
             .as_str()
             .unwrap()
             .contains("seed-0.toml --topic orders:1 --env 'AT={port}' -- sh")
@@ -109,22 +109,23 @@ fn the_file_of_the_project_gives_defaults_and_flags_win() {
     let dir = tempfile::tempdir().unwrap();
     let below = dir.path().join("tests");
     std::fs::create_dir(&below).unwrap();
-    let [address] = crate::ports::lasting_addresses();
+    let [address] = crate::ports::stable_addresses();
     let port = address.rsplit(':').next().unwrap();
     let text = format!(
-        "\u{feff}port = {port}\r\nfirst_node_id = 0\r\ntopic = ['orders:2', 'invoices:2']\r\nenv = 'URL=kafka://{{host}}:{{port}}'\r\n\
+        "\u{feff}port = {port}\r\nfirst_node_id = 0\r\ntopic = ['orders:2', 'invoices:2']\r\n\
+         env = 'URL=kafka://{{host}}:{{port}}'\r\n\
          [set]\r\nmessage.max.bytes = 5000\r\n"
     );
     std::fs::write(dir.path().join("highwater-test.toml"), text).unwrap();
-    assert_eq!(test(&below, "", "echo $URL").ok().trim(), "", "a file outside of a repository is not ours");
+    assert_eq!(test(&below, "", "echo $URL").ok().trim(), "", "a file outside of a repository is ignored");
 
     std::fs::create_dir(dir.path().join(".git")).unwrap();
     let script =
         "echo $URL; echo pizza | $0 produce orders --partition 4 && $0 topic describe invoices --json";
-    let said = test(&below, "--topic orders:5", script).ok().to_owned();
+    let stdout = test(&below, "--topic orders:5", script).ok().to_owned();
     assert!(
-        said.contains(&format!("kafka://{address}\n")) && said.replace(' ', "").contains(r#""leader":0"#),
-        "{said}"
+        stdout.contains(&format!("kafka://{address}\n")) && stdout.replace(' ', "").contains(r#""leader":0"#),
+        "{stdout}"
     );
 
     std::fs::write(dir.path().join("highwater-test.toml"), "credentials = 'ann:pizza-time'").unwrap();
@@ -149,7 +150,7 @@ fn a_service_dies_between_two_writes_and_starts_again() {
             command(&["test", "--replay", "dies.toml", "--topic", "steps", "--service", service, "--"]);
         test.args(["sh", "-c", "until [ -e done ]; do sleep 0.05; done; $HW consume steps"]);
         test.env("HW", env!("CARGO_BIN_EXE_highwater")).current_dir(dir.path());
-        ran(test, b"")
+        run_to_exit(test, b"")
     };
     assert!(run("no-such-service").err.contains("cannot find or run the service"));
     let steps = run(WRITES).ok().to_owned();
@@ -165,7 +166,7 @@ fn a_service_dies_between_two_writes_and_starts_again() {
 }
 
 #[test]
-fn a_service_that_crashes_loses_its_members_and_the_verdict_tells_of_it() {
+fn a_service_that_crashes_loses_its_members_and_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let crashes_once = "[ -e crashed ] && exec $HW consume orders --group billing --follow >second
                         $HW consume orders --group billing --follow >first &
@@ -175,36 +176,36 @@ fn a_service_that_crashes_loses_its_members_and_the_verdict_tells_of_it() {
     let script = "until [ -s second ]; do echo pizza | $HW produce orders; sleep 0.2; done; false";
     test.args(["--service", "true", "--", "sh", "-c", script]);
     test.env("HW", env!("CARGO_BIN_EXE_highwater")).current_dir(dir.path());
-    let said = ran(test, b"").out;
-    assert!(said.contains("crashed 1 time.") && said.contains("`true` exited with code 0"), "{said}");
+    let stdout = run_to_exit(test, b"").out;
+    assert!(stdout.contains("crashed 1 time.") && stdout.contains("`true` exited with code 0"), "{stdout}");
     let timeline = std::fs::read_to_string(dir.path().join("highwater-test/timeline.html")).unwrap();
     assert_eq!(timeline.matches("was taken for dead").count(), 1);
 }
 
 #[test]
-fn a_verdict_says_that_the_service_is_not_on_the_cluster_of_a_fixture() {
+fn a_verdict_reports_that_the_service_is_not_on_the_cluster_of_a_fixture() {
     let dir = tempfile::tempdir().unwrap();
     let script = "$0 test --topic orders -- sh -c 'echo pizza | $0 produce orders' $0; false";
-    let said = test(dir.path(), "--service true", script).out;
-    assert!(said.contains("which --service does not reach"), "{said}");
+    let stdout = test(dir.path(), "--service true", script).out;
+    assert!(stdout.contains("which --service does not reach"), "{stdout}");
 }
 
 #[test]
-fn a_failure_with_more_partitions_names_the_flag_against_them() {
+fn a_failure_with_more_partitions_names_that_fault() {
     let dir = tempfile::tempdir().unwrap();
     let replay = "trouble = [{request = 'Produce', effect = 'more-partitions'}]";
     std::fs::write(dir.path().join("more.toml"), replay).unwrap();
-    let said = test(
+    let stdout = test(
         dir.path(),
         "--replay more.toml",
-        "$0 topic create orders; echo pizza | $0 produce orders; false",
+        "$0 topic create orders; echo pizza | $0 produce orders; ! echo pizza | $0 produce orders --partition 2",
     )
     .out;
-    assert!(said.contains("--without more-partitions"), "{said}");
+    assert!(stdout.contains("Faults that fired in this run") && stdout.contains("partitions"), "{stdout}");
 }
 
 #[test]
-fn a_sweep_hits_only_the_service_unless_it_is_told_otherwise() {
+fn a_sweep_hits_only_the_service_by_default() {
     let dir = tempfile::tempdir().unwrap();
     let topics_hit = |flags: &str, more_defaults: &str| {
         let program = env!("CARGO_BIN_EXE_highwater");
@@ -235,14 +236,12 @@ fn an_interrupted_sweep_groups_the_seeds_that_it_has_finished() {
         "--topic orders --seeds 0..9 --keep-going --junit report.xml --without delay,refuse,kill-node";
     let script = "echo >>runs; runs=$(wc -l <runs); [ $runs = 5 ] && kill $PPID && sleep 600
                   echo pizza | $0 produce orders; [ $runs -le 2 ]";
-    let swept = test(dir.path(), flags, script);
-    assert_eq!(swept.code, Some(143), "{}", swept.err);
+    let sweep = test(dir.path(), flags, script);
+    assert_eq!(sweep.code, Some(143), "{}", sweep.err);
     let report = std::fs::read_to_string(dir.path().join("report.xml")).unwrap();
     assert!(report.contains(r#"<failure message="interrupted">"#), "{report}");
-    for words in
-        ["was interrupted", "2 seeds fail", "Seeds 0, 1: no finding.", "Read highwater-test/seed-0.log"]
-    {
-        assert!(swept.out.contains(words), "{}", swept.out);
+    for words in ["was interrupted", "2 seeds fail", "(seeds 0, 1)", "highwater-test/seed-0.log"] {
+        assert!(sweep.out.contains(words), "{}", sweep.out);
     }
 }
 
@@ -250,7 +249,11 @@ fn an_interrupted_sweep_groups_the_seeds_that_it_has_finished() {
 fn a_sweep_notices_a_failure_that_needs_no_fault() {
     let dir = tempfile::tempdir().unwrap();
     let flags = "--topic orders --seeds 0 --without delay,refuse,kill-node";
-    let swept =
+    let sweep =
         test(dir.path(), flags, "echo >>runs; echo pizza | $0 produce orders; [ $(wc -l <runs) -le 2 ]");
-    assert!(swept.out.contains("now fails without faults"), "{}", swept.out);
+    assert!(
+        sweep.out.contains("fails 3 of 3 times without faults, so it is flaky or broken"),
+        "{}",
+        sweep.out
+    );
 }

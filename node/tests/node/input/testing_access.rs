@@ -1,6 +1,6 @@
-//! `highwater test` with TLS, a login and the page.
+//! `highwater test` with TLS, credentials and the web UI.
 
-use super::harness::{Ran, command, ran};
+use super::harness::{CommandOutput, command, run_to_exit};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
@@ -17,16 +17,16 @@ fn test_command(dir: &Path, flags: &str, script: &str) -> Command {
     test
 }
 
-fn test(dir: &Path, flags: &str, script: &str) -> Ran {
-    ran(test_command(dir, flags, script), b"")
+fn test(dir: &Path, flags: &str, script: &str) -> CommandOutput {
+    run_to_exit(test_command(dir, flags, script), b"")
 }
 
-/// The whole answer, with its head.
+/// The whole response, with its headers.
 fn get(address: &str, path: &str) -> String {
-    let (mut stream, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
+    let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
     write!(stream, "GET {path} HTTP/1.1\r\nConnection: close\r\nHost: {address}\r\n\r\n").unwrap();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[test]
@@ -36,8 +36,12 @@ fn the_command_gets_what_tls_and_the_login_need() {
     for (flags, protocol) in
         [("--tls", "SSL"), ("--login ada:a:b", "SASL_PLAINTEXT"), ("--tls --login ada:b", "SASL_SSL")]
     {
-        let ran = test(dir.path(), &format!("--topic orders:1 {flags}"), script);
-        assert!(ran.ok().contains("pizza") && ran.out.lines().any(|line| line == protocol), "{}", ran.out);
+        let output = test(dir.path(), &format!("--topic orders:1 {flags}"), script);
+        assert!(
+            output.ok().contains("pizza") && output.out.lines().any(|line| line == protocol),
+            "{}",
+            output.out
+        );
     }
     assert_eq!(dir.path().read_dir().unwrap().count(), 0, "the clients' files are removed");
 }
@@ -52,17 +56,22 @@ fn a_wrong_login_is_refused() {
 }
 
 #[test]
-fn the_page_outlives_a_failed_command_until_enter() {
+fn the_web_ui_outlives_a_failed_command_until_enter() {
     let dir = tempfile::tempdir().unwrap();
     let script = "echo pizza | $0 produce orders; exit 7";
     let mut run = test_command(dir.path(), "--nodes 3 --topic orders:1 --login ada:b --keep-open", script);
     let mut run = run.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut said = BufReader::new(run.stderr.take().unwrap()).lines().map(Result::unwrap);
-    let stays = said.find(|line| line.contains("the cluster stays")).expect("the run says where the page is");
+    let mut stderr = BufReader::new(run.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let stays =
+        stderr.find(|line| line.contains("the cluster stays")).expect("the run prints the web UI's address");
     let address = stays.split_once("http://").unwrap().1.trim_end_matches('/');
-    let began = Instant::now();
+    let started_at = Instant::now();
     while !get(address, "/api/records?topic=orders").contains("pizza") {
-        assert!(began.elapsed() < Duration::from_secs(60), "{}", get(address, "/api/records?topic=orders"));
+        assert!(
+            started_at.elapsed() < Duration::from_secs(60),
+            "{}",
+            get(address, "/api/records?topic=orders")
+        );
         std::thread::sleep(Duration::from_millis(50));
     }
     assert!(dir.path().join("highwater-test/timeline.html").exists(), "Ctrl-C would lose nothing");

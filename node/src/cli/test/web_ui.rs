@@ -1,4 +1,4 @@
-//! `--page` and `--keep-open`: the web UI of a test cluster.
+//! `--web-ui` and `--keep-open`: the web UI of a test cluster.
 
 use super::CliError;
 use highwater_admin::{Admin, PageSettings};
@@ -15,17 +15,17 @@ use tokio::runtime::Runtime;
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Serves the web UI, metrics and health at one address for the cluster's lifetime, until it is dropped.
-pub(super) struct Page {
+pub(super) struct WebUi {
     pub(super) url: String,
     _runtime: Runtime,
     /// Declared last, so that the cluster outlives the web UI.
     cluster: Arc<Cluster>,
 }
 
-impl Page {
+impl WebUi {
     /// The cluster must have started with `Access::has_page`.
     pub(super) fn open(cluster: &Arc<Cluster>) -> Result<Self, CliError> {
-        /// Ample for the browsers of one person.
+        /// Ample for one user's browsers.
         const CONNECTIONS_MAX: usize = 64;
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -39,30 +39,33 @@ impl Page {
 
     /// Keeps a failed run's cluster until the user presses Enter. Ctrl-C ends the whole process.
     pub(super) fn keep_open(self) -> Result<(), CliError> {
-        let (bootstrap, url) = (self.cluster.bootstrap(), &self.url);
-        note(format!("the cluster stays at {bootstrap}, and its page at {url}\n  press Enter to end them"));
+        let bootstrap = self.cluster.bootstrap();
+        let url = &self.url;
+        note(format!(
+            "the cluster stays at {bootstrap}, and its web UI at {url}\n  press Enter to stop them"
+        ));
         if io::stdin().read_line(&mut String::new())? == 0 {
-            note("standard input has ended, so the cluster ends now");
+            note("standard input is closed, so the cluster stops now");
         }
         Ok(())
     }
 }
 
-/// Shows the cluster through the first node that runs and is not cut off.
+/// Shows the cluster through the first node that runs and is not isolated.
 async fn follow_nodes(world: World, admin: Admin) {
-    let mut shown = Weak::new();
+    let mut current = Weak::new();
     loop {
         match world.node_for_page() {
-            Some((node, _)) if shown.as_ptr() == Arc::as_ptr(&node) => {}
+            Some((node, _)) if current.as_ptr() == Arc::as_ptr(&node) => {}
             Some((node, server)) => {
                 admin.running_in_test(&node, &server, world.direct_bootstrap());
                 admin.ready();
                 admin.record_history();
-                shown = Arc::downgrade(&node);
+                current = Arc::downgrade(&node);
             }
             None => {
                 admin.stopping();
-                shown = Weak::new();
+                current = Weak::new();
             }
         }
         tokio::time::sleep(FOLLOW_INTERVAL).await;

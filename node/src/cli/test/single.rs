@@ -1,0 +1,87 @@
+//! A run without `--seeds`. If it replays a file and fails, the experiment follows.
+
+use super::CliError;
+use super::child::Termination;
+use super::experiment::{Controls, REPETITIONS};
+use super::junit::Case;
+use super::trial::{Runner, Trial};
+use super::verdict::Verdict;
+use super::web_ui::WebUi;
+use highwater_command_support::output::note;
+use highwater_test::Setup;
+
+const NO_FAULT_FIRED: &str = "The replay has tested nothing: none of its faults fired. \
+                              Correct the names in the file, or find a new one with --seeds.";
+const NO_FAULT_REPORTED: &str = "The replay may have tested nothing: no fault is known to have fired, \
+                                 and a cluster ended without reporting. Close each cluster before the tests exit.";
+const TIMED_OUT: &str = "No control run was made, because the replay has used up its time limit. \
+                         To make one, run the command without --replay.";
+const PORT_IN_USE: &str = "No control run was made, because --keep-open keeps the port of --port in use.";
+
+/// Returns the verdict, the exit code for a failure, and the web UI that `--keep-open` retains.
+pub(super) fn run(runner: Runner<'_>, setup: &Setup) -> Result<(Verdict, u8, Option<WebUi>), CliError> {
+    let mut trial = runner.run(setup)?;
+    let web_ui = trial.web_ui.take().and_then(|web_ui| runner.args.keep_open.then_some(web_ui));
+    let exit_code = trial.end.code().max(1);
+    let duration = trial.duration;
+    let has_faults = setup.seed.is_some() || !setup.troubles.is_empty();
+    let mut verdict = Verdict { unfired_faults: trial.unfired_faults(), ..Verdict::new(&trial, None) };
+    let has_fired_nothing = has_faults && trial.all_fired_faults().is_empty();
+    if has_fired_nothing && trial.reports_lost == 0 {
+        verdict.replay_error = Some(NO_FAULT_FIRED);
+    } else if has_fired_nothing && trial.has_passed() {
+        verdict.replay_error = Some(NO_FAULT_REPORTED);
+    } else if trial.has_passed() {
+        verdict.unfired_faults.iter().for_each(|fault| note(fault.unfired_warning()));
+    }
+    verdict.passed &= verdict.replay_error.is_none();
+    // Save before the experiment, so that Ctrl-C loses nothing.
+    verdict.save_run(runner.args, &trial)?;
+    if has_faults && !verdict.passed && verdict.replay_error.is_none() {
+        if matches!(trial.end, Termination::TimedOut(_)) {
+            verdict.notes.push(TIMED_OUT.to_owned());
+        } else if web_ui.is_some() && setup.port.is_some_and(|port| port > 0) {
+            verdict.notes.push(PORT_IN_USE.to_owned());
+        } else {
+            verdict = run_experiment(Runner { should_capture_output: true, ..runner }, setup, trial)?;
+        }
+    }
+    verdict.cases = vec![Case::new("the command", &verdict, duration)];
+    Ok((verdict, exit_code, web_ui))
+}
+
+fn run_experiment(runner: Runner<'_>, setup: &Setup, first: Trial) -> Result<Verdict, CliError> {
+    note(format!("the replay fails ({}); repeating it without and with its faults", first.end));
+    let mut setup = setup.clone();
+    setup.access.has_page = false;
+    // The controls come first, so that the test runner's own report files end up describing a replay.
+    let mut controls = Controls::default();
+    controls.run(runner, &setup, REPETITIONS)?;
+    let mut replays = vec![first];
+    // A run whose output went to the terminal may not name its failed tests, and cannot be counted for them.
+    let uncounted = usize::from(replays[0].has_unknown_failures());
+    while replays.len() < uncounted + REPETITIONS as usize {
+        let trial = runner.run(&setup)?;
+        trial.log("a replay");
+        replays.push(trial);
+    }
+    let trial = most_informative(&replays);
+    let mut verdict = Verdict { unfired_faults: trial.unfired_faults(), ..Verdict::new(trial, None) };
+    verdict.count_replays(&replays[uncounted..]);
+    controls.apply_to(&mut verdict);
+    verdict.save_run(runner.args, trial)?;
+    Ok(verdict)
+}
+
+/// The first run may have printed its errors straight to the terminal. A repetition with the same result has them.
+fn most_informative(replays: &[Trial]) -> &Trial {
+    let first = &replays[0];
+    let is_equivalent = |trial: &&Trial| {
+        let mut names = first.results.failed.iter().filter_map(|test| test.name.as_deref());
+        trial.end.code() == first.end.code()
+            && trial.may_have_fired_fault()
+            && names.all(|name| trial.results.failure_of(name).is_some())
+    };
+    let has_errors = |trial: &&Trial| trial.results.failed.iter().all(|test| test.error.is_some());
+    replays.iter().filter(is_equivalent).find(has_errors).unwrap_or(first)
+}
