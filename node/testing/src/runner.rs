@@ -1,5 +1,5 @@
-//! Between a program that runs tests and the clusters that those tests start. Each cluster connects, gets a line of JSON with
-//! what it starts with, and sends JSON with what happened when it ends.
+//! The protocol between a test runner and the clusters that its tests start. Each cluster connects, receives its
+//! configuration as a line of JSON, and sends a JSON report when it stops.
 
 use crate::nodes::host::Host;
 use crate::{Error, Options, Timeline};
@@ -14,12 +14,12 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-const ANSWER_BYTES_MAX: u64 = 256 << 20;
+const REPORT_BYTES_MAX: u64 = 256 << 20;
 /// How long a cluster may outlive the command.
-const LATE_MAX: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Hands out one run's options, and collects the timelines.
-pub struct Runner(Hub);
+/// Distributes one run's options to its clusters, and collects their timelines.
+pub struct Runner(ReportListener);
 
 impl fmt::Debug for Runner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -33,91 +33,95 @@ impl Runner {
 
     /// Listens on a free port of 127.0.0.1.
     pub fn start(options: &Options) -> Result<Self, Error> {
-        Hub::start(options).map(Self)
+        ReportListener::start(options).map(Self)
     }
 
-    /// Where it listens.
+    /// The address on which the runner listens.
     pub const fn address(&self) -> SocketAddr {
         self.0.address
     }
 
-    /// The timelines of all clusters that have ended in order.
+    /// Returns the timelines of all clusters that shut down cleanly.
     pub fn finish(self) -> Vec<Timeline> {
         self.0.finish().0
     }
 }
 
-/// The listening side.
-pub(crate) struct Hub {
+/// The runner's side of the protocol.
+pub(crate) struct ReportListener {
     pub(crate) address: SocketAddr,
-    accepting: tokio::task::JoinHandle<()>,
+    accept_task: tokio::task::JoinHandle<()>,
     accepted: Arc<AtomicUsize>,
-    answers: mpsc::Receiver<Vec<u8>>,
+    reports: mpsc::Receiver<Vec<u8>>,
     _host: Host,
 }
 
-impl fmt::Debug for Hub {
+impl fmt::Debug for ReportListener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Hub").field(&self.address).finish()
     }
 }
 
-impl Hub {
-    pub(crate) fn start(greeting: &impl Serialize) -> Result<Self, Error> {
-        Self::start_with_line(serde_json::to_string(greeting).map_err(Error::new)? + "\n")
+impl ReportListener {
+    pub(crate) fn start(setup: &impl Serialize) -> Result<Self, Error> {
+        Self::start_with_line(serde_json::to_string(setup).map_err(Error::new)? + "\n")
     }
 
     fn start_with_line(line: String) -> Result<Self, Error> {
         let host = Host::start("hw-runner".to_owned())?;
         let listener =
-            host.wait_for(async { TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(Error::new) })?;
-        let (address, (collect, answers)) = (listener.local_addr().map_err(Error::new)?, mpsc::channel());
+            host.block_on(async { TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(Error::new) })?;
+        let address = listener.local_addr().map_err(Error::new)?;
+        let (sender, reports) = mpsc::channel();
         let accepted = Arc::<AtomicUsize>::default();
         let count = accepted.clone();
-        let accepting = host.spawner.spawn(async move {
+        let accept_task = host.spawner.spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 count.fetch_add(1, Ordering::Relaxed);
-                let (line, collect) = (line.clone(), collect.clone());
+                let line = line.clone();
+                let sender = sender.clone();
                 tokio::spawn(async move {
                     stream.write_all(line.as_bytes()).await.ok()?;
                     let mut json = Vec::new();
-                    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut json).await.ok()?;
-                    collect.send(json).ok()
+                    stream.take(REPORT_BYTES_MAX).read_to_end(&mut json).await.ok()?;
+                    sender.send(json).ok()
                 });
             }
         });
-        Ok(Self { address, accepting, accepted, answers, _host: host })
+        Ok(Self { address, accept_task, accepted, reports, _host: host })
     }
 
-    /// What the clusters have sent, and how many have sent nothing that can be read.
+    /// Returns the clusters' reports, and the number of clusters that sent no valid report.
     pub(crate) fn finish<T: DeserializeOwned>(self) -> (Vec<T>, usize) {
-        self.accepting.abort();
-        let answers = std::iter::from_fn(|| self.answers.recv_timeout(LATE_MAX).ok());
-        let read: Vec<_> = answers.filter_map(|json| serde_json::from_slice(&json).ok()).collect();
+        self.accept_task.abort();
+        let reports = std::iter::from_fn(|| self.reports.recv_timeout(REPORT_TIMEOUT).ok());
+        let read: Vec<_> = reports.filter_map(|json| serde_json::from_slice(&json).ok()).collect();
         let lost = self.accepted.load(Ordering::Relaxed) - read.len();
         (read, lost)
     }
 }
 
-/// A cluster's side.
-pub(crate) struct Line(TcpStream);
+/// A cluster's side of the protocol.
+pub(crate) struct RunnerConnection(TcpStream);
 
-impl Line {
-    /// Connects to the address in a variable, and reads the greeting. None if the variable is not set.
+impl RunnerConnection {
+    /// Connects to the address in `variable`, and reads the run's configuration. Returns `None` if the variable is
+    /// not set.
     pub(crate) fn open<T: DeserializeOwned>(variable: &str) -> Result<Option<(Self, T)>, Error> {
         let Ok(address) = std::env::var(variable) else { return Ok(None) };
-        let ask = || -> io::Result<(Self, T)> {
-            let (stream, mut line) = (TcpStream::connect(&address)?, String::new());
+        let connect = || -> io::Result<(Self, T)> {
+            let stream = TcpStream::connect(&address)?;
+            let mut line = String::new();
             BufReader::new(&stream).read_line(&mut line)?;
             Ok((Self(stream), serde_json::from_str(&line)?))
         };
         let failed =
-            |error| Error(format!("`highwater test` does not answer at {address} ({variable}): {error}"));
-        ask().map(Some).map_err(failed)
+            |error| Error(format!("`highwater test` does not respond at {address} ({variable}): {error}"));
+        connect().map(Some).map_err(failed)
     }
 
-    pub(crate) fn send(self, answer: &impl Serialize) {
-        // A runner that is gone needs no answer.
-        let _ = serde_json::to_writer(BufWriter::new(self.0), answer);
+    pub(crate) fn send(self, report: &impl Serialize) {
+        // If the runner has exited, the report has no reader.
+        let _ = serde_json::to_writer(BufWriter::new(self.0), report);
     }
 }

@@ -1,29 +1,30 @@
-//! Services that a test hands to the cluster, so that a fault can kill them between two of their requests.
+//! Services that a test registers with the cluster, so that a fault can kill them between two requests.
 
 use highwater_core::sorted::SortedSet;
 use std::fmt;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long the cluster waits for a service's death. A fixture that has hung must not stop all services for good.
-const DEATH_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long the cluster waits for a fixture to kill a service. A hung fixture must not block all services forever.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-struct State {
+struct ServiceStates {
     next_id: u64,
     running: SortedSet<u64>,
-    /// Those that are to be killed. Meanwhile no request of any service passes.
-    doomed: SortedSet<u64>,
-    /// Whether one has died by itself, and the cluster has not dealt with that yet.
+    /// The services that their owners must kill. Until this is empty, the proxies forward no request of any
+    /// service.
+    pending_kills: SortedSet<u64>,
+    /// Whether a service has crashed, and the cluster has not yet expired its group members.
     has_crash: bool,
 }
 
 /// The services of one cluster. They share their addresses, so they die together.
 #[derive(Clone, Debug)]
-pub(crate) struct Services(watch::Sender<State>);
+pub(crate) struct Services(watch::Sender<ServiceStates>);
 
-/// A service under test. Its owner starts it with [`Service::bootstrap`], and then does this in a loop: wait for
-/// [`Service::doomed`], kill it, call [`Service::died`], and start it again.
+/// A service under test. Its owner starts it with [`Service::bootstrap`], and then loops: wait for
+/// [`Service::kill_requested`], kill the service, call [`Service::report_exit`], and restart it.
 pub struct Service {
     id: u64,
     bootstrap: String,
@@ -32,7 +33,7 @@ pub struct Service {
 
 impl Services {
     pub(crate) fn new() -> Self {
-        Self(watch::Sender::new(State::default()))
+        Self(watch::Sender::new(ServiceStates::default()))
     }
 
     pub(crate) fn add(&self, bootstrap: String) -> Service {
@@ -49,63 +50,75 @@ impl Services {
         !self.0.borrow().running.is_empty()
     }
 
-    /// Tells the owner of each service to kill it.
-    pub(crate) fn doom(&self) {
-        self.0.send_modify(|state| state.doomed = state.running.clone());
+    /// Requests each service's owner to kill it.
+    pub(crate) fn request_kill(&self) {
+        self.0.send_modify(|state| state.pending_kills = state.running.clone());
     }
 
     /// Returns false if some owner has not killed its service in time.
-    pub(crate) async fn until_dead(&self) -> bool {
+    pub(crate) async fn wait_until_killed(&self) -> bool {
         let has_died =
-            tokio::time::timeout(DEATH_TIME_MAX, self.until(|state| state.doomed.is_empty())).await.is_ok();
+            tokio::time::timeout(KILL_TIMEOUT, self.wait_until(|state| state.pending_kills.is_empty()))
+                .await
+                .is_ok();
         if !has_died {
-            self.0.send_modify(|state| state.doomed.clear());
+            self.0.send_modify(|state| state.pending_kills.clear());
         }
         has_died
     }
 
-    /// Waits until the services are to be killed.
-    pub(crate) async fn until_doomed(&self) {
-        self.until(|state| !state.doomed.is_empty()).await;
+    pub(crate) async fn wait_for_kill_request(&self) {
+        self.wait_until(|state| !state.pending_kills.is_empty()).await;
     }
 
-    /// Waits until a service dies by itself. Returns whether others run beside it.
+    /// Waits until a service crashes. Returns whether other services are registered.
     pub(crate) async fn next_crash(&self) -> bool {
-        self.until(|state| state.has_crash).await;
+        self.wait_until(|state| state.has_crash).await;
         self.0.send_modify(|state| state.has_crash = false);
         self.0.borrow().running.len() > 1
     }
 
-    async fn until(&self, holds: impl FnMut(&State) -> bool) {
-        self.0.subscribe().wait_for(holds).await.map(drop).expect("we have the sender");
+    async fn wait_until(&self, condition: impl FnMut(&ServiceStates) -> bool) {
+        self.0.subscribe().wait_for(condition).await.map(drop).expect("we have the sender");
     }
 }
 
 impl Service {
-    /// For `bootstrap.servers` of the service alone. The cluster knows its requests by these addresses.
+    /// The `bootstrap.servers` for the service only. The cluster identifies its requests by these addresses.
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
     }
 
-    /// Waits until a fault wants the service dead.
-    pub async fn doomed(&self) {
-        self.services.until(|state| state.doomed.contains(&self.id)).await;
+    /// Waits until a fault requires the owner to kill the service.
+    pub async fn kill_requested(&self) {
+        self.services.wait_until(|state| state.pending_kills.contains(&self.id)).await;
     }
 
-    /// Says that the service was killed or has crashed. Its groups then drop its members, and do not wait for their sessions to end.
-    pub fn died(&self) {
+    /// Reports that the service was killed or has crashed. Its groups then remove its members without waiting for
+    /// their session timeouts.
+    pub fn report_exit(&self) {
         self.services.0.send_modify(|state| {
-            let was_doomed = state.doomed.remove(&self.id);
-            state.has_crash |= !was_doomed;
+            let was_killed = state.pending_kills.remove(&self.id);
+            state.has_crash |= !was_killed;
         });
     }
 
-    /// Does what dropping it does, while somebody still waits in [`Service::doomed`].
+    /// The former name of [`Service::kill_requested`].
+    pub async fn doomed(&self) {
+        self.kill_requested().await;
+    }
+
+    /// The former name of [`Service::report_exit`].
+    pub fn died(&self) {
+        self.report_exit();
+    }
+
+    /// Unregisters the service, as dropping it does, even while a task waits in [`Service::kill_requested`].
     #[doc(hidden)]
     pub fn withdraw(&self) {
         self.services.0.send_modify(|state| {
             state.running.remove(&self.id);
-            state.doomed.remove(&self.id);
+            state.pending_kills.remove(&self.id);
         });
     }
 

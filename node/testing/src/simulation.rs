@@ -8,12 +8,12 @@ use std::time::Duration;
 
 const BROKERS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
 const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
-/// In simulated time, without what `advance` skips.
+/// The limit on a test's simulated time, excluding the time that `advance` skips.
 const TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// Runs a test against three nodes, with the faults of the seed. The same seed gives the same run.
 ///
-/// If the test panics, or takes more than a simulated hour, its timeline is saved and the panic goes on.
+/// If the test panics or exceeds a simulated hour, this function saves the timeline and panics.
 pub fn simulate<F>(seed: u64, test: impl FnOnce(World) -> F) -> F::Output
 where
     F: Future<Output: Send> + Send + 'static,
@@ -29,7 +29,7 @@ where
     simulate_from(seed, options.into(), test)
 }
 
-/// As [`simulate_with`], with all that a replay file can say.
+/// Like [`simulate_with`], with a full [`Setup`].
 pub fn simulate_from<F>(seed: u64, setup: Setup, test: impl FnOnce(World) -> F) -> F::Output
 where
     F: Future<Output: Send> + Send + 'static,

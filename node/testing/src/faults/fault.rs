@@ -1,4 +1,4 @@
-//! A fault with all that replay files can say. [`Trouble`] and [`Effect`] keep the shape of their release.
+//! The definition, validation and description of a fault.
 
 use super::{Effect, Request, Trouble, is_one, one};
 use crate::Error;
@@ -11,13 +11,13 @@ use std::time::Duration;
 const DEFAULT_MS: u32 = 1000;
 /// How many partitions a topic gets under [`FaultEffect::MorePartitions`].
 pub(crate) const MORE_PARTITIONS: i32 = 3;
-/// The `test` of a fault that meets only requests outside of all tests.
+/// The `test` of a fault that hits only requests outside all tests.
 pub(crate) const BETWEEN_TESTS: &str = "(between tests)";
 /// The kind of a refusal that clients do not retry.
-#[cfg_attr(madsim, expect(unreachable_pub, reason = "only the module sweep offers it"))]
-pub const REFUSE_FOR_GOOD: &str = "refuse-for-good";
+#[cfg_attr(madsim, expect(unreachable_pub, reason = "only the sweep module exports it"))]
+pub const REFUSE_NON_RETRIABLE: &str = "refuse-for-good";
 
-/// What happens to a request: each [`Effect`], and those that came later.
+/// The effect of a [`Fault`] on a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -26,9 +26,11 @@ pub enum FaultEffect {
     Refuse,
     /// See [`Effect::LoseRequest`].
     LoseRequest,
-    /// See [`Effect::LoseAnswer`].
+    /// See [`Effect::LoseAnswer`]. Also available as [`FaultEffect::LoseResponse`].
+    #[serde(alias = "lose-response")]
     LoseAnswer,
     /// See [`Effect::TimeOut`].
+    #[serde(alias = "timeout")]
     TimeOut,
     /// See [`Effect::Delay`].
     Delay,
@@ -40,17 +42,18 @@ pub enum FaultEffect {
     Rebalance,
     /// The request waits, and is then refused once. The requests after it overtake its retry.
     RefuseLate,
-    /// For a while, fetches bring no records of the chosen partitions. Other partitions go on.
+    /// For the fault's duration, fetches return no records of the selected partitions. Other partitions are
+    /// unaffected.
     Hold,
     /// Topics that are created without a number of partitions get three.
     MorePartitions,
-    /// The [services](crate::Service) die just before this request of theirs, and start again.
+    /// The [services](crate::Service) are killed just before this request of theirs, and restart.
     KillService,
-    /// A request of the services is carried out, and they die before its answer. They start again.
+    /// A service's request is executed, and the services are killed before the response. They restart.
     KillServiceAfter,
 }
 
-/// One thing that goes wrong: a [`Trouble`] that can also name a test, count names, and have any [`FaultEffect`].
+/// A failure to inject: a selection of requests, and an effect on them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -60,7 +63,7 @@ pub struct Fault {
     pub test: Option<String>,
     /// The kind of request.
     pub request: Request,
-    /// What happens to it.
+    /// The effect on the request.
     pub effect: FaultEffect,
     /// See [`Trouble::nth`].
     #[serde(default = "one")]
@@ -77,8 +80,9 @@ pub struct Fault {
     /// Only requests for this topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// Chooses one of the groups that match `group`, or else of the topics that match `topic`. They count from 1, in the order
-    /// of their first requests in the test or the run. With this field, `*` in that name stands for any text.
+    /// Selects one of the groups that match `group`, or else of the topics that match `topic`. They are numbered
+    /// from 1, in the order of their first requests in the test or the run. With this field, `*` in that name
+    /// matches any text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub which: Option<u32>,
     /// Only requests for this partition.
@@ -111,6 +115,10 @@ impl From<Effect> for FaultEffect {
 }
 
 impl FaultEffect {
+    /// The preferred name of [`FaultEffect::LoseAnswer`].
+    #[allow(non_upper_case_globals, reason = "it is an alias of a variant")]
+    pub const LoseResponse: Self = Self::LoseAnswer;
+
     const fn released(self) -> Option<Effect> {
         Some(match self {
             Self::Refuse => Effect::Refuse,
@@ -139,7 +147,7 @@ impl FaultEffect {
         matches!(self, Self::Refuse | Self::RefuseLate | Self::TimeOut)
     }
 
-    /// As replay files write it.
+    /// The effect's name in JSON and in generated replay files.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Refuse => "refuse",
@@ -167,7 +175,7 @@ impl From<Trouble> for Fault {
 }
 
 impl Fault {
-    /// Meets the next request of this kind, from anybody.
+    /// Creates a fault that hits the next request of this type from any client.
     pub const fn new(request: Request, effect: FaultEffect) -> Self {
         Self {
             test: None,
@@ -186,13 +194,14 @@ impl Fault {
         }
     }
 
-    /// The same as a [`Trouble`], if that type can say all of it.
+    /// Converts to a [`Trouble`], if that type can represent the whole fault.
     pub fn to_trouble(&self) -> Option<Trouble> {
         let has_later_field = self.test.is_some() || self.which.is_some() || self.established;
-        self.nearest_trouble().filter(|_| !has_later_field)
+        if has_later_field { None } else { self.nearest_trouble() }
     }
 
-    /// Without `test`, `which` and `established`. There is none for the effects that came later.
+    /// Converts to a [`Trouble`], dropping `test`, `which` and `established`. Returns `None` if [`Effect`] lacks
+    /// the effect.
     pub(crate) fn nearest_trouble(&self) -> Option<Trouble> {
         let Self { request, effect, nth, times, client, group, topic, partition, ms, error, .. } =
             self.clone();
@@ -212,16 +221,20 @@ impl Fault {
 
     /// The name of its effect, or `refuse-for-good` for a refusal that clients do not retry.
     pub fn kind(&self) -> &'static str {
-        let is_final = self.named_error().is_some_and(|code| !code.is_retriable());
-        if self.effect == FaultEffect::Refuse && is_final { REFUSE_FOR_GOOD } else { self.effect.name() }
+        let is_non_retriable = self.named_error().is_some_and(|code| !code.is_retriable());
+        if self.effect == FaultEffect::Refuse && is_non_retriable {
+            REFUSE_NON_RETRIABLE
+        } else {
+            self.effect.name()
+        }
     }
 
-    /// A fault that can never happen would let a test pass for nothing.
+    /// Rejects a fault that can never fire, because its test would pass without testing anything.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        self.flaw_of_choice().or_else(|| self.flaw_of_effect()).map_or(Ok(()), |why| Err(Error(why)))
+        self.selection_error().or_else(|| self.effect_error()).map_or(Ok(()), |reason| Err(Error(reason)))
     }
 
-    fn flaw_of_choice(&self) -> Option<String> {
+    fn selection_error(&self) -> Option<String> {
         let request = self.request;
         if self.nth == 0 || self.times == 0 {
             Some("nth and times begin with 1".to_owned())
@@ -241,24 +254,24 @@ impl Fault {
         }
     }
 
-    fn flaw_of_effect(&self) -> Option<String> {
+    fn effect_error(&self) -> Option<String> {
         use FaultEffect::{Hold, MorePartitions, Rebalance};
-        let (request, effect) = (self.request, self.effect);
+        let Self { request, effect, .. } = *self;
         let has_member =
             request == Request::Fetch || (request.has_group() && request != Request::OffsetFetch);
         if effect == Rebalance && !has_member {
             Some(format!("{request:?} names no member, so it cannot cause a rebalance: try OffsetCommit"))
         } else if effect == Hold && request != Request::Fetch {
-            Some("hold keeps records from fetches: write request = \"Fetch\"".to_owned())
+            Some("hold applies only to fetches: write request = \"Fetch\"".to_owned())
         } else if effect == MorePartitions && *self != Self::new(Request::Produce, MorePartitions) {
             Some(
-                "more-partitions holds for the whole cluster: give it request = \"Produce\" and nothing else"
+                "more-partitions applies to the whole cluster: give it request = \"Produce\" and nothing else"
                     .to_owned(),
             )
         } else if self.error.is_some() && !effect.has_error() {
             Some("only the effects refuse, refuse-late and time-out have an error".to_owned())
         } else if let (Some(name), None) = (&self.error, self.named_error()) {
-            Some(format!("{name} is not an error of Kafka; names look like NOT_ENOUGH_REPLICAS"))
+            Some(format!("{name} is not a Kafka error; names look like NOT_ENOUGH_REPLICAS"))
         } else {
             None
         }
@@ -269,41 +282,42 @@ impl Fault {
         ErrorCode::ALL.iter().copied().find(|code| code.is_error() && code.name().eq_ignore_ascii_case(name))
     }
 
-    pub(crate) fn code(&self) -> ErrorCode {
+    pub(crate) fn error_code(&self) -> ErrorCode {
         self.named_error().unwrap_or(match (self.request, self.effect) {
             (Request::Produce, FaultEffect::TimeOut) => ErrorCode::RequestTimedOut,
             (Request::Produce, _) => ErrorCode::NotEnoughReplicas,
             (Request::Fetch, _) => ErrorCode::NotLeaderOrFollower,
-            // After any other error librdkafka does not ask again.
+            // librdkafka does not retry after any other error.
             (Request::OffsetFetch, _) => ErrorCode::CoordinatorLoadInProgress,
             (Request::ShareFetch | Request::ShareAcknowledge, _) => ErrorCode::ShareSessionNotFound,
             _ => ErrorCode::CoordinatorNotAvailable,
         })
     }
 
-    pub(crate) fn time(&self) -> Duration {
+    pub(crate) fn duration(&self) -> Duration {
         Duration::from_millis(self.ms.unwrap_or(DEFAULT_MS).into())
     }
 
-    /// Whether it goes on meeting requests until its time is over.
-    pub(crate) fn lasts(&self) -> bool {
+    /// Whether the fault keeps hitting requests for its whole duration.
+    pub(crate) fn is_lasting(&self) -> bool {
         self.effect == FaultEffect::Hold || (self.effect == FaultEffect::Refuse && self.ms.is_some())
     }
 
-    /// What happens, as the end of a sentence about the request.
-    pub(crate) fn fate(&self) -> String {
-        let (code, seconds) = (self.code().name(), self.time().as_secs_f64());
+    /// Describes the effect, as the predicate of a sentence about the request.
+    pub(crate) fn describe_effect(&self) -> String {
+        let code = self.error_code().name();
+        let seconds = self.duration().as_secs_f64();
         match self.effect {
             FaultEffect::Refuse if self.ms.is_some() => format!("is refused with {code} for {seconds} s"),
             FaultEffect::Refuse => format!("is refused with {code}"),
             FaultEffect::RefuseLate => format!("waits {seconds} s, and is then refused with {code}"),
-            FaultEffect::LoseRequest => "is lost on its way".to_owned(),
-            FaultEffect::LoseAnswer => "is carried out, and its answer is lost".to_owned(),
-            FaultEffect::TimeOut => format!("is carried out, but answered with {code}"),
-            FaultEffect::Delay => format!("is carried out, and its answer is {seconds} s late"),
+            FaultEffect::LoseRequest => "is lost in transit".to_owned(),
+            FaultEffect::LoseAnswer => "is executed, and its response is lost".to_owned(),
+            FaultEffect::TimeOut => format!("is executed, but fails with {code}"),
+            FaultEffect::Delay => format!("is executed, and its response is {seconds} s late"),
             FaultEffect::Duplicate => "arrives twice".to_owned(),
             FaultEffect::KillNode => {
-                format!("is carried out, and its node dies for {seconds} s before it answers")
+                format!("is executed, and its node dies for {seconds} s before it responds")
             }
             FaultEffect::Rebalance if self.request == Request::Fetch => {
                 "is followed by a rebalance that drops the member".to_owned()
@@ -313,18 +327,18 @@ impl Fault {
             FaultEffect::MorePartitions => format!("goes to a topic with {MORE_PARTITIONS} partitions"),
             FaultEffect::KillService => "is not sent: the service dies just before it".to_owned(),
             FaultEffect::KillServiceAfter => {
-                "is carried out, and the service dies before the answer".to_owned()
+                "is executed, and the service dies before the response".to_owned()
             }
         }
     }
 
-    /// The sentence that tells a user that it never fired.
+    /// The warning for a fault that never fired.
     #[doc(hidden)]
-    pub fn as_unmet(&self) -> String {
+    pub fn unfired_warning(&self) -> String {
         format!("no client sent the request for this fault: {self}")
     }
 
-    /// The group that it chooses, or else the topic, such as `orders-* #3`.
+    /// The selected group, or else the selected topic, such as `orders-* #3`.
     pub(crate) fn subject(&self) -> Option<String> {
         let name = printable(self.group.as_ref().or(self.topic.as_ref())?);
         Some(match self.which {
@@ -337,13 +351,13 @@ impl Fault {
 }
 
 fn ordinal(number: u32) -> String {
-    let ending = match (number % 100, number % 10) {
+    let suffix = match (number % 100, number % 10) {
         (11..=13, _) | (_, 0 | 4..) => "th",
         (_, 1) => "st",
         (_, 2) => "nd",
         (_, 3) => "rd",
     };
-    format!("{number}{ending}")
+    format!("{number}{suffix}")
 }
 
 impl fmt::Display for Fault {
@@ -364,20 +378,20 @@ impl fmt::Display for Fault {
             Some(_) => (self.subject(), self.topic.clone()),
             None => (None, self.subject()),
         };
-        let whose = [
+        let qualifiers = [
             group.map(|group| format!(" of group {group}")),
             topic.map(|topic| format!(" {to} {topic}")),
             self.partition.map(|partition| format!(" (partition {partition})")),
             self.client.as_ref().map(|client| format!(" by {client}")),
             self.established.then(|| ", or the next on an established connection,".to_owned()),
         ];
-        let whose = printable(&whose.into_iter().flatten().collect::<String>());
+        let qualifiers = printable(&qualifiers.into_iter().flatten().collect::<String>());
         match self.test.as_deref() {
             None => f.write_str("The")?,
             Some(BETWEEN_TESTS) => f.write_str("Between tests, the")?,
             Some(test) => write!(f, "In {}, the", printable(test))?,
         }
-        write!(f, " {} {noun}{whose} {}", ordinal(self.nth), self.fate())?;
+        write!(f, " {} {noun}{qualifiers} {}", ordinal(self.nth), self.describe_effect())?;
         if self.times > 1 { write!(f, ", {} times.", self.times) } else { f.write_str(".") }
     }
 }

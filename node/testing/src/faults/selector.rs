@@ -1,17 +1,17 @@
-//! Which requests the faults of seeds and replay files may hit. Faults that a test sets itself hit any.
+//! Limits the requests that seeded and replayed faults may hit. Faults that a test sets itself ignore these limits.
 
 use super::Request;
+use super::RequestInfo;
 use super::names::matches;
-use super::plan::Sighting;
 use crate::Error;
 use crate::timeline::Fact;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The requests that meet all of some conditions, parsed from text such as `request=Produce,topic=orders-*`.
+/// Selects the requests that satisfy a list of conditions, such as `request=Produce,topic=orders-*`.
 ///
-/// The conditions are `client=`, `topic=`, `group=`, `request=` and `service`. In a name, `*` stands for any text.
+/// The conditions are `client=`, `topic=`, `group=`, `request=` and `service`. In a name, `*` matches any text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Selector(Vec<Condition>);
@@ -26,23 +26,27 @@ enum Condition {
 }
 
 #[derive(Debug)]
-pub(crate) struct Aim {
+pub(crate) struct FaultFilter {
     pub(crate) spare: Vec<Selector>,
     pub(crate) only: Vec<Selector>,
 }
 
-impl Aim {
+impl FaultFilter {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.spare.is_empty() && self.only.is_empty()
+    }
+
     /// Adds the selectors that match this request.
-    pub(super) fn note_matches(&self, seen: Sighting<'_>, matched: &mut Vec<Selector>) {
+    pub(super) fn record_matches(&self, info: RequestInfo<'_>, matched: &mut Vec<Selector>) {
         for selector in self.spare.iter().chain(&self.only) {
-            if selector.selects(seen) && !matched.contains(selector) {
+            if selector.selects(info) && !matched.contains(selector) {
                 matched.push(selector.clone());
             }
         }
     }
 
-    pub(super) fn allows(&self, seen: Sighting<'_>) -> bool {
-        let selects = |selector: &Selector| selector.selects(seen);
+    pub(super) fn allows(&self, info: RequestInfo<'_>) -> bool {
+        let selects = |selector: &Selector| selector.selects(info);
         let is_chosen = self.only.is_empty() || self.only.iter().any(selects);
         is_chosen && !self.spare.iter().any(selects)
     }
@@ -54,8 +58,8 @@ impl Selector {
         Self(vec![Condition::Service])
     }
 
-    fn selects(&self, seen: Sighting<'_>) -> bool {
-        self.0.iter().all(|condition| condition.holds(seen))
+    fn selects(&self, info: RequestInfo<'_>) -> bool {
+        self.0.iter().all(|condition| condition.is_met_by(info))
     }
 }
 
@@ -75,13 +79,15 @@ impl Condition {
         }
     }
 
-    fn holds(&self, seen: Sighting<'_>) -> bool {
+    fn is_met_by(&self, info: RequestInfo<'_>) -> bool {
         match self {
-            Self::Client(glob) => matches(glob, seen.client),
-            Self::Topic(glob) => seen.facts.iter().filter_map(Fact::place).any(|it| matches(glob, &it.topic)),
-            Self::Group(glob) => seen.group.is_some_and(|group| matches(glob, group)),
-            Self::Request(request) => *request == seen.request,
-            Self::Service => seen.is_service,
+            Self::Client(glob) => matches(glob, info.client),
+            Self::Topic(glob) => {
+                info.facts.iter().filter_map(Fact::partition).any(|it| matches(glob, &it.topic))
+            }
+            Self::Group(glob) => info.group.is_some_and(|group| matches(glob, group)),
+            Self::Request(request) => *request == info.request,
+            Self::Service => info.is_service,
         }
     }
 }

@@ -1,31 +1,36 @@
-//! A fault is tied to a client's request, never to a time. So it comes back in the next run.
+//! Faults and their scheduling. A fault is triggered by a client's request, never by time, so that it recurs in the
+//! next run.
 
-pub(crate) mod aim;
-pub(crate) mod draws;
+pub(crate) mod armed;
 pub(crate) mod fault;
 pub(crate) mod library;
 pub(crate) mod names;
+pub(crate) mod owners;
 pub(crate) mod plan;
+pub(crate) mod seeded;
+pub(crate) mod selector;
 pub(crate) mod usage;
 
+use crate::timeline::Fact;
 use fault::Fault;
+use library::Library;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The requests that can meet a fault, by Kafka's names.
+/// The request types that a fault can hit, by Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Request {
     /// Writes records.
     Produce,
-    /// Reads records. Only a fetch that brings some counts.
+    /// Reads records. Only a fetch that returns records counts.
     Fetch,
     /// Commits a group's offsets.
     OffsetCommit,
-    /// Asks for them.
+    /// Fetches a group's committed offsets.
     OffsetFetch,
     /// Joins a classic group.
     JoinGroup,
-    /// Asks for the assignment in a classic group.
+    /// Fetches the assignment in a classic group.
     SyncGroup,
     /// A heartbeat in any type of group.
     Heartbeat,
@@ -43,40 +48,44 @@ pub enum Request {
     ShareAcknowledge,
 }
 
-/// What happens to a request.
+/// The effect of a [`Trouble`]. [`FaultEffect`](crate::FaultEffect) supersedes this type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Effect {
-    /// It is not carried out, and gets an error.
+    /// The request is not executed, and fails with an error.
     Refuse,
-    /// It is not carried out, and its connection breaks.
+    /// The request is not executed, and its connection closes.
     LoseRequest,
-    /// It is carried out, and its connection breaks before the answer.
+    /// The request is executed, and its connection closes before the response.
+    #[serde(alias = "lose-response")]
     LoseAnswer,
-    /// It is carried out, and gets the error of a broker whose followers are too slow.
+    /// The request is executed, but fails as if the followers were too slow.
+    #[serde(alias = "timeout")]
     TimeOut,
-    /// It is carried out, and the answer is late.
+    /// The request is executed, and the response is delayed.
     Delay,
-    /// It is carried out twice, as when a client repeats it.
+    /// The request is executed twice, as if the client had retried it.
     Duplicate,
-    /// It is carried out, and its node dies before the answer. The node starts again by itself.
+    /// The request is executed, and its node dies before responding. The node restarts automatically.
     KillNode,
-    /// The group drops the member just before it.
+    /// The group removes the member just before the request.
     Rebalance,
 }
 
-/// One thing that goes wrong. In a name, `*` stands for a part that looks random, such as a UUID.
+/// The first release's form of a [`Fault`], which supersedes it. In a name, `*` matches a part that looks random,
+/// such as a UUID.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Trouble {
     /// The kind of request.
     pub request: Request,
-    /// What happens to it.
+    /// The effect on the request.
     pub effect: Effect,
-    /// Which one, from 1. Only requests that succeed count, so a request and its retries have one number.
+    /// The number of the request to hit, from 1. Only successful requests count, so a request and its retries share
+    /// a number.
     #[serde(default = "one")]
     pub nth: u32,
-    /// How many requests in a row it meets.
+    /// The number of consecutive requests to hit.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub times: u32,
     /// Only requests with this `client.id`.
@@ -91,12 +100,30 @@ pub struct Trouble {
     /// Only requests for this partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition: Option<i32>,
-    /// How late the answer is, or how long the node is dead: a second by default. A refusal lasts so long.
+    /// The duration of a delay or of a node's downtime; one second by default. If set, a refusal lasts this long.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ms: Option<u32>,
-    /// The error, such as `TOPIC_AUTHORIZATION_FAILED`. By default it is one after which clients try again.
+    /// The error, such as `TOPIC_AUTHORIZATION_FAILED`. The default is a retriable error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+}
+
+/// The properties of a request by which a fault can select it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RequestInfo<'a> {
+    pub(crate) request: Request,
+    pub(crate) client: &'a str,
+    pub(crate) group: Option<&'a str>,
+    pub(crate) facts: &'a [Fact],
+    /// The connection's id, unique within the cluster.
+    pub(crate) connection: u64,
+    /// Whether the request arrived at the address of the registered services.
+    pub(crate) is_service: bool,
+    /// Whether the request arrived at the fault-free address.
+    pub(crate) is_fault_free: bool,
+    pub(crate) library: Library,
+    /// Whether the connection has had a response to a request other than ApiVersions.
+    pub(crate) is_established: bool,
 }
 
 const fn one() -> u32 {
@@ -119,7 +146,7 @@ impl Request {
 }
 
 impl Trouble {
-    /// Meets the next request of this kind, from anybody.
+    /// Creates a fault that hits the next request of this type from any client.
     pub const fn new(request: Request, effect: Effect) -> Self {
         Self {
             request,

@@ -1,11 +1,11 @@
 //! Names that differ from run to run.
 
-/// A name with `*` for what differs from run to run: UUIDs, time stamps, runs of hexadecimal digits.
+/// Replaces the parts of a name that differ between runs with `*`: UUIDs, timestamps and hexadecimal strings.
 pub(crate) fn pattern(name: &str) -> String {
     const RANDOM_CHARS_MIN: usize = 6;
     let mut pattern = String::new();
-    for piece in name.split_inclusive(['-', '_', '.']) {
-        let word = piece.trim_end_matches(['-', '_', '.']);
+    for segment in name.split_inclusive(['-', '_', '.']) {
+        let word = segment.trim_end_matches(['-', '_', '.']);
         let is_hex = !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_hexdigit());
         if is_hex && pattern.ends_with("*-") {
             pattern.pop();
@@ -14,18 +14,18 @@ pub(crate) fn pattern(name: &str) -> String {
         } else {
             pattern.push_str(word);
         }
-        pattern.push_str(&piece[word.len()..]);
+        pattern.push_str(&segment[word.len()..]);
     }
     pattern
 }
 
-/// Whether a name matches a glob, in which `*` stands for any text.
+/// Whether `name` matches `glob`, in which `*` matches any text.
 pub(crate) fn matches(glob: &str, name: &str) -> bool {
-    let mut pieces = glob.split('*');
-    let Some(mut rest) = pieces.next().and_then(|prefix| name.strip_prefix(prefix)) else { return false };
-    let Some(suffix) = pieces.next_back() else { return rest.is_empty() };
-    for piece in pieces {
-        let Some((_, after)) = rest.split_once(piece) else { return false };
+    let mut segments = glob.split('*');
+    let Some(mut rest) = segments.next().and_then(|prefix| name.strip_prefix(prefix)) else { return false };
+    let Some(suffix) = segments.next_back() else { return rest.is_empty() };
+    for segment in segments {
+        let Some((_, after)) = rest.split_once(segment) else { return false };
         rest = after;
     }
     rest.ends_with(suffix)
@@ -42,7 +42,8 @@ pub(crate) fn glob_of(one: &str, other: &str) -> String {
     let shared = |(a, b): &(&str, &str)| a == b;
     let starts = one.split_inclusive(is_separator).zip(other.split_inclusive(is_separator));
     let prefix: usize = starts.take_while(shared).map(|(word, _)| word.len()).sum();
-    let (rest, other_rest) = (&one[prefix..], &other[prefix..]);
+    let rest = &one[prefix..];
+    let other_rest = &other[prefix..];
     let suffixes = rest.match_indices(is_separator).map(|(at, _)| &rest[at..]);
     let suffix = suffixes.into_iter().find(|suffix| other_rest.ends_with(suffix)).unwrap_or_default();
     format!("{}*{suffix}", &one[..prefix])
@@ -72,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pieces_of_a_glob_do_not_overlap() {
+    fn the_segments_of_a_glob_do_not_overlap() {
         assert!(matches("a*b*c", "a-b-b-c") && matches("ab*ba", "abba"));
         assert!(!matches("ab*ba", "aba") && !matches("a*b*c", "a-c") && !matches("orders", "orders-1"));
     }

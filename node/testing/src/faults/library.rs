@@ -14,14 +14,15 @@ const KAFKAJS_API_VERSIONS: i16 = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Library {
-    /// It does not retry if a connection ends before its first response (see its option `AlwaysRetryEOF`).
+    /// franz-go does not retry if a connection closes before its first response (see its option `AlwaysRetryEOF`).
     FranzGo,
-    /// It gives up a write after [`SARAMA_RETRY_MS`].
+    /// Sarama abandons a write after [`SARAMA_RETRY_MS`].
     Sarama,
     /// After a failed first SyncGroup, or with no node to reach, it restarts without leaving the group,
     /// and waits for its former member's session.
     KafkaJs,
-    /// It begins as KafkaJS does, and goes on with other versions. Java clients before 2.4 do so.
+    /// A client whose first request resembles KafkaJS's, but whose later versions differ, such as Java clients
+    /// before 2.4.
     Unnamed,
     #[default]
     #[serde(other)]
@@ -33,7 +34,7 @@ pub(crate) enum Library {
 pub(crate) struct Libraries(SortedMap<String, Library>);
 
 impl Libraries {
-    /// For a connection that begins without ApiVersions.
+    /// Returns the library of a connection that starts without ApiVersions.
     ///
     /// Sarama may never send one, depending on its `Config.Version`. It numbers requests from 0, while librdkafka and
     /// kafka-python, which can also do without, begin at 1.
@@ -42,7 +43,7 @@ impl Libraries {
         self.0.get(client).copied().unwrap_or(guess)
     }
 
-    /// Takes note of what a connection shows, and returns its library. A guess that was ruled out stays so.
+    /// Records and returns a connection's library. Once KafkaJS is ruled out for a client, it stays ruled out.
     pub(crate) fn learn(&mut self, client: &str, library: Library) -> Library {
         if library == Library::KafkaJs && self.0.get(client) == Some(&Library::Unnamed) {
             return Library::Unnamed;
@@ -57,7 +58,8 @@ impl Libraries {
 impl Library {
     /// The `client.id` and the library, if this is an ApiVersions request (KIP-511).
     ///
-    /// It reads only the beginning, which all versions share: franz-go sends one that our codec does not know, and no other after it.
+    /// Parses only the prefix that all versions share, because franz-go sends a single version that our codec does
+    /// not know.
     pub(crate) fn of_request(mut request: &[u8]) -> Option<(&str, Self)> {
         if request.try_get_i16().ok()? != API_VERSIONS_KEY {
             return None;

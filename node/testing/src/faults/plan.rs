@@ -1,0 +1,230 @@
+//! Counts requests, decides which fault is due, and ends faults with their tests.
+
+use super::armed::{ArmedFault, Injection, Origin};
+use super::fault::{Fault, FaultEffect};
+use super::names::pattern;
+use super::owners::Owners;
+use super::seeded::draw;
+use super::selector::FaultFilter;
+use super::usage::{SenderInfo, Usage};
+use super::{Effect, Request, RequestInfo, Trouble};
+use crate::Setup;
+use crate::timeline::{Fact, PartitionName};
+use highwater_core::sorted::SortedSet;
+use serde::{Deserialize, Serialize};
+
+/// The maximum number of topics and groups for which a seed generates faults.
+const SUBJECTS_MAX: usize = 10_000;
+
+/// Records that a fault hit at least one request while a test was running.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(madsim, allow(unreachable_pub, reason = "only the sweep module exports it"))]
+pub struct FaultHit {
+    /// The fault that fired.
+    pub fault: Fault,
+    /// `None` if no test was running.
+    pub test: Option<String>,
+    /// False for the faults of a seed or a replay file.
+    pub is_set_by_test: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct FaultPlan {
+    seed: Option<u64>,
+    drawn_for: SortedSet<Trouble>,
+    armed: Vec<ArmedFault>,
+    /// Set by [`Self::end_all`]. Until these tests end, the faults of the setup and the seed do not apply.
+    suspended_by: Option<Owners>,
+    /// The test that a Rust cluster derives from its thread's name. It encloses any explicitly marked test.
+    pub(crate) implicit_test: Option<String>,
+    pub(crate) filter: FaultFilter,
+    pub(crate) usage: Usage,
+    /// The faults of the setup and the seed, in the order in which they fired. A replay needs only these, because
+    /// a test sets its own faults again.
+    pub(crate) fired: Vec<Fault>,
+    pub(crate) hits: Vec<FaultHit>,
+}
+
+/// Which faults may hit and count a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Exposure {
+    AllFaults,
+    TestFaults,
+    NoFaults,
+}
+
+impl Exposure {
+    fn includes(self, armed: &ArmedFault) -> bool {
+        // This effect changes a topic for all clients, so it has fired as soon as any of them uses the topic.
+        armed.fault.effect == FaultEffect::MorePartitions
+            || self == Self::AllFaults
+            || (self == Self::TestFaults && armed.origin.is_test())
+    }
+}
+
+impl FaultPlan {
+    pub(crate) fn new(setup: &Setup) -> Self {
+        Self {
+            seed: setup.seed,
+            drawn_for: SortedSet::new(),
+            armed: setup
+                .effective_faults()
+                .map(|fault| ArmedFault::new(fault.clone(), Origin::Setup))
+                .collect(),
+            suspended_by: None,
+            implicit_test: None,
+            filter: FaultFilter { spare: setup.spare.clone(), only: setup.only.clone() },
+            usage: Usage::default(),
+            fired: Vec::new(),
+            hits: Vec::new(),
+        }
+    }
+
+    /// Arms a fault that a test sets.
+    pub(crate) fn add(&mut self, fault: Fault) {
+        let owners = fault.test.as_deref().map_or_else(|| self.current_owners(), Owners::single);
+        self.armed.push(ArmedFault::new(fault, Origin::Test(owners)));
+    }
+
+    pub(crate) fn current_owners(&self) -> Owners {
+        Owners::innermost(self.usage.running_tests(), self.implicit_test.as_deref())
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.seed.is_none() && self.armed.is_empty()
+    }
+
+    /// Fires the first fault that is due at this request and has an applicable effect.
+    pub(crate) fn fire_due(
+        &mut self,
+        info: RequestInfo<'_>,
+        is_applicable: impl Fn(FaultEffect) -> bool,
+    ) -> Option<Injection> {
+        self.observe(info);
+        self.armed.retain(|armed| !armed.has_fired() || !armed.is_exhausted() || armed.is_in_progress());
+        let exposure = self.exposure(info);
+        let armed = self.armed.iter_mut().find(|armed| {
+            exposure.includes(armed) && is_applicable(armed.fault.effect) && armed.is_due(info, &self.usage)
+        })?;
+        let injection = armed.fire(info);
+        let is_set_by_test = armed.origin.is_test();
+        if injection.is_first && !is_set_by_test {
+            self.fired.push(injection.fault.clone());
+        }
+        let running = self.usage.running_tests();
+        for test in running.iter().cloned().map(Some).chain(running.is_empty().then_some(None)) {
+            let hit = FaultHit { fault: injection.fault.clone(), test, is_set_by_test };
+            if !self.hits.contains(&hit) {
+                self.hits.push(hit);
+            }
+        }
+        Some(injection)
+    }
+
+    /// Counts a request whose client receives a successful response.
+    pub(crate) fn count_success(&mut self, info: RequestInfo<'_>, sender: SenderInfo) {
+        self.observe(info);
+        let exposure = self.exposure(info);
+        self.filter.record_matches(info, &mut self.usage.matched);
+        if exposure == Exposure::AllFaults {
+            self.usage.count(info, sender);
+        }
+        for armed in &mut self.armed {
+            if exposure.includes(armed) && armed.selects(info, &self.usage) {
+                armed.succeeded = armed.succeeded.saturating_add(1);
+            }
+        }
+    }
+
+    pub(crate) fn begin_test(&mut self, test: &str) {
+        self.usage.begin_test(test);
+        self.suspended_by.take_if(|owners| owners.is_empty());
+    }
+
+    /// Ends the faults that belong to `test`. Returns those that it set and that never fired.
+    pub(crate) fn end_test(&mut self, test: &str) -> Vec<Fault> {
+        self.usage.end_test(test);
+        self.suspended_by.take_if(|owners| owners.release(test));
+        let mut unfired = Vec::new();
+        for armed in &mut self.armed {
+            if let Origin::Test(owners) = &mut armed.origin
+                && owners.release(test)
+            {
+                armed.origin = Origin::EndedTest;
+                armed.end();
+                if !armed.has_fired() {
+                    unfired.push(armed.fault.clone());
+                }
+            } else if armed.has_fired() && armed.is_limited_to(test) {
+                armed.end();
+            }
+        }
+        unfired
+    }
+
+    /// Ends every fault that has fired or that a test has set, and suspends the others for the current test.
+    pub(crate) fn end_all(&mut self) {
+        self.suspended_by = Some(self.current_owners());
+        self.armed
+            .iter()
+            .filter(|armed| armed.has_fired() || armed.origin.is_test())
+            .for_each(ArmedFault::end);
+    }
+
+    /// Whether a node is still restarting after its fault was ended.
+    pub(crate) fn is_restarting_node(&self) -> bool {
+        let mut kills = self.armed.iter().filter(|armed| armed.fault.effect == FaultEffect::KillNode);
+        kills.any(|armed| armed.is_ended() && armed.is_in_progress())
+    }
+
+    /// Returns the faults of the included origins that have not fired.
+    pub(crate) fn unfired(&self, is_included: impl Fn(&Origin) -> bool) -> Vec<Fault> {
+        let unfired = self.armed.iter().filter(|armed| !armed.has_fired() && is_included(&armed.origin));
+        unfired.map(|armed| armed.fault.clone()).collect()
+    }
+
+    fn exposure(&self, info: RequestInfo<'_>) -> Exposure {
+        if info.is_fault_free {
+            Exposure::NoFaults
+        } else if self.suspended_by.is_none() && self.filter.allows(info) {
+            Exposure::AllFaults
+        } else {
+            Exposure::TestFaults
+        }
+    }
+
+    fn observe(&mut self, info: RequestInfo<'_>) {
+        if info.is_fault_free {
+            return;
+        }
+        self.usage.observe(info);
+        self.draw_for(info);
+        for armed in &mut self.armed {
+            armed.resolve_name(&self.usage);
+        }
+    }
+
+    /// Generates the seed's faults for the request's topics or group, unless that was done before.
+    fn draw_for(&mut self, info: RequestInfo<'_>) {
+        let Some(seed) = self.seed else { return };
+        if self.drawn_for.len() >= SUBJECTS_MAX {
+            return;
+        }
+        let template =
+            Trouble { group: info.group.map(pattern), ..Trouble::new(info.request, Effect::Refuse) };
+        let for_topic = |partition: &PartitionName| Trouble {
+            topic: Some(pattern(&partition.topic)),
+            ..template.clone()
+        };
+        let templates = match info.request {
+            Request::Produce | Request::Fetch => {
+                info.facts.iter().filter_map(Fact::partition).map(for_topic).collect()
+            }
+            _ => vec![template],
+        };
+        for template in templates.into_iter().filter(|template| self.drawn_for.insert(template.clone())) {
+            let drawn = draw(seed, &template).into_iter();
+            self.armed.extend(drawn.map(|fault| ArmedFault::new(fault.into(), Origin::Seed)));
+        }
+    }
+}
