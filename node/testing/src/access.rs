@@ -1,6 +1,6 @@
-//! How clients get into a test cluster: TLS, which the proxies end, and a login, which the brokers check.
+//! Client security of a test cluster. The proxies terminate TLS, and the brokers check SASL credentials.
 
-use crate::nodes::{DIRECT_LISTENER, LISTENER, SERVICE_LISTENER};
+use crate::nodes::{ClientRole, DIRECT_LISTENER};
 use crate::{Error, World};
 use highwater_broker::api::NodeService;
 use highwater_broker::node::Node;
@@ -15,19 +15,19 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// What `highwater test` adds to a cluster. It is no part of a replay file, and changes without notice.
+/// The access options that `highwater test` sets. They are internal, and not part of a replay file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Access {
-    /// Clients must speak TLS.
+    /// If set, clients must use TLS.
     pub tls: Option<TlsAcceptor>,
-    /// Clients must log in so, by PLAIN or SCRAM.
+    /// If set, clients must authenticate with these credentials, by PLAIN or SCRAM.
     pub login: Option<Account>,
-    /// The command shows the page, which needs a way to the nodes.
+    /// Whether the command serves the web UI, which needs the direct listeners.
     pub has_page: bool,
 }
 
-/// The one user of a cluster.
+/// The credentials of a cluster's initial user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
     user: String,
@@ -39,11 +39,11 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> ClientStream for S {}
 
-/// A handshake of TLS that is under way.
+/// A TLS handshake in progress.
 pub type Handshake = Pin<Box<dyn Future<Output = io::Result<Box<dyn ClientStream>>> + Send>>;
 
-/// Takes the server's part in handshakes. The command brings it, because this crate also runs in the simulator, which
-/// has no TLS.
+/// Performs the server side of TLS handshakes. The command supplies it, because this crate also runs in the
+/// simulator, which has no TLS.
 #[derive(Clone)]
 pub struct TlsAcceptor(pub Arc<dyn Fn(TcpStream) -> Handshake + Send + Sync>);
 
@@ -62,7 +62,7 @@ impl PartialEq for TlsAcceptor {
 impl Eq for TlsAcceptor {}
 
 impl Account {
-    /// Refuses what a cluster would not take as a user.
+    /// Fails if the brokers would reject the user name or the password.
     pub fn new(user: &str, password: &str) -> Result<Self, Error> {
         let account = Self { user: user.to_owned(), password: password.to_owned() };
         if user.chars().chain(password.chars()).any(char::is_control) {
@@ -93,7 +93,7 @@ impl Access {
         self.tls.is_some() || self.login.is_some() || self.has_page
     }
 
-    /// Whether a node can check the login. The first controller creates the user a moment after its election.
+    /// Whether `node` can check the credentials. The first controller creates the user shortly after its election.
     pub(crate) fn is_known_to(&self, node: &Node) -> bool {
         let Some(account) = &self.login else { return true };
         let image = node.image();
@@ -102,18 +102,18 @@ impl Access {
             .all(|hash| image.security().credentials.get(&(*hash, account.user.clone())).is_some())
     }
 
-    /// Adds what the brokers need for the login. They see no TLS.
+    /// Adds the brokers' SASL settings. They need no TLS settings, because the proxies terminate TLS.
     pub(crate) fn add_settings(&self, settings: &mut ConfigMap) {
         let Some(account) = &self.login else { return };
-        let protocols = format!(
-            "{LISTENER}:SASL_PLAINTEXT,{SERVICE_LISTENER}:SASL_PLAINTEXT,{DIRECT_LISTENER}:PLAINTEXT"
-        );
+        let protocols = ClientRole::ALL.map(|role| format!("{}:SASL_PLAINTEXT", role.listener())).join(",");
+        let protocols = format!("{protocols},{DIRECT_LISTENER}:PLAINTEXT");
         let plain = format!(
             "org.apache.kafka.common.security.plain.PlainLoginModule required {}={};",
             jaas::quote(&format!("user_{}", account.user)),
             jaas::quote(&account.password)
         );
-        // Every other client has a name now, so a test's ACLs need not make room for the cluster's own clients.
+        // Only the cluster's internal clients are anonymous now. As super users, they need no entry in a test's
+        // ACLs.
         let super_users = match settings.get("super.users") {
             Some(others) => format!("{others};{ANONYMOUS}"),
             None => ANONYMOUS.to_owned(),
@@ -130,17 +130,16 @@ impl Access {
 }
 
 impl World {
-    /// Where the cluster's own clients connect: at the direct listeners, if it has them.
+    /// The bootstrap addresses for the cluster's internal clients: the direct listeners, if they exist.
     #[doc(hidden)]
     pub fn direct_bootstrap(&self) -> String {
-        let machines = self.shared.machines.iter();
-        Vec::from_iter(machines.map(|it| it.direct_address.unwrap_or(it.address).to_string())).join(",")
+        self.plaintext_bootstrap(ClientRole::Default)
     }
 
-    /// The first node that runs and is not cut off.
+    /// Returns the first node that is running and not isolated, to serve the web UI.
     #[doc(hidden)]
     pub fn node_for_page(&self) -> Option<(Arc<Node>, Server<NodeService>)> {
-        let mut connected = self.shared.machines.iter().filter(|it| !self.shared.network.is_cut(it.id));
+        let mut connected = self.shared.machines.iter().filter(|it| !self.shared.network.is_isolated(it.id));
         connected.find_map(|machine| machine.node_and_server())
     }
 }

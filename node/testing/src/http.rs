@@ -1,10 +1,10 @@
-//! The HTTP ports of a test cluster, for schemas and for records. Each has one address for the cluster's whole life, in front of
-//! whichever node runs, with the cluster's TLS and its login.
+//! The schema registry and REST ports of a test cluster. Each keeps its address for the cluster's lifetime,
+//! forwards to any running node, and uses the cluster's TLS and credentials.
 //!
-//! Their requests pass no proxy, so they meet no fault and change no seed's choices.
+//! HTTP requests bypass the proxies, so faults neither hit nor count them.
 
 use crate::access::{Access, ClientStream, TlsAcceptor};
-use crate::nodes::LISTENER;
+use crate::nodes::ClientRole;
 use crate::nodes::gateway::Connections;
 use crate::world::listen;
 use crate::{Error, World};
@@ -35,7 +35,8 @@ pub(crate) async fn open_registry(world: World, access: Access) -> Result<String
     .await
 }
 
-/// The same for records. As behind a load balancer, a connection stays with one node, and ends with it.
+/// Opens the REST port, and returns its URL. As behind a load balancer, a connection stays with one node, and
+/// closes when that node dies.
 pub(crate) async fn open_records(world: World, access: Access) -> Result<String, Error> {
     let policy = access_policy(HTTP_LISTENER, &access);
     let has_tls = access.tls.is_some();
@@ -43,7 +44,8 @@ pub(crate) async fn open_records(world: World, access: Access) -> Result<String,
     let handler = move |stream, client| {
         let mut gateways = gateways.lock();
         gateways.retain(|_, connections| !connections.is_closed());
-        let mut connected = world.shared.machines.iter().filter(|it| !world.shared.network.is_cut(it.id));
+        let mut connected =
+            world.shared.machines.iter().filter(|it| !world.shared.network.is_isolated(it.id));
         let Some(machine) = connected.find(|it| it.running().is_some()) else { return };
         let connections =
             gateways.entry(machine.id).or_insert_with(|| machine.start_gateway(policy.clone(), has_tls));
@@ -57,7 +59,7 @@ fn access_policy(port: &'static str, access: &Access) -> AccessPolicy {
     let access = HttpAccess {
         port,
         needs_login: access.login.is_some(),
-        listeners: vec![LISTENER.to_owned()],
+        listeners: vec![ClientRole::Default.listener().to_owned()],
         ..HttpAccess::default()
     };
     AccessPolicy { access, is_local: true }

@@ -1,4 +1,5 @@
-//! The way of the cluster's own clients, such as the page: past the proxies, with no TLS, login, trouble or timeline.
+//! The listener for the cluster's internal clients, such as the web UI. It bypasses the proxies, so it has no TLS,
+//! authentication, faults or timeline.
 
 use super::network::{Network, Port};
 use highwater_net_tcp::ACCEPT_BACKOFF;
@@ -6,16 +7,18 @@ use std::sync::Arc;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 
-/// Joins each connection to the node's direct listener. A cut silences these connections, too.
+/// Forwards each connection to the node's direct listener. Isolating the node also stalls these connections.
 pub(crate) async fn serve(listener: TcpListener, network: Arc<Network>, node: i32) {
     loop {
-        // The proxy beside this listener tells of a lack of file descriptors.
+        // The node's proxy already reports a shortage of file descriptors.
         let Ok((client, _)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_BACKOFF).await;
             continue;
         };
         let network = network.clone();
-        tokio::spawn(async move { network.carry(&[node], relay(client, &network, node)).await });
+        tokio::spawn(
+            async move { network.run_while_connected(&[node], relay(client, &network, node)).await },
+        );
     }
 }
 

@@ -7,10 +7,10 @@ use highwater_broker::security::HttpClient;
 use highwater_http::{AccessPolicy, BoxedDial, Gateway, GatewaySetup};
 use tokio::sync::mpsc;
 
-/// More than a process has descriptors. A test cluster does not share those out.
+/// Effectively unlimited: a test cluster does not budget its file descriptors.
 const CONNECTIONS_MAX: usize = 1 << 20;
 
-/// Takes the connections for one life of a node, and closes when that ends.
+/// Passes connections to one incarnation of a node. The channel closes when the node dies.
 pub(crate) type Connections = mpsc::UnboundedSender<(Box<dyn ClientStream>, HttpClient)>;
 
 impl Machine {
@@ -33,7 +33,7 @@ impl Machine {
             while let Some((stream, client)) = arrived.recv().await {
                 let traffic = Box::pin(gateway.clone().serve_connection(stream, client));
                 let network = network.clone();
-                tokio::spawn(async move { network.carry(&[id], traffic).await });
+                tokio::spawn(async move { network.run_while_connected(&[id], traffic).await });
             }
         });
         connections

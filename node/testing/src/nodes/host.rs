@@ -1,11 +1,11 @@
-//! What a node's tasks run on, one at a time. Dropping it ends them all where they stand, as `kill -9` would.
+//! The single-threaded executor of a node's tasks. Dropping it aborts them all, as `kill -9` would.
 
 use crate::Error;
 use tokio::sync::oneshot;
 
 pub(crate) use platform::{Host, Spawner};
 
-/// Runs `work` on a host. There is no outcome if the host ends first.
+/// Runs `work` on a host. Returns `None` if the host stops first.
 pub(crate) async fn run_on<T: Send + 'static>(
     host: &Spawner,
     work: impl Future<Output = T> + Send + 'static,
@@ -32,13 +32,14 @@ mod platform {
             let failed = |error| Error(format!("the cluster cannot start a thread: {error}"));
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-            let (spawner, (end, ended)) = (runtime.handle().clone(), oneshot::channel());
+            let spawner = runtime.handle().clone();
+            let (end, ended) = oneshot::channel();
             let thread = thread::Builder::new().name(name).spawn(move || runtime.block_on(ended).is_ok());
             Ok(Self { spawner, end: Some((end, thread.map_err(failed)?)) })
         }
 
-        /// Blocks, which is allowed inside of another runtime, too.
-        pub(crate) fn wait_for<T: Send + 'static>(
+        /// Runs `work` on this host, and blocks until it completes. The caller may be inside another runtime.
+        pub(crate) fn block_on<T: Send + 'static>(
             &self,
             work: impl Future<Output = Result<T, Error>> + Send + 'static,
         ) -> Result<T, Error> {

@@ -1,4 +1,4 @@
-//! A node's disk and store, in memory. A test that is killed leaves no file, and none waits for a device.
+//! A node's in-memory disk and metadata store. A killed test leaves no files, and no test waits for a device.
 
 use bytes::Bytes;
 use highwater_broker::storage::disk::{
@@ -13,75 +13,81 @@ use std::sync::Arc;
 
 const SIZE: u64 = 1 << 40;
 
-/// A directory has no file. Paths sort by components, so a directory's contents follow it.
-type Names = SortedMap<PathBuf, Option<Arc<File>>>;
+/// Maps each path to its file, or to `None` for a directory. Paths sort by components, so a directory's contents
+/// follow it.
+type Entries = SortedMap<PathBuf, Option<Arc<File>>>;
 
 #[derive(Debug, Default)]
-pub(super) struct Memory {
-    names: Mutex<Names>,
+pub(super) struct MemoryStorage {
+    entries: Mutex<Entries>,
     store: Mutex<SortedMap<Vec<u8>, Bytes>>,
 }
 
 #[derive(Debug, Default)]
 struct File(Mutex<Vec<u8>>);
 
-/// A node starts only after its last life has ended.
+/// No lock is needed, because a node starts only after its previous incarnation has stopped.
 #[derive(Debug)]
-struct Uncontested;
+struct NoopLock;
 
-impl DirLock for Uncontested {}
+impl DirLock for NoopLock {}
 
-/// The path and all below it.
-fn tree<'a>(names: &'a Names, root: &'a Path) -> impl Iterator<Item = (&'a PathBuf, &'a Option<Arc<File>>)> {
-    names.range(root.to_owned()..).take_while(move |(path, _)| path.starts_with(root))
+/// Iterates over `root` and its descendants.
+fn tree<'a>(
+    entries: &'a Entries,
+    root: &'a Path,
+) -> impl Iterator<Item = (&'a PathBuf, &'a Option<Arc<File>>)> {
+    entries.range(root.to_owned()..).take_while(move |(path, _)| path.starts_with(root))
 }
 
-fn need_dir(names: &Names, path: &Path) -> io::Result<()> {
-    let is_dir = path.parent().is_none() || names.get(path).is_some_and(Option::is_none);
+fn require_dir(entries: &Entries, path: &Path) -> io::Result<()> {
+    let is_dir = path.parent().is_none() || entries.get(path).is_some_and(Option::is_none);
     if is_dir { Ok(()) } else { Err(ErrorKind::NotFound.into()) }
 }
 
-fn create(names: &mut Names, path: &Path, file: Option<Arc<File>>) -> io::Result<()> {
-    let parent = path.parent().filter(|_| !names.contains_key(path));
-    need_dir(names, parent.ok_or(ErrorKind::AlreadyExists)?)?;
-    names.insert(path.to_owned(), file);
+fn create(entries: &mut Entries, path: &Path, file: Option<Arc<File>>) -> io::Result<()> {
+    if entries.contains_key(path) {
+        return Err(ErrorKind::AlreadyExists.into());
+    }
+    require_dir(entries, path.parent().ok_or(ErrorKind::AlreadyExists)?)?;
+    entries.insert(path.to_owned(), file);
     Ok(())
 }
 
-impl Disk for Memory {
+impl Disk for MemoryStorage {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let mut names = self.names.lock();
-        match (names.get(path).cloned().flatten(), mode) {
+        let mut entries = self.entries.lock();
+        match (entries.get(path).cloned().flatten(), mode) {
             (Some(file), OpenMode::Read | OpenMode::Write) => Ok(file),
             (None, OpenMode::Read | OpenMode::Write) => Err(ErrorKind::NotFound.into()),
             (Some(file), OpenMode::CreateEmpty) => file.truncate(0).map(|()| file as _),
             (_, OpenMode::CreateNew | OpenMode::CreateEmpty) => {
                 let file = Arc::<File>::default();
-                create(&mut names, path, Some(file.clone())).map(|()| file as _)
+                create(&mut entries, path, Some(file.clone())).map(|()| file as _)
             }
         }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut names = self.names.lock();
-        let moved: Vec<_> = tree(&names, from).map(|(path, _)| path.clone()).collect();
+        let mut entries = self.entries.lock();
+        let moved: Vec<_> = tree(&entries, from).map(|(path, _)| path.clone()).collect();
         moved.first().ok_or(ErrorKind::NotFound)?;
-        if tree(&names, to).nth(1).is_some() {
+        if tree(&entries, to).nth(1).is_some() {
             return Err(ErrorKind::DirectoryNotEmpty.into());
         }
         for path in moved {
-            let file = names.remove(&path).flatten();
-            names.insert(to.iter().chain(path.iter().skip(from.iter().count())).collect(), file);
+            let file = entries.remove(&path).flatten();
+            entries.insert(to.iter().chain(path.iter().skip(from.iter().count())).collect(), file);
         }
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.names.lock().remove(path).map(drop).ok_or_else(|| ErrorKind::NotFound.into())
+        self.entries.lock().remove(path).map(drop).ok_or_else(|| ErrorKind::NotFound.into())
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        create(&mut self.names.lock(), path, None)
+        create(&mut self.entries.lock(), path, None)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
@@ -89,10 +95,10 @@ impl Disk for Memory {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        let names = self.names.lock();
-        need_dir(&names, dir)?;
+        let entries = self.entries.lock();
+        require_dir(&entries, dir)?;
         let entries =
-            tree(&names, dir).filter(|(path, _)| path.parent() == Some(dir)).filter_map(|(path, file)| {
+            tree(&entries, dir).filter(|(path, _)| path.parent() == Some(dir)).filter_map(|(path, file)| {
                 let (kind, len) = file
                     .as_ref()
                     .map_or((EntryKind::Dir, 0), |it| (EntryKind::File, it.0.lock().len() as u64));
@@ -110,7 +116,7 @@ impl Disk for Memory {
     }
 
     fn lock(&self, _path: &Path) -> io::Result<Box<dyn DirLock>> {
-        Ok(Box::new(Uncontested))
+        Ok(Box::new(NoopLock))
     }
 
     fn page_cache_id(&self) -> io::Result<String> {
@@ -149,7 +155,7 @@ impl DiskFile for File {
     }
 }
 
-impl MetaStore for Memory {
+impl MetaStore for MemoryStorage {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, MetaStoreError> {
         Ok(self.store.lock().get(key).cloned())
     }

@@ -1,5 +1,6 @@
-//! The network in memory on which nodes are reached, by each other and by their proxies.
+//! The in-memory network that connects the nodes to each other and to their proxies.
 
+use super::ClientRole;
 use highwater_client::Dial;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
@@ -10,14 +11,13 @@ use std::sync::Arc;
 use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::sync::{Notify, mpsc};
 
-const BUFFER_BYTES: usize = 256 << 10;
-const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+pub(crate) const BUFFER_BYTES: usize = 256 << 10;
+const PLACEHOLDER_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// Where a node listens.
+/// A listener, with the id of its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Port {
-    Clients(i32),
-    Services(i32),
+    Clients(ClientRole, i32),
     Direct(i32),
     Peers(i32),
     /// For the clients through which nodes serve records over HTTP.
@@ -28,7 +28,7 @@ pub(crate) enum Port {
 #[derive(Debug, Default)]
 pub(crate) struct Network {
     listeners: Mutex<SortedMap<Port, mpsc::UnboundedSender<DuplexStream>>>,
-    cut: Mutex<SortedSet<i32>>,
+    isolated: Mutex<SortedSet<i32>>,
     changed: Notify,
 }
 
@@ -39,34 +39,35 @@ impl Network {
         Listener(connections)
     }
 
-    /// None if the node is dead.
+    /// Returns `None` if the node is down.
     pub(crate) fn connect(&self, port: Port) -> Option<DuplexStream> {
-        let (near, far) = duplex(BUFFER_BYTES);
-        self.listeners.lock().get(&port)?.send(far).ok().map(|()| near)
+        let (local, remote) = duplex(BUFFER_BYTES);
+        self.listeners.lock().get(&port)?.send(remote).ok().map(|()| local)
     }
 
-    pub(crate) fn set_cut(&self, node: i32, is_cut: bool) {
-        if is_cut {
-            self.cut.lock().insert(node)
-        } else {
-            self.cut.lock().remove(&node)
-        };
+    pub(crate) fn isolate(&self, node: i32) {
+        self.isolated.lock().insert(node);
         self.changed.notify_waiters();
     }
 
-    pub(crate) fn is_cut(&self, node: i32) -> bool {
-        self.cut.lock().contains(&node)
+    pub(crate) fn reconnect(&self, node: i32) {
+        self.isolated.lock().remove(&node);
+        self.changed.notify_waiters();
     }
 
-    /// Lets `traffic` stand still while one of the nodes is cut off.
-    pub(crate) async fn carry<T>(&self, nodes: &[i32], traffic: impl Future<Output = T>) -> T {
+    pub(crate) fn is_isolated(&self, node: i32) -> bool {
+        self.isolated.lock().contains(&node)
+    }
+
+    /// Runs `traffic`, and suspends it while any of `nodes` is isolated.
+    pub(crate) async fn run_while_connected<T>(&self, nodes: &[i32], traffic: impl Future<Output = T>) -> T {
         let mut traffic = std::pin::pin!(traffic);
         loop {
             let changed = self.changed.notified();
             tokio::select! {
                 biased;
                 () = changed => {}
-                done = &mut traffic, if !nodes.iter().any(|node| self.is_cut(*node)) => return done,
+                done = &mut traffic, if !nodes.iter().any(|node| self.is_isolated(*node)) => return done,
             }
         }
     }
@@ -78,11 +79,11 @@ impl Listen for Listener {
     type Stream = DuplexStream;
 
     async fn accept(&mut self) -> io::Result<(DuplexStream, SocketAddr)> {
-        Ok((self.0.recv().await.ok_or(io::ErrorKind::NotConnected)?, NOWHERE))
+        Ok((self.0.recv().await.ok_or(io::ErrorKind::NotConnected)?, PLACEHOLDER_ADDRESS))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(NOWHERE)
+        Ok(PLACEHOLDER_ADDRESS)
     }
 }
 
@@ -95,7 +96,7 @@ pub(super) const fn peer_port(node: i32) -> u16 {
 pub(super) struct PeerDial {
     pub(super) network: Arc<Network>,
     pub(super) from: i32,
-    /// Which of the other node's ports.
+    /// Selects the listener on the remote node.
     pub(super) to: fn(i32) -> Port,
 }
 
@@ -106,10 +107,12 @@ impl Dial for PeerDial {
         let other = i32::from(port) - i32::from(peer_port(0));
         let network = self.network.clone();
         let ends = [self.from, other];
-        network.carry(&ends, async {}).await;
-        let mut far = network.connect((self.to)(other)).ok_or(io::ErrorKind::ConnectionRefused)?;
-        let (near, mut between) = duplex(BUFFER_BYTES);
-        tokio::spawn(async move { network.carry(&ends, copy_bidirectional(&mut between, &mut far)).await });
-        Ok(near)
+        network.run_while_connected(&ends, async {}).await;
+        let mut remote = network.connect((self.to)(other)).ok_or(io::ErrorKind::ConnectionRefused)?;
+        let (local, mut relay) = duplex(BUFFER_BYTES);
+        tokio::spawn(async move {
+            network.run_while_connected(&ends, copy_bidirectional(&mut relay, &mut remote)).await
+        });
+        Ok(local)
     }
 }

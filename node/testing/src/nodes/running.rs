@@ -1,4 +1,4 @@
-//! What a test asks of a running node, past the protocol.
+//! Direct access to a running node, bypassing the Kafka protocol.
 
 use super::host::{Spawner, run_on};
 use highwater_broker::node::Node;
@@ -13,21 +13,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// A description waits until it is committed. Clients must not wait long for the timeline's sake.
-const DESCRIPTION_MAX: Duration = Duration::from_millis(200);
-/// Longer than a worker's way to its next turn.
-const WORKERS_TURN: Duration = Duration::from_millis(30);
+/// A coordinator responds only once its state is committed. This limits how long the timeline's queries delay a
+/// client.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Long enough for each background worker to run once.
+const WORKER_WAKEUP_TIME: Duration = Duration::from_millis(30);
 
 #[derive(Clone)]
-pub(crate) struct Running {
+pub(crate) struct RunningNode {
     pub(crate) node: Arc<Node>,
     pub(crate) host: Spawner,
 }
 
-impl Running {
-    /// Whether this node's metadata have that life of the other one as a broker that serves, with all its replicas in sync.
-    pub(crate) fn counts_on(&self, other: &Self) -> bool {
-        let (image, id) = (self.node.image(), other.node.id());
+impl RunningNode {
+    /// Whether this node's metadata lists the current incarnation of `other` as active, with all its replicas in
+    /// sync.
+    pub(crate) fn sees_in_sync(&self, other: &Self) -> bool {
+        let image = self.node.image();
+        let id = other.node.id();
         let is_active =
             image.broker(id).is_some_and(|it| it.is_active() && it.epoch == other.node.view().broker_epoch());
         let mut partitions = image.topics().flat_map(|topic| topic.partitions.values());
@@ -35,12 +38,22 @@ impl Running {
             && partitions.all(|it| it.isr.contains(&id) || !it.replicas.contains(&id) || it.leader.is_none())
     }
 
+    /// Whether every partition has a leader in this node's metadata.
+    pub(crate) fn has_all_leaders(&self) -> bool {
+        self.node
+            .image()
+            .topics()
+            .flat_map(|topic| topic.partitions.values())
+            .all(|state| state.leader.is_some())
+    }
+
     /// The leader of a partition. The outer `None` means that there is no such partition.
     pub(crate) fn leader(&self, topic: &str, partition: i32) -> Option<Option<BrokerId>> {
         Some(self.node.image().topic(topic)?.partitions.get(&PartitionIndex(partition))?.leader)
     }
 
-    /// All in one step of the node's only thread: no heartbeat sets a deadline between the warning and the skip.
+    /// Advances the clock in one step of the node's only thread, so that no heartbeat sets a deadline between the
+    /// coordinators' notification and the jump.
     pub(super) async fn skip(self, time: FastForward, by: Duration) -> Option<()> {
         run_on(&self.host, async move {
             let partitions = self.node.partition_table().all();
@@ -56,19 +69,19 @@ impl Running {
         .await
     }
 
-    /// Gives timers and workers their turn.
+    /// Waits until due timers and background workers have run.
     pub(crate) async fn catch_up(&self) {
         run_on(&self.host, async {
-            // Twice: a thread that was held up sees the first wait end before the workers have begun theirs.
+            // Sleep twice: on a delayed thread, the first sleep can end before the workers have started theirs.
             tokio::time::sleep(Duration::from_millis(1)).await;
-            tokio::time::sleep(WORKERS_TURN).await;
+            tokio::time::sleep(WORKER_WAKEUP_TIME).await;
         })
         .await;
     }
 
-    /// Whether the member was one, and this node its coordinator.
+    /// Expires a member's session. Returns false if the member is unknown, or this node is not its coordinator.
     pub(crate) async fn expire(&self, group: &str, member: &str) -> bool {
-        self.ask(group, Expire(group.to_owned(), member.to_owned())).await == Some(true)
+        self.query_group_coordinator(group, Expire(group.to_owned(), member.to_owned())).await == Some(true)
     }
 
     pub(crate) async fn rebalances(&self, group: &str) -> Vec<DescribedRebalance> {
@@ -77,46 +90,47 @@ impl Running {
             include_rebalances: true,
             ..Default::default()
         };
-        let question = DescribeGroups(6, self.node.image(), request);
-        let answer = tokio::time::timeout(DESCRIPTION_MAX, self.ask(group, question)).await;
-        answer
+        let request = DescribeGroups(6, self.node.image(), request);
+        let response =
+            tokio::time::timeout(DESCRIBE_TIMEOUT, self.query_group_coordinator(group, request)).await;
+        response
             .into_iter()
             .flatten()
-            .flat_map(|answer| answer.groups)
+            .flat_map(|response| response.groups)
             .flat_map(|group| group.rebalances)
             .collect()
     }
 
     /// The schema registry's state, if this node leads it.
     pub(crate) async fn schemas(&self) -> Option<Catalog> {
-        // What an id means is true without a lease, too.
-        let asked = self.ask_in(SCHEMAS_TOPIC, "", Read(false));
-        Some(tokio::time::timeout(DESCRIPTION_MAX, asked).await.ok()??.ok()?.catalog)
+        // A schema id never changes its meaning, so this read needs no lease.
+        let query = self.query_coordinator(SCHEMAS_TOPIC, "", Read(false));
+        Some(tokio::time::timeout(DESCRIBE_TIMEOUT, query).await.ok()??.ok()?.catalog)
     }
 
-    async fn ask<Q: CoordinatorRequest<Reply: Send> + Send + 'static>(
+    async fn query_group_coordinator<Q: CoordinatorRequest<Reply: Send> + Send + 'static>(
         &self,
         group: &str,
-        question: Q,
+        request: Q,
     ) -> Option<Q::Reply> {
-        self.ask_in(OFFSETS_TOPIC, group, question).await
+        self.query_coordinator(OFFSETS_TOPIC, group, request).await
     }
 
-    /// Asks the coordinator of `key` in an internal topic, if it is on this node.
-    async fn ask_in<Q: CoordinatorRequest<Reply: Send> + Send + 'static>(
+    /// Sends `request` to the coordinator of `key` in an internal topic, if it is on this node.
+    async fn query_coordinator<Q: CoordinatorRequest<Reply: Send> + Send + 'static>(
         &self,
         topic: &str,
         key: &str,
-        question: Q,
+        request: Q,
     ) -> Option<Q::Reply> {
         let topic = self.node.image().topic(topic)?.clone();
         let partition = partition_for(key, topic.partition_count());
         let coordinator =
             self.node.partition_table().get(TopicPartition { topic_id: topic.id, partition })?;
         run_on(&self.host, async move {
-            let (tell, answer) = oneshot::channel();
-            coordinator.request_coordinator(question, |answer| drop(tell.send(answer)));
-            answer.await.ok()
+            let (sender, response) = oneshot::channel();
+            coordinator.request_coordinator(request, |response| drop(sender.send(response)));
+            response.await.ok()
         })
         .await?
     }

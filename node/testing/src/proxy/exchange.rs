@@ -1,99 +1,108 @@
-//! One request and its answer, with the trouble that they meet.
+//! Forwards one request and its response, and applies the fault that is due.
 
 use super::watched::{AnyRequest, ResponseSummary};
 use super::{Connection, Proxy, hold};
-use crate::nodes::Running;
-use crate::timeline::{Fact, Failure, Mishap, Rejoin};
-use crate::trouble::plan::{Met, Sighting};
+use crate::faults::RequestInfo;
+use crate::faults::armed::Injection;
+use crate::faults::usage::SenderInfo;
+use crate::nodes::{ClientRole, RunningNode};
+use crate::timeline::{Disruption, Fact, Failure, Rejoin};
 use crate::{FaultEffect as Effect, Request};
 use bytes::Bytes;
 use highwater_protocol::{ErrorCode, RequestHeader};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// A client whose records are held asks again at once. This pause keeps it from spinning.
+/// A client whose records are withheld fetches again at once. This pause keeps it from spinning.
 const HOLD_PAUSE: Duration = Duration::from_millis(50);
 
 struct Exchange<'a> {
     frame: &'a Bytes,
     header: &'a RequestHeader,
     request: &'a dyn AnyRequest,
-    seen: Sighting<'a>,
-    trouble: Option<Met>,
+    info: RequestInfo<'a>,
+    injection: Option<Injection>,
     /// Empty if the request needs none; `None` if the connection breaks.
-    answer: Option<Bytes>,
-    outcome: ResponseSummary,
+    response: Option<Bytes>,
+    summary: ResponseSummary,
 }
 
 impl Exchange<'_> {
     fn effect(&self) -> Option<Effect> {
-        self.trouble.as_ref().map(|met| met.fault.effect)
+        self.injection.as_ref().map(|injection| injection.fault.effect)
     }
 
-    fn sighting(&self) -> Sighting<'_> {
-        Sighting { facts: &self.outcome.facts, ..self.seen }
+    fn request_info(&self) -> RequestInfo<'_> {
+        RequestInfo { facts: &self.summary.facts, ..self.info }
     }
 
-    /// The id of the member that has sent it.
+    /// The member id in the request, if any.
     fn member(&self) -> Option<&str> {
         self.request.sender().map(|(_, member)| member).filter(|member| !member.is_empty())
     }
 
     const fn is_fetch(&self) -> bool {
-        matches!(self.seen.request, Request::Fetch | Request::ShareFetch)
+        matches!(self.info.request, Request::Fetch | Request::ShareFetch)
     }
 
-    /// Errors and empty fetches come as often as timing has it, so nothing counts them.
-    const fn counts(&self) -> bool {
-        let is_idle = self.is_fetch() && self.outcome.facts.is_empty();
-        self.answer.is_some() && !self.outcome.error.is_error() && !is_idle
+    /// Whether the request counts for `nth`. Errors and empty fetches do not, because their number depends on
+    /// timing.
+    const fn is_counted(&self) -> bool {
+        let is_idle = self.is_fetch() && self.summary.facts.is_empty();
+        self.response.is_some() && !self.summary.error.is_error() && !is_idle
     }
 
-    /// Whether the client gets the broker's answer.
-    fn is_heard(&self) -> bool {
+    fn is_response_delivered(&self) -> bool {
         use Effect::{Delay, Duplicate, Hold, MorePartitions, Rebalance};
         matches!(self.effect(), None | Some(Delay | Duplicate | Rebalance | Hold | MorePartitions))
     }
 
-    /// The trouble that the timeline shows at this request. One that holds records is shown once.
-    fn shown_trouble(&self) -> Option<&Met> {
-        self.trouble.as_ref().filter(|met| met.is_first || met.fault.effect != Effect::Hold)
+    /// The injection that the timeline shows at this request. A `hold` appears only at its first request.
+    fn displayed_injection(&self) -> Option<&Injection> {
+        self.injection
+            .as_ref()
+            .filter(|injection| injection.is_first || injection.fault.effect != Effect::Hold)
     }
 
-    fn mishap(&self) -> Mishap {
-        let failure = match self.outcome.error {
-            _ if self.answer.is_none() => Some(Failure::ConnectionEnded),
-            // It is how every member learns its id.
+    fn disruption(&self) -> Disruption {
+        let failure = match self.summary.error {
+            _ if self.response.is_none() => Some(Failure::ConnectionEnded),
+            // Every new member receives its id through this error.
             ErrorCode::None | ErrorCode::MemberIdRequired => None,
             code => Some(Failure::Error(code)),
         };
-        let places = self.shown_trouble().map(|met| met.places.clone()).unwrap_or_default();
-        Mishap { trouble: self.shown_trouble().map(|met| Box::new(met.fault.clone())), places, failure }
+        let partitions =
+            self.displayed_injection().map(|injection| injection.partitions.clone()).unwrap_or_default();
+        Disruption {
+            fault: self.displayed_injection().map(|injection| Box::new(injection.fault.clone())),
+            partitions,
+            failure,
+        }
     }
 
     /// A broker takes any sequence from a producer that it does not know yet, as Kafka does. So if a later write overtook a
     /// producer's first one, even an idempotent producer would lose its order.
     fn is_first_write_of_producer(&self) -> bool {
-        self.outcome.facts.iter().any(|fact| matches!(fact, Fact::Wrote(write) if write.is_first_of_producer))
+        self.summary.facts.iter().any(|fact| matches!(fact, Fact::Wrote(write) if write.is_first_of_producer))
     }
 }
 
-/// Whether the effect comes before the broker sees the request.
-const fn comes_first(effect: Effect) -> bool {
+const fn precedes_execution(effect: Effect) -> bool {
     use Effect::{KillService, LoseRequest, Rebalance, Refuse, RefuseLate};
     matches!(effect, Refuse | RefuseLate | LoseRequest | Rebalance | KillService)
 }
 
 impl Connection {
-    /// What the connection and the header tell about a request.
-    pub(super) fn sighting<'a>(&self, request: Request, header: &'a RequestHeader) -> Sighting<'a> {
-        Sighting {
+    /// Describes a request from its connection and header alone.
+    pub(super) fn request_info<'a>(&self, request: Request, header: &'a RequestHeader) -> RequestInfo<'a> {
+        RequestInfo {
             request,
             client: header.client_id.as_deref().unwrap_or_default(),
             group: None,
             facts: &[],
-            connection: self.number,
-            is_service: self.proxy.is_for_services,
+            connection: self.id,
+            is_service: self.proxy.role == ClientRole::Service,
+            is_fault_free: self.proxy.role == ClientRole::FaultFree,
             library: self.library.unwrap_or_default(),
             is_established: self.is_established,
         }
@@ -105,143 +114,178 @@ impl Connection {
         header: &RequestHeader,
         request: &dyn AnyRequest,
     ) -> Option<()> {
-        let seen = Sighting {
+        let info = RequestInfo {
             group: request.sender().map(|(group, _)| group),
-            ..self.sighting(request.kind(), header)
+            ..self.request_info(request.kind(), header)
         };
-        let outcome = ResponseSummary::default();
-        let mut it = Exchange { frame, header, request, seen, trouble: None, answer: None, outcome };
-        if seen.request == Request::JoinGroup {
-            let rejoin = if it.member().is_some() { Rejoin::SameMember } else { Rejoin::NewMember };
-            self.proxy.shared.journal.lock().join_began(seen, rejoin);
+        self.proxy.shared.journal.lock().request_received(info);
+        let summary = ResponseSummary::default();
+        let mut exchange =
+            Exchange { frame, header, request, info, injection: None, response: None, summary };
+        if info.request == Request::JoinGroup {
+            let rejoin = if exchange.member().is_some() { Rejoin::SameMember } else { Rejoin::NewMember };
+            self.proxy.shared.journal.lock().join_started(info, rejoin);
         }
-        self.meet_trouble_before(&mut it).await;
-        if it.is_heard() {
-            self.carry_out(&mut it).await?;
+        self.inject_before_execution(&mut exchange).await;
+        if exchange.is_response_delivered() {
+            self.execute(&mut exchange).await?;
         }
-        if it.counts() && it.trouble.is_none() {
-            self.meet_trouble_after(&mut it);
+        if exchange.is_counted() && exchange.injection.is_none() {
+            self.inject_after_execution(&mut exchange);
         }
-        if it.counts() && it.is_heard() {
-            let sender = self.proxy.shared.readers.lock().see(it.sighting(), it.member());
-            self.proxy.shared.plan.lock().succeeded(it.sighting(), sender);
+        if exchange.is_counted() && exchange.is_response_delivered() {
+            self.count_success(&exchange);
         }
-        let dropped = match it.effect() {
-            Some(Effect::Rebalance) if seen.request == Request::Fetch => {
-                self.proxy.shared.readers.lock().senders_of(it.sighting())
+        let dropped = match exchange.effect() {
+            Some(Effect::Rebalance) if info.request == Request::Fetch => {
+                self.proxy.shared.consumers.lock().senders_of(exchange.request_info())
             }
             _ => Vec::new(),
         };
-        Self::record(&self.proxy, &self.context.running, &mut it).await;
+        Self::record(&self.proxy, &self.context.running, &mut exchange).await;
         self.proxy.shared.expire(dropped).await;
-        self.answer(it).await
+        self.respond(exchange).await
     }
 
-    /// Before the broker sees the request.
-    async fn meet_trouble_before(&mut self, it: &mut Exchange<'_>) {
+    fn count_success(&self, exchange: &Exchange<'_>) {
+        let info = exchange.request_info();
+        let mut plan = self.proxy.shared.plan.lock();
+        let sender = self.proxy.shared.consumers.lock().observe(info, exchange.member(), &plan.filter);
+        plan.count_success(info, SenderInfo { has_weak_acks: exchange.request.has_weak_acks(), ..sender });
+    }
+
+    async fn inject_before_execution(&mut self, exchange: &mut Exchange<'_>) {
         let shared = &self.proxy.shared;
-        if it.seen.request == Request::Fetch || shared.plan.lock().is_empty() {
+        if exchange.info.request == Request::Fetch || shared.plan.lock().is_empty() {
             return;
         }
-        it.outcome = it.request.refused(ErrorCode::NotEnoughReplicas, &mut self.context);
-        it.trouble = shared.plan.lock().due(it.sighting(), |effect| match effect {
-            Effect::Rebalance => it.member().is_some(),
-            Effect::RefuseLate => !it.is_first_write_of_producer(),
+        exchange.summary = exchange.request.summarize_error(ErrorCode::NotEnoughReplicas, &mut self.context);
+        exchange.injection = shared.plan.lock().fire_due(exchange.request_info(), |effect| match effect {
+            Effect::Rebalance => exchange.member().is_some(),
+            Effect::RefuseLate => !exchange.is_first_write_of_producer(),
             Effect::KillService => shared.services.has_any(),
-            other => comes_first(other),
+            other => precedes_execution(other),
         });
-        if let (Some(Effect::Rebalance), Some((group, member))) = (it.effect(), it.request.sender()) {
+        if let (Some(Effect::Rebalance), Some((group, member))) =
+            (exchange.effect(), exchange.request.sender())
+        {
             self.context.running.expire(group, member).await;
         }
     }
 
-    /// After the broker has carried out the request.
-    fn meet_trouble_after(&self, it: &mut Exchange<'_>) {
-        let (shared, is_fetch) = (&self.proxy.shared, it.seen.request == Request::Fetch);
-        let has_member = is_fetch && !shared.readers.lock().senders_of(it.sighting()).is_empty();
-        // Only its answer shows whether a fetch counts. It changes nothing, so it can still be refused.
-        it.trouble = shared.plan.lock().due(it.sighting(), |effect| match effect {
+    fn inject_after_execution(&self, exchange: &mut Exchange<'_>) {
+        let shared = &self.proxy.shared;
+        let is_fetch = exchange.info.request == Request::Fetch;
+        let has_member = is_fetch && !shared.consumers.lock().senders_of(exchange.request_info()).is_empty();
+        // Only the response shows whether a fetch counts. A fetch has no side effects, so it can still be refused.
+        exchange.injection = shared.plan.lock().fire_due(exchange.request_info(), |effect| match effect {
             Effect::Rebalance => has_member,
             Effect::KillService => is_fetch && shared.services.has_any(),
             Effect::KillServiceAfter => shared.services.has_any(),
-            other => is_fetch || !comes_first(other),
+            other => is_fetch || !precedes_execution(other),
         });
-        if let Some(met) = it.trouble.as_ref().filter(|met| met.fault.effect == Effect::Hold) {
-            it.answer =
-                it.answer.as_ref().map(|answer| hold::without(&met.places, it.header, answer, &self.context));
-            it.outcome.facts.retain(|fact| fact.place().is_none_or(|place| !met.places.contains(place)));
+        if let Some(injection) =
+            exchange.injection.as_ref().filter(|injection| injection.fault.effect == Effect::Hold)
+        {
+            exchange.response = exchange.response.as_ref().map(|response| {
+                hold::without(&injection.partitions, exchange.header, response, &self.context)
+            });
+            exchange.summary.facts.retain(|fact| {
+                fact.partition().is_none_or(|partition| !injection.partitions.contains(partition))
+            });
         }
     }
 
-    async fn carry_out(&mut self, it: &mut Exchange<'_>) -> Option<()> {
-        it.answer = match it.request.awaits_answer() {
-            false => self.broker.send(it.frame).await.map(|()| Bytes::new()),
+    async fn execute(&mut self, exchange: &mut Exchange<'_>) -> Option<()> {
+        exchange.response = match exchange.request.expects_response() {
+            false => self.broker.send(exchange.frame).await.map(|()| Bytes::new()),
             true => tokio::select! {
                 biased;
-                answer = self.broker.ask(it.frame) => answer,
-                // Records that reach nobody are not delivered.
-                () = self.client.closed(), if it.is_fetch() => return None,
+                response = self.broker.round_trip(exchange.frame, Some(exchange.header)) => response,
+                // Records do not count as delivered if the client has disconnected.
+                () = self.client.closed(), if exchange.is_fetch() => return None,
             },
         };
-        it.outcome = match &it.answer {
-            Some(answer) if answer.is_empty() => it.request.refused(ErrorCode::None, &mut self.context),
-            Some(answer) => it.request.answered(it.header, answer, &mut self.context),
-            None => it.request.refused(ErrorCode::RequestTimedOut, &mut self.context),
+        // A fault-free connection may have moved to a new incarnation of the node.
+        self.context.running = self.broker.running.clone();
+        exchange.summary = match &exchange.response {
+            Some(response) if response.is_empty() => {
+                exchange.request.summarize_error(ErrorCode::None, &mut self.context)
+            }
+            Some(response) => {
+                exchange.request.summarize_response(exchange.header, response, &mut self.context)
+            }
+            None => exchange.request.summarize_error(ErrorCode::RequestTimedOut, &mut self.context),
         };
         Some(())
     }
 
-    async fn record(proxy: &Proxy, running: &Running, it: &mut Exchange<'_>) {
-        let (shared, mishap) = (&proxy.shared, it.mishap());
-        if let (Some(group), Some(member)) = (it.seen.group, it.member().filter(|_| it.counts())) {
+    async fn record(proxy: &Proxy, running: &RunningNode, exchange: &mut Exchange<'_>) {
+        let shared = &proxy.shared;
+        let disruption = exchange.disruption();
+        if exchange.is_counted()
+            && let Some((group, member)) = exchange.info.group.zip(exchange.member())
+        {
             let mut members = shared.members.lock();
-            members.entry(group.to_owned()).or_default().insert(member.to_owned(), it.seen.client.to_owned());
+            members
+                .entry(group.to_owned())
+                .or_default()
+                .insert(member.to_owned(), exchange.info.client.to_owned());
         }
-        let went_well = mishap.words().is_none();
-        if went_well && it.outcome.facts.is_empty() {
+        let has_succeeded = disruption.describe().is_none();
+        if has_succeeded && exchange.summary.facts.is_empty() {
             return;
         }
-        let is_routine = went_well && it.outcome.facts.iter().all(|fact| fact.place().is_some());
-        if let Some(group) = it.seen.group.filter(|_| !is_routine) {
-            shared.note_rebalances(running, group).await;
+        let is_routine =
+            has_succeeded && exchange.summary.facts.iter().all(|fact| fact.partition().is_some());
+        if !is_routine && let Some(group) = exchange.info.group {
+            shared.record_rebalances(running, group).await;
         }
-        let mut facts = std::mem::take(&mut it.outcome.facts);
-        facts.retain(|fact| it.is_heard() || !matches!(fact, Fact::Read { .. } | Fact::Assigned(_)));
+        let mut facts = std::mem::take(&mut exchange.summary.facts);
+        facts.retain(|fact| {
+            exchange.is_response_delivered() || !matches!(fact, Fact::Read { .. } | Fact::Assigned(_))
+        });
         shared.decode(&mut facts).await;
         let mut journal = shared.journal.lock();
-        journal.see_node(&running.node);
-        journal.request(it.seen, proxy.machine.id, facts, mishap);
+        journal.observe_node(&running.node);
+        journal.request(exchange.info, proxy.machine.id, facts, disruption);
     }
 
-    async fn answer(&mut self, mut it: Exchange<'_>) -> Option<()> {
-        let Some(Met { fault, .. }) = it.trouble.clone() else { return self.client.send(&it.answer?).await };
-        match fault.effect {
+    async fn respond(&mut self, mut exchange: Exchange<'_>) -> Option<()> {
+        let Some(injection) = exchange.injection.clone() else {
+            return self.client.send(&exchange.response?).await;
+        };
+        match injection.fault.effect {
             Effect::Refuse | Effect::RefuseLate | Effect::TimeOut => {
-                if fault.effect == Effect::RefuseLate {
-                    sleep(fault.time()).await;
+                if injection.fault.effect == Effect::RefuseLate {
+                    injection.sleep().await;
                 }
-                // Kafka closes the connection of a producer that wants no answers.
-                it.answer =
-                    it.request.refusal_frame(it.header, fault.code()).filter(|_| it.request.awaits_answer());
+                // With `acks=0`, Kafka signals an error by closing the connection.
+                if !exchange.request.expects_response() {
+                    return None;
+                }
+                exchange.response =
+                    exchange.request.refusal_frame(exchange.header, injection.fault.error_code());
             }
-            Effect::LoseRequest | Effect::LoseAnswer => return None,
-            Effect::Delay => sleep(fault.time()).await,
+            Effect::LoseRequest | Effect::LoseResponse => return None,
+            Effect::Delay => injection.sleep().await,
             Effect::Hold => sleep(HOLD_PAUSE).await,
             Effect::Duplicate => {
-                self.carry_out(&mut it).await?;
-                Self::record(&self.proxy, &self.context.running, &mut it).await;
+                self.execute(&mut exchange).await?;
+                Self::record(&self.proxy, &self.context.running, &mut exchange).await;
             }
             Effect::KillNode => {
-                self.proxy.clone().kill_for(fault.time());
+                drop(exchange);
+                self.proxy.clone().kill_node(injection).await;
                 return None;
             }
             Effect::KillService | Effect::KillServiceAfter => {
                 self.proxy.shared.kill_services();
-                self.proxy.shared.services.until_dead().await;
+                self.proxy.shared.services.wait_until_killed().await;
                 return None;
             }
             Effect::Rebalance | Effect::MorePartitions => {}
         }
-        self.client.send(&it.answer?).await
+        self.client.send(&exchange.response?).await
     }
 }

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 pub(super) const LENGTH_BYTES: usize = 4;
 const FRAME_BYTES_MAX: usize = 256 << 20;
 const READ_BYTES: usize = 16 << 10;
-const AHEAD_BYTES_MAX: usize = 1 << 20;
+const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Frames<S> {
     stream: S,
@@ -19,11 +19,12 @@ impl<S: ClientStream> Frames<S> {
         Self { stream, buffer: BytesMut::new() }
     }
 
-    /// The next frame with its length; none once the connection is of no use. Loses nothing when it is cancelled.
+    /// Reads the next frame, including its length prefix. Returns `None` if the connection is closed or unusable.
+    /// Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<Bytes> {
         loop {
             match self.length() {
-                _ if self.is_foreign() => return None,
+                _ if self.is_other_protocol() => return None,
                 Some(length) if length <= self.buffer.len() => {
                     return Some(self.buffer.split_to(length).freeze());
                 }
@@ -33,13 +34,13 @@ impl<S: ClientStream> Frames<S> {
     }
 
     /// The first bytes of TLS or HTTP look like a huge length.
-    pub(super) fn is_foreign(&self) -> bool {
+    pub(super) fn is_other_protocol(&self) -> bool {
         self.length() > Some(FRAME_BYTES_MAX)
     }
 
-    /// Waits until the other side has closed, and keeps what it sends meanwhile.
+    /// Waits until the peer closes the connection, and buffers any data that arrives first.
     pub(super) async fn closed(&mut self) {
-        while self.buffer.len() < AHEAD_BYTES_MAX {
+        while self.buffer.len() < READ_AHEAD_BYTES_MAX {
             if self.read().await.is_none() {
                 return;
             }
@@ -52,7 +53,7 @@ impl<S: ClientStream> Frames<S> {
         self.stream.flush().await.ok()
     }
 
-    pub(super) async fn ask(&mut self, frame: &[u8]) -> Option<Bytes> {
+    pub(super) async fn round_trip(&mut self, frame: &[u8]) -> Option<Bytes> {
         self.send(frame).await?;
         self.next().await
     }

@@ -1,52 +1,53 @@
-//! Stands between clients and a node. Like a Kafka broker, it takes the requests of a connection one at a time.
+//! The proxy between clients and a node. Like a Kafka broker, it handles a connection's requests one at a time.
 
+mod consumers;
 mod exchange;
 mod frames;
 mod hold;
 mod members;
 mod offsets;
-mod readers;
+mod outage;
 mod records;
+mod sasl;
 mod shared;
-mod starts;
+mod start_offsets;
+mod upstream;
 mod watched;
 
-pub(crate) use shared::Shared;
+pub(crate) use shared::ClusterState;
 
 use crate::access::{ClientStream, TlsAcceptor};
-use crate::nodes::Machine;
-use crate::nodes::network::Port;
+use crate::faults::library::Library;
+use crate::nodes::network::BUFFER_BYTES;
+use crate::nodes::{ClientRole, Machine};
 use crate::timeline::Lane;
-use crate::trouble::library::Library;
 use bytes::Bytes;
 use frames::{Frames, LENGTH_BYTES};
 use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::ACCEPT_BACKOFF;
 use highwater_protocol::{ApiKey, Message, Reader, RequestHeader, messages as wire};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::io::DuplexStream;
 use tokio::net::{TcpListener, TcpStream};
-use watched::Context;
+use upstream::Upstream;
+use watched::ConnectionContext;
 
 #[derive(Clone)]
 pub(crate) struct Proxy {
     pub(crate) machine: Arc<Machine>,
-    pub(crate) shared: Arc<Shared>,
-    /// Whether only services know its address.
-    pub(crate) is_for_services: bool,
-    pub(crate) tls: Option<TlsAcceptor>,
+    pub(crate) shared: Arc<ClusterState>,
+    pub(crate) role: ClientRole,
 }
 
 struct Connection {
     proxy: Proxy,
-    number: u64,
+    id: u64,
     client: Frames<Box<dyn ClientStream>>,
-    broker: Frames<DuplexStream>,
-    context: Context,
+    broker: Upstream,
+    context: ConnectionContext,
     /// Known from the first request on.
     library: Option<Library>,
-    /// Whether it has had a response, besides that to ApiVersions.
+    /// See [`RequestInfo::is_established`](crate::faults::RequestInfo::is_established).
     is_established: bool,
 }
 
@@ -54,11 +55,7 @@ impl Proxy {
     pub(crate) async fn serve(self, listener: TcpListener) {
         loop {
             match listener.accept().await {
-                Ok((client, _)) => {
-                    let (network, node) = (self.shared.network.clone(), [self.machine.id]);
-                    let traffic = Box::pin(self.clone().attend(client));
-                    tokio::spawn(async move { network.carry(&node, traffic).await });
-                }
+                Ok((client, _)) => self.spawn_connection(self.clone().accept(client)),
                 Err(error) => {
                     self.note(&format!("cannot accept a connection: {error}"));
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
@@ -67,29 +64,57 @@ impl Proxy {
         }
     }
 
-    async fn attend(self, client: TcpStream) {
-        let (shared, is_for_services) = (self.shared.clone(), self.is_for_services);
-        let number = shared.next_connection();
-        let mut relay = Box::pin(self.relay(client, number));
-        tokio::select! {
-            biased;
-            // The connection stays open and silent, so that the service cannot react to its end before it dies.
-            () = shared.services.until_doomed(), if is_for_services => { shared.services.until_dead().await; }
-            _ = &mut relay => {}
-        }
-        shared.journal.lock().connection_closed(number);
-        shared.readers.lock().connection_closed(number);
+    /// Opens a connection to this proxy that needs no socket and no TLS.
+    pub(crate) fn connect_in_process(&self) -> DuplexStream {
+        let (local, remote) = tokio::io::duplex(BUFFER_BYTES);
+        self.spawn_connection(self.clone().serve_connection(Box::new(remote)));
+        local
     }
 
-    async fn relay(self, client: TcpStream, number: u64) -> Option<()> {
-        client.set_nodelay(true).ok()?;
-        let context = Context { running: self.machine.running()?, positions: SortedMap::new() };
-        let client = self.shake_hands(client).await?;
-        let port = if self.is_for_services { Port::Services } else { Port::Clients };
-        let broker = Frames::new(self.shared.network.connect(port(self.machine.id))?);
+    fn spawn_connection(&self, traffic: impl Future<Output = ()> + Send + 'static) {
+        let network = self.shared.network.clone();
+        let node = [self.machine.id];
+        let traffic = Box::pin(traffic);
+        tokio::spawn(async move { network.run_while_connected(&node, traffic).await });
+    }
+
+    /// Terminates TLS, because the proxy has to read the requests.
+    async fn accept(self, client: TcpStream) {
+        let is_down = self.role != ClientRole::FaultFree && self.machine.running().is_none();
+        if is_down || client.set_nodelay(true).is_err() {
+            return;
+        }
+        let stream = match &self.shared.access.tls {
+            Some(TlsAcceptor(handshake)) => handshake(client).await,
+            None => Ok(Box::new(client) as Box<dyn ClientStream>),
+        };
+        match stream {
+            Ok(stream) => self.serve_connection(stream).await,
+            Err(error) => self.note(&format!("closes a connection: {error}")),
+        }
+    }
+
+    async fn serve_connection(self, client: Box<dyn ClientStream>) {
+        let shared = self.shared.clone();
+        let is_service = self.role == ClientRole::Service;
+        let id = shared.next_connection();
+        let mut relay = Box::pin(self.relay(client, id));
+        tokio::select! {
+            biased;
+            // The connection stays open and silent, so that the service cannot react to a disconnect before it dies.
+            () = shared.services.wait_for_kill_request(), if is_service => { shared.services.wait_until_killed().await; }
+            _ = &mut relay => {}
+        }
+        shared.journal.lock().connection_closed(id);
+        shared.consumers.lock().connection_closed(id);
+    }
+
+    async fn relay(self, client: Box<dyn ClientStream>, id: u64) -> Option<()> {
+        let broker = Upstream::connect(self.clone()).await?;
+        let context = ConnectionContext { running: broker.running.clone(), positions: SortedMap::new() };
         let mut connection = Connection {
             proxy: self,
-            number,
+            id,
             client: Frames::new(client),
             broker,
             context,
@@ -102,49 +127,29 @@ impl Proxy {
                 () = connection.broker.closed() => None,
                 frame = connection.client.next() => frame,
             };
-            if frame.is_none() && connection.client.is_foreign() {
+            if frame.is_none() && connection.client.is_other_protocol() {
                 connection.proxy.note("closes a connection that does not speak Kafka in plain text");
             }
-            connection.pass(&frame?).await?;
+            connection.forward(&frame?).await?;
         }
-    }
-
-    /// The proxy ends TLS, because it has to read the requests.
-    async fn shake_hands(&self, client: TcpStream) -> Option<Box<dyn ClientStream>> {
-        let Some(TlsAcceptor(accept)) = &self.tls else { return Some(Box::new(client)) };
-        accept(client).await.inspect_err(|why| self.note(&format!("closes a connection: {why}"))).ok()
     }
 
     fn note(&self, text: &str) {
         self.shared.note(Lane::Node(self.machine.id), text);
     }
-
-    fn kill_for(self, time: Duration) {
-        if !self.machine.kill() {
-            return;
-        }
-        self.shared.journal.lock().node_died(self.machine.id, "dies");
-        tokio::spawn(async move {
-            tokio::time::sleep(time).await;
-            match self.machine.start().await {
-                Ok(true) => self.note("starts again"),
-                Ok(false) => {}
-                Err(error) => self.note(&error.to_string()),
-            }
-        });
-    }
 }
 
 impl Connection {
-    /// `None` closes the connection. The broker judges what the proxy cannot read.
-    async fn pass(&mut self, frame: &Bytes) -> Option<()> {
+    /// Forwards one request and its response. Returns `None` to close the connection. A request that the proxy
+    /// cannot decode goes to the broker unchanged.
+    async fn forward(&mut self, frame: &Bytes) -> Option<()> {
         let content = frame.slice(LENGTH_BYTES..);
         let mut reader = Reader::new(&content);
         let header = RequestHeader::decode(&mut reader).ok();
         let body = content.slice(content.len() - reader.remaining()..);
-        self.identify(header.as_ref(), &content);
+        self.identify_library(header.as_ref(), &content);
         if let Some(header) = &header {
-            self.look_at(header, &body);
+            self.observe(header, &body);
         }
         macro_rules! watch {
             ($($key:ident: $request:ident,)*) => {$(
@@ -175,15 +180,18 @@ impl Connection {
             ShareGroupHeartbeat: ShareGroupHeartbeatRequest,
             StreamsGroupHeartbeat: StreamsGroupHeartbeatRequest,
         }
-        let answer = self.broker.ask(frame).await?;
+        let response = self.broker.round_trip(frame, header.as_ref()).await?;
+        if let Some(header) = &header {
+            self.broker.sasl.observe(header, &body, &response);
+        }
         self.is_established |= header.as_ref().is_some_and(|header| header.key != ApiKey::ApiVersions);
         if let Some(header) = header.filter(|header| header.key == ApiKey::ListOffsets) {
-            self.see_listed_offsets(&header, &body, &answer);
+            self.observe_listed_offsets(&header, &body, &response);
         }
-        self.client.send(&answer).await
+        self.client.send(&response).await
     }
 
-    fn identify(&mut self, header: Option<&RequestHeader>, request: &[u8]) {
+    fn identify_library(&mut self, header: Option<&RequestHeader>, request: &[u8]) {
         let libraries = &self.proxy.shared.libraries;
         if let Some((client, library)) = Library::of_request(request) {
             self.library = Some(libraries.lock().learn(client, library));
@@ -197,23 +205,25 @@ impl Connection {
         }
     }
 
-    /// Takes note of what faults and findings depend on, and no fact tells.
-    fn look_at(&self, header: &RequestHeader, body: &Bytes) {
-        let (shared, reader) = (&self.proxy.shared, &mut Reader::new(body));
+    /// Records side effects of a request that its facts do not cover.
+    fn observe(&self, header: &RequestHeader, body: &Bytes) {
+        let shared = &self.proxy.shared;
+        let reader = &mut Reader::new(body);
         if header.key == ApiKey::Fetch {
-            self.see_fetch_offsets(header, body);
+            self.observe_fetch_offsets(header, body);
         } else if header.key == ApiKey::CreateTopics
             && let Ok(request) = wire::CreateTopicsRequest::decode(reader, header.version)
         {
-            let has_number = |it: &&wire::CreatableTopic| it.num_partitions > 0 || !it.assignments.is_empty();
-            for topic in request.topics.iter().filter(has_number) {
-                shared.plan.lock().usage.partitions_chosen(&topic.name);
+            let has_partition_count =
+                |it: &&wire::CreatableTopic| it.num_partitions > 0 || !it.assignments.is_empty();
+            for topic in request.topics.iter().filter(has_partition_count) {
+                shared.plan.lock().usage.record_explicit_partitions(&topic.name);
             }
         } else if header.key == ApiKey::LeaveGroup
             && let Ok(request) = wire::LeaveGroupRequest::decode(reader, header.version)
         {
             for member in &request.members {
-                shared.readers.lock().left(&request.group_id, &member.member_id);
+                shared.consumers.lock().remove_member(&request.group_id, &member.member_id);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Requests about committed offsets and transactions.
 
-use super::watched::{Context, ResponseSummary, Watched};
+use super::watched::{ConnectionContext, ObservedRequest, ResponseSummary};
 use crate::Request;
 use crate::timeline::{Fact, Identity};
 use highwater_protocol::{ErrorCode, messages as wire};
@@ -8,7 +8,7 @@ use highwater_protocol::{ErrorCode, messages as wire};
 /// The two kinds of commit differ in their types only.
 macro_rules! commit {
     ($kind:ident, $request:ident, $topic:ident, $partition:ident, $sender:expr) => {
-        impl Watched for wire::$request {
+        impl ObservedRequest for wire::$request {
             const KIND: Request = Request::$kind;
 
             fn member(&self) -> Option<(&str, &str)> {
@@ -25,27 +25,34 @@ macro_rules! commit {
                 Self::Response { topics: topics.collect(), throttle_time_ms: 0 }
             }
 
-            fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
-                let (mut outcome, mut offsets) =
-                    (ResponseSummary::default(), highwater_core::sorted::SortedMap::new());
+            fn summarize(
+                &self,
+                response: &Self::Response,
+                context: &mut ConnectionContext,
+            ) -> ResponseSummary {
+                let mut summary = ResponseSummary::default();
+                let mut offsets = highwater_core::sorted::SortedMap::new();
                 for topic in &self.topics {
                     for it in &topic.partitions {
-                        let place = context.place(&topic.name, topic.topic_id, it.partition_index);
-                        offsets.insert(place, it.committed_offset);
+                        let partition =
+                            context.partition_name(&topic.name, topic.topic_id, it.partition_index);
+                        offsets.insert(partition, it.committed_offset);
                     }
                 }
                 let sender: fn(&Self) -> Option<Identity> = $sender;
                 let sender = sender(self);
-                for topic in &answer.topics {
+                for topic in &response.topics {
                     for it in &topic.partitions {
-                        let place = context.place(&topic.name, topic.topic_id, it.partition_index);
-                        let (next, is_stored) = (offsets.remove(&place), !it.error_code.is_error());
+                        let partition =
+                            context.partition_name(&topic.name, topic.topic_id, it.partition_index);
+                        let next = offsets.remove(&partition);
+                        let is_stored = !it.error_code.is_error();
                         let sender = sender.clone();
-                        let fact = next.map(|next| Fact::Committed { place, next, is_stored, sender });
-                        outcome.add(it.error_code, fact);
+                        let fact = next.map(|next| Fact::Committed { partition, next, is_stored, sender });
+                        summary.add(it.error_code, fact);
                     }
                 }
-                outcome
+                summary
             }
         }
     };
@@ -66,7 +73,7 @@ commit!(
     |commit| Some(Identity::Producer(commit.producer_id))
 );
 
-impl Watched for wire::OffsetFetchRequest {
+impl ObservedRequest for wire::OffsetFetchRequest {
     const KIND: Request = Request::OffsetFetch;
 
     fn member(&self) -> Option<(&str, &str)> {
@@ -98,40 +105,46 @@ impl Watched for wire::OffsetFetchRequest {
         }
     }
 
-    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> ResponseSummary {
-        ResponseSummary::of(answer.groups.first().map_or(answer.error_code, |group| group.error_code), None)
+    fn summarize(&self, response: &Self::Response, _: &mut ConnectionContext) -> ResponseSummary {
+        ResponseSummary::of(
+            response.groups.first().map_or(response.error_code, |group| group.error_code),
+            None,
+        )
     }
 }
 
-impl Watched for wire::InitProducerIdRequest {
+impl ObservedRequest for wire::InitProducerIdRequest {
     const KIND: Request = Request::InitProducerId;
 
     fn refusal(&self, error_code: ErrorCode) -> Self::Response {
         wire::InitProducerIdResponse { error_code, ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> ResponseSummary {
+    fn summarize(&self, response: &Self::Response, _: &mut ConnectionContext) -> ResponseSummary {
         ResponseSummary::of(
-            answer.error_code,
-            [Fact::Began { producer_id: answer.producer_id, is_stored: !answer.error_code.is_error() }],
+            response.error_code,
+            [Fact::ProducerInitialized {
+                producer_id: response.producer_id,
+                is_stored: !response.error_code.is_error(),
+            }],
         )
     }
 }
 
-impl Watched for wire::EndTxnRequest {
+impl ObservedRequest for wire::EndTxnRequest {
     const KIND: Request = Request::EndTxn;
 
     fn refusal(&self, error_code: ErrorCode) -> Self::Response {
         wire::EndTxnResponse { error_code, ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, _: &mut Context) -> ResponseSummary {
+    fn summarize(&self, response: &Self::Response, _: &mut ConnectionContext) -> ResponseSummary {
         ResponseSummary::of(
-            answer.error_code,
-            [Fact::Ended {
+            response.error_code,
+            [Fact::TransactionEnded {
                 producer_id: self.producer_id,
-                commits: self.committed,
-                is_stored: !answer.error_code.is_error(),
+                is_commit: self.committed,
+                is_stored: !response.error_code.is_error(),
             }],
         )
     }

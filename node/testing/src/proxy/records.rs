@@ -1,8 +1,8 @@
 //! Requests that write and read records.
 
-use super::watched::{Context, ResponseSummary, Watched};
+use super::watched::{ConnectionContext, ObservedRequest, ResponseSummary};
 use crate::Request;
-use crate::timeline::{Excerpt, Fact, Place, RECORDS_MAX, Stored, Write};
+use crate::timeline::{Excerpt, Fact, PartitionName, RECORDS_MAX, Stored, Write};
 use bytes::Bytes;
 use highwater_core::batch::{complete_batches, records};
 use highwater_core::sorted::SortedMap;
@@ -11,11 +11,15 @@ use highwater_protocol::{ErrorCode, Uuid, messages as wire};
 const READ_UNCOMMITTED: i8 = 0;
 const ACCEPT: i8 = 1;
 
-impl Watched for wire::ProduceRequest {
+impl ObservedRequest for wire::ProduceRequest {
     const KIND: Request = Request::Produce;
 
-    fn is_answered(&self) -> bool {
+    fn has_response(&self) -> bool {
         self.acks != 0
+    }
+
+    fn has_weak_acks(&self) -> bool {
+        matches!(self.acks, 0 | 1)
     }
 
     fn refusal(&self, error_code: ErrorCode) -> Self::Response {
@@ -33,58 +37,57 @@ impl Watched for wire::ProduceRequest {
         wire::ProduceResponse { responses: topics.collect(), ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
-        let (mut outcome, mut batches) = (ResponseSummary::default(), SortedMap::new());
+    fn summarize(&self, response: &Self::Response, context: &mut ConnectionContext) -> ResponseSummary {
+        let mut summary = ResponseSummary::default();
+        let mut batches = SortedMap::new();
         for topic in &self.topic_data {
             batches.extend(
                 topic
                     .partition_data
                     .iter()
-                    .map(|it| (context.place(&topic.name, topic.topic_id, it.index), &it.records)),
+                    .map(|it| (context.partition_name(&topic.name, topic.topic_id, it.index), &it.records)),
             );
         }
-        for topic in &answer.responses {
+        for topic in &response.responses {
             for it in &topic.partition_responses {
                 let stored = match it.error_code {
                     ErrorCode::None if it.base_offset >= 0 => Stored::At(it.base_offset),
-                    // A leader that is deposed while it waits for its followers answers so, too.
+                    // A leader also returns this error if it is deposed while it waits for its followers.
                     ErrorCode::NotLeaderOrFollower
                     | ErrorCode::None
                     | ErrorCode::RequestTimedOut
                     | ErrorCode::DuplicateSequenceNumber
-                    | ErrorCode::NotEnoughReplicasAfterAppend => Stored::Perhaps,
+                    | ErrorCode::NotEnoughReplicasAfterAppend => Stored::Unknown,
                     _ => Stored::No,
                 };
-                let place = context.place(&topic.name, topic.topic_id, it.index);
-                let batch = batches.remove(&place).and_then(Option::as_ref);
-                outcome.add(
-                    it.error_code,
-                    batch.and_then(|batch| write(place, stored, batch, self.is_answered())),
-                );
+                let partition = context.partition_name(&topic.name, topic.topic_id, it.index);
+                let batch = batches.remove(&partition).and_then(Option::as_ref);
+                summary
+                    .add(it.error_code, batch.and_then(|batch| write(partition, stored, batch, self.acks)));
             }
         }
-        outcome
+        summary
     }
 }
 
-fn write(place: Place, stored: Stored, batch: &Bytes, awaits_answer: bool) -> Option<Fact> {
+fn write(partition: PartitionName, stored: Stored, batch: &Bytes, acks: i16) -> Option<Fact> {
     let records = records(batch).ok()?;
     let header = records.batch();
     let is_idempotent = header.has_producer_id();
     Some(Fact::Wrote(Write {
-        place,
+        partition,
         stored,
         is_idempotent,
         is_transactional: header.attributes.is_transactional(),
         is_first_of_producer: is_idempotent && header.base_sequence.0 == 0,
         producer_id: header.producer_id.0,
-        producer_epoch: header.producer_epoch.0,
-        awaits_answer,
+
+        expects_response: acks != 0,
         records: records.map_while(Result::ok).take(RECORDS_MAX + 1).map(|it| Excerpt::of(&it)).collect(),
     }))
 }
 
-impl Watched for wire::FetchRequest {
+impl ObservedRequest for wire::FetchRequest {
     const KIND: Request = Request::Fetch;
 
     fn refusal(&self, error_code: ErrorCode) -> Self::Response {
@@ -110,40 +113,46 @@ impl Watched for wire::FetchRequest {
         wire::FetchResponse { responses: topics.collect(), ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
+    fn summarize(&self, response: &Self::Response, context: &mut ConnectionContext) -> ResponseSummary {
         if self.session_epoch <= 0 {
             context.positions.clear();
         }
         for topic in &self.topics {
             for it in &topic.partitions {
-                context
-                    .positions
-                    .insert(context.place(&topic.topic, topic.topic_id, it.partition), it.fetch_offset);
+                context.positions.insert(
+                    context.partition_name(&topic.topic, topic.topic_id, it.partition),
+                    it.fetch_offset,
+                );
             }
         }
-        let takes_aborted = Some(self.isolation_level == READ_UNCOMMITTED);
-        let mut outcome = ResponseSummary::of(answer.error_code, None);
-        for topic in &answer.responses {
+        let includes_aborted = Some(self.isolation_level == READ_UNCOMMITTED);
+        let mut summary = ResponseSummary::of(response.error_code, None);
+        for topic in &response.responses {
             for it in &topic.partitions {
-                let place = context.place(&topic.topic, topic.topic_id, it.partition_index);
+                let partition = context.partition_name(&topic.topic, topic.topic_id, it.partition_index);
                 let batches = complete_batches(it.records.clone().unwrap_or_default());
                 let span = batches
                     .filter(|(batch, _)| !batch.attributes.is_control())
                     .map(|(batch, _)| (batch.base_offset.0, batch.last_offset().0))
                     .reduce(|(first, _), (_, last)| (first, last));
                 // A client skips the records of a batch before its position.
-                let position = context.positions.get(&place).copied().unwrap_or(0);
+                let position = context.positions.get(&partition).copied().unwrap_or(0);
                 let offsets =
                     span.map(|(first, last)| first.max(position)..=last).filter(|it| !it.is_empty());
-                outcome
-                    .add(it.error_code, offsets.map(|offsets| Fact::Read { place, offsets, takes_aborted }));
+                summary.add(
+                    it.error_code,
+                    offsets.map(|offsets| Fact::Read { partition, offsets, includes_aborted }),
+                );
             }
         }
-        outcome
+        summary
     }
 }
 
-fn acknowledged(place: Place, batches: &[wire::AcknowledgementBatch]) -> impl Iterator<Item = Fact> {
+fn acknowledged(
+    partition: PartitionName,
+    batches: &[wire::AcknowledgementBatch],
+) -> impl Iterator<Item = Fact> {
     batches.iter().map(move |batch| {
         let verb = match batch.acknowledge_types[..] {
             [ACCEPT] => "accepts",
@@ -153,7 +162,7 @@ fn acknowledged(place: Place, batches: &[wire::AcknowledgementBatch]) -> impl It
             _ => "acknowledges",
         };
         Fact::Acknowledged {
-            place: place.clone(),
+            partition: partition.clone(),
             offsets: batch.first_offset..=batch.last_offset,
             verb,
             is_accepted: batch.acknowledge_types == [ACCEPT],
@@ -161,7 +170,7 @@ fn acknowledged(place: Place, batches: &[wire::AcknowledgementBatch]) -> impl It
     })
 }
 
-impl Watched for wire::ShareFetchRequest {
+impl ObservedRequest for wire::ShareFetchRequest {
     const KIND: Request = Request::ShareFetch;
 
     fn member(&self) -> Option<(&str, &str)> {
@@ -172,29 +181,30 @@ impl Watched for wire::ShareFetchRequest {
         wire::ShareFetchResponse { error_code, ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
-        let place = |id: Uuid, partition| context.place("", id, partition);
-        let asked =
+    fn summarize(&self, response: &Self::Response, context: &mut ConnectionContext) -> ResponseSummary {
+        let partition = |id: Uuid, index| context.partition_name("", id, index);
+        let requested =
             self.topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, it)));
-        let facts = asked
-            .flat_map(|(id, it)| acknowledged(place(id, it.partition_index), &it.acknowledgement_batches));
-        let mut outcome = ResponseSummary::of(answer.error_code, facts);
-        for topic in &answer.responses {
+        let facts = requested.flat_map(|(id, it)| {
+            acknowledged(partition(id, it.partition_index), &it.acknowledgement_batches)
+        });
+        let mut summary = ResponseSummary::of(response.error_code, facts);
+        for topic in &response.responses {
             for it in &topic.partitions {
-                let reads = it.acquired_records.iter().map(|got| Fact::Read {
-                    place: place(topic.topic_id, it.partition_index),
-                    offsets: got.first_offset..=got.last_offset,
-                    takes_aborted: None,
+                let reads = it.acquired_records.iter().map(|acquired| Fact::Read {
+                    partition: partition(topic.topic_id, it.partition_index),
+                    offsets: acquired.first_offset..=acquired.last_offset,
+                    includes_aborted: None,
                 });
-                outcome.add(it.acknowledge_error_code, None);
-                outcome.add(it.error_code, reads);
+                summary.add(it.acknowledge_error_code, None);
+                summary.add(it.error_code, reads);
             }
         }
-        outcome
+        summary
     }
 }
 
-impl Watched for wire::ShareAcknowledgeRequest {
+impl ObservedRequest for wire::ShareAcknowledgeRequest {
     const KIND: Request = Request::ShareAcknowledge;
 
     fn member(&self) -> Option<(&str, &str)> {
@@ -205,13 +215,14 @@ impl Watched for wire::ShareAcknowledgeRequest {
         wire::ShareAcknowledgeResponse { error_code, ..Default::default() }
     }
 
-    fn outcome(&self, answer: &Self::Response, context: &mut Context) -> ResponseSummary {
-        let asked =
+    fn summarize(&self, response: &Self::Response, context: &mut ConnectionContext) -> ResponseSummary {
+        let requested =
             self.topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, it)));
-        let facts = asked.flat_map(|(id, it)| {
-            acknowledged(context.place("", id, it.partition_index), &it.acknowledgement_batches)
+        let facts = requested.flat_map(|(id, it)| {
+            acknowledged(context.partition_name("", id, it.partition_index), &it.acknowledgement_batches)
         });
-        let mut errors = answer.responses.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
-        ResponseSummary::of(errors.find(|code| code.is_error()).unwrap_or(answer.error_code), facts)
+        let mut errors =
+            response.responses.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+        ResponseSummary::of(errors.find(|code| code.is_error()).unwrap_or(response.error_code), facts)
     }
 }

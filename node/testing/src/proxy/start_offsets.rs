@@ -1,28 +1,29 @@
-//! Notices consumers that start at the end of a partition. Their fetches bring no record, so nothing else would show them.
+//! Detects consumers that start at the end of a partition. Their fetches are empty, so the timeline would not show
+//! them otherwise.
 
 use super::Connection;
 use super::frames::LENGTH_BYTES;
 use crate::Request;
-use crate::timeline::{Fact, Mishap, Place};
+use crate::timeline::{Disruption, Fact, PartitionName};
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::{Message, Reader, RequestHeader, Uuid, decode_response, messages as wire};
 
-/// The timestamp by which ListOffsets asks for the end of a partition.
+/// The ListOffsets timestamp that requests the end of a partition.
 const LATEST: i64 = -1;
 const LISTED_MAX: usize = 10_000;
 
-/// The latest offsets that each `client.id` was told since its last fetch of the partition.
-pub(super) type ListedEnds = SortedMap<(String, Place), i64>;
+/// The end offset that each `client.id` has received since its last fetch of the partition.
+pub(super) type ListedEnds = SortedMap<(String, PartitionName), i64>;
 
 impl Connection {
-    pub(super) fn see_listed_offsets(&self, header: &RequestHeader, body: &Bytes, answer: &Bytes) {
+    pub(super) fn observe_listed_offsets(&self, header: &RequestHeader, body: &Bytes, response: &Bytes) {
         let Ok(request) = wire::ListOffsetsRequest::decode(&mut Reader::new(body), header.version) else {
             return;
         };
         let decoded =
-            decode_response::<wire::ListOffsetsRequest>(&answer.slice(LENGTH_BYTES..), header.version);
-        let Ok((_, answer)) = decoded else { return };
+            decode_response::<wire::ListOffsetsRequest>(&response.slice(LENGTH_BYTES..), header.version);
+        let Ok((_, response)) = decoded else { return };
         let client = header.client_id.as_deref().unwrap_or_default();
         let mut timestamps = SortedMap::new();
         for topic in &request.topics {
@@ -34,37 +35,38 @@ impl Connection {
         if ends.len() >= LISTED_MAX {
             ends.clear();
         }
-        for topic in &answer.topics {
+        for topic in &response.topics {
             for it in &topic.partitions {
                 let is_end = timestamps.get(&(&topic.name, it.partition_index)) == Some(&LATEST);
                 if is_end && it.offset > 0 {
-                    let place = self.context.place(&topic.name, Uuid::default(), it.partition_index);
-                    ends.insert((client.to_owned(), place), it.offset);
+                    let partition =
+                        self.context.partition_name(&topic.name, Uuid::default(), it.partition_index);
+                    ends.insert((client.to_owned(), partition), it.offset);
                 }
             }
         }
     }
 
-    /// Only the journal learns of a start, so it does not change which request a fault counts as the nth.
-    pub(super) fn see_fetch_offsets(&self, header: &RequestHeader, body: &Bytes) {
+    /// Records a start in the journal only, so that it does not affect any fault's `nth`.
+    pub(super) fn observe_fetch_offsets(&self, header: &RequestHeader, body: &Bytes) {
         let shared = &self.proxy.shared;
         if shared.listed_ends.lock().is_empty() {
             return;
         }
         let Ok(request) = wire::FetchRequest::decode(&mut Reader::new(body), header.version) else { return };
-        let seen = self.sighting(Request::Fetch, header);
+        let info = self.request_info(Request::Fetch, header);
         let mut facts = Vec::new();
         for topic in &request.topics {
             for it in &topic.partitions {
-                let place = self.context.place(&topic.topic, topic.topic_id, it.partition);
-                let end = shared.listed_ends.lock().remove(&(seen.client.to_owned(), place.clone()));
+                let partition = self.context.partition_name(&topic.topic, topic.topic_id, it.partition);
+                let end = shared.listed_ends.lock().remove(&(info.client.to_owned(), partition.clone()));
                 if end == Some(it.fetch_offset) {
-                    facts.push(Fact::StartedAtEnd { place, offset: it.fetch_offset });
+                    facts.push(Fact::StartedAtEnd { partition, offset: it.fetch_offset });
                 }
             }
         }
         if !facts.is_empty() {
-            shared.journal.lock().request(seen, self.proxy.machine.id, facts, Mishap::default());
+            shared.journal.lock().request(info, self.proxy.machine.id, facts, Disruption::default());
         }
     }
 }
