@@ -10,10 +10,12 @@
 //! # Ok::<(), highwater_test::Error>(())
 //! ```
 //!
-//! The nodes are production brokers whose disks and network lie in memory. Clients reach each through a proxy, which
-//! injects the faults ([`Trouble`]) and writes the [`Timeline`].
+//! The nodes are production brokers with in-memory disks and an in-memory network. Clients reach each node through
+//! a proxy, which injects each [`Fault`] and records the [`Timeline`]. A test's own clients use
+//! [`World::fault_free_bootstrap`], or the shortcuts [`World::send`] and [`World::wait_for`].
 //!
-//! Under `--cfg madsim`, `simulate` takes the place of `Cluster`: then clients, time and network follow from a seed, too.
+//! Under `--cfg madsim`, `simulate` replaces `Cluster`, and a seed also determines scheduling, time and the
+//! network.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -23,10 +25,15 @@ pub mod access;
 #[cfg(not(madsim))]
 mod cluster;
 #[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod control;
+mod faults;
+#[cfg(not(madsim))]
 mod http;
 mod nodes;
 mod options;
 mod proxy;
+mod records;
 #[cfg(not(madsim))]
 mod runner;
 mod service;
@@ -39,12 +46,15 @@ pub mod strategy;
 #[doc(hidden)]
 pub mod sweep;
 pub mod timeline;
-mod trouble;
 mod world;
 
 #[cfg(not(madsim))]
 pub use cluster::Cluster;
+pub use faults::fault::{Fault, FaultEffect};
+pub use faults::selector::Selector;
+pub use faults::{Effect, Request, Trouble};
 pub use options::Options;
+pub use records::{Expectation, Record, RecordPosition, StoredRecord};
 #[cfg(not(madsim))]
 pub use runner::Runner;
 pub use service::Service;
@@ -52,20 +62,24 @@ pub use setup::Setup;
 #[cfg(madsim)]
 pub use simulation::{simulate, simulate_from, simulate_with};
 pub use timeline::Timeline;
-pub use trouble::aim::Selector;
-pub use trouble::fault::{Fault, FaultEffect};
-pub use trouble::{Effect, Request, Trouble};
 pub use world::World;
 
 use std::fmt;
 
-/// Why a cluster did not do what the test asked for, in a sentence.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+/// A failed operation or assertion of a test cluster, with a message for the test's author.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(String);
 
+/// Prints the message unescaped, so that `unwrap` and `?` in a test show its lines.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 impl Error {
-    fn new(why: impl fmt::Display) -> Self {
-        Self(why.to_string())
+    fn new(reason: impl fmt::Display) -> Self {
+        Self(reason.to_string())
     }
 }

@@ -1,0 +1,130 @@
+//! Reads the committed records that a topic has gained since a test began.
+
+use super::StoredRecord;
+use super::client::{self, LocalDial, Purpose};
+use crate::World;
+use crate::nodes::LogEnds;
+use highwater_client::offsets::{LATEST, list_readable};
+use highwater_client::{
+    ClientError, Cluster as Client, ConsumedRecord, Consumer, ConsumerOptions, Isolation,
+    Lane as PartitionName, Offset, Reset,
+};
+use highwater_core::ids::{TopicId, TopicPartition};
+use highwater_core::sorted::SortedMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const BUFFERED_MIB_MAX: usize = 256;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error("every node is down or isolated")]
+    NoNode,
+    #[error("it does not exist")]
+    UnknownTopic,
+    #[error("a partition's leader did not respond")]
+    TimedOut,
+    #[error("its records exceed {BUFFERED_MIB_MAX} MiB; use a Kafka consumer on the fault-free address")]
+    TooLarge,
+    #[error(transparent)]
+    Client(#[from] ClientError),
+}
+
+pub(super) struct TopicReader<'a> {
+    world: &'a World,
+    client: Client<LocalDial>,
+    topic: &'a str,
+    start_offsets: Arc<LogEnds>,
+    pub(super) progress: ReadProgress,
+}
+
+/// The reader's state for one incarnation of the topic.
+#[derive(Default)]
+pub(super) struct ReadProgress {
+    topic_id: Option<TopicId>,
+    positions: SortedMap<PartitionName, Offset>,
+    buffered_bytes: usize,
+    pub(super) records: Vec<StoredRecord>,
+    pub(super) has_skipped_earlier_records: bool,
+    pub(super) has_open_transaction: bool,
+}
+
+impl<'a> TopicReader<'a> {
+    pub(super) fn new(world: &'a World, topic: &'a str, start_offsets: Arc<LogEnds>) -> Self {
+        let client = client::connect(world, Purpose::Read);
+        Self { world, client, topic, start_offsets, progress: ReadProgress::default() }
+    }
+
+    /// Reads each partition up to its last stable offset. Cancel-safe.
+    pub(super) async fn catch_up(&mut self) -> Result<(), ReadError> {
+        self.discover_partitions()?;
+        self.client.forget(self.topic);
+        let partitions: Vec<_> = self.progress.positions.keys().cloned().collect();
+        let written = list_readable(&self.client, &partitions, LATEST, Isolation::ReadUncommitted).await?;
+        let stable = list_readable(&self.client, &partitions, LATEST, Isolation::ReadCommitted).await?;
+        self.progress.has_open_transaction = stable.offsets.iter().any(|(partition, stable)| {
+            written.offsets.get(partition).is_some_and(|written| written.offset > stable.offset)
+        });
+        for (partition, end) in stable.offsets {
+            self.read_partition(partition, end.offset).await?;
+        }
+        stable.failed.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    fn discover_partitions(&mut self) -> Result<(), ReadError> {
+        let images = self.world.shared.reachable().into_iter().map(|running| running.node.image());
+        let image = images.max_by_key(|image| image.offset()).ok_or(ReadError::NoNode)?;
+        let topic = image.topic(self.topic).ok_or(ReadError::UnknownTopic)?;
+        if self.progress.topic_id != Some(topic.id) {
+            self.progress = ReadProgress { topic_id: Some(topic.id), ..ReadProgress::default() };
+        }
+        for (&partition, _) in topic.partitions.iter() {
+            let id = TopicPartition { topic_id: topic.id, partition };
+            let start = self.start_offsets.get(&id).copied().unwrap_or(Offset(0));
+            self.progress.has_skipped_earlier_records |= start > Offset(0);
+            self.progress
+                .positions
+                .entry(PartitionName { topic: self.topic.into(), partition })
+                .or_insert(start);
+        }
+        Ok(())
+    }
+
+    async fn read_partition(&mut self, partition: PartitionName, end: Offset) -> Result<(), ReadError> {
+        let options = ConsumerOptions {
+            reset: Reset::Earliest,
+            fetch_wait_max: Duration::ZERO,
+            ..ConsumerOptions::default()
+        };
+        let mut position = self.progress.positions[&partition];
+        let mut consumer =
+            Consumer::assign(self.client.clone(), options, [(partition.clone(), Some(position))])
+                .read_committed();
+        while position < end {
+            for record in consumer.poll().await? {
+                // A reset can move the consumer back to records that were already read, or belong to an earlier test.
+                if record.offset >= position {
+                    self.progress.push(record)?;
+                }
+            }
+            position = consumer.positions().filter_map(|(_, next)| next).fold(position, Offset::max);
+            self.progress.positions.insert(partition.clone(), position);
+        }
+        Ok(())
+    }
+}
+
+impl ReadProgress {
+    fn push(&mut self, record: ConsumedRecord) -> Result<(), ReadError> {
+        let partition = record.lane.partition.0;
+        let ConsumedRecord { offset, key, value, headers, .. } = record;
+        let header_parts = headers.iter().flat_map(|header| header.value.iter().chain([&header.key]));
+        let content_bytes: usize = key.iter().chain(&value).chain(header_parts).map(|part| part.len()).sum();
+        self.buffered_bytes += size_of::<StoredRecord>() + content_bytes;
+        if self.buffered_bytes > BUFFERED_MIB_MAX << 20 {
+            return Err(ReadError::TooLarge);
+        }
+        self.records.push(StoredRecord { partition, offset: offset.0, key, value, headers });
+        Ok(())
+    }
+}
