@@ -1,14 +1,14 @@
-//! All that a test cluster can start with, and the replay file that says the same. [`Options`] keeps the shape of its release.
+//! The full configuration of a test cluster, which is also the format of replay files.
 
 use crate::access::Access;
-use crate::trouble::fault::MORE_PARTITIONS;
+use crate::faults::fault::MORE_PARTITIONS;
 use crate::{Error, Fault, FaultEffect, Options, Selector};
 use highwater_broker::config::{ConfigLoader, text};
 use highwater_core::config::ConfigMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const NODES_MAX: i32 = 9;
 const FIRST_NODE_ID_MAX: i32 = 10_000;
@@ -35,8 +35,8 @@ const TEST_DEFAULTS: [(&str, &str); 14] = [
     ("group.streams.heartbeat.interval.ms", "200"),
 ];
 
-/// The beginnings of settings that a test cluster decides for itself.
-const OWN_SETTINGS: [&str; 13] = [
+/// Prefixes of the settings that a test cannot override.
+const RESERVED_SETTING_PREFIXES: [&str; 13] = [
     "listener",
     "advertised.",
     "sasl.",
@@ -52,12 +52,12 @@ const OWN_SETTINGS: [&str; 13] = [
     "highwater.schemas.",
 ];
 
-/// What a test cluster starts with. Begin with `Setup::default()` or [`Setup::read`], and set the fields.
+/// The configuration of a test cluster. Start with `Setup::default()` or [`Setup::read`], and set the fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[non_exhaustive]
 pub struct Setup {
-    /// How many nodes it has.
+    /// The number of nodes.
     pub nodes: i32,
     /// The id of the first node; 1 by default.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,7 +74,7 @@ pub struct Setup {
     /// The faults of this setup neither hit nor count these requests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub spare: Vec<Selector>,
-    /// Unless it is empty, they hit and count only these requests.
+    /// If not empty, the faults of this setup hit and count only these requests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub only: Vec<Selector>,
     /// Settings of the brokers, by Kafka's names.
@@ -83,12 +83,26 @@ pub struct Setup {
     /// The topics that exist from the start, with their numbers of partitions.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub topics: BTreeMap<String, i32>,
-    /// Faults besides those of the seed.
-    #[serde(rename = "trouble", skip_serializing_if = "Vec::is_empty")]
+    /// Faults to inject in addition to the seed's. A replay file lists them as `[[fault]]` or `[[trouble]]`.
+    #[serde(rename = "trouble", alias = "fault", skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<Fault>,
     #[doc(hidden)]
     #[serde(skip)]
     pub access: Access,
+    #[serde(skip)]
+    #[cfg_attr(madsim, allow(dead_code, reason = "only `Cluster` checks replays"))]
+    pub(crate) replay_path: ReplayPath,
+}
+
+/// The replay file that a setup's faults came from, if any. It does not affect the equality of setups.
+#[derive(Clone, Debug, Default, Eq)]
+#[cfg_attr(madsim, allow(dead_code, reason = "only `Cluster` checks replays"))]
+pub(crate) struct ReplayPath(pub(crate) Option<PathBuf>);
+
+impl PartialEq for ReplayPath {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
 }
 
 impl Default for Setup {
@@ -110,54 +124,55 @@ impl From<Options> for Setup {
             settings,
             topics: BTreeMap::new(),
             access: Access::default(),
+            replay_path: ReplayPath::default(),
             troubles: troubles.into_iter().map(Fault::from).collect(),
         }
     }
 }
 
 impl Setup {
-    /// Reads a replay file.
+    /// Reads a replay file. A `Cluster` that starts from the result panics on drop if none of the faults has fired.
     pub fn read(path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
-        let bad = |why: &dyn std::fmt::Display| Error(format!("{}: {why}", path.display()));
-        let text =
-            text::read_file(path, FILE_BYTES_MAX, text::EncodingFallback::Reject).map_err(|why| bad(&why))?;
-        let setup: Self = toml::from_str(&text).map_err(|why| bad(&why))?;
+        let invalid = |reason: &dyn std::fmt::Display| Error(format!("{}: {reason}", path.display()));
+        let text = text::read_file(path, FILE_BYTES_MAX, text::EncodingFallback::Reject)
+            .map_err(|reason| invalid(&reason))?;
+        let setup: Self = toml::from_str(&text).map_err(|reason| invalid(&reason))?;
         if setup.troubles.is_empty() && setup.seed.is_none() {
-            return Err(bad(&"it has no [[trouble]] and no seed, so there is nothing to replay"));
+            return Err(invalid(&"it has no [[fault]] and no seed, so there is nothing to replay"));
         }
-        setup.check().map_err(|why| bad(&why))?;
-        Ok(setup)
+        setup.check().map_err(|reason| invalid(&reason))?;
+        Ok(Self { replay_path: ReplayPath(Some(path.to_owned())), ..setup })
     }
 
-    /// The text of a replay file.
+    /// Formats the setup as a replay file.
     pub fn to_toml(&self) -> Result<String, Error> {
-        let sentences: String = self.troubles.iter().map(|trouble| format!("# {trouble}\n")).collect();
+        let sentences: String = self.troubles.iter().map(|fault| format!("# {fault}\n")).collect();
         Ok(sentences + &toml::to_string(self).map_err(Error::new)?)
     }
 
-    /// Whether a cluster can start with it.
+    /// Validates the setup.
     pub fn check(&self) -> Result<(), Error> {
         self.broker_settings().map(drop)
     }
 
-    /// As much of it as [`Options`] can say.
+    /// Converts to [`Options`], omitting the fields and faults that they cannot represent.
     #[doc(hidden)]
     pub fn nearest_options(&self) -> Options {
         let troubles = self.troubles.iter().filter_map(Fault::to_trouble).collect();
         Options { nodes: self.nodes, seed: self.seed, settings: self.settings.clone(), troubles }
     }
 
-    /// Whether topics get the number of partitions that a setting gives them, whatever a fault says.
+    /// Whether `num.partitions` is set, which overrides [`FaultEffect::MorePartitions`].
     #[doc(hidden)]
     pub fn sets_default_partitions(&self) -> bool {
         self.settings.contains_key(DEFAULT_PARTITIONS)
     }
 
-    pub(crate) fn effective_troubles(&self) -> impl Iterator<Item = &Fault> {
-        let is_overruled =
+    pub(crate) fn effective_faults(&self) -> impl Iterator<Item = &Fault> {
+        let is_overridden =
             |it: &Fault| it.effect == FaultEffect::MorePartitions && self.sets_default_partitions();
-        self.troubles.iter().filter(move |it| !is_overruled(it))
+        self.troubles.iter().filter(move |it| !is_overridden(it))
     }
 
     pub(crate) fn node_ids(&self) -> Range<i32> {
@@ -165,7 +180,7 @@ impl Setup {
         first..first + self.nodes
     }
 
-    /// 0 stands for a free one.
+    /// Returns the node's client port, or 0 for any free port.
     pub(crate) fn port_of(&self, node: i32) -> u16 {
         self.port.filter(|port| *port > 0).map_or(0, |port| port + (node - self.node_ids().start) as u16)
     }
@@ -173,8 +188,10 @@ impl Setup {
     pub(crate) fn broker_settings(&self) -> Result<ConfigMap, Error> {
         self.check_numbers()?;
         self.troubles.iter().try_for_each(Fault::check)?;
-        if let Some(name) =
-            self.settings.keys().find(|name| OWN_SETTINGS.iter().any(|own| name.starts_with(own)))
+        if let Some(name) = self
+            .settings
+            .keys()
+            .find(|name| RESERVED_SETTING_PREFIXES.iter().any(|prefix| name.starts_with(prefix)))
         {
             return Err(Error(format!(
                 "{name} cannot be set: a test cluster chooses its listeners and node ids, and has its data in memory. \
@@ -190,7 +207,7 @@ impl Setup {
             .iter()
             .fold(ConfigLoader::new(), |loader, (name, value)| loader.flag("settings", name, value));
         let mut fixed = loader.finish().map_err(Error::new)?.fixed;
-        // The cluster has one port for all its nodes. The setting lets each of them take changes of schemas.
+        // All nodes share one registry port. This setting only enables schema changes on each node.
         fixed.insert("highwater.schemas.listener".to_owned(), "127.0.0.1:0".to_owned());
         self.access.add_settings(&mut fixed);
         Ok(fixed)

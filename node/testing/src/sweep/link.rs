@@ -1,56 +1,77 @@
-//! Between `highwater test` and the clusters that its command starts for itself. Each connects, gets a line with the run's
-//! setup, and sends its report when it ends.
+//! Connects `highwater test` to the clusters that its command starts. Each cluster receives the run's setup, and
+//! sends its report when it stops.
 
-use crate::runner::{Hub, Line};
+use crate::faults::armed::Origin;
+use crate::faults::plan::FaultHit;
+use crate::faults::usage::Usage;
+use crate::runner::{ReportListener, RunnerConnection};
+use crate::setup::ReplayPath;
 use crate::timeline::Details;
-use crate::trouble::plan::Origin;
-use crate::trouble::usage::Usage;
 use crate::{Error, Fault, Options, Runner, Selector, Setup, Timeline, World};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// Clusters of release 547a25a know only [`Runner::VARIABLE`], and could not read a [`Setup`].
 const VARIABLE: &str = "HIGHWATER_TEST_COLLECTOR";
 
-/// All that a cluster can tell about a run.
+/// A cluster's results for one run. Cluster and runner may be of different releases, so the serialized names are fixed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// What happened.
+    /// The recorded events.
     pub timeline: Timeline,
-    /// What the page needs besides.
+    /// The observations for each test, and further data for the timeline's page.
     pub details: Details,
-    /// The troubles of the run that happened.
-    pub met: Vec<Fault>,
-    /// The troubles that tests have set themselves, and that met no request.
-    pub unmet: Vec<Fault>,
-    /// The tests that have said that they failed.
+    /// The faults of the seed or the replay file that fired.
+    #[serde(rename = "met")]
+    pub fired: Vec<Fault>,
+    /// The faults that tests set themselves and that never fired.
+    #[serde(rename = "unmet")]
+    pub unfired: Vec<Fault>,
+    /// Every fault that fired, once for each test that was running.
+    #[serde(default)]
+    pub hits: Vec<FaultHit>,
+    /// The tests that reported a failure.
     pub failed_tests: Vec<String>,
+    /// The tests that ended without ever reporting a failure.
+    #[serde(default)]
+    pub passed_tests: Vec<String>,
+    /// The tests that have begun and not ended.
+    #[serde(default)]
+    pub running_tests: Vec<String>,
+    /// The first error that each test reported.
+    #[serde(default)]
+    pub errors: BTreeMap<String, String>,
     pub(super) usage: Usage,
 }
 
 impl Report {
-    /// What has happened in this cluster so far.
+    /// Takes a snapshot of the cluster's results so far.
     pub fn of(world: &World) -> Self {
-        let (timeline, met) = (world.timeline(), world.faults_met());
+        let timeline = world.timeline();
         let details = world.shared.journal.lock().details();
-        let failed_tests = world.shared.failed_tests.lock().iter().cloned().collect();
         let plan = world.shared.plan.lock();
+        let tests = world.shared.tests.lock();
         Self {
             timeline,
             details,
-            met,
-            unmet: plan.unmet(Origin::is_test),
-            failed_tests,
+            fired: plan.fired.clone(),
+            unfired: plan.unfired(Origin::is_test),
+            hits: plan.hits.clone(),
+            failed_tests: tests.failed.iter().cloned().collect(),
+            passed_tests: tests.passed.difference(&tests.failed).cloned().collect(),
+            running_tests: plan.usage.running_tests().to_vec(),
+            errors: tests.errors.clone().into_iter().collect(),
             usage: plan.usage.with_nodes(world.shared.machines.len()),
         }
     }
 
     /// Counts the tests that have begun and not ended as failed: the command has died or hung in them.
     pub fn fail_running_tests(&mut self) {
-        self.failed_tests.extend(self.usage.running_tests().iter().cloned());
+        self.failed_tests.extend(self.running_tests.iter().cloned());
     }
 
-    /// Whether a client has sent a request that can meet a trouble.
+    /// Whether a client has sent a request that the timeline records.
     pub fn has_requests(&self) -> bool {
         self.timeline.steps.iter().any(|step| step.request.is_some())
     }
@@ -60,11 +81,11 @@ impl Report {
         self.usage.matched.contains(selector)
     }
 
-    /// Of a cluster of release 547a25a.
+    /// Converts the timeline that a cluster of release 547a25a sends.
     fn of_timeline(timeline: Timeline) -> Self {
-        let met = timeline.troubles.iter().cloned().map(Fault::from).collect();
+        let fired = timeline.troubles.iter().cloned().map(Fault::from).collect();
         Self {
-            met,
+            fired,
             failed_tests: timeline.failed_test.iter().cloned().collect(),
             timeline,
             ..Self::default()
@@ -72,55 +93,58 @@ impl Report {
     }
 }
 
-/// Hands out one run's setup, and collects the reports.
+/// Distributes one run's setup to its clusters, and collects their reports.
 #[derive(Debug)]
 pub struct Collector {
-    hub: Hub,
+    listener: ReportListener,
     for_older_clusters: Runner,
 }
 
 impl Collector {
     /// Listens on free ports of 127.0.0.1. Clusters of release 547a25a get `older`.
     pub fn start(setup: &Setup, older: &Options) -> Result<Self, Error> {
-        Ok(Self { hub: Hub::start(setup)?, for_older_clusters: Runner::start(older)? })
+        Ok(Self { listener: ReportListener::start(setup)?, for_older_clusters: Runner::start(older)? })
     }
 
     /// The variables through which clusters find it.
     pub const fn variables(&self) -> [(&'static str, SocketAddr); 2] {
-        [(VARIABLE, self.hub.address), (Runner::VARIABLE, self.for_older_clusters.address())]
+        [(VARIABLE, self.listener.address), (Runner::VARIABLE, self.for_older_clusters.address())]
     }
 
-    /// The reports of all clusters that have ended in order, and how many others there were.
+    /// Returns the reports of all clusters that shut down cleanly, and the number of other clusters.
     pub fn finish(self) -> (Vec<Report>, usize) {
-        let (mut reports, lost) = self.hub.finish();
+        let (mut reports, lost) = self.listener.finish();
         reports.extend(self.for_older_clusters.finish().into_iter().map(Report::of_timeline));
         (reports, lost)
     }
 }
 
-/// A cluster's connection to whoever runs its test.
+/// A cluster's connection to the test runner.
 pub(crate) enum Link {
-    Collector(Line),
-    Runner(Line),
+    Collector(RunnerConnection),
+    Runner(RunnerConnection),
 }
 
 impl Link {
-    /// Adds the run's setup to the test's own. None if nobody runs the test.
+    /// Merges the run's setup into the test's own. Returns `None` if the test has no runner.
     pub(crate) fn open(own: &mut Setup) -> Result<Option<Self>, Error> {
-        let (link, mut run) = if let Some((line, setup)) = Line::open::<Setup>(VARIABLE)? {
+        let (link, mut run) = if let Some((line, setup)) = RunnerConnection::open::<Setup>(VARIABLE)? {
             (Self::Collector(line), setup)
-        } else if let Some((line, options)) = Line::open::<Options>(Runner::VARIABLE)? {
+        } else if let Some((line, options)) = RunnerConnection::open::<Options>(Runner::VARIABLE)? {
             (Self::Runner(line), options.into())
         } else {
             return Ok(None);
         };
         run.settings.append(&mut own.settings);
-        (own.nodes, own.settings) = (own.nodes.max(run.nodes), run.settings);
+        own.nodes = own.nodes.max(run.nodes);
+        own.settings = run.settings;
         own.first_node_id = own.first_node_id.or(run.first_node_id);
         own.spare.append(&mut run.spare);
         own.only.append(&mut run.only);
         if run.seed.is_some() || !run.troubles.is_empty() {
-            (own.seed, own.troubles) = (run.seed, run.troubles);
+            own.seed = run.seed;
+            own.troubles = run.troubles;
+            own.replay_path = ReplayPath::default();
         }
         Ok(Some(link))
     }
