@@ -1,20 +1,27 @@
 //! Faults for proptest, with the feature `proptest`.
 
-use crate::trouble::draws::choices;
-use crate::{Request, Trouble};
+use crate::faults::seeded::choices;
+use crate::{Effect, Request, Trouble};
 use proptest::prelude::*;
 use proptest::sample::select;
 
-const TROUBLES_MAX: usize = 6;
+const FAULTS_MAX: usize = 6;
 
 /// Up to six faults, each at one of the first `nth_max` requests of its kind. They shrink to fewer and earlier ones.
 ///
 /// Panics if seeds draw nothing for any of these requests: for `Heartbeat` and `LeaveGroup`.
-pub fn troubles(requests: &[Request], nth_max: u32) -> impl Strategy<Value = Vec<Trouble>> + use<> {
+pub fn faults(requests: &[Request], nth_max: u32) -> impl Strategy<Value = Vec<Trouble>> + use<> {
     let of = |request| {
-        choices(request).iter().map(move |&(effect, ms)| Trouble { ms, ..Trouble::new(request, effect) })
+        // A real cluster never duplicates a request.
+        let realistic = choices(request).iter().filter(|(effect, _)| *effect != Effect::Duplicate);
+        realistic.map(move |&(effect, ms)| Trouble { ms, ..Trouble::new(request, effect) })
     };
     let kinds: Vec<_> = requests.iter().copied().flat_map(of).collect();
     let one = (select(kinds), 1..=nth_max).prop_map(|(kind, nth)| Trouble { nth, ..kind });
-    proptest::collection::vec(one, 0..=TROUBLES_MAX)
+    proptest::collection::vec(one, 0..=FAULTS_MAX)
+}
+
+/// The former name of [`faults`].
+pub fn troubles(requests: &[Request], nth_max: u32) -> impl Strategy<Value = Vec<Trouble>> + use<> {
+    faults(requests, nth_max)
 }

@@ -32,15 +32,13 @@ fn the_corrected_service_passes() {
 #[test]
 fn proptest_shrinks_to_one_fault() {
     let config = Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() };
-    let outcome = TestRunner::new(config).run(
-        &strategy::troubles(&[Request::Produce, Request::Fetch], 8),
-        |troubles| {
-            let options = Options { troubles, ..Options::default() };
+    let outcome =
+        TestRunner::new(config).run(&strategy::faults(&[Request::Produce, Request::Fetch], 8), |faults| {
+            let options = Options { troubles: faults, ..Options::default() };
             prop_assert!(simulate_with(1, options, |world| run_checkout_test(world, true)).0);
             Ok(())
-        },
-    );
-    assert!(matches!(&outcome, Err(TestError::Fail(_, troubles)) if troubles.len() == 1), "{outcome:?}");
+        });
+    assert!(matches!(&outcome, Err(TestError::Fail(_, faults)) if faults.len() == 1), "{outcome:?}");
 }
 
 #[test]

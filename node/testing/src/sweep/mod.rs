@@ -1,14 +1,15 @@
-//! What `highwater test` needs of this crate. It is not offered to other programs, and changes without notice.
+//! The internal interface for `highwater test`. It may change without notice.
 //!
-//! Two runs without troubles give a [`Survey`] of what the command does. Each seed draws its troubles from that.
+//! Two runs without faults yield a [`Survey`] of the command's requests, from which each seed draws its faults.
 
 mod choices;
 mod link;
 mod spread;
 mod survey;
 
-pub use crate::trouble::fault::REFUSE_FOR_GOOD;
-pub use choices::kinds;
+pub use crate::faults::fault::REFUSE_NON_RETRIABLE;
+pub use crate::faults::plan::FaultHit;
+pub use choices::{kinds, parse_kind};
 pub use link::{Collector, Report};
 pub use survey::{Subject, Survey};
 

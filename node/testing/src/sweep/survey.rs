@@ -1,18 +1,18 @@
-//! What a command does without troubles, in terms that hold for its next run, too.
+//! Summarizes a command's requests without faults, by names and counts that also apply to its next run.
 
 use super::Report;
-use crate::trouble::fault::BETWEEN_TESTS;
-use crate::trouble::names::{glob_of, matches, pattern};
-use crate::trouble::usage::{Counts, Names, Requests, Scope, Usage};
+use crate::faults::fault::BETWEEN_TESTS;
+use crate::faults::names::{glob_of, matches, pattern};
+use crate::faults::usage::{CountsByRequest, NamedRequests, RequestCounts, ScopeUsage, Usage};
 use crate::{Fault, FaultEffect, Request};
 use highwater_core::sorted::SortedMap;
 
-/// The requests that troubles can meet.
+/// The requests that faults can hit.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// By the test's name. `None` stands for a run that is not divided into tests.
+    /// The targets by test name. The key is `None` if the run is not divided into tests.
     pub(super) tests: SortedMap<Option<String>, Vec<Target>>,
-    /// How many tests have sent no request that can meet a trouble.
+    /// The number of tests that sent no request that a fault can hit.
     pub tests_without_requests: usize,
     /// Tests have shared a cluster at the same time, so they count as one.
     pub have_tests_overlapped: bool,
@@ -22,64 +22,69 @@ pub struct Survey {
     pub(super) needs_all_nodes: bool,
 }
 
-/// A topic or a group, as a trouble names it.
+/// A topic or a group, as a fault names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
     /// The test that uses it, if its name changes from run to run.
     pub test: Option<String>,
-    /// Otherwise it is a topic.
+    /// Whether this is a group, as opposed to a topic.
     pub is_group: bool,
-    /// For people.
+    /// The display name.
     pub name: String,
 }
 
 /// The requests of one kind to one topic or group.
 #[derive(Debug)]
 pub(super) struct Target {
-    /// Chooses them. Its effect means nothing.
-    pub(super) blank: Fault,
-    pub(super) counts: Counts,
+    /// A fault that selects these requests. Its effect is a placeholder.
+    pub(super) template: Fault,
+    pub(super) counts: RequestCounts,
 }
 
-/// A name that a trouble can find again: itself, or a glob and its place among the matches.
-type Handle = (String, Option<u32>);
+/// Identifies a topic or group across runs: by its name, or by a glob and its position among the matches.
+type StableName = (String, Option<u32>);
 
 impl Target {
     pub(super) const fn request(&self) -> Request {
-        self.blank.request
+        self.template.request
     }
 }
 
 impl Subject {
-    /// What a trouble is aimed at. InitProducerId and EndTxn name nothing.
+    /// Returns the topic or group that `fault` selects. InitProducerId and EndTxn have neither.
     pub fn of(fault: &Fault) -> Option<Self> {
-        let test = fault.test.clone().filter(|_| fault.which.is_some());
+        let test = fault.which.and(fault.test.clone());
         Some(Self { test, is_group: fault.group.is_some(), name: fault.subject()? })
     }
 }
 
 impl Survey {
-    /// Of the reports of two runs. What differs between them is random: names, and how records fall into batches.
+    /// Builds a survey from the reports of two runs. Differences between them, in names and batching, count as
+    /// random.
     pub fn of(first: &[Report], second: &[Report]) -> Self {
         let mut survey = Self::default();
-        let (first_scopes, second_scopes) = (scopes(first), scopes(second));
+        let first_scopes = scopes(first);
+        let second_scopes = scopes(second);
         for (test, all) in &first_scopes {
-            let mut targets = SortedMap::<Fault, Counts>::new();
+            let mut targets = SortedMap::<Fault, RequestCounts>::new();
             for (index, scope) in all.iter().enumerate() {
-                let twin = second_scopes.get(test).and_then(|all| all.get(index)).unwrap_or(scope);
-                for Target { blank, counts } in targets_of(scope, twin) {
-                    let known = targets.entry(Fault { test: test.map(str::to_owned), ..blank }).or_default();
-                    // Several clusters of one test get the same troubles, so the busiest one decides.
+                let counterpart = second_scopes.get(test).and_then(|all| all.get(index)).unwrap_or(scope);
+                for Target { template, counts } in targets_of(scope, counterpart) {
+                    let known =
+                        targets.entry(Fault { test: test.map(str::to_owned), ..template }).or_default();
+                    // All clusters of one test get the same faults, so the busiest one decides.
                     if counts.all > known.all {
                         *known = counts;
                     }
                 }
             }
-            targets.retain(|blank, counts| counts.all > 0 && !super::choices::of(blank.request).is_empty());
+            targets.retain(|template, counts| {
+                counts.all > 0 && !super::choices::of(template.request).is_empty()
+            });
             if targets.is_empty() {
                 survey.tests_without_requests += usize::from(test.is_some_and(|test| test != BETWEEN_TESTS));
             } else {
-                let targets = targets.into_iter().map(|(blank, counts)| Target { blank, counts });
+                let targets = targets.into_iter().map(|(template, counts)| Target { template, counts });
                 survey.tests.insert(test.map(str::to_owned), targets.collect());
             }
         }
@@ -97,7 +102,7 @@ impl Survey {
         self.needs_all_nodes || self.targets().any(is_limited)
     }
 
-    /// Lets seeds draw those faults, too.
+    /// Allows seeds to draw faults that exceed a client library's limits.
     pub fn forget_client_limits(&mut self) {
         self.needs_all_nodes = false;
         self.tests.values_mut().flatten().for_each(|target| target.counts.libraries.clear());
@@ -116,19 +121,19 @@ impl Survey {
         self.tests.is_empty()
     }
 
-    /// The tests that can meet a trouble. There are none if the run is not divided into tests, or has only one.
+    /// The tests that faults can hit. Empty if the run is not divided into tests, or has only one.
     pub fn tests(&self) -> impl Iterator<Item = &str> {
         self.tests.keys().flatten().map(String::as_str).filter(|test| *test != BETWEEN_TESTS)
     }
 
-    /// The topics and groups that can meet a trouble. One may come several times.
+    /// The topics and groups that faults can hit, possibly with duplicates.
     pub fn subjects(&self) -> impl Iterator<Item = Subject> {
-        self.targets().filter_map(|target| Subject::of(&target.blank))
+        self.targets().filter_map(|target| Subject::of(&target.template))
     }
 
-    /// Whether a service that was handed over has sent a request.
+    /// Whether a registered service has sent a request.
     pub fn has_service(&self) -> bool {
-        self.targets().any(|target| target.counts.of_services > 0)
+        self.targets().any(|target| target.counts.from_services > 0)
     }
 
     pub(super) fn targets(&self) -> impl Iterator<Item = &Target> {
@@ -140,79 +145,98 @@ impl Survey {
         if self.tests.len() == 1
             && let Some((_, mut targets)) = self.tests.pop_first()
         {
-            targets.iter_mut().for_each(|target| target.blank.test = None);
+            targets.iter_mut().for_each(|target| target.template.test = None);
             self.tests.insert(None, targets);
         }
     }
 }
 
 /// The scopes of each test, one for each cluster that it has used.
-fn scopes(reports: &[Report]) -> SortedMap<Option<&str>, Vec<&Scope>> {
+fn scopes(reports: &[Report]) -> SortedMap<Option<&str>, Vec<&ScopeUsage>> {
     let mut all = SortedMap::<_, Vec<_>>::new();
-    for Usage { whole, tests, have_tests_overlapped, .. } in reports.iter().map(|report| &report.usage) {
+    for Usage { run, tests, have_tests_overlapped, .. } in reports.iter().map(|report| &report.usage) {
         let has_tests = tests.keys().any(|test| test != BETWEEN_TESTS);
         if has_tests && !have_tests_overlapped {
             tests.iter().for_each(|(test, scope)| all.entry(Some(test.as_str())).or_default().push(scope));
         } else {
-            all.entry(None).or_default().push(whole);
+            all.entry(None).or_default().push(run);
         }
     }
     all
 }
 
-fn targets_of(scope: &Scope, twin: &Scope) -> Vec<Target> {
+fn targets_of(scope: &ScopeUsage, counterpart: &ScopeUsage) -> Vec<Target> {
     let mut targets = Vec::new();
-    let mut add = |requests: &Requests, twins: Option<&Requests>, aim: &dyn Fn(Request) -> Fault| {
+    let mut add = |requests: &CountsByRequest,
+                   counterparts: Option<&CountsByRequest>,
+                   build_fault: &dyn Fn(Request) -> Fault| {
         for (request, counts) in requests {
-            let counts = in_both(counts, twins.and_then(|it| it.get(request)));
-            targets.push(Target { blank: aim(*request), counts });
+            let counts = common_counts(counts, counterparts.and_then(|it| it.get(request)));
+            targets.push(Target { template: build_fault(*request), counts });
         }
     };
-    let blank = |request| Fault::new(request, FaultEffect::Refuse);
-    for ((name, which), requests, twins) in named(&scope.topics, &twin.topics) {
-        add(requests, twins, &|request| Fault { topic: Some(name.clone()), which, ..blank(request) });
+    let template = |request| Fault::new(request, FaultEffect::Refuse);
+    for ((name, which), requests, counterparts) in named(&scope.topics, &counterpart.topics) {
+        add(requests, counterparts, &|request| Fault {
+            topic: Some(name.clone()),
+            which,
+            ..template(request)
+        });
     }
-    for ((name, which), requests, twins) in named(&scope.groups, &twin.groups) {
-        add(requests, twins, &|request| Fault { group: Some(name.clone()), which, ..blank(request) });
+    for ((name, which), requests, counterparts) in named(&scope.groups, &counterpart.groups) {
+        add(requests, counterparts, &|request| Fault {
+            group: Some(name.clone()),
+            which,
+            ..template(request)
+        });
     }
-    add(&scope.producers, Some(&twin.producers), &blank);
+    add(&scope.producers, Some(&counterpart.producers), &template);
     targets
 }
 
-/// Each name's handle and requests, and those of the name that has its place in the other run.
-fn named<'a>(names: &'a Names, twins: &'a Names) -> Vec<(Handle, &'a Requests, Option<&'a Requests>)> {
-    let mut random_twins = twins.order.iter().filter(|twin| !names.requests.contains_key(*twin));
+/// Returns each name's stable form, its requests, and the requests of its counterpart in the other run.
+fn named<'a>(
+    names: &'a NamedRequests,
+    counterparts: &'a NamedRequests,
+) -> Vec<(StableName, &'a CountsByRequest, Option<&'a CountsByRequest>)> {
+    let mut random_counterparts =
+        counterparts.order.iter().filter(|counterpart| !names.requests.contains_key(*counterpart));
     // The names that match each glob, in their order.
     let mut matching = SortedMap::<String, SortedMap<&str, u32>>::new();
     let mut all = Vec::new();
     for name in &names.order {
         let Some(requests) = names.requests.get(name) else { continue };
-        if let Some(same) = twins.requests.get(name) {
+        if let Some(same) = counterparts.requests.get(name) {
             all.push(((name.clone(), None), requests, Some(same)));
             continue;
         }
-        let twin = random_twins.next();
-        let glob = twin.map_or_else(|| pattern(name), |twin| glob_of(name, twin));
-        let places = matching.entry(glob.clone()).or_insert_with(|| {
+        let counterpart = random_counterparts.next();
+        let glob = counterpart.map_or_else(|| pattern(name), |counterpart| glob_of(name, counterpart));
+        let positions = matching.entry(glob.clone()).or_insert_with(|| {
             names.order.iter().map(String::as_str).filter(|name| matches(&glob, name)).zip(1..).collect()
         });
-        let which = places.get(name.as_str()).copied().filter(|_| glob != *name);
-        all.push(((glob, which), requests, twin.and_then(|twin| twins.requests.get(twin))));
+        let which = if glob == *name { None } else { positions.get(name.as_str()).copied() };
+        all.push((
+            (glob, which),
+            requests,
+            counterpart.and_then(|counterpart| counterparts.requests.get(counterpart)),
+        ));
     }
     all
 }
 
-/// The requests that both runs have sent, so that a trouble's `nth` is likely to come in a third run.
-fn in_both(counts: &Counts, twin: Option<&Counts>) -> Counts {
-    let Some(twin) = twin else { return counts.clone() };
-    let result = |(client, results): (&String, &Option<u32>)| match twin.results.get(client) {
-        Some(other) => (client.clone(), (*results).min(*other)),
-        None => (pattern(client), *results),
-    };
-    Counts {
-        all: counts.all.min(twin.all),
-        of_services: counts.of_services.min(twin.of_services),
-        results: counts.results.iter().map(result).collect(),
+/// Counts the requests that both runs sent, so that a third run is likely to reach a fault's `nth`.
+fn common_counts(counts: &RequestCounts, counterpart: Option<&RequestCounts>) -> RequestCounts {
+    let Some(counterpart) = counterpart else { return counts.clone() };
+    let result =
+        |(client, output_writes): (&String, &Option<u32>)| match counterpart.output_writes.get(client) {
+            Some(other) => (client.clone(), (*output_writes).min(*other)),
+            None => (pattern(client), *output_writes),
+        };
+    RequestCounts {
+        all: counts.all.min(counterpart.all),
+        from_services: counts.from_services.min(counterpart.from_services),
+        output_writes: counts.output_writes.iter().map(result).collect(),
         ..counts.clone()
     }
 }
