@@ -52,7 +52,7 @@ async fn member(kafka: &Cluster, name: &str) -> (Consumer<TcpDial>, Offset) {
 }
 
 #[tokio::test]
-async fn each_effect_stores_a_write_as_often_as_it_says() {
+async fn each_effect_stores_a_write_the_expected_number_of_times() {
     use Effect::{Delay, Duplicate, KillNode, LoseAnswer, LoseRequest, Refuse, TimeOut};
     for (effect, copies) in [
         (Refuse, 1),
@@ -81,7 +81,7 @@ async fn each_effect_stores_a_write_as_often_as_it_says() {
 }
 
 #[tokio::test]
-async fn a_trouble_meets_only_whom_it_names() {
+async fn a_fault_hits_only_the_requests_that_it_selects() {
     let (kafka, any) = (start(1), Trouble::new(Request::Produce, Effect::Duplicate));
     kafka.trouble(Trouble { client: Some("other".into()), ..any.clone() }).unwrap();
     kafka.trouble(Trouble { topic: Some("other".into()), ..any.clone() }).unwrap();
@@ -99,7 +99,7 @@ async fn records_outlive_dead_and_silent_leaders() {
     assert_eq!(send(&kafka, "second", true).await, Offset(1));
     kafka.restart(first).unwrap();
     let second = kafka.leader("orders", 0).unwrap();
-    kafka.cut(second).unwrap();
+    kafka.isolate(second).unwrap();
     assert_ne!(kafka.leader("orders", 0).unwrap(), second);
     kafka.heal(second).unwrap();
     assert_eq!(send(&kafka, "third", true).await, Offset(2));
@@ -131,14 +131,14 @@ async fn offsets_expire_by_skipped_time_and_members_do_not() {
 
 /// librdkafka would take NOT_COORDINATOR as final.
 #[tokio::test]
-async fn a_coordinator_that_has_just_lost_its_lease_tells_clients_to_ask_again() {
+async fn a_coordinator_that_has_just_lost_its_lease_returns_a_retriable_error() {
     let kafka = start(3);
     send(&kafka, "first", true).await;
     member(&kafka, "a").await;
     let client = kafka.client("a");
     let coordinator = client.coordinator("billing").await.unwrap();
     let connection = client.broker(coordinator).await.unwrap();
-    (1..=3).filter(|node| *node != coordinator.0).for_each(|node| kafka.cut(node).unwrap());
+    (1..=3).filter(|node| *node != coordinator.0).for_each(|node| kafka.isolate(node).unwrap());
     let groups = vec![OffsetFetchRequestGroup { group_id: "billing".into(), ..Default::default() }];
     let (request, mut codes) = (OffsetFetchRequest { groups, ..Default::default() }, Vec::new());
     while !codes.contains(&ErrorCode::NotCoordinator) {
@@ -155,7 +155,7 @@ async fn records_expire_by_skipped_time_on_every_replica() {
     kafka.create_topic_with("orders", 1, &settings).unwrap();
     send(&kafka, "old", true).await;
     kafka.advance(2 * HOUR).unwrap();
-    // Its acknowledgement shows that the followers have heard from the leader since the skip.
+    // Its acknowledgement shows that the followers have fetched from the leader since the skip.
     send(&kafka, "new", true).await;
     let first = kafka.leader("orders", 0).unwrap();
     kafka.kill(first).unwrap();
@@ -190,9 +190,9 @@ async fn locks_and_retry_pauses_expire_by_skipped_time() {
     let configs =
         settings.map(|(name, value)| AlterableConfig { name: name.into(), value: Some(value.into()) }).into();
     let resources = vec![AlterConfigsResource { resource_type: 32, resource_name: "cooks".into(), configs }];
-    let answer =
+    let response =
         kafka.client("admin").send(&AlterConfigsRequest { resources, validate_only: false }).await.unwrap();
-    assert_eq!(answer.responses[0].error_message, None);
+    assert_eq!(response.responses[0].error_message, None);
     send(&kafka, "pizza", true).await;
     let options = ShareOptions {
         accepts_by_polling: false,
@@ -221,7 +221,7 @@ async fn locks_and_retry_pauses_expire_by_skipped_time() {
 }
 
 #[tokio::test]
-async fn the_timeline_names_who_handled_a_record_twice_and_keeps_their_text_as_text() {
+async fn the_timeline_shows_a_redelivery_and_escapes_client_text() {
     let kafka = start(1);
     send(&kafka, "<script>\x1b[2J", true).await;
     let (mut a, _) = member(&kafka, "<a>").await;
@@ -231,7 +231,12 @@ async fn the_timeline_names_who_handled_a_record_twice_and_keeps_their_text_as_t
     member(&kafka, "b").await;
     assert!(kafka.expire_member("billing", "<a>").is_err());
     let page = Timeline::html("<script>", &[kafka.timeline()]);
-    assert!(page.contains("orders-0@0 is handled by &lt;a&gt;, and b gets it again"), "{page}");
+    assert!(
+        ["Delivered twice:", "1 record of orders, group billing.", "OffsetCommit of &lt;a&gt;"]
+            .iter()
+            .all(|text| page.contains(text)),
+        "{page}"
+    );
     assert!(["<script>", "<a>", "\x1b"].iter().all(|text| !page.contains(text)), "{page}");
     // The page has two elements of its own: its data and its script.
     assert_eq!(page.matches("<script").count(), 2, "{page}");
@@ -243,7 +248,7 @@ async fn the_replay_shows_the_mistake_of_the_sample() {
         let kafka = Cluster::start_with(Options::read("samples/rust/mistake.toml").unwrap()).unwrap();
         assert_eq!(checkout::test(|id| kafka.client(id), has_mistake).await.is_err(), has_mistake);
         let findings = kafka.timeline().findings;
-        assert_eq!(findings.iter().any(|it| it.hint.contains("takes a time-out for a failure")), has_mistake);
+        assert_eq!(findings.iter().any(|it| it.text.starts_with("Stored twice:")), has_mistake);
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 const TOPIC: &str = "shipments";
 /// One partition keeps the order of all shipments, however many the topic has.
 const PARTITION: PartitionIndex = PartitionIndex(0);
-const PATIENCE: Duration = Duration::from_secs(2);
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -22,7 +22,7 @@ async fn ship(producer: &Producer<TcpDial>, order: &str, has_mistake: bool) -> F
         // The producer repeats the write by itself, in a way that the broker recognizes.
         return Ok(delivery.await?.offset);
     }
-    match tokio::time::timeout(PATIENCE, delivery).await {
+    match tokio::time::timeout(SEND_TIMEOUT, delivery).await {
         Ok(delivered) => Ok(delivered?.offset),
         // The mistake: a write that is late has not failed.
         Err(_) => Ok(producer.send(TOPIC, Some(PARTITION), record).await?.delivered().await?.offset),

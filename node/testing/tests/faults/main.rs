@@ -1,11 +1,15 @@
-//! The troubles that only a `Fault` can say, and the seeds that draw them.
+//! Fault injection, the seeds that draw faults, and the helpers that faults do not affect.
+
+mod fault_free;
+mod lifetime;
+mod records;
 
 use highwater_client::{
-    Cluster as Client, ClusterOptions, Consumer, ConsumerOptions, Lane, MembershipOptions, NewRecord, Offset,
-    PartitionIndex, Producer, ProducerOptions, Reset, TcpDial,
+    Acks, Cluster as Client, ClusterOptions, Consumer, ConsumerOptions, Lane, MembershipOptions, NewRecord,
+    Offset, PartitionIndex, Producer, ProducerOptions, Reset, TcpDial,
 };
 use highwater_protocol::messages::ApiVersionsRequest;
-use highwater_test::sweep::{Report, Survey};
+use highwater_test::sweep::{Report, Survey, parse_kind};
 use highwater_test::{Cluster, Fault, FaultEffect, Options, Request, Setup};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -54,11 +58,12 @@ async fn next_partitions(consumer: &mut Consumer<TcpDial>) -> Vec<i32> {
 }
 
 #[tokio::test]
-async fn a_trouble_finds_its_topic_by_test_and_order() {
+async fn a_fault_finds_its_topic_by_test_and_order() {
     let kafka = start(
-        "trouble = [{test = 'second', topic = 't-*', which = 2, request = 'Produce', effect = 'duplicate'}]",
+        "fault = [{test = 'second', topic = 't-*', which = 2, request = 'Produce', effect = 'duplicate'}]",
     );
-    let (shop, mut offsets) = (writer(kafka.client("shop")).await, Vec::new());
+    let shop = writer(kafka.client("shop")).await;
+    let mut offsets = Vec::new();
     for (test, topics) in [("first", ["t-a", "t-b", "t-c"]), ("second", ["t-x", "other", "t-y"])] {
         kafka.begin_test(test);
         for topic in topics {
@@ -68,15 +73,15 @@ async fn a_trouble_finds_its_topic_by_test_and_order() {
     }
     assert_eq!(offsets, [0, 0, 0, 0, 0, 1]);
     assert!(
-        kafka.faults_met()[0].to_string().starts_with("In second, the 1st write to t-* #2 arrives twice")
+        kafka.fired_faults()[0].to_string().starts_with("In second, the 1st write to t-* #2 arrives twice")
     );
 }
 
 #[tokio::test]
-async fn a_test_is_told_of_its_own_trouble_that_never_came() {
+async fn a_test_is_warned_of_its_own_unfired_fault() {
     let kafka = start("");
     kafka.begin_test("first");
-    let mut misspelt = Fault::new(Request::Produce, FaultEffect::LoseAnswer);
+    let mut misspelt = Fault::new(Request::Produce, FaultEffect::LoseResponse);
     misspelt.topic = Some("odrers".into());
     kafka.fault(misspelt.clone()).unwrap();
     kafka.fail_next(Request::Produce, 1);
@@ -89,7 +94,7 @@ async fn a_test_is_told_of_its_own_trouble_that_never_came() {
 #[tokio::test]
 async fn a_held_partition_comes_after_the_others() {
     let kafka = start(
-        "topics = {orders = 2}\ntrouble = [{request = 'Fetch', effect = 'hold', partition = 0, ms = 300}]",
+        "topics = {orders = 2}\nfault = [{request = 'Fetch', effect = 'hold', partition = 0, ms = 300}]",
     );
     let shop = writer(kafka.client("shop")).await;
     write(&shop, "orders", 0).await;
@@ -102,18 +107,18 @@ async fn a_held_partition_comes_after_the_others() {
 }
 
 #[tokio::test]
-async fn more_partitions_count_only_where_nobody_chose_a_number() {
-    let kafka = start("topics = {chosen = 1}\ntrouble = [{request = 'Produce', effect = 'more-partitions'}]");
+async fn more_partitions_count_only_for_topics_without_an_explicit_count() {
+    let kafka = start("topics = {chosen = 1}\nfault = [{request = 'Produce', effect = 'more-partitions'}]");
     let shop = writer(kafka.client("shop")).await;
     write(&shop, "chosen", 0).await;
-    assert_eq!(kafka.faults_met(), []);
+    assert_eq!(kafka.fired_faults(), []);
     write(&shop, "made-on-demand", 2).await;
-    assert_eq!(kafka.faults_met().len(), 1);
+    assert_eq!(kafka.fired_faults().len(), 1);
 }
 
 #[tokio::test]
 async fn a_member_that_is_dropped_after_its_fetch_cannot_commit() {
-    let kafka = start("trouble = [{request = 'Fetch', effect = 'rebalance'}]");
+    let kafka = start("fault = [{request = 'Fetch', effect = 'rebalance'}]");
     write(&writer(kafka.client("shop")).await, "orders", 0).await;
     let mut billing = member(kafka.client("billing"), "orders");
     next_partitions(&mut billing).await;
@@ -123,27 +128,28 @@ async fn a_member_that_is_dropped_after_its_fetch_cannot_commit() {
 #[tokio::test]
 async fn only_a_service_is_killed_and_its_group_does_not_wait_for_it() {
     let kafka =
-        start("first-node-id = 0\nnodes = 3\ntrouble = [{request = 'Produce', effect = 'kill-service'}]");
+        start("first-node-id = 0\nnodes = 3\nfault = [{request = 'Produce', effect = 'kill-service'}]");
     let service = kafka.service();
-    // The same `client.id` as the test's: only the address tells them apart.
+    // The same `client.id` as the test's: only the address distinguishes them.
     let client = || {
         let mut options = ClusterOptions { allow_auto_topic_creation: true, ..Default::default() };
         "same".clone_into(&mut options.client.client_id);
         Client::new(TcpDial::default(), service.bootstrap(), options).unwrap()
     };
     write(&writer(kafka.client("same")).await, "orders", 0).await;
-    let (mut billing, invoices) = (member(client(), "orders"), writer(client()).await);
+    let mut billing = member(client(), "orders");
+    let invoices = writer(client()).await;
     next_partitions(&mut billing).await;
     tokio::select! {
         biased;
-        () = service.doomed() => {}
+        () = service.kill_requested() => {}
         _ = write(&invoices, "invoices", 0) => panic!("the service has written"),
     }
     // A dead process does not leave its group.
     std::mem::forget(billing);
     drop(invoices);
-    service.died();
-    assert_eq!(kafka.faults_met().len(), 1);
+    service.report_exit();
+    assert_eq!(kafka.fired_faults().len(), 1);
     assert_eq!(next_partitions(&mut member(client(), "orders")).await, [0]);
 }
 
@@ -156,13 +162,13 @@ async fn a_service_that_crashes_while_its_coordinator_is_down_loses_its_member()
     let mut billing = member(client(), "orders");
     next_partitions(&mut billing).await;
     kafka.kill(1).unwrap();
-    service.died();
+    service.report_exit();
     kafka.restart(1).unwrap();
     let is_dropped = || kafka.timeline().steps.iter().any(|step| step.text.contains("taken for dead"));
     // The member's own tasks share this thread, so it stays as silent as a dead one.
-    let began = Instant::now();
+    let started_at = Instant::now();
     while !is_dropped() {
-        assert!(began.elapsed() < Duration::from_secs(30), "the group keeps its member");
+        assert!(started_at.elapsed() < Duration::from_secs(30), "the group keeps its member");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -182,19 +188,19 @@ async fn a_survey_notices_that_no_group_commits() {
 
 #[test]
 fn options_refuse_a_file_that_they_cannot_hold() {
-    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("troubles-replay.toml");
+    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("options-replay.toml");
     let read = |text: &str| {
         std::fs::write(&path, setup(text).to_toml().unwrap()).unwrap();
         assert_eq!(Setup::read(&path).unwrap(), setup(text));
         Options::read(&path)
     };
     assert_eq!(
-        read("timeout-ms = 5\ntrouble = [{request = 'Fetch', effect = 'delay'}]").unwrap().troubles.len(),
+        read("timeout-ms = 5\nfault = [{request = 'Fetch', effect = 'delay'}]").unwrap().troubles.len(),
         1
     );
     assert!(read("seed = 1\nspare = ['client=shop']").is_err());
     assert!(
-        read("trouble = [{request = 'Fetch', effect = 'hold'}]")
+        read("fault = [{request = 'Fetch', effect = 'hold'}]")
             .unwrap_err()
             .to_string()
             .contains("Setup::read")
@@ -204,9 +210,11 @@ fn options_refuse_a_file_that_they_cannot_hold() {
 /// 30 tests, each with a random topic that a shop feeds and a service turns into invoices.
 async fn suite(random: &str) -> Vec<Report> {
     let kafka = start("");
-    let (shop, billing) = (writer(kafka.client("shop")).await, writer(kafka.client("billing")).await);
+    let shop = writer(kafka.client("shop")).await;
+    let billing = writer(kafka.client("billing")).await;
     for number in 0..30 {
-        let (test, orders) = (format!("test {number}"), format!("orders_{random}{number}"));
+        let test = format!("test {number}");
+        let orders = format!("orders_{random}{number}");
         kafka.begin_test(&test);
         write(&shop, &orders, 0).await;
         if number == 7 {
@@ -221,7 +229,7 @@ async fn suite(random: &str) -> Vec<Report> {
 }
 
 #[tokio::test]
-async fn seeds_reach_every_test_and_refuse_only_results_for_good() {
+async fn seeds_reach_every_test_and_aim_non_retriable_errors_only_at_output() {
     let survey = Survey::of(&suite("xqz").await, &suite("kwv").await);
     let drawn =
         |seeds, without: &[String]| Vec::from_iter((0..seeds).flat_map(|seed| survey.draw(seed, without)));
@@ -233,12 +241,12 @@ async fn seeds_reach_every_test_and_refuse_only_results_for_good() {
         all.iter().filter_map(|it| it.topic.as_deref()).all(|it| ["orders_*", "invoices"].contains(&it)),
         "{all:?}"
     );
-    let for_good: BTreeSet<_> = all
+    let non_retriable: BTreeSet<_> = all
         .iter()
         .filter(|it| it.kind() == "refuse-for-good")
         .map(|it| (it.topic.as_deref(), it.client.as_deref()))
         .collect();
-    assert_eq!(for_good, [(Some("invoices"), Some("billing"))].into());
+    assert_eq!(non_retriable, [(Some("invoices"), Some("billing"))].into());
     assert!(
         all.iter().all(|it| it.kind() != "kill-service")
             && all.iter().any(|it| it.kind() == "more-partitions")
@@ -268,7 +276,7 @@ async fn a_group_that_starts_at_the_latest_offset_is_named() {
         () = fetched => {}
         _ = next_partitions(&mut billing) => panic!("the group has got the record"),
     }
-    assert!(kafka.timeline().findings[0].hint.contains("auto.offset.reset=earliest"));
+    assert!(kafka.timeline().findings[0].text.starts_with("Skipped:"));
 }
 
 #[tokio::test]
@@ -285,7 +293,7 @@ async fn seeds_stay_within_the_limits_of_a_library_that_names_itself() {
         let reports = [Report::of(&kafka)];
         let mut survey = Survey::of(&reports, &reports);
         let is_too_much = |it: Fault| match it.effect {
-            FaultEffect::LoseAnswer | FaultEffect::LoseRequest => software == "kgo" && !it.established,
+            FaultEffect::LoseResponse | FaultEffect::LoseRequest => software == "kgo" && !it.established,
             FaultEffect::Refuse => software == "sarama" && it.ms > Some(100),
             effect => effect == FaultEffect::KillNode,
         };
@@ -297,9 +305,9 @@ async fn seeds_stay_within_the_limits_of_a_library_that_names_itself() {
 }
 
 #[tokio::test]
-async fn a_spared_request_is_not_counted_and_meets_only_faults_of_the_test() {
+async fn a_spared_request_is_not_counted_and_gets_only_faults_of_the_test() {
     let kafka = start(
-        "spare = ['client=sh*,topic=orders']\ntrouble = [{request = 'Produce', effect = 'duplicate', nth = 2}]",
+        "spare = ['client=sh*,topic=orders']\nfault = [{request = 'Produce', effect = 'duplicate', nth = 2}]",
     );
     let shop = writer(kafka.client("shop")).await;
     for (topic, offset) in [("orders", 0), ("invoices", 0), ("orders", 1), ("invoices", 2)] {
@@ -307,4 +315,28 @@ async fn a_spared_request_is_not_counted_and_meets_only_faults_of_the_test() {
     }
     kafka.fault(Fault::new(Request::Produce, FaultEffect::Duplicate)).unwrap();
     assert_eq!(write(&shop, "orders", 0).await.0, 3);
+}
+
+#[tokio::test]
+async fn seeds_draw_only_what_a_broker_can_do_at_the_producers_acks() {
+    for acks in [Acks::All, Acks::Leader] {
+        let kafka = start("");
+        let options = ProducerOptions { idempotent: false, acks, ..Default::default() };
+        write(&Producer::new(kafka.client("shop"), options).await.unwrap(), "orders", 0).await;
+        let survey = Survey::of(&[Report::of(&kafka)], &[]);
+        let drawn: String =
+            (0..40).flat_map(|seed| survey.draw(seed, &[])).map(|fault| fault.to_string()).collect();
+        assert!(!drawn.contains("arrives twice"), "{drawn}");
+        for error in ["NOT_ENOUGH_REPLICAS", "REQUEST_TIMED_OUT"] {
+            assert_eq!(drawn.contains(error), acks == Acks::All, "{error}: {drawn}");
+        }
+    }
+}
+
+#[test]
+fn new_names_are_aliases_and_output_keeps_the_released_ones() {
+    let text = setup("fault = [{request = 'Produce', effect = 'lose-response'}]").to_toml().unwrap();
+    assert!(text.contains("[[trouble]]") && text.contains("\"lose-answer\""), "{text}");
+    let kinds = ["timeout", "time-out", "duplicate", "typo"].map(parse_kind);
+    assert_eq!(kinds, [Some("time-out"), Some("time-out"), Some("duplicate"), None]);
 }
