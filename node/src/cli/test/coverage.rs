@@ -40,10 +40,10 @@ impl Coverage {
         let all = count(self.all as u64, one, many);
         let missed = &self.without_faults;
         if missed.is_empty() {
-            return if self.all == 0 { Ok(()) } else { writeln!(f, "  Faults hit {all}.") };
+            return if self.all == 0 { Ok(()) } else { writeln!(f, "  They targeted {all}.") };
         }
         let listed: Vec<_> = missed.iter().take(NAMES_LISTED_MAX).map(|name| plain(name)).collect();
-        write!(f, "  No fault hit {} of {all}: {}", missed.len(), listed.join(", "))?;
+        write!(f, "  Not targeted, {} of {all}: {}", missed.len(), listed.join(", "))?;
         match missed.len() - listed.len() {
             0 => writeln!(f, "."),
             more => writeln!(f, " and {more} more (--json lists all)."),
