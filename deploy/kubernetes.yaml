@@ -1,6 +1,6 @@
 # A cluster of three nodes: kubectl apply -f deploy/kubernetes.yaml
 # Build the image first (deploy/Dockerfile) and name it below. Pods of every namespace reach the brokers at
-# highwater-0.highwater.NAMESPACE.svc.cluster.local:9092 and so on, those of the same namespace at highwater:9092, too.
+# highwater-0.highwater.NAMESPACE.svc.cluster.local:9092 and so on. Pods in the same namespace can also use highwater:9092.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,5 +1,5 @@
 # promtool test rules deploy/prometheus/alerts.test.yml
-# Unless a test says otherwise, all is well for 30 minutes and then goes wrong. The alert is silent before, and while it waits.
+# By default, a test's fault starts after 30 healthy minutes. The alert must not fire before its `for` period has passed.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
@@ -16,7 +16,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: highwater, instance: n1 }
             exp_annotations:
-              summary: n1 does not answer.
+              summary: n1 does not respond.
               runbook_url: docs/operations.md#a-node-is-down
 
   - name: NodeStalled
@@ -31,7 +31,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: highwater, instance: n1 }
             exp_annotations:
-              summary: n1 cannot look at its partitions. Its disk may have stalled.
+              summary: n1 cannot refresh its partition metrics. Its disk may have stalled.
               runbook_url: docs/operations.md#a-node-is-down
 
   - name: BrokerFenced
@@ -79,7 +79,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: highwater, instance: n1 }
             exp_annotations:
-              summary: n1 hears from no controller.
+              summary: n1 has no contact with a controller.
               runbook_url: docs/operations.md#no-controller
 
   - name: VoterMissing
@@ -110,7 +110,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: highwater, instance: n1 }
             exp_annotations:
-              summary: n1 has another disk than the voter of its id, and cannot vote.
+              summary: n1 cannot vote, because the quorum has a different disk registered for its node id.
               runbook_url: docs/operations.md#a-voter-is-missing
 
   - name: LeaderlessPartitions
@@ -125,7 +125,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: highwater, instance: n1 }
             exp_annotations:
-              summary: Partitions of highwater have no leader, so nobody can read or write them.
+              summary: Partitions of highwater have no leader, so clients cannot read or write them.
               runbook_url: docs/operations.md#partitions-without-a-leader
 
   - name: UnderMinIsr
@@ -186,7 +186,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: highwater, instance: n1 }
             exp_annotations:
-              summary: The disk of n1 is full, and takes no records.
+              summary: The disk of n1 is full, so the node rejects writes.
               runbook_url: docs/operations.md#a-disk-fills-up
 
   - name: DiskStalled
@@ -200,7 +200,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: highwater, instance: n1 }
             exp_annotations:
-              summary: The disk of n1 does not answer.
+              summary: The disk of n1 does not respond.
               runbook_url: docs/operations.md#slow-writes
 
   - name: SlowDisk
@@ -333,7 +333,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: highwater, instance: n1 }
             exp_annotations:
-              summary: An open transaction at n1 holds up consumers with read_committed.
+              summary: An open transaction at n1 blocks read_committed consumers.
               runbook_url: docs/operations.md#a-transaction-stays-open
 
   - name: StoreFailing
@@ -348,7 +348,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: highwater, instance: n1 }
             exp_annotations:
-              summary: The object store is away, or refuses n1.
+              summary: The object store is unreachable, or rejects requests from n1.
               runbook_url: docs/operations.md#the-object-store-fails
 
   - name: StoreNotOwned
@@ -363,7 +363,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: highwater, instance: n1 }
             exp_annotations:
-              summary: n1 uploads nothing, because it does not know that its cluster owns the object store.
+              summary: n1 uploads nothing, because it cannot confirm that its cluster owns the object store.
               runbook_url: docs/operations.md#the-object-store-fails
 
   - name: StoreUploadLag
@@ -393,7 +393,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: highwater, instance: n1 }
             exp_annotations:
-              summary: The backup of highwater lacks the changes of over ten minutes.
+              summary: The backup of highwater is over ten minutes behind.
               runbook_url: docs/operations.md#the-object-store-fails
 
   - name: StoreDamaged
@@ -407,7 +407,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: highwater, instance: n1 }
             exp_annotations:
-              summary: n1 has found an object damaged or missing.
+              summary: n1 has found a damaged or missing object.
               runbook_url: docs/operations.md#the-object-store-fails
 
   - name: StoreDamaged, for an hour if it was found before the first scrape
@@ -422,7 +422,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: highwater, instance: n1 }
             exp_annotations:
-              summary: n1 has found an object damaged or missing.
+              summary: n1 has found a damaged or missing object.
               runbook_url: docs/operations.md#the-object-store-fails
 
   - name: MirrorStopped
@@ -513,7 +513,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: highwater, instance: n1, mirror: old }
             exp_annotations:
-              summary: Mirror old does not copy all that its source has.
+              summary: Mirror old differs from its source.
               runbook_url: docs/operations.md#a-mirror-differs-from-its-source
 
   - name: MirrorSourceGrown

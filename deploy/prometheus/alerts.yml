@@ -9,7 +9,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} does not answer."
+          summary: "{{ $labels.instance }} does not respond."
           runbook_url: docs/operations.md#a-node-is-down
 
       - alert: HighwaterNodeStalled
@@ -18,7 +18,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} cannot look at its partitions. Its disk may have stalled."
+          summary: "{{ $labels.instance }} cannot refresh its partition metrics. Its disk may have stalled."
           runbook_url: docs/operations.md#a-node-is-down
 
       - alert: HighwaterBrokerFenced
@@ -45,7 +45,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} hears from no controller."
+          summary: "{{ $labels.instance }} has no contact with a controller."
           runbook_url: docs/operations.md#no-controller
 
       - alert: HighwaterVoterMissing
@@ -63,7 +63,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has another disk than the voter of its id, and cannot vote."
+          summary: "{{ $labels.instance }} cannot vote, because the quorum has a different disk registered for its node id."
           runbook_url: docs/operations.md#a-voter-is-missing
 
       - alert: HighwaterLeaderlessPartitions
@@ -72,7 +72,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Partitions of {{ $labels.job }} have no leader, so nobody can read or write them."
+          summary: "Partitions of {{ $labels.job }} have no leader, so clients cannot read or write them."
           runbook_url: docs/operations.md#partitions-without-a-leader
 
       - alert: HighwaterUnderMinIsr
@@ -218,7 +218,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full, and takes no records."
+          summary: "The disk of {{ $labels.instance }} is full, so the node rejects writes."
           runbook_url: docs/operations.md#a-disk-fills-up
 
       - alert: HighwaterDiskStalled
@@ -226,7 +226,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The disk of {{ $labels.instance }} does not answer."
+          summary: "The disk of {{ $labels.instance }} does not respond."
           runbook_url: docs/operations.md#slow-writes
 
       # Writes go to the page cache, so even a few slow ones are a fault. A healthy disk, too, has some slow syncs.
@@ -268,7 +268,7 @@ groups:
           summary: "Producers wait for {{ $labels.instance }} for over a second."
           runbook_url: docs/operations.md#slow-writes
 
-      # Set the consumer lag that your groups may have.
+      # Set the threshold to the consumer lag that your groups can tolerate.
       - alert: HighwaterConsumerLag
         expr: highwater_group_lag_seconds > 600
         for: 10m
@@ -284,10 +284,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "An open transaction at {{ $labels.instance }} holds up consumers with read_committed."
+          summary: "An open transaction at {{ $labels.instance }} blocks read_committed consumers."
           runbook_url: docs/operations.md#a-transaction-stays-open
 
-  # The times suit the default intervals: 15 minutes for records, and one for the metadata.
       - alert: HighwaterHttpFailing
         expr: sum without (route, status) (rate(highwater_http_requests_total{status=~"5.."}[5m])) > 0.05 * sum without (route, status) (rate(highwater_http_requests_total[5m]))
         for: 10m
@@ -297,6 +296,7 @@ groups:
           summary: "{{ $labels.instance }} fails over 5% of its HTTP requests for records."
           runbook_url: docs/operations.md#http-requests-fail
 
+  # The thresholds suit the default intervals: 15 minutes for records, and one minute for the metadata.
   - name: highwater-store
     rules:
       - alert: HighwaterStoreFailing
@@ -305,7 +305,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The object store is away, or refuses {{ $labels.instance }}."
+          summary: "The object store is unreachable, or rejects requests from {{ $labels.instance }}."
           runbook_url: docs/operations.md#the-object-store-fails
 
       - alert: HighwaterStoreNotOwned
@@ -314,7 +314,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} uploads nothing, because it does not know that its cluster owns the object store."
+          summary: "{{ $labels.instance }} uploads nothing, because it cannot confirm that its cluster owns the object store."
           runbook_url: docs/operations.md#the-object-store-fails
 
       # Allow for remote.copy.lag.ms if a topic sets it.
@@ -333,7 +333,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The backup of {{ $labels.job }} lacks the changes of over ten minutes."
+          summary: "The backup of {{ $labels.job }} is over ten minutes behind."
           runbook_url: docs/operations.md#the-object-store-fails
 
       - alert: HighwaterStoreDamaged
@@ -341,7 +341,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has found an object damaged or missing."
+          summary: "{{ $labels.instance }} has found a damaged or missing object."
           runbook_url: docs/operations.md#the-object-store-fails
 
   - name: highwater-mirrors
@@ -379,7 +379,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Mirror {{ $labels.mirror }} does not copy all that its source has."
+          summary: "Mirror {{ $labels.mirror }} differs from its source."
           runbook_url: docs/operations.md#a-mirror-differs-from-its-source
 
       - alert: HighwaterMirrorLag
