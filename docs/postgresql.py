@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Loads the same rider events into Highwater and into PostgreSQL, and reads them back.
 
-Both run on this machine with stock settings, in directories that go afterwards. PostgreSQL comes from Debian
-(`apt install postgresql`) and listens on a Unix socket alone. Prints a table in Markdown, and draws a plot with --plot.
+Both run on this machine with stock settings, in temporary directories. PostgreSQL comes from Debian
+(`apt install postgresql`) and listens only on a Unix socket. Prints a table in Markdown, and draws a plot with --plot.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 
 @dataclass
 class Row:
-    """How one way to write fared."""
+    """The measurements of one write method."""
 
     system: str
-    way: str
+    method: str
     is_durable: bool
     has_index: bool | None
     events_per_second: float
@@ -44,14 +44,14 @@ class Row:
 
 
 def events(count: int) -> Iterator[tuple[int, float, float, int]]:
-    """Riders in turn, each a little further than before."""
-    dice = random.Random(7)
-    places = [(52.5 + dice.random() / 50, 13.4 + dice.random() / 50) for _ in range(RIDERS)]
+    """Yields events for the riders in turn. Each event moves its rider a short distance."""
+    rng = random.Random(7)
+    positions = [(52.5 + rng.random() / 50, 13.4 + rng.random() / 50) for _ in range(RIDERS)]
     for number in range(count):
         rider = number % RIDERS
-        lat, lon = places[rider]
-        places[rider] = (lat + dice.uniform(-1e-4, 1e-4), lon + dice.uniform(-1e-4, 1e-4))
-        yield rider, round(lat, 6), round(lon, 6), dice.randrange(30)
+        lat, lon = positions[rider]
+        positions[rider] = (lat + rng.uniform(-1e-4, 1e-4), lon + rng.uniform(-1e-4, 1e-4))
+        yield rider, round(lat, 6), round(lon, 6), rng.randrange(30)
 
 
 def cpu_seconds(root: int) -> float:
@@ -69,33 +69,41 @@ def cpu_seconds(root: int) -> float:
 
 
 def timed(pid: int, work: Callable[[], object]) -> tuple[float, float]:
-    """Seconds that work takes, and the server's processor time for it."""
-    cpu, begun = cpu_seconds(pid), time.monotonic()
+    """Returns the elapsed seconds of `work`, and the server's CPU seconds during it."""
+    cpu, started_at = cpu_seconds(pid), time.monotonic()
     work()
-    seconds = time.monotonic() - begun
+    seconds = time.monotonic() - started_at
     return seconds, cpu_seconds(pid) - cpu
 
 
 class Postgres:
-    """A PostgreSQL of its own, which goes with the directory."""
+    """A temporary PostgreSQL server."""
 
-    def __init__(self, place: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         """Makes a database and starts its server."""
         found = sorted(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name))
         if not found:
             sys.exit("PostgreSQL is not installed: apt install postgresql")
-        # It refuses to run as root.
+        # PostgreSQL refuses to run as root.
         self.user = "postgres" if os.geteuid() == 0 else None
-        self.place = place / "postgresql"
-        self.place.mkdir()
+        self.directory = directory / "postgresql"
+        self.directory.mkdir()
         if self.user:
-            place.chmod(0o755)
-            shutil.chown(self.place, self.user)
-        data = self.place / "data"
+            directory.chmod(0o755)
+            shutil.chown(self.directory, self.user)
+        data = self.directory / "data"
         self.run(found[-1] / "initdb", "--auth=trust", "--username=postgres", "--encoding=UTF8", "-D", data)
         # Not Debian's wrapper of the same name, which takes longer than most queries.
         self.client = found[-1] / "psql"
-        command: list[str | Path] = [found[-1] / "postgres", "-D", data, "-k", self.place, "-c", "listen_addresses="]
+        command: list[str | Path] = [
+            found[-1] / "postgres",
+            "-D",
+            data,
+            "-k",
+            self.directory,
+            "-c",
+            "listen_addresses=",
+        ]
         self.server = subprocess.Popen(command, user=self.user, stderr=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         deadline = time.monotonic() + 30
         while subprocess.run([*self.psql(), "-c", "select 1"], capture_output=True, check=False).returncode != 0:
@@ -104,11 +112,11 @@ class Postgres:
             time.sleep(0.05)
 
     def run(self, *command: str | Path) -> None:
-        """Runs one of its programs."""
-        subprocess.run(command, user=self.user, check=True, stdout=subprocess.DEVNULL, cwd=self.place)
+        """Runs a PostgreSQL program."""
+        subprocess.run(command, user=self.user, check=True, stdout=subprocess.DEVNULL, cwd=self.directory)
 
     def psql(self) -> list[str]:
-        """How its client is called."""
+        """Returns the command line of psql."""
         return [
             str(self.client),
             "--no-psqlrc",
@@ -116,24 +124,24 @@ class Postgres:
             "-v",
             "ON_ERROR_STOP=1",
             "-h",
-            str(self.place),
+            str(self.directory),
             "-U",
             "postgres",
         ]
 
-    def ask(self, sql: str) -> str:
-        """The answer to a query."""
+    def query(self, sql: str) -> str:
+        """Runs a query and returns its output."""
         return subprocess.run([*self.psql(), "-c", sql], check=True, capture_output=True, text=True).stdout.strip()
 
     def load(self, script: Path, durable: bool, index: bool) -> Callable[[], object]:
-        """Makes an empty table; what it returns writes a script's events into it."""
-        self.ask("drop table if exists riders")
-        self.ask(
+        """Creates an empty table, and returns a function that loads the script's events into it."""
+        self.query("drop table if exists riders")
+        self.query(
             "create table riders (rider int, at timestamptz default clock_timestamp(), lat float8, lon float8, speed int)"
         )
         if index:
-            self.ask("create index on riders (rider, at)")
-        self.ask("checkpoint")
+            self.query("create index on riders (rider, at)")
+        self.query("checkpoint")
         environment = {**os.environ, "PGOPTIONS": f"-c synchronous_commit={'on' if durable else 'off'}"}
         return lambda: subprocess.run(
             [*self.psql(), "-f", script], check=True, env=environment, stdout=subprocess.DEVNULL
@@ -146,12 +154,12 @@ class Postgres:
 
 
 class Highwater:
-    """A broker of its own."""
+    """A temporary broker."""
 
-    def __init__(self, program: str, place: Path, durable: bool) -> None:
-        """Starts it on a free port."""
+    def __init__(self, program: str, directory: Path, durable: bool) -> None:
+        """Starts the broker on a free port."""
         self.program = program
-        self.data = place / f"highwater-{durable}"
+        self.data = directory / f"highwater-{durable}"
         command = [program, "serve", "--listen", "127.0.0.1:0", "--data-dir", str(self.data)]
         command += ["--set", f"highwater.acks.durable={str(durable).lower()}"]
         self.server = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
@@ -159,13 +167,13 @@ class Highwater:
         ready = dict(word.split("=", 1) for word in self.server.stdout.readline().split()[1:])
         self.bootstrap = ready["listen"]
 
-    def call(self, *words: str | Path) -> str:
-        """What a command prints."""
-        command = [self.program, *words, "--bootstrap", self.bootstrap]
+    def call(self, *argv: str | Path) -> str:
+        """Runs a highwater command and returns its output."""
+        command = [self.program, *argv, "--bootstrap", self.bootstrap]
         return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
     def bytes_of(self, topic: str) -> int:
-        """What a topic takes on the disk, indexes included."""
+        """Returns a topic's size on disk, including indexes."""
         files = [file for log in self.data.glob(f"{topic}-*") for file in log.iterdir()]
         return sum(file.stat().st_blocks * 512 for file in files)
 
@@ -177,16 +185,16 @@ class Highwater:
 
 @contextmanager
 def running(server: Postgres | Highwater) -> Iterator[None]:
-    """Stops a server whatever happens."""
+    """Stops the server on exit, even after an exception."""
     try:
         yield
     finally:
         server.stop()
 
 
-def write_scripts(place: Path, count: int, singles: int) -> dict[str, tuple[Path, int]]:
-    """The events as each way to write wants them, and how many they are."""
-    paths = {way: place / f"{way}.txt" for way in ("single", "batch", "copy", "highwater")}
+def write_scripts(directory: Path, count: int, singles: int) -> dict[str, tuple[Path, int]]:
+    """Writes an input file for each write method. Returns the paths and event counts."""
+    paths = {method: directory / f"{method}.txt" for method in ("single", "batch", "copy", "highwater")}
     with paths["single"].open("w") as out:
         for rider, lat, lon, speed in events(singles):
             out.write(f"insert into riders (rider, lat, lon, speed) values ({rider},{lat},{lon},{speed});\n")
@@ -201,63 +209,65 @@ def write_scripts(place: Path, count: int, singles: int) -> dict[str, tuple[Path
                 batch.write(f"insert into riders (rider, lat, lon, speed) values {','.join(rows)};\n")
                 rows.clear()
         copy.write("\\.\n")
-    place.chmod(0o755)
-    return {way: (path, singles if way == "single" else count) for way, path in paths.items()}
+    directory.chmod(0o755)
+    return {method: (path, singles if method == "single" else count) for method, path in paths.items()}
 
 
-WAYS = {"single": "one by one", "batch": f"{BATCH} in one INSERT", "copy": "COPY"}
+METHODS = {"single": "one by one", "batch": f"{BATCH} in one INSERT", "copy": "COPY"}
 
 
 def measure_postgres(server: Postgres, scripts: dict[str, tuple[Path, int]]) -> Iterator[Row]:
-    """Every way to write, with and without an index, durable and not."""
+    """Measures each write method, with and without an index and durability."""
     for durable in (True, False):
         for index in (False, True):
-            for way, text in WAYS.items():
-                script, count = scripts[way]
+            for method, text in METHODS.items():
+                script, count = scripts[method]
                 seconds, cpu = timed(server.server.pid, server.load(script, durable, index))
-                size = int(server.ask("select pg_total_relation_size('riders')"))
+                size = int(server.query("select pg_total_relation_size('riders')"))
                 yield Row("PostgreSQL", text, durable, index, count / seconds, cpu / count * 1e6, size / count)
 
 
 def measure_highwater(broker: Highwater, scripts: dict[str, tuple[Path, int]], durable: bool) -> Iterator[Row]:
-    """Records of the same size with one under way at a time, and a producer that sends the events in batches."""
+    """Measures records of the same size with one in flight, and a producer that batches the events."""
     bench = ("bench", "--row", "produce-1", "--record-bytes", "50", "--rounds", "1", "--json")
     report = json.loads(broker.call(*bench, "--pid", str(broker.server.pid)))
     found = report["rows"][0]["medians"][0]
     rate = found["records_per_s"]
-    yield Row("Highwater", WAYS["single"], durable, None, rate, found["cpu_percent"] / 100 / rate * 1e6, None)
+    yield Row("Highwater", METHODS["single"], durable, None, rate, found["cpu_percent"] / 100 / rate * 1e6, None)
     script, count = scripts["highwater"]
     for compression in ("none", "lz4"):
         topic = f"riders-{compression}"
         broker.call("topic", "create", topic, "--partitions", "6")
         produce = ("produce", topic, "--key-separator", " ", "--file", script, "--compression", compression)
         seconds, cpu = timed(broker.server.pid, partial(broker.call, *produce))
-        way = "a producer" if compression == "none" else f"a producer with {compression}"
-        yield Row("Highwater", way, durable, None, count / seconds, cpu / count * 1e6, broker.bytes_of(topic) / count)
+        method = "a producer" if compression == "none" else f"a producer with {compression}"
+        yield Row(
+            "Highwater", method, durable, None, count / seconds, cpu / count * 1e6, broker.bytes_of(topic) / count
+        )
 
 
 def median_ms(work: Callable[[], object], rounds: int = 5) -> float:
     """How long a command takes, its start included."""
     taken = []
     for _ in range(rounds):
-        begun = time.monotonic()
+        started_at = time.monotonic()
         work()
-        taken.append(time.monotonic() - begun)
+        taken.append(time.monotonic() - started_at)
     return sorted(taken)[rounds // 2] * 1000
 
 
 def read_postgres(server: Postgres) -> dict[str, float]:
-    """Milliseconds for each question, with the table and index that were written last."""
+    """Returns the milliseconds of each query, on the most recently written table and index."""
     last = "select lat, lon from riders where rider = 7 order by at desc limit 1"
     hour = "copy (select * from riders where at > now() - interval '1 hour' order by at) to stdout"
-    server.ask("analyze riders")
-    found = {"where, index": median_ms(lambda: server.ask(last)), "replay": median_ms(lambda: server.ask(hour), 3)}
-    server.ask("drop index riders_rider_at_idx")
-    return {**found, "where, no index": median_ms(lambda: server.ask(last))}
+    server.query("analyze riders")
+    found = {"where, index": median_ms(lambda: server.query(last)), "replay": median_ms(lambda: server.query(hour), 3)}
+    server.query("drop index riders_rider_at_idx")
+    return {**found, "where, no index": median_ms(lambda: server.query(last))}
 
 
 def read_highwater(broker: Highwater) -> dict[str, float]:
-    """The same questions. There is no index by key: the end of the rider's partition is read, and his last record kept."""
+    """Times the same queries. Without a key index, a lookup scans the tail of the rider's partition."""
     topic = "riders-none"
     key = ("--format", "%p %k\\n", "--tail", "200")
     partition = next(
@@ -265,8 +275,8 @@ def read_highwater(broker: Highwater) -> dict[str, float]:
     )
 
     def where() -> str:
-        said = broker.call("consume", topic, "--partition", partition, "--tail", "200", "--format", "%k %v\\n")
-        return [line for line in said.splitlines() if line.startswith("7 ")][-1]
+        output = broker.call("consume", topic, "--partition", partition, "--tail", "200", "--format", "%k %v\\n")
+        return [line for line in output.splitlines() if line.startswith("7 ")][-1]
 
     return {
         "where": median_ms(where),
@@ -285,7 +295,7 @@ def table(rows: list[Row]) -> str:
         size = "" if row.bytes_per_event is None else f"{row.bytes_per_event:.0f} B"
         durable = "yes" if row.is_durable else "no"
         lines.append(
-            f"| {row.system} | {row.way} | {durable} | {index} | {row.events_per_second:,.0f} "
+            f"| {row.system} | {row.method} | {durable} | {index} | {row.events_per_second:,.0f} "
             f"| {row.cpu_us_per_event:.1f} µs | {size} |"
         )
     return "\n".join(lines)
@@ -299,7 +309,7 @@ def plot(rows: list[Row]) -> str:
         y, width = 34 + at * 26, math.log10(max(row.events_per_second, 1)) * 80
         colour = "#0b6e8f" if row.system == "Highwater" else "#b4540a"
         bars.append(
-            f'<text x="250" y="{y + 14}" text-anchor="end">{escape(f"{row.system}, {row.way}")}</text>'
+            f'<text x="250" y="{y + 14}" text-anchor="end">{escape(f"{row.system}, {row.method}")}</text>'
             f'<rect x="260" y="{y}" width="{width:.0f}" height="18" fill="{colour}"/>'
             f'<text x="{266 + width:.0f}" y="{y + 14}">{row.events_per_second:,.0f}</text>'
         )
@@ -326,25 +336,25 @@ def main() -> None:
     args = parser.parse_args()
     rows: list[Row] = []
     with tempfile.TemporaryDirectory() as temporary:
-        place = Path(temporary)
-        scripts = write_scripts(place, args.events // BATCH * BATCH, args.singles)
-        postgres = Postgres(place)
+        directory = Path(temporary)
+        scripts = write_scripts(directory, args.events // BATCH * BATCH, args.singles)
+        postgres = Postgres(directory)
         with running(postgres):
             rows += measure_postgres(postgres, scripts)
-            answers = {"PostgreSQL": read_postgres(postgres)}
+            query_ms = {"PostgreSQL": read_postgres(postgres)}
         for durable in (True, False):
-            broker = Highwater(args.highwater, place, durable)
+            broker = Highwater(args.highwater, directory, durable)
             with running(broker):
                 rows += measure_highwater(broker, scripts, durable)
-                answers["Highwater"] = read_highwater(broker)
+                query_ms["Highwater"] = read_highwater(broker)
     print(table(rows))
-    print("\n| question | " + " | ".join(answers) + " |\n| --- | ---: | ---: |")
-    index, none = answers["PostgreSQL"]["where, index"], answers["PostgreSQL"]["where, no index"]
+    print("\n| question | " + " | ".join(query_ms) + " |\n| --- | ---: | ---: |")
+    index, none = query_ms["PostgreSQL"]["where, index"], query_ms["PostgreSQL"]["where, no index"]
     print(
-        f"| where is rider 7 now? | {index:.0f} ms; {none:.0f} ms without the index | {answers['Highwater']['where']:.0f} ms |"
+        f"| where is rider 7 now? | {index:.0f} ms; {none:.0f} ms without the index | {query_ms['Highwater']['where']:.0f} ms |"
     )
     print(
-        f"| replay the last hour | {answers['PostgreSQL']['replay']:.0f} ms | {answers['Highwater']['replay']:.0f} ms |"
+        f"| replay the last hour | {query_ms['PostgreSQL']['replay']:.0f} ms | {query_ms['Highwater']['replay']:.0f} ms |"
     )
     if args.plot:
         args.plot.write_text(plot(rows))

@@ -59,16 +59,16 @@ class Member:
     async def live(self) -> None:
         host, port = self.group.address.rsplit(":", 1)
         self.reader, self.writer = await asyncio.open_connection(host, port)
-        await self.ask(FIND_COORDINATOR, 3, text(self.group.name) + b"\0\0")
+        await self.call(FIND_COORDINATOR, 3, text(self.group.name) + b"\0\0")
         while not self.stop.is_set():
-            pause = self.hear(await self.ask(HEARTBEAT, 1, self.heartbeat()))
+            pause = self.handle_heartbeat_response(await self.call(HEARTBEAT, 1, self.heartbeat()))
             with contextlib.suppress(asyncio.TimeoutError):
                 await asyncio.wait_for(self.stop.wait(), pause)
         self.epoch = -1
-        await self.ask(HEARTBEAT, 1, self.heartbeat())
+        await self.call(HEARTBEAT, 1, self.heartbeat())
         self.writer.close()
 
-    async def ask(self, key: int, version: int, body: bytes) -> io.BytesIO:
+    async def call(self, key: int, version: int, body: bytes) -> io.BytesIO:
         self.writer.write(struct.pack(">ihhihb", len(body) + 11, key, version, 0, 0, 0) + body)
         size = int.from_bytes(await self.reader.readexactly(4), "big")
         return io.BytesIO((await self.reader.readexactly(size))[5:])
@@ -82,27 +82,27 @@ class Member:
         body += count(1) + text(self.group.topic) if joins else b"\0"
         return body + b"\0\0" + (owned if self.has_news else b"\0") + b"\0"
 
-    def hear(self, answer: io.BytesIO) -> float:
+    def handle_heartbeat_response(self, response: io.BytesIO) -> float:
         """Returns the seconds until the next heartbeat."""
-        _, code = struct.unpack(">ih", answer.read(6))
-        message = answer.read(read_count(answer))
+        _, code = struct.unpack(">ih", response.read(6))
+        message = response.read(read_count(response))
         if code in COORDINATOR_NOT_READY:
             return 0.5
         if code:
             sys.exit(f"The broker answered with error {code}: {message.decode()}")
-        answer.read(read_count(answer))
-        self.epoch, interval_ms, has_assignment = struct.unpack(">iib", answer.read(9))
+        response.read(read_count(response))
+        self.epoch, interval_ms, has_assignment = struct.unpack(">iib", response.read(9))
         assigned = set() if has_assignment > 0 else self.owned
-        if has_assignment > 0 and read_count(answer):
-            self.topic_id, partitions = answer.read(16), read_count(answer)
-            assigned = set(struct.unpack(f">{partitions}i", answer.read(4 * partitions)))
+        if has_assignment > 0 and read_count(response):
+            self.topic_id, partitions = response.read(16), read_count(response)
+            assigned = set(struct.unpack(f">{partitions}i", response.read(4 * partitions)))
         self.group.moves += len(assigned - self.owned)
         self.has_news, self.owned = assigned != self.owned, assigned
         return 0 if self.has_news else float(interval_ms) / 1000
 
 
-async def until(holds: Callable[[], bool]) -> None:
-    while not holds():
+async def until(condition: Callable[[], bool]) -> None:
+    while not condition():
         await asyncio.sleep(0.02)
 
 
@@ -125,14 +125,14 @@ async def measure(group: Group, pid: str, partitions: int, size: int, step: int)
 
     members = [Member(group) for _ in range(size)]
     await until(is_settled)
-    began, cpu, group.moves = time.monotonic(), cpu_seconds(pid), 0
+    started_at, cpu, group.moves = time.monotonic(), cpu_seconds(pid), 0
     for first in range(0, size, step):
         await stop(members[first : first + step])
         await asyncio.sleep(1)  # A process starts.
         members[first : first + step] = [Member(group) for _ in members[first : first + step]]
         await until(lambda: all(member.owned for member in members))
     await until(is_settled)
-    seconds, cpu = time.monotonic() - began, cpu_seconds(pid) - cpu
+    seconds, cpu = time.monotonic() - started_at, cpu_seconds(pid) - cpu
     print(f"settled after {seconds:.1f} s, {group.moves} partitions moved, {cpu:.2f} s of broker CPU")
     await stop(members)
 

@@ -106,7 +106,7 @@ public class MirrorMove {
         settings.put("group.id", "shop-billing");
         settings.put("isolation.level", "read_committed");
         settings.put("enable.auto.commit", "false");
-        // A lost offset then shows as invoices that are there twice.
+        // A lost offset then shows as duplicate invoices.
         settings.put("auto.offset.reset", "earliest");
         try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
                 var producer = producer(client, "shop-billing")) {

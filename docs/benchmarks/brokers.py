@@ -13,7 +13,7 @@ START_SECONDS_MAX = 180
 # Both brokers free a deleted topic at once, so that no round pays for the one before it.
 COMMON_SETTINGS = {"log.segment.delete.delay.ms": "0", "group.initial.rebalance.delay.ms": "0"}
 REPLICATED_SETTINGS = {"default.replication.factor": "3", "min.insync.replicas": "2"}
-# Those of kafka-server-start.sh.
+# The JVM options of kafka-server-start.sh.
 KAFKA_JVM = [
     "-Xms1G",
     "-Xmx1G",
@@ -27,8 +27,8 @@ KAFKA_JVM = [
 
 
 @dataclass(frozen=True)
-class Place:
-    """The programs, and the directory in which everything is written."""
+class Paths:
+    """The paths of the programs and of the working directory."""
 
     highwater: str
     kafka: Path
@@ -72,8 +72,8 @@ class Broker:
             ticks += int(fields[11]) + int(fields[12])
         return ticks / os.sysconf("SC_CLK_TCK")
 
-    def counted(self, file: str, name: str) -> int:
-        """The sum of a line of /proc/PID/FILE, such as VmRSS of status."""
+    def sum_proc_field(self, file: str, name: str) -> int:
+        """Sums a field of /proc/PID/FILE over the processes, such as VmRSS in `status`."""
         lines = (line for p in self.processes for line in Path(f"/proc/{p.pid}/{file}").read_text().splitlines())
         return sum(int(line.split()[1]) for line in lines if line.startswith(f"{name}:"))
 
@@ -84,7 +84,7 @@ class Broker:
     def wait_for(self, ports: list[int]) -> None:
         deadline = time.monotonic() + START_SECONDS_MAX
         for port in ports:
-            while not answers(port):
+            while not is_ready(port):
                 if any(process.poll() is not None for process in self.processes) or time.monotonic() > deadline:
                     raise SystemExit(f"{self.name} does not start; --keep leaves its log in the work directory")
                 time.sleep(0.002)
@@ -96,8 +96,8 @@ class Broker:
         self.processes.clear()
 
 
-def answers(port: int) -> bool:
-    """Whether a broker answers Metadata. Both accept connections before they serve."""
+def is_ready(port: int) -> bool:
+    """Whether a broker responds to Metadata. Highwater and Kafka accept connections before they are ready."""
     request = b"\0\0\0\x0e\0\x03\0\x01\0\0\0\0\xff\xff\0\0\0\0"
     try:
         with socket.create_connection(("127.0.0.1", port), 1) as connection:
@@ -124,43 +124,43 @@ def running(name: str) -> Iterator[Broker]:
         broker.kill()
 
 
-def listeners(place: Place, port: int, tls_port: int) -> dict[str, str]:
+def listeners(paths: Paths, port: int, tls_port: int) -> dict[str, str]:
     return {
         "listeners": f"PLAINTEXT://127.0.0.1:{port},SSL://127.0.0.1:{tls_port}",
         "advertised.listeners": f"PLAINTEXT://127.0.0.1:{port},SSL://localhost:{tls_port}",
         "ssl.keystore.type": "PEM",
-        "ssl.keystore.location": str(place.key),
+        "ssl.keystore.location": str(paths.key),
     }
 
 
-def start_highwater(broker: Broker, place: Place, program: str, nodes: int) -> None:
-    """Starts on the directories of the broker's name, so a second start finds the data of the first."""
+def start_highwater(broker: Broker, paths: Paths, program: str, nodes: int) -> None:
+    """The broker's name determines its data directories, so a restart finds the earlier data."""
     ports = free_ports(3 * nodes)
     plain, tls, peers = ports[:nodes], ports[nodes : 2 * nodes], ports[2 * nodes :]
     voters = ",".join(f"{node + 1}@127.0.0.1:{peers[node]}" for node in range(nodes))
-    began = time.monotonic()
+    started_at = time.monotonic()
     for node in range(nodes):
-        home = place.work / f"{broker.name}-{node + 1}-of-{nodes}"
+        home = paths.work / f"{broker.name}-{node + 1}-of-{nodes}"
         command = [program, "serve", "--admin", "none", "--data-dir", str(home)]
-        settings = COMMON_SETTINGS | listeners(place, plain[node], tls[node])
+        settings = COMMON_SETTINGS | listeners(paths, plain[node], tls[node])
         if nodes > 1:
             command += ["--node-id", str(node + 1), "--peer-listen", f"127.0.0.1:{peers[node]}"]
             command += ["--initial-controllers", voters]
             settings |= REPLICATED_SETTINGS
         broker.launch(command + [f"--set={name}={value}" for name, value in settings.items()], Path(f"{home}.log"))
     broker.wait_for(plain)
-    broker.start_seconds = time.monotonic() - began
+    broker.start_seconds = time.monotonic() - started_at
     broker.address, broker.tls_address = f"127.0.0.1:{plain[0]}", f"localhost:{tls[0]}"
 
 
-def start_kafka(broker: Broker, place: Place, nodes: int, other_settings: dict[str, str] | None = None) -> None:
-    """With Apache's default settings unless others are given, each node both broker and controller."""
+def start_kafka(broker: Broker, paths: Paths, nodes: int, other_settings: dict[str, str] | None = None) -> None:
+    """Starts nodes that are both broker and controller, with Kafka's defaults unless overridden."""
     ports = free_ports(3 * nodes)
     plain, tls, peers = ports[:nodes], ports[nodes : 2 * nodes], ports[2 * nodes :]
     files = []
     for node in range(nodes):
-        home = place.work / f"{broker.name}-{node + 1}-of-{nodes}"
-        settings = COMMON_SETTINGS | listeners(place, plain[node], tls[node])
+        home = paths.work / f"{broker.name}-{node + 1}-of-{nodes}"
+        settings = COMMON_SETTINGS | listeners(paths, plain[node], tls[node])
         settings["listeners"] += f",CONTROLLER://127.0.0.1:{peers[node]}"
         settings |= {
             "process.roles": "broker,controller",
@@ -179,20 +179,20 @@ def start_kafka(broker: Broker, place: Place, nodes: int, other_settings: dict[s
         files.append(Path(f"{home}.properties"))
         files[-1].write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         formatting = ["format", "--cluster-id", "YmVuY2htYXJrLWNsdXN0ZQ", "--config", str(files[-1])]
-        subprocess.run(place.java("kafka.tools.StorageTool") + formatting, check=True, capture_output=True)
-    began = time.monotonic()
+        subprocess.run(paths.java("kafka.tools.StorageTool") + formatting, check=True, capture_output=True)
+    started_at = time.monotonic()
     for file in files:
-        broker.launch([*place.java("kafka.Kafka", *KAFKA_JVM), str(file)], file.with_suffix(".log"))
+        broker.launch([*paths.java("kafka.Kafka", *KAFKA_JVM), str(file)], file.with_suffix(".log"))
     broker.wait_for(plain)
-    broker.start_seconds = time.monotonic() - began
+    broker.start_seconds = time.monotonic() - started_at
     broker.address, broker.tls_address = f"127.0.0.1:{plain[0]}", f"localhost:{tls[0]}"
 
 
-def start_floor(broker: Broker, place: Place) -> None:
+def start_floor(broker: Broker, paths: Paths) -> None:
     """Two processes, one of them with TLS. The idle one takes no CPU time."""
     port, tls_port = free_ports(2)
-    command = [place.highwater, "bench", "--floor-dir", str(place.work), "--serve-floor"]
-    broker.launch([*command, str(tls_port), "--floor-key", str(place.key)], place.work / "floor-tls.log")
-    broker.launch([*command, str(port)], place.work / "floor.log")
+    command = [paths.highwater, "bench", "--floor-dir", str(paths.work), "--serve-floor"]
+    broker.launch([*command, str(tls_port), "--floor-key", str(paths.key)], paths.work / "floor-tls.log")
+    broker.launch([*command, str(port)], paths.work / "floor.log")
     broker.wait_for([port])
     broker.address, broker.tls_address = f"127.0.0.1:{port}", f"127.0.0.1:{tls_port}"

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Measures reads from an object store that answers after 30 ms, on one node with the default limits.
+"""Measures reads from an object store with 30 ms of latency, on one node with the default limits.
 
 The S3 server runs on this machine. It and its bucket come from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID,
-AWS_SECRET_ACCESS_KEY and S3_BUCKET. A figure that misses its target is only marked.
+AWS_SECRET_ACCESS_KEY and S3_BUCKET. A missed target is reported, but does not fail the run.
 """
 
 import argparse
@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 import loads
 import wire
-from brokers import Place
+from brokers import Paths
 from confluent_kafka import Producer
 from distant import Relay, relay_to
 from tiered import Cluster, Store, wait_until
@@ -26,12 +26,12 @@ LATENCY_SECONDS = 0.03
 WIDE_PARTITIONS = 200
 SLOW_FETCHES = 20
 WORK_SECONDS = 2
-# A piece every 15 minutes.
-PIECES_OF_A_WEEK = 7 * 24 * 4
+# One chunk every 15 minutes.
+CHUNKS_PER_WEEK = 7 * 24 * 4
 TIERED: dict[str, int | str] = {"remote.storage.enable": "true", "retention.ms": -1}
 
 
-def leave_the_disk(cluster: Cluster, topic: str) -> int:
+def wait_for_local_deletion(cluster: Cluster, topic: str) -> int:
     """Waits until only the store has the records. Returns the end of the first partition."""
     cluster.wait_for_upload(topic)
     cluster.run("topic", "alter", topic, "--config=local.retention.ms=1")
@@ -44,7 +44,7 @@ def write_quiet_week(cluster: Cluster) -> None:
     cluster.create("quiet", 1, TIERED)
     producer = Producer({"bootstrap.servers": cluster.address, "linger.ms": 0})
     with wire.connect(cluster.address) as connection:
-        for offset in range(PIECES_OF_A_WEEK):
+        for offset in range(CHUNKS_PER_WEEK):
             producer.produce("quiet", os.urandom(1000))
             producer.flush()
             while connection.offset("quiet", 0, wire.LATEST_TIERED) < offset:
@@ -52,7 +52,7 @@ def write_quiet_week(cluster: Cluster) -> None:
 
 
 def read_slowly(cluster: Cluster, is_over: threading.Event) -> int:
-    """A consumer of all partitions that works on each answer before it fetches again. Returns the bytes."""
+    """Consumes all partitions, with a processing delay after each fetch. Returns the bytes read."""
     offsets, total = dict.fromkeys(range(WIDE_PARTITIONS), 0), 0
     with wire.connect(cluster.address) as connection:
         for _ in range(SLOW_FETCHES):
@@ -67,7 +67,7 @@ def read_all(cluster: Cluster, topic: str, end: int) -> int:
         return connection.read(topic, 0, 0, end)
 
 
-def speed_beside_slow_reader(cluster: Cluster, end: int) -> float:
+def speed_with_slow_reader(cluster: Cluster, end: int) -> float:
     is_over = threading.Event()
     slow = threading.Thread(target=read_slowly, args=(cluster, is_over))
     slow.start()
@@ -86,25 +86,25 @@ def measure(run: Run, relay: Relay) -> None:
     for topic, partitions, megabytes in (("wide", WIDE_PARTITIONS, 1000), ("cold", 1, 600), ("local", 1, 600)):
         cluster.create(topic, partitions, {} if topic == "local" else TIERED)
         loads.produce(cluster, topic, partitions, run.scaled(megabytes) // loads.RECORD_BYTES)
-    ends = {topic: leave_the_disk(cluster, topic) for topic in ("quiet", "wide", "cold")}
+    ends = {topic: wait_for_local_deletion(cluster, topic) for topic in ("quiet", "wide", "cold")}
     relay.delay_seconds.value = LATENCY_SECONDS
 
-    heading("Reads from a store that answers after 30 ms")
-    began = time.monotonic()
+    heading("Reads from a store with 30 ms of latency")
+    started_at = time.monotonic()
     read_all(cluster, "quiet", ends["quiet"])
-    seconds = time.monotonic() - began
-    row(f"a quiet week, {PIECES_OF_A_WEEK} pieces", f"{seconds:.1f} s", "3 s", seconds < 3)
+    seconds = time.monotonic() - started_at
+    row(f"a quiet week, {CHUNKS_PER_WEEK} pieces", f"{seconds:.1f} s", "3 s", seconds < 3)
 
     before = relay.answered_bytes.value
     delivered = read_slowly(cluster, threading.Event())
     cost = (relay.answered_bytes.value - before) / delivered
-    figure = f"{cost:.2f} times its {delivered / MB:.0f} MB"
-    row(f"downloaded for a slow consumer of {WIDE_PARTITIONS} partitions", figure, "1.5 times", cost <= 1.5)
+    measurement = f"{cost:.2f} times its {delivered / MB:.0f} MB"
+    row(f"downloaded for a slow consumer of {WIDE_PARTITIONS} partitions", measurement, "1.5 times", cost <= 1.5)
 
     alone, beside = medians(
         run,
         lambda: megabytes_per_second(lambda: read_all(cluster, "cold", ends["cold"])),
-        lambda: speed_beside_slow_reader(cluster, ends["cold"]),
+        lambda: speed_with_slow_reader(cluster, ends["cold"]),
     )
     row("a reader of one partition, alone", f"{alone:.0f} MB/s")
     row("beside the slow consumer", f"{beside:.0f} MB/s, {beside / alone:.0%}", "40%", beside >= 0.4 * alone)
@@ -139,11 +139,11 @@ def main() -> None:
         settings = {
             "min.insync.replicas": "1",
             "highwater.tiering.endpoint": relay.url,
-            # Until the quiet week is written, each record becomes a piece.
+            # Until the quiet week is written, each record becomes a chunk.
             "highwater.tiering.interval.ms": "1",
             "remote.log.manager.task.interval.ms": "1000",
         }
-        cluster = Cluster(Place(args.highwater, Path(), directory), store, nodes=1, settings=settings)
+        cluster = Cluster(Paths(args.highwater, Path(), directory), store, nodes=1, settings=settings)
         try:
             cluster.start()
             measure(Run(cluster, args.scale, 1, args.rounds, "", ""), relay)

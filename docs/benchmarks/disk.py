@@ -54,11 +54,11 @@ class Cluster:
         command += [f"--set={name}={value}" for name, value in settings.items()]
         self.broker.launch(command, self.homes[index] / "node.log")
 
-    def command(self, *words: str) -> list[str]:
-        return [self.program, *words, f"--bootstrap={self.broker.address}"]
+    def command(self, *argv: str) -> list[str]:
+        return [self.program, *argv, f"--bootstrap={self.broker.address}"]
 
-    def run(self, *words: str) -> None:
-        subprocess.run(self.command(*words), check=True, stdout=subprocess.DEVNULL)
+    def run(self, *argv: str) -> None:
+        subprocess.run(self.command(*argv), check=True, stdout=subprocess.DEVNULL)
 
     def producer(self, linger_ms: int) -> Producer:
         settings = {"linger.ms": linger_ms, "queue.buffering.max.kbytes": 32_000, "log_level": 0}

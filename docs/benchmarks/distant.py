@@ -1,4 +1,4 @@
-"""For cold.py: a relay that makes a server on this machine as slow to answer as one in the next data centre."""
+"""For cold.py: a relay that adds the latency of a nearby data centre to a local server."""
 
 import multiprocessing
 import os
@@ -14,7 +14,7 @@ CHUNK_BYTES = 1 << 20
 
 
 class Relay:
-    """Holds each request back, and counts the bytes of the answers."""
+    """Delays each request, and counts the response bytes."""
 
     def __init__(self, server: tuple[str, int]) -> None:
         self.server = server
@@ -32,18 +32,18 @@ class Relay:
         with client, socket.create_connection(self.server) as server, suppress(OSError):
             for side in (client, server):
                 side.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            answers = threading.Thread(target=self.pass_answers, args=(server, client), daemon=True)
-            answers.start()
+            responses = threading.Thread(target=self.forward_responses, args=(server, client), daemon=True)
+            responses.start()
             try:
                 while request := client.recv(CHUNK_BYTES):
                     time.sleep(self.delay_seconds.value)
                     server.sendall(request)
             finally:
                 server.shutdown(socket.SHUT_RDWR)
-                answers.join()
+                responses.join()
 
-    def pass_answers(self, server: socket.socket, client: socket.socket) -> None:
-        """The bytes stay in the kernel, so that the relay takes little CPU from what is measured."""
+    def forward_responses(self, server: socket.socket, client: socket.socket) -> None:
+        """Forwards within the kernel, so that the relay takes little CPU from the measured processes."""
         outlet, inlet = os.pipe()
         with suppress(OSError):
             while left := os.splice(server.fileno(), inlet, CHUNK_BYTES):

@@ -5,7 +5,7 @@
 
 Each position is a request of its own, and its time counts from when it was due. Memory is what the node's resident
 size grows by, from before the first stream to its peak; it leaves out the kernel's sockets.
-The script prints a table, and exits with 1 if a figure misses its mark. It needs a hard limit of 20,000 open files.
+The script prints a table, and exits with 1 if a target is missed. It needs a hard limit of 20,000 open files.
 """
 
 import argparse
@@ -18,7 +18,7 @@ import statistics
 import time
 from collections import deque
 
-from http_wire import PATIENCE_SECONDS, TOPIC, Connection, Node, fresh_node, position, post_request
+from http_wire import TIMEOUT_SECONDS, TOPIC, Connection, Node, fresh_node, position, post_request
 
 WRITERS = 100
 GROWTH_KB_PER_STREAM_MAX = 20
@@ -29,7 +29,7 @@ NUMBER = re.compile(rb'"number":(\d+)')
 class Stream(Connection):
     def __init__(self, port: int, rider: int) -> None:
         super().__init__(port)
-        # The numbers of the positions that it must show next.
+        # The numbers of the positions that this stream must deliver next.
         self.expected: deque[int] = deque()
         self.socket.sendall(
             f"GET /topics/{TOPIC}/events?key=rider-{rider} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n".encode()
@@ -49,7 +49,7 @@ class Stream(Connection):
         return numbers
 
 
-def ride(port: int, streams: list[Stream], rate: int, seconds: int) -> list[float]:
+def post_positions(port: int, streams: list[Stream], rate: int, seconds: int) -> list[float]:
     """Posts for each rider in turn. Returns the milliseconds that each position took."""
     order = random.sample(range(len(streams)), len(streams))
     riders = [order[number % len(order)] for number in range(rate * seconds)]
@@ -60,10 +60,10 @@ def ride(port: int, streams: list[Stream], rate: int, seconds: int) -> list[floa
     with selectors.DefaultSelector() as waiting:
         for connection in [*idle, *streams]:
             waiting.register(connection.socket, selectors.EVENT_READ, connection)
-        began = time.monotonic()
+        started_at = time.monotonic()
         while len(delays) < len(requests):
-            elapsed = time.monotonic() - began
-            if elapsed > seconds + PATIENCE_SECONDS:
+            elapsed = time.monotonic() - started_at
+            if elapsed > seconds + TIMEOUT_SECONDS:
                 raise SystemExit(f"{sent} positions are sent, but only {len(delays)} have come")
             while idle and sent < min(len(requests), elapsed * rate):
                 streams[riders[sent]].expected.append(sent)
@@ -71,20 +71,22 @@ def ride(port: int, streams: list[Stream], rate: int, seconds: int) -> list[floa
                 sent += 1
             for key, _ in waiting.select(1 / rate):
                 if isinstance(key.data, Stream):
-                    delays += [1000 * (time.monotonic() - began - number / rate) for number in key.data.take_numbers()]
-                elif key.data.take_answer():
+                    delays += [
+                        1000 * (time.monotonic() - started_at - number / rate) for number in key.data.take_numbers()
+                    ]
+                elif key.data.poll_response():
                     idle.append(key.data)
     return delays
 
 
 def measure(node: Node, count: int, args: argparse.Namespace) -> bool:
-    """Prints a row, and tells whether it meets its marks."""
-    before_kb = node.broker.counted("status", "VmRSS")
+    """Prints a row, and returns whether it meets its targets."""
+    before_kb = node.broker.sum_proc_field("status", "VmRSS")
     streams = [Stream(node.http_port, rider) for rider in range(count)]
     cpu_before = node.broker.cpu_seconds()
-    delays = ride(node.http_port, streams, args.rate, args.seconds)
+    delays = post_positions(node.http_port, streams, args.rate, args.seconds)
     cores = (node.broker.cpu_seconds() - cpu_before) / args.seconds
-    growth_kb = node.broker.counted("status", "VmHWM") - before_kb
+    growth_kb = node.broker.sum_proc_field("status", "VmHWM") - before_kb
     for stream in streams:
         stream.socket.close()
     p99 = statistics.quantiles(delays, n=100)[98]

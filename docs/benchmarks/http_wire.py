@@ -1,4 +1,4 @@
-"""What the benchmarks of HTTP share: a node with that port, and a client that leaves most of the CPU to the server."""
+"""Helpers for the HTTP benchmarks: a node with an HTTP port, and a client that uses little CPU."""
 
 import json
 import socket
@@ -15,7 +15,7 @@ from brokers import Broker, free_ports, running
 
 TOPIC = "riders"
 PARTITIONS = 6
-PATIENCE_SECONDS = 60
+TIMEOUT_SECONDS = 60
 
 
 @dataclass(frozen=True)
@@ -29,8 +29,8 @@ class Node:
         count = 0
         for partition in range(PARTITIONS):
             url = f"http://127.0.0.1:{self.http_port}/topics/{TOPIC}/partitions/{partition}/offsets"
-            with urlopen(url, timeout=PATIENCE_SECONDS) as answer:
-                count += json.load(answer)["end_offset"]
+            with urlopen(url, timeout=TIMEOUT_SECONDS) as response:
+                count += json.load(response)["end_offset"]
         return count
 
 
@@ -63,7 +63,7 @@ def post_request(records: list[dict[str, Any]]) -> bytes:
 
 class Connection:
     def __init__(self, port: int) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE_SECONDS)
+        self.socket = socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.received = b""
 
@@ -73,8 +73,8 @@ class Connection:
             raise SystemExit(f"the server has closed a connection after {self.received!r}")
         self.received += more
 
-    def take_answer(self) -> bool:
-        """Reads once, and tells whether the answer is complete. Any status but 200 ends the run."""
+    def poll_response(self) -> bool:
+        """Reads once, and returns whether the response is complete. Any status but 200 ends the run."""
         self.receive()
         head, blank_line, body = self.received.partition(b"\r\n\r\n")
         if not blank_line or len(body) < int(head.lower().partition(b"content-length:")[2].split()[0]):

@@ -1,4 +1,4 @@
-"""The loads. Each runs once against one broker and returns its figures."""
+"""The workloads. Each runs once against one broker and returns its measurements."""
 
 import json
 import mmap
@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from brokers import Broker, Place
+from brokers import Broker, Paths
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
 
 RECORD_BYTES = 1024
@@ -19,14 +19,14 @@ TOOL_SECONDS_MAX = 300
 
 
 @dataclass(frozen=True)
-class Figures:
+class Measurements:
     mb_per_s: float | None = None
     cpu_per_gb: float | None = None
     p50_ms: float | None = None
     p99_ms: float | None = None
 
 
-Load = Callable[[Broker], Figures]
+Load = Callable[[Broker], Measurements]
 
 
 def output_of(command: list[str]) -> str:
@@ -44,49 +44,49 @@ def found(pattern: str, text: str) -> list[float]:
 
 
 def settle(megabytes: int) -> None:
-    """Lets nobody pay for the round before, or for the host of a virtual machine, which supplies memory at its first use."""
+    """Keeps two costs out of the next round: the previous round's I/O, and a VM host's lazy memory allocation."""
     time.sleep(0.2)
     os.sync()
     if megabytes > 0:
         mmap.mmap(-1, megabytes << 20, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | mmap.MAP_POPULATE).close()
 
 
-def bench(place: Place, flags: str, written_mb: int, has_tls: bool = False) -> Load:
+def bench(paths: Paths, flags: str, written_mb: int, has_tls: bool = False) -> Load:
     """A row of `highwater bench`."""
 
-    def run(broker: Broker) -> Figures:
+    def run(broker: Broker) -> Measurements:
         settle(written_mb)
-        command = [place.highwater, "--json", "bench", "--rounds", "1", "--pid", broker.pids(), *flags.split()]
+        command = [paths.highwater, "--json", "bench", "--rounds", "1", "--pid", broker.pids(), *flags.split()]
         if has_tls:
-            command += ["--bootstrap", broker.tls_address, "--config", str(place.tls_client)]
+            command += ["--bootstrap", broker.tls_address, "--config", str(paths.tls_client)]
         else:
             command += ["--bootstrap", broker.address]
         sample = json.loads(output_of(command))["rows"][0]["medians"][0]
         cpu_per_gb = sample["cpu_percent"] * 10 / sample["mb_per_s"]
-        return Figures(sample["mb_per_s"], cpu_per_gb, sample["p50_us"] / 1000, sample["p99_us"] / 1000)
+        return Measurements(sample["mb_per_s"], cpu_per_gb, sample["p50_us"] / 1000, sample["p99_us"] / 1000)
 
     return run
 
 
-def create_topic(place: Place, broker: Broker, name: str, partitions: int, replicas: int | None = None) -> None:
+def create_topic(paths: Paths, broker: Broker, name: str, partitions: int, replicas: int | None = None) -> None:
     flags = [f"--partitions={partitions}", f"--replication-factor={replicas or len(broker.processes)}"]
-    output_of([place.highwater, "topic", "create", name, *flags, f"--bootstrap={broker.address}"])
+    output_of([paths.highwater, "topic", "create", name, *flags, f"--bootstrap={broker.address}"])
 
 
-def delete_topic(place: Place, broker: Broker, name: str) -> None:
-    output_of([place.highwater, "topic", "delete", name, f"--bootstrap={broker.address}"])
+def delete_topic(paths: Paths, broker: Broker, name: str) -> None:
+    output_of([paths.highwater, "topic", "delete", name, f"--bootstrap={broker.address}"])
 
 
 @contextmanager
-def fresh_topic(place: Place, broker: Broker, partitions: int) -> Iterator[str]:
+def fresh_topic(paths: Paths, broker: Broker, partitions: int) -> Iterator[str]:
     name = f"load-{time.time_ns()}"
-    create_topic(place, broker, name, partitions)
+    create_topic(paths, broker, name, partitions)
     yield name
-    delete_topic(place, broker, name)
+    delete_topic(paths, broker, name)
 
 
 def produce(broker: Broker, topic: str, partitions: int, records: int) -> None:
-    """Writes batches of 64 KiB with librdkafka, as many to each partition."""
+    """Writes batches of 64 KiB with librdkafka, evenly across the partitions."""
     errors: list[KafkaError] = []
 
     def report(error: KafkaError | None, _message: Message) -> None:
@@ -113,16 +113,16 @@ def records_in(broker: Broker, topic: str, partitions: int) -> int:
     return sum(ends)
 
 
-def timed(broker: Broker, records: int, work: Callable[[], object]) -> Figures:
-    cpu, began = broker.cpu_seconds(), time.monotonic()
+def timed(broker: Broker, records: int, work: Callable[[], object]) -> Measurements:
+    cpu, started_at = broker.cpu_seconds(), time.monotonic()
     work()
     megabytes = records * RECORD_BYTES / 1e6
-    return Figures(megabytes / (time.monotonic() - began), (broker.cpu_seconds() - cpu) * 1000 / megabytes)
+    return Measurements(megabytes / (time.monotonic() - started_at), (broker.cpu_seconds() - cpu) * 1000 / megabytes)
 
 
-def librdkafka_writes(place: Place, records: int) -> Load:
-    def run(broker: Broker) -> Figures:
-        with fresh_topic(place, broker, PARTITIONS) as topic:
+def librdkafka_writes(paths: Paths, records: int) -> Load:
+    def run(broker: Broker) -> Measurements:
+        with fresh_topic(paths, broker, PARTITIONS) as topic:
             settle(records * RECORD_BYTES * len(broker.processes) >> 20)
             return timed(broker, records, lambda: produce(broker, topic, PARTITIONS, records))
 
@@ -130,9 +130,9 @@ def librdkafka_writes(place: Place, records: int) -> Load:
 
 
 def librdkafka_reads(topic: str, records: int, settings: dict[str, int]) -> Load:
-    """From the start of a topic, with these settings beside the defaults. The application only counts."""
+    """Reads a topic from its start and only counts the records. `settings` overrides librdkafka's defaults."""
 
-    def run(broker: Broker) -> Figures:
+    def run(broker: Broker) -> Measurements:
         needed = {"bootstrap.servers": broker.address, "group.id": "reader", "enable.auto.commit": False}
         consumer = Consumer(needed | settings)
         consumer.list_topics(topic, 30)
@@ -146,59 +146,59 @@ def librdkafka_reads(topic: str, records: int, settings: dict[str, int]) -> Load
                     raise SystemExit(f"{broker.name} still owes {left} records")
                 left -= len(messages)
 
-        figures = timed(broker, records, read)
+        measurements = timed(broker, records, read)
         consumer.close()
-        return figures
+        return measurements
 
     return run
 
 
-def java_tool(place: Place, broker: Broker, name: str, flags: str, records: int) -> tuple[str, float]:
-    """What the tool prints, and the broker's CPU seconds per GB."""
-    command = [*place.java(f"org.apache.kafka.tools.{name}", "-Xmx512m"), "--bootstrap-server", broker.address]
+def java_tool(paths: Paths, broker: Broker, name: str, flags: str, records: int) -> tuple[str, float]:
+    """Returns the tool's output, and the broker's CPU seconds per GB."""
+    command = [*paths.java(f"org.apache.kafka.tools.{name}", "-Xmx512m"), "--bootstrap-server", broker.address]
     cpu = broker.cpu_seconds()
     text = output_of([*command, "--num-records", str(records), *flags.split()])
     return text, (broker.cpu_seconds() - cpu) * 1e9 / (records * RECORD_BYTES)
 
 
-def producer_perf_test(place: Place, records: int) -> Load:
-    def run(broker: Broker) -> Figures:
-        with fresh_topic(place, broker, PARTITIONS) as topic:
+def producer_perf_test(paths: Paths, records: int) -> Load:
+    def run(broker: Broker) -> Measurements:
+        with fresh_topic(paths, broker, PARTITIONS) as topic:
             settle(records * RECORD_BYTES >> 20)
             flags = f"--topic {topic} --record-size {RECORD_BYTES} --throughput -1"
-            text, cpu = java_tool(place, broker, "ProducerPerformance", flags, records)
+            text, cpu = java_tool(paths, broker, "ProducerPerformance", flags, records)
         rate, p50, p99 = found(r"([\d.]+) records/sec.* (\d+) ms 50th.* (\d+) ms 99th", text)
-        return Figures(rate * RECORD_BYTES / 1e6, cpu, p50, p99)
+        return Measurements(rate * RECORD_BYTES / 1e6, cpu, p50, p99)
 
     return run
 
 
-def consumer_perf_test(place: Place, topic: str, records: int) -> Load:
-    def run(broker: Broker) -> Figures:
-        text, cpu = java_tool(place, broker, "ConsumerPerformance", f"--topic {topic}", records)
+def consumer_perf_test(paths: Paths, topic: str, records: int) -> Load:
+    def run(broker: Broker) -> Measurements:
+        text, cpu = java_tool(paths, broker, "ConsumerPerformance", f"--topic {topic}", records)
         # Its last column counts records a second without the time of joining the group.
         (rate,) = found(r"([\d.]+)\s*$", text)
-        return Figures(rate * RECORD_BYTES / 1e6, cpu)
+        return Measurements(rate * RECORD_BYTES / 1e6, cpu)
 
     return run
 
 
-def e2e_latency(place: Place, records: int) -> Load:
+def e2e_latency(paths: Paths, records: int) -> Load:
     """One record at a time, so the throughput is the reciprocal of the mean latency. The tool rounds percentiles to ms."""
 
-    def run(broker: Broker) -> Figures:
-        with fresh_topic(place, broker, 1) as topic:
+    def run(broker: Broker) -> Measurements:
+        with fresh_topic(paths, broker, 1) as topic:
             flags = f"--topic {topic} --producer-acks all --record-size {RECORD_BYTES}"
-            text, cpu = java_tool(place, broker, "EndToEndLatency", flags, records)
+            text, cpu = java_tool(paths, broker, "EndToEndLatency", flags, records)
         mean, p50, p99 = found(r"Avg latency: ([\d.]+) ms\s+Percentiles: 50th = (\d+), 99th = (\d+)", text)
-        return Figures(RECORD_BYTES / mean / 1000, cpu, p50, p99)
+        return Measurements(RECORD_BYTES / mean / 1000, cpu, p50, p99)
 
     return run
 
 
-def seconds_without_leader(place: Place, broker: Broker) -> float:
+def seconds_without_leader(paths: Paths, broker: Broker) -> float:
     """Kills the leader of a new partition, and waits for the next acknowledgement."""
-    create_topic(place, broker, "fail-over", 1)
+    create_topic(paths, broker, "fail-over", 1)
     quick = {"topic.metadata.refresh.interval.ms": 200, "retry.backoff.ms": 20, "reconnect.backoff.max.ms": 100}
     producer = Producer({"bootstrap.servers": broker.address, "log_level": 0, **quick})
 
@@ -210,6 +210,6 @@ def seconds_without_leader(place: Place, broker: Broker) -> float:
     write()
     leader = producer.list_topics("fail-over", 30).topics["fail-over"].partitions[0].leader
     broker.processes[leader - 1].kill()
-    began = time.monotonic()
+    started_at = time.monotonic()
     write()
-    return time.monotonic() - began
+    return time.monotonic() - started_at

@@ -2,7 +2,7 @@
 """Measures a mirror from one Apache Kafka node.
 
   copy   the same records into one Highwater node, by a mirror and by MirrorMaker 2 in turns
-  idle   what a mirror of many partitions adds to each of three nodes while nobody writes
+  idle   the overhead of an idle mirror with many partitions, on each of three nodes
 
 MirrorMaker 2 is part of an unpacked Kafka. Its clock and its CPU time begin with its first record, so its start costs nothing.
 It has one task for each partition, large batches and buffers, and copies neither groups nor heartbeats.
@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import wire
-from brokers import KAFKA_JVM, Broker, Place, running, start_highwater, start_kafka
+from brokers import KAFKA_JVM, Broker, Paths, running, start_highwater, start_kafka
 from confluent_kafka import Producer
 
 PARTS = ["copy", "idle"]
@@ -67,32 +67,32 @@ class Copy:
         return self.copier_cpu + self.target_cpu
 
 
-def highwater(place: Place, broker: Broker, words: str) -> None:
-    command = [place.highwater, *words.split(), "-b", broker.address]
+def highwater(paths: Paths, broker: Broker, argv: str) -> None:
+    command = [paths.highwater, *argv.split(), "-b", broker.address]
     ended = subprocess.run(command, check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
     if ended.returncode != 0:
-        raise SystemExit(f"highwater {words}: {ended.stdout}{ended.stderr}")
+        raise SystemExit(f"highwater {argv}: {ended.stdout}{ended.stderr}")
 
 
-def wait_until(what: str, is_so: Callable[[], bool]) -> None:
+def wait_until(description: str, condition: Callable[[], bool]) -> None:
     deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not is_so():
+    while not condition():
         if time.monotonic() > deadline:
-            raise SystemExit(f"waited in vain until {what}")
+            raise SystemExit(f"waited in vain until {description}")
         time.sleep(0.02)
 
 
 def records_in(connection: wire.Connection) -> int:
     try:
         return sum(connection.offset(TOPIC, partition, wire.LATEST) for partition in range(PARTITIONS))
-    except wire.Refused:
+    except wire.BrokerError:
         # The copier has not created the topic yet.
         return 0
 
 
-def fill(place: Place, kafka: Broker, records: int) -> None:
-    """In batches of 64 KB, without compression, which would cost only MirrorMaker anything."""
-    highwater(place, kafka, f"topic create {TOPIC} --partitions {PARTITIONS}")
+def fill(paths: Paths, kafka: Broker, records: int) -> None:
+    """Writes batches of 64 KB. They are uncompressed, because compression would slow only MirrorMaker."""
+    highwater(paths, kafka, f"topic create {TOPIC} --partitions {PARTITIONS}")
     producer = Producer({"bootstrap.servers": kafka.address, "batch.size": 64_000, "log_level": 3})
     for number in range(records):
         producer.produce(TOPIC, VALUE, partition=number // 60 % PARTITIONS)
@@ -103,58 +103,58 @@ def fill(place: Place, kafka: Broker, records: int) -> None:
         wait_until("Kafka has all records", lambda: records_in(connection) == records)
 
 
-def start_mirror_maker(copier: Broker, place: Place, kafka: Broker, ours: Broker, libs: Path) -> None:
-    settings = MIRROR_MAKER_SETTINGS | {"old.bootstrap.servers": kafka.address, "new.bootstrap.servers": ours.address}
-    file = place.work / "mirror-maker.properties"
+def start_mirror_maker(copier: Broker, paths: Paths, kafka: Broker, target: Broker, libs: Path) -> None:
+    settings = MIRROR_MAKER_SETTINGS | {"old.bootstrap.servers": kafka.address, "new.bootstrap.servers": target.address}
+    file = paths.work / "mirror-maker.properties"
     file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
     # The heap is that of connect-mirror-maker.sh.
     java = ["java", *KAFKA_JVM, "-Xmx2G", "-cp", f"{libs}/*", "org.apache.kafka.connect.mirror.MirrorMaker"]
-    copier.launch([*java, str(file), "--clusters", "new"], place.work / "mirror-maker.log")
+    copier.launch([*java, str(file), "--clusters", "new"], paths.work / "mirror-maker.log")
 
 
-def copy_once(place: Place, kafka: Broker, records: int, mirror_maker: Path | None) -> Copy:
-    """Into a new node, which is deleted afterwards. A mirror's clock begins before the command that creates it."""
+def copy_once(paths: Paths, kafka: Broker, records: int, mirror_maker: Path | None) -> Copy:
+    """Copies into a temporary node. A mirror's time includes the command that creates it."""
     with (
-        tempfile.TemporaryDirectory(dir=place.work) as work,
-        running("highwater") as ours,
+        tempfile.TemporaryDirectory(dir=paths.work) as work,
+        running("highwater") as target,
         running("MirrorMaker") as copier,
     ):
-        place = Place(place.highwater, place.kafka, Path(work))
-        place.make_keys()
-        start_highwater(ours, place, place.highwater, 1)
-        # No copy pays for writing back the one before it.
+        paths = Paths(paths.highwater, paths.kafka, Path(work))
+        paths.make_keys()
+        start_highwater(target, paths, paths.highwater, 1)
+        # Keep the previous copy's writeback out of this measurement.
         os.sync()
-        with wire.connect(ours.address) as connection:
+        with wire.connect(target.address) as connection:
             if mirror_maker:
-                start_mirror_maker(copier, place, kafka, ours, mirror_maker)
+                start_mirror_maker(copier, paths, kafka, target, mirror_maker)
                 wait_until("MirrorMaker has copied a record", lambda: records_in(connection) > 0)
             gigabytes = (records - records_in(connection)) * len(VALUE) / GB
-            cpu_before = [broker.cpu_seconds() for broker in (copier, ours, kafka)]
-            began = time.monotonic()
+            cpu_before = [broker.cpu_seconds() for broker in (copier, target, kafka)]
+            started_at = time.monotonic()
             if not mirror_maker:
-                highwater(place, ours, f"mirror create old --from {kafka.address} --topics {TOPIC}")
+                highwater(paths, target, f"mirror create old --from {kafka.address} --topics {TOPIC}")
             wait_until("all records are copied", lambda: records_in(connection) >= records)
-        seconds = time.monotonic() - began
-        cpu = [broker.cpu_seconds() - before for broker, before in zip((copier, ours, kafka), cpu_before)]
+        seconds = time.monotonic() - started_at
+        cpu = [broker.cpu_seconds() - before for broker, before in zip((copier, target, kafka), cpu_before)]
         return Copy(gigabytes * 1000 / seconds, *(used / gigabytes for used in cpu))
 
 
 def median(copies: list[Copy]) -> Copy:
-    return Copy(*(statistics.median(figures) for figures in zip(*(vars(copy).values() for copy in copies))))
+    return Copy(*(statistics.median(measurements) for measurements in zip(*(vars(copy).values() for copy in copies))))
 
 
-def measure_copies(place: Place, kafka: Broker, scale: float, rounds: int, mirror_maker: Path) -> None:
+def measure_copies(paths: Paths, kafka: Broker, scale: float, rounds: int, mirror_maker: Path) -> None:
     records = int(3 * GB * scale) // len(VALUE)
-    fill(place, kafka, records)
-    turns = [[copy_once(place, kafka, records, libs) for libs in (mirror_maker, None)] for _ in range(rounds)]
-    theirs, ours = (median(list(copies)) for copies in zip(*turns))
-    highwater(place, kafka, f"topic delete {TOPIC}")
+    fill(paths, kafka, records)
+    turns = [[copy_once(paths, kafka, records, libs) for libs in (mirror_maker, None)] for _ in range(rounds)]
+    mm2, mirror = (median(list(copies)) for copies in zip(*turns))
+    highwater(paths, kafka, f"topic delete {TOPIC}")
     print(f"\n| {records * len(VALUE) / GB:.3g} GB | mirror | MirrorMaker 2 | ratio |\n| --- | --- | --- | --- |")
-    speeds = ours.megabytes_per_second, theirs.megabytes_per_second
+    speeds = mirror.megabytes_per_second, mm2.megabytes_per_second
     print(f"| MB/s | {speeds[0]:.0f} | {speeds[1]:.0f} | {speeds[0] / speeds[1]:.1f}x |")
-    print(f"| CPU s/GB of copier and target | {ours.cpu:.2f} | {theirs.cpu:.2f} | {theirs.cpu / ours.cpu:.1f}x |")
-    print(f"| of that, the target | {ours.target_cpu:.2f} | {theirs.target_cpu:.2f} | |")
-    print(f"| CPU s/GB of the source | {ours.source_cpu:.2f} | {theirs.source_cpu:.2f} | |", flush=True)
+    print(f"| CPU s/GB of copier and target | {mirror.cpu:.2f} | {mm2.cpu:.2f} | {mm2.cpu / mirror.cpu:.1f}x |")
+    print(f"| of that, the target | {mirror.target_cpu:.2f} | {mm2.target_cpu:.2f} | |")
+    print(f"| CPU s/GB of the source | {mirror.source_cpu:.2f} | {mm2.source_cpu:.2f} | |", flush=True)
 
 
 def connections(process: subprocess.Popen[bytes], address: str) -> int:
@@ -171,7 +171,7 @@ def connections(process: subprocess.Popen[bytes], address: str) -> int:
 
 
 def core_percents(cluster: Broker, seconds: float) -> list[float]:
-    """How much of a core each node takes."""
+    """Returns each node's CPU usage, in percent of one core."""
     nodes = [Broker(cluster.name, processes=[process]) for process in cluster.processes]
     before = [node.cpu_seconds() for node in nodes]
     time.sleep(seconds)
@@ -179,31 +179,31 @@ def core_percents(cluster: Broker, seconds: float) -> list[float]:
 
 
 def settle(cluster: Broker, seconds: float) -> None:
-    """New partitions cost something at first. Waits until the nodes' CPU time has stopped falling."""
+    """Waits until the nodes' CPU usage stops falling, because new partitions cause extra work at first."""
     before = sum(core_percents(cluster, seconds))
     while (now := sum(core_percents(cluster, seconds))) < 0.8 * before:
         before = now
 
 
-def measure_idle(place: Place, kafka: Broker, scale: float, seconds: float) -> None:
-    """The same nodes with the same partitions, while the mirror runs and while it is paused."""
+def measure_idle(paths: Paths, kafka: Broker, scale: float, seconds: float) -> None:
+    """Compares a running mirror with a paused one, on the same nodes and partitions."""
     print("\n| idle partitions | connections of each node | % of a core, paused | running | added |")
     print("| --- | --- | --- | --- | --- |")
-    with running("idle") as ours:
-        start_highwater(ours, place, place.highwater, 3)
+    with running("idle") as target:
+        start_highwater(target, paths, paths.highwater, 3)
         topics = 0
         for partitions in IDLE_PARTITIONS:
             while topics * IDLE_TOPIC_PARTITIONS < partitions * scale:
-                highwater(place, kafka, f"topic create idle-{topics} --partitions {IDLE_TOPIC_PARTITIONS}")
+                highwater(paths, kafka, f"topic create idle-{topics} --partitions {IDLE_TOPIC_PARTITIONS}")
                 topics += 1
-            highwater(place, ours, f"mirror create old --from {kafka.address} --topics idle-.* --wait")
-            settle(ours, seconds / 3)
-            busy = core_percents(ours, seconds)
-            counts = " / ".join(str(connections(process, kafka.address)) for process in ours.processes)
-            highwater(place, ours, "mirror pause old")
+            highwater(paths, target, f"mirror create old --from {kafka.address} --topics idle-.* --wait")
+            settle(target, seconds / 3)
+            busy = core_percents(target, seconds)
+            counts = " / ".join(str(connections(process, kafka.address)) for process in target.processes)
+            highwater(paths, target, "mirror pause old")
             time.sleep(seconds / 10)
-            paused = core_percents(ours, seconds)
-            highwater(place, ours, "mirror resume old")
+            paused = core_percents(target, seconds)
+            highwater(paths, target, "mirror resume old")
             added = [with_mirror - without for with_mirror, without in zip(busy, paused)]
             percents = (" / ".join(f"{percent:.1f}" for percent in nodes) for nodes in (paused, busy, added))
             print(f"| {topics * IDLE_TOPIC_PARTITIONS:,} | {counts} | {' | '.join(percents)} |", flush=True)
@@ -225,13 +225,13 @@ def main() -> None:
     if "copy" in parts and not any(mirror_maker.glob("connect-mirror-*.jar")):
         parser.error(f"{mirror_maker} has no connect-mirror-*.jar")
     with tempfile.TemporaryDirectory(dir=options.dir) as work, running("kafka") as kafka:
-        place = Place(options.highwater, options.kafka, Path(work).resolve())
-        place.make_keys()
-        start_kafka(kafka, place, 1)
+        paths = Paths(options.highwater, options.kafka, Path(work).resolve())
+        paths.make_keys()
+        start_kafka(kafka, paths, 1)
         if "copy" in parts:
-            measure_copies(place, kafka, options.scale, options.rounds, mirror_maker)
+            measure_copies(paths, kafka, options.scale, options.rounds, mirror_maker)
         if "idle" in parts:
-            measure_idle(place, kafka, options.scale, options.idle_seconds)
+            measure_idle(paths, kafka, options.scale, options.idle_seconds)
 
 
 if __name__ == "__main__":

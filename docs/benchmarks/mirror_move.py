@@ -12,7 +12,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from brokers import Broker, Place, running, start_highwater, start_kafka
+from brokers import Broker, Paths, running, start_highwater, start_kafka
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
 PARTITIONS = 6
@@ -26,7 +26,7 @@ KAFKA_SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
 }
-RIGHTS = [
+PERMISSIONS = [
     "--user shop --operation all --topic * --group * --transactional-id *",
     "--user mirror --operation read,describe-configs --topic *",
     "--user mirror --operation describe --group *",
@@ -35,79 +35,79 @@ RIGHTS = [
 
 
 class Application:
-    def __init__(self, place: Place) -> None:
-        command = place.java(str(Path(__file__).with_name("MirrorMove.java")), "-Xmx512m", "-XX:TieredStopAtLevel=1")
+    def __init__(self, paths: Paths) -> None:
+        command = paths.java(str(Path(__file__).with_name("MirrorMove.java")), "-Xmx512m", "-XX:TieredStopAtLevel=1")
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
-    def ask(self, command: str) -> int:
+    def call(self, command: str) -> int:
         assert self.process.stdin and self.process.stdout
         print(command, file=self.process.stdin, flush=True)
-        answer = self.process.stdout.readline()
-        if not answer:
+        response = self.process.stdout.readline()
+        if not response:
             raise SystemExit("the application has ended")
-        return int(answer)
+        return int(response)
 
 
-def highwater(place: Place, broker: Broker, words: str) -> None:
-    subprocess.run([place.highwater, *words.split(), "-b", broker.address], check=True, timeout=WAIT_SECONDS_MAX)
+def highwater(paths: Paths, broker: Broker, argv: str) -> None:
+    subprocess.run([paths.highwater, *argv.split(), "-b", broker.address], check=True, timeout=WAIT_SECONDS_MAX)
 
 
-def client_file(place: Place, kafka: Broker, user: str) -> Path:
-    file = place.work / f"{user}.properties"
+def client_file(paths: Paths, kafka: Broker, user: str) -> Path:
+    file = paths.work / f"{user}.properties"
     file.write_text(
         f"bootstrap.servers={kafka.tls_address}\nsecurity.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n"
         f'sasl.jaas.config={LOGIN} username="{user}" password="{user}-secret";\n'
-        f"ssl.truststore.location={place.work / 'trust.jks'}\nssl.truststore.password=changeit\n"
+        f"ssl.truststore.location={paths.work / 'trust.jks'}\nssl.truststore.password=changeit\n"
     )
     return file
 
 
-def prepare_source(place: Place, kafka: Broker) -> None:
-    start_kafka(kafka, place, 1, KAFKA_SETTINGS)
-    store = ["-keystore", str(place.work / "trust.jks"), "-storetype", "JKS", "-storepass", "changeit"]
-    authority = str(place.work / "secure" / "ca.pem")
+def prepare_source(paths: Paths, kafka: Broker) -> None:
+    start_kafka(kafka, paths, 1, KAFKA_SETTINGS)
+    store = ["-keystore", str(paths.work / "trust.jks"), "-storetype", "JKS", "-storepass", "changeit"]
+    authority = str(paths.work / "secure" / "ca.pem")
     subprocess.run(["keytool", "-importcert", "-noprompt", "-file", authority, *store], check=True)
     for topic in ("shop.orders", "shop.invoices"):
-        highwater(place, kafka, f"topic create {topic} --partitions {PARTITIONS}")
-    for right in RIGHTS:
-        highwater(place, kafka, f"acl allow {right}")
+        highwater(paths, kafka, f"topic create {topic} --partitions {PARTITIONS}")
+    for permission in PERMISSIONS:
+        highwater(paths, kafka, f"acl allow {permission}")
 
 
-def invoices(ours: Broker, wanted: int) -> collections.Counter[int]:
-    """How often each order was billed. It reads until all are there, and then until nothing has come for two seconds."""
-    reader = Consumer({"bootstrap.servers": ours.address, "group.id": "judge", "enable.auto.commit": False})
+def invoices(target: Broker, target_count: int) -> collections.Counter[int]:
+    """Counts the invoices per order. Reads until all have arrived, and then until two seconds pass without one."""
+    reader = Consumer({"bootstrap.servers": target.address, "group.id": "judge", "enable.auto.commit": False})
     reader.assign([TopicPartition("shop.invoices", partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
     billed: collections.Counter[int] = collections.Counter()
-    heard_at = time.monotonic()
-    while time.monotonic() - heard_at < (2 if len(billed) >= wanted else WAIT_SECONDS_MAX):
+    last_received_at = time.monotonic()
+    while time.monotonic() - last_received_at < (2 if len(billed) >= target_count else WAIT_SECONDS_MAX):
         for record in reader.consume(10_000, 0.2):
-            # The writer goes on while the group catches up. Its later orders are not judged.
+            # The writer continues while the group catches up. Its later orders are not checked.
             order = int(record.key() or b"-1")
-            if order < wanted:
+            if order < target_count:
                 billed[order] += 1
-                heard_at = time.monotonic()
+                last_received_at = time.monotonic()
     reader.close()
     return billed
 
 
-def move(place: Place, kafka: Broker, ours: Broker, application: Application, seconds: float) -> None:
-    application.ask(f"start {client_file(place, kafka, 'shop')}")
-    login = client_file(place, kafka, "mirror")
-    highwater(place, ours, f"mirror create old --from {kafka.tls_address} --source-config {login}")
+def move(paths: Paths, kafka: Broker, target: Broker, application: Application, seconds: float) -> None:
+    application.call(f"start {client_file(paths, kafka, 'shop')}")
+    login = client_file(paths, kafka, "mirror")
+    highwater(paths, target, f"mirror create old --from {kafka.tls_address} --source-config {login}")
     time.sleep(seconds)
 
-    new_client = place.work / "new.properties"
-    new_client.write_text(f"bootstrap.servers={ours.address}\n")
-    before = application.ask("stop")
-    began = time.monotonic()
-    highwater(place, ours, "mirror promote old")
-    promotion_seconds = time.monotonic() - began
-    pause_ms = application.ask(f"start {new_client}")
+    new_client = paths.work / "new.properties"
+    new_client.write_text(f"bootstrap.servers={target.address}\n")
+    before = application.call("stop")
+    started_at = time.monotonic()
+    highwater(paths, target, "mirror promote old")
+    promotion_seconds = time.monotonic() - started_at
+    pause_ms = application.call(f"start {new_client}")
     time.sleep(seconds)
-    orders = application.ask("stop")
+    orders = application.call("stop")
 
-    application.ask(f"start {new_client}")
-    billed = invoices(ours, orders)
+    application.call(f"start {new_client}")
+    billed = invoices(target, orders)
     if billed != collections.Counter(range(orders)):
         twice = sum(count > 1 for count in billed.values())
         raise SystemExit(f"of {orders} orders, {len(billed)} are billed, {twice} of them twice; {billed[-1]} aborted")
@@ -127,15 +127,15 @@ def main() -> None:
     with (
         tempfile.TemporaryDirectory(dir=options.dir) as work,
         running("kafka") as kafka,
-        running("highwater") as ours,
+        running("highwater") as target,
     ):
-        place = Place(options.highwater, options.kafka, Path(work).resolve())
-        place.make_keys()
-        prepare_source(place, kafka)
-        start_highwater(ours, place, place.highwater, 3)
-        application = Application(place)
+        paths = Paths(options.highwater, options.kafka, Path(work).resolve())
+        paths.make_keys()
+        prepare_source(paths, kafka)
+        start_highwater(target, paths, paths.highwater, 3)
+        application = Application(paths)
         try:
-            move(place, kafka, ours, application, options.seconds)
+            move(paths, kafka, target, application, options.seconds)
         finally:
             application.process.kill()
             application.process.wait()

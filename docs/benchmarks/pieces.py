@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Shows what a node needs as one partition gets more and more pieces: metadata, the list, the time to start, memory.
+"""Measures metadata size, manifest size, startup time and memory as one partition's chunk count grows.
 
-Each batch becomes a piece of its own. The work directory should be in memory, or the syncs of small files take long.
+Each batch becomes a separate chunk. The work directory should be in memory, or the syncs of small files take long.
 """
 
 import argparse
@@ -22,7 +22,7 @@ SETTINGS = [
     "highwater.tiering.piece.bytes=1",
     "highwater.tiering.interval.ms=1",
     "highwater.tiering.metadata.interval.ms=1000",
-    # So that the size of the metadata is that of their state, and not of their history.
+    # Measure the size of the current metadata, without their history.
     "metadata.log.max.record.bytes.between.snapshots=65536",
 ]
 
@@ -40,14 +40,14 @@ class Node:
     def start(self) -> float:
         """Returns the seconds until it is ready."""
         settings = [f"--set={it}" for it in [*SETTINGS, f"highwater.tiering.url=file://{self.store}"]]
-        places = [f"--data-dir={self.data}", f"--listen={self.address}", "--admin=none"]
-        began = time.monotonic()
+        flags = [f"--data-dir={self.data}", f"--listen={self.address}", "--admin=none"]
+        started_at = time.monotonic()
         self.process = subprocess.Popen(
-            [self.program, "serve", *places, *settings], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
+            [self.program, "serve", *flags, *settings], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
         )
         if self.process.stdout is None or not self.process.stdout.readline():
             raise SystemExit("the node has not started")
-        return time.monotonic() - began
+        return time.monotonic() - started_at
 
     def stop(self) -> None:
         if self.process is not None:
@@ -119,7 +119,7 @@ def main() -> None:
             topic = ["remote.storage.enable=true", "segment.bytes=1048576", "local.retention.bytes=1"]
             create = ["topic", "create", TOPIC, "--partitions=1", *(f"--config={it}" for it in topic)]
             subprocess.run([args.highwater, *create, f"--bootstrap={node.address}"], check=True, capture_output=True)
-            # The first reader creates the topic of offsets, which is to be in the metadata of every row.
+            # The first reader creates the offsets topic, which every row's metadata must include.
             fill(node, 0, 1)
             read_cold(node, 0)
             print("| pieces | metadata, bytes | list, bytes | start, ms | MB after uploads | MB after a start |")

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 import loads
 import wire
-from brokers import Place
+from brokers import Paths
 from tiered import Cluster, Store
 
 PARTITIONS = 6
@@ -52,16 +52,16 @@ class CountingRelay:
 
 
 def measure(cluster: Cluster, relay: CountingRelay, megabytes: int) -> None:
-    def timed(name: str, *words: str) -> None:
+    def timed(name: str, *argv: str) -> None:
         relay.counts.clear()
-        began = time.monotonic()
-        cluster.run(*words)
-        print(f"| {name} | {time.monotonic() - began:.1f} s | {sum(relay.counts)} requests |", flush=True)
+        started_at = time.monotonic()
+        cluster.run(*argv)
+        print(f"| {name} | {time.monotonic() - started_at:.1f} s | {sum(relay.counts)} requests |", flush=True)
         if cluster.offsets("orders", wire.LATEST) != ends:
             raise RuntimeError(f"records are missing after: {name}")
 
     cluster.run("topic", "create", "idle", f"--partitions={IDLE_PARTITIONS}")
-    keys = cluster.place.work / "keys"
+    keys = cluster.paths.work / "keys"
     keys.write_text("".join(f"{key}:idle\n" for key in range(20 * IDLE_PARTITIONS)))
     cluster.run("produce", "idle", "--key-separator=:", f"--file={keys}")
     cluster.run("topic", "create", "orders", f"--partitions={PARTITIONS}")
@@ -88,8 +88,8 @@ def main() -> None:
     os.environ["AWS_ENDPOINT_URL"] = relay.url
     store = Store(os.environ["S3_BUCKET"], f"benchmark-{time.time_ns()}")
     with tempfile.TemporaryDirectory("-restores") as directory:
-        place = Place(str(args.highwater.resolve()), Path(), Path(directory))
-        cluster = Cluster(place, store, nodes=1, settings={"highwater.tiering.backup": "true"})
+        paths = Paths(str(args.highwater.resolve()), Path(), Path(directory))
+        cluster = Cluster(paths, store, nodes=1, settings={"highwater.tiering.backup": "true"})
         try:
             cluster.start()
             measure(cluster, relay, args.megabytes)

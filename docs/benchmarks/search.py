@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Measures the web UI's search: its speed beside `consume`, its memory, and what it does to a producer's latency.
+"""Measures the web UI's search: its speed relative to `consume`, its memory, and its effect on produce latency.
 
     docs/benchmarks/search.py --highwater target/release/highwater --megabytes 5000
 
-It prints a table, and exits with 1 if a figure misses its mark. The directory needs room for the records.
+It prints a table, and exits with 1 if a target is missed. The directory needs space for the records.
 """
 
 import argparse
@@ -42,25 +42,25 @@ class Node:
     broker: Broker
     admin_port: int
 
-    def command(self, *words: str) -> list[str]:
-        return [self.program, *words, f"--bootstrap={self.broker.address}"]
+    def command(self, *argv: str) -> list[str]:
+        return [self.program, *argv, f"--bootstrap={self.broker.address}"]
 
     def memory_mb(self) -> float:
-        return self.broker.counted("status", "RssAnon") / 1000
+        return self.broker.sum_proc_field("status", "RssAnon") / 1000
 
     def search(self, name: str, sought: str) -> Iterator[dict[str, Any]]:
         with closing(HTTPConnection("127.0.0.1", self.admin_port, timeout=60)) as connection:
             connection.request("GET", "/api/search?" + urlencode({"topic": TOPIC, name: sought}))
-            answer = connection.getresponse()
-            if answer.status != 200:
-                raise SystemExit(f"the search is refused: {answer.read().decode()}")
-            yield from map(json.loads, answer)
+            response = connection.getresponse()
+            if response.status != 200:
+                raise SystemExit(f"the search is refused: {response.read().decode()}")
+            yield from map(json.loads, response)
 
 
 def order(city: str, total: int, size: int) -> bytes:
     fields = {"id": random.getrandbits(48), "customer": {"name": "Ada", "city": city}, "total": total, "note": ""}
-    room = max(size - len(json.dumps(fields)), 0)
-    fields["note"] = "".join(random.choices("ABCDabcdefghijklmnopqrstuvwxyz    ", k=room))
+    padding = max(size - len(json.dumps(fields)), 0)
+    fields["note"] = "".join(random.choices("ABCDabcdefghijklmnopqrstuvwxyz    ", k=padding))
     return json.dumps(fields, ensure_ascii=False).encode() + b"\n"
 
 
@@ -84,29 +84,29 @@ def fill(node: Node, megabytes: int, size: int) -> int:
 
 
 def consume_seconds(node: Node) -> float:
-    began = time.monotonic()
+    started_at = time.monotonic()
     subprocess.run(node.command("consume", TOPIC), check=True, stdout=subprocess.DEVNULL)
-    return time.monotonic() - began
+    return time.monotonic() - started_at
 
 
 def timed_search(node: Node, name: str, sought: str, records: int) -> tuple[float, float]:
-    """Its seconds, and the most memory that the node had meanwhile."""
-    began, peak_mb = time.monotonic(), 0.0
+    """Returns the search's duration in seconds, and the node's peak memory during it."""
+    started_at, peak_mb = time.monotonic(), 0.0
     for line in node.search(name, sought):
         peak_mb = max(peak_mb, node.memory_mb())
     if (line["state"], line["read"], line["hits"]) != ("complete", records, 1):
         raise SystemExit(f"the search for {sought} in {records} records ends with {line}")
-    return time.monotonic() - began, peak_mb
+    return time.monotonic() - started_at, peak_mb
 
 
 def p99_us(node: Node, seconds: int) -> float:
-    """Of a producer that sends one record at a time."""
+    """Returns the p99 latency of a producer that sends one record at a time."""
     command = node.command("bench", "--row=produce-1", "--rounds=1", f"--seconds={seconds}", "--json")
     report = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
     return float(report["rows"][0]["medians"][0]["p99_us"])
 
 
-def p99_us_beside_search(node: Node, seconds: int) -> float:
+def p99_us_during_search(node: Node, seconds: int) -> float:
     done = threading.Event()
 
     def search_until_done() -> None:
@@ -125,22 +125,22 @@ def p99_us_beside_search(node: Node, seconds: int) -> float:
 
 
 def measure(node: Node, args: argparse.Namespace) -> Iterator[tuple[str, str, bool]]:
-    """What was measured, the figure, and whether it meets its mark."""
+    """Each result has a description, a value, and whether the value meets its target."""
     records = fill(node, args.megabytes, args.record_bytes)
     before_mb = node.memory_mb()
     searches = [timed_search(node, name, sought, records) for name, sought in SEARCHES]
     consumed = consume_seconds(node)
     yield "`consume` into /dev/null", f"{args.megabytes / consumed:.0f} MB/s", True
     for (name, sought), (seconds, _) in zip(SEARCHES, searches, strict=True):
-        figure = f"{args.megabytes / seconds:.0f} MB/s, {consumed / seconds:.2f} of `consume`"
-        yield f"search, {name} `{sought}`", figure, consumed / seconds >= SPEED_RATIO_MIN
+        measurement = f"{args.megabytes / seconds:.0f} MB/s, {consumed / seconds:.2f} of `consume`"
+        yield f"search, {name} `{sought}`", measurement, consumed / seconds >= SPEED_RATIO_MIN
     peak_mb = max(peak for _, peak in searches)
     yield (
         "the node's memory",
         f"{before_mb:.0f} MB before, {peak_mb:.0f} MB at most",
         peak_mb - before_mb <= GROWTH_MB_MAX,
     )
-    rounds = [(p99_us(node, args.seconds), p99_us_beside_search(node, args.seconds)) for _ in range(LATENCY_ROUNDS)]
+    rounds = [(p99_us(node, args.seconds), p99_us_during_search(node, args.seconds)) for _ in range(LATENCY_ROUNDS)]
     alone, beside = (statistics.median(column) for column in zip(*rounds, strict=True))
     yield "a producer's p99", f"{alone:.0f} us alone, {beside:.0f} us beside a search", beside <= P99_RATIO_MAX * alone
 
@@ -162,8 +162,8 @@ def main() -> None:
         broker.launch([args.highwater, "serve", *flags], Path(work) / "log")
         broker.wait_for([port])
         print("| what | figure |\n| --- | --- |")
-        for what, figure, is_met in measure(Node(args.highwater, broker, admin_port), args):
-            print(f"| {what} | {figure}{'' if is_met else ' (misses its mark)'} |", flush=True)
+        for description, measurement, is_met in measure(Node(args.highwater, broker, admin_port), args):
+            print(f"| {description} | {measurement}{'' if is_met else ' (misses its mark)'} |", flush=True)
             has_missed |= not is_met
     raise SystemExit(int(has_missed))
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 import wire
-from brokers import COMMON_SETTINGS, Broker, Place, free_ports
+from brokers import COMMON_SETTINGS, Broker, Paths, free_ports
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 from loads import output_of
@@ -30,23 +30,25 @@ SETTINGS = COMMON_SETTINGS | {
 }
 
 
-def wait_until(what: str, is_so: Callable[[], bool]) -> None:
+def wait_until(description: str, condition: Callable[[], bool]) -> None:
     """Errors of a cluster that is changing its leaders count as "not yet"."""
     deadline = time.monotonic() + WAIT_SECONDS_MAX
-    trouble = ""
+    last_error = ""
     while time.monotonic() < deadline:
         try:
-            if is_so():
+            if condition():
                 return
-        except (OSError, wire.Refused, KafkaException) as error:
-            trouble = f" ({error})"
+        except (OSError, wire.BrokerError, KafkaException) as error:
+            last_error = f" ({error})"
         time.sleep(0.1)
-    raise SystemExit(f"waited {WAIT_SECONDS_MAX} s in vain until {what}{trouble}; --keep leaves the nodes' logs")
+    raise SystemExit(
+        f"waited {WAIT_SECONDS_MAX} s in vain until {description}{last_error}; --keep leaves the nodes' logs"
+    )
 
 
 @dataclass(frozen=True)
 class Store:
-    """A prefix in the bucket that the AWS_ variables lead to."""
+    """A prefix in the bucket that the AWS_ variables specify."""
 
     bucket: str
     prefix: str
@@ -56,7 +58,7 @@ class Store:
         return f"s3://{self.bucket}/{self.prefix}"
 
     def curl(self, paths: list[str], *flags: str) -> str:
-        """Requests one after the other, on one connection."""
+        """Sends the requests sequentially on one connection."""
         login = f"{os.environ['AWS_ACCESS_KEY_ID']}:{os.environ['AWS_SECRET_ACCESS_KEY']}"
         config = f'user = "{login}"\n'
         for path in paths:
@@ -89,9 +91,9 @@ class Store:
 class Cluster(Broker):
     """Nodes that keep their ports and directories when they start again. Each also has a listener with logins."""
 
-    def __init__(self, place: Place, store: Store, nodes: int = NODES, settings: dict[str, str] | None = None) -> None:
+    def __init__(self, paths: Paths, store: Store, nodes: int = NODES, settings: dict[str, str] | None = None) -> None:
         super().__init__("Highwater")
-        self.place = place
+        self.paths = paths
         self.store = store
         self.nodes = nodes
         self.settings = SETTINGS | (settings or {})
@@ -100,7 +102,7 @@ class Cluster(Broker):
         self.address = ",".join(f"127.0.0.1:{port}" for port in self.ports)
 
     def home(self, node: int) -> Path:
-        return self.place.work / f"node-{node}"
+        return self.paths.work / f"node-{node}"
 
     def start_node(self, node: int) -> subprocess.Popen[bytes]:
         voters = ",".join(f"{at + 1}@127.0.0.1:{port}" for at, port in enumerate(self.peer_ports))
@@ -108,7 +110,7 @@ class Cluster(Broker):
             f"PLAINTEXT://127.0.0.1:{self.ports[node - 1]},SASL_PLAINTEXT://127.0.0.1:{self.login_ports[node - 1]}"
         )
         settings = self.settings | {"listeners": listeners, "highwater.tiering.url": self.store.url}
-        command = [self.place.highwater, "serve", "--admin=none", f"--data-dir={self.home(node)}", f"--node-id={node}"]
+        command = [self.paths.highwater, "serve", "--admin=none", f"--data-dir={self.home(node)}", f"--node-id={node}"]
         command += [f"--peer-listen=127.0.0.1:{self.peer_ports[node - 1]}", f"--initial-controllers={voters}"]
         command += [f"--set={name}={value}" for name, value in settings.items()]
         with open(f"{self.home(node)}.log", "ab") as log:
@@ -119,10 +121,10 @@ class Cluster(Broker):
         self.wait_for(self.ports)
         wait_until("all nodes have joined", lambda: len(self.admin().list_topics(timeout=5).brokers) == self.nodes)
 
-    def crash(self, node: int, away_seconds: float) -> None:
+    def crash(self, node: int, downtime_seconds: float) -> None:
         self.processes[node - 1].kill()
         self.processes[node - 1].wait()
-        time.sleep(away_seconds)
+        time.sleep(downtime_seconds)
         self.processes[node - 1] = self.start_node(node)
 
     def lose_all_disks(self) -> None:
@@ -130,8 +132,8 @@ class Cluster(Broker):
         for node in range(1, self.nodes + 1):
             shutil.rmtree(self.home(node))
 
-    def run(self, *words: str) -> str:
-        return output_of([self.place.highwater, *words, f"--bootstrap={self.address}"])
+    def run(self, *argv: str) -> str:
+        return output_of([self.paths.highwater, *argv, f"--bootstrap={self.address}"])
 
     def create(self, topic: str, partitions: int, settings: dict[str, int | str]) -> None:
         flags = [f"--config={name}={value}" for name, value in settings.items()]
@@ -144,7 +146,7 @@ class Cluster(Broker):
         partitions = self.admin().list_topics(topic, 10).topics[topic].partitions
         leaders = [int(partitions[index].leader) for index in range(len(partitions))]
         if not leaders or min(leaders) < 0:
-            raise wire.Refused(f"a partition of {topic} has no leader")
+            raise wire.BrokerError(f"a partition of {topic} has no leader")
         return leaders
 
     def leader_addresses(self, topic: str) -> list[str]:
@@ -165,11 +167,13 @@ class Cluster(Broker):
 
     def largest_replica(self, topic: str) -> int:
         """The bytes that the largest replica of the topic takes on its disk."""
-        return max(map(disk_bytes, self.place.work.glob(f"node-*/{topic}-[0-9]")), default=0)
+        return max(map(disk_bytes, self.paths.work.glob(f"node-*/{topic}-[0-9]")), default=0)
 
     def peak_memory(self) -> int:
-        """The most resident bytes that one of the running processes has had."""
-        return max(Broker("", processes=[process]).counted("status", "VmHWM") for process in self.processes) * 1024
+        """Returns the highest peak resident size of any running node, in bytes."""
+        return (
+            max(Broker("", processes=[process]).sum_proc_field("status", "VmHWM") for process in self.processes) * 1024
+        )
 
 
 def disk_bytes(directory: Path) -> int:

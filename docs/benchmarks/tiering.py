@@ -5,9 +5,9 @@ The server and its bucket come from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID, AWS_SEC
 
   faults    5 GB in transactions through 200 MB of disk, while leaders are killed and the store is stopped
   restore   all disks are deleted, and the cluster comes back; after `faults` with its records
-  speed     broker CPU, cold reads, the latency at the tail and memory, beside a topic without tiering
+  speed     broker CPU, cold reads, the latency at the tail and memory, compared with a topic without tiering
 
-Lost records end the run with an error. A figure that misses its target is only marked.
+Lost records end the run with an error. A missed target is only reported.
 """
 
 import argparse
@@ -30,7 +30,7 @@ from urllib.parse import urlsplit
 
 import loads
 import wire
-from brokers import Place
+from brokers import Paths
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from tiered import WAIT_SECONDS_MAX, Cluster, Store, wait_until
 
@@ -67,17 +67,17 @@ class Run:
         return {"remote.storage.enable": "true", **local}
 
 
-def row(name: str, figure: str, target: str = "", is_met: bool = True) -> None:
-    print(f"| {name} | {figure} | {target}{'' if is_met else ' MISSED'} |", flush=True)
+def row(name: str, measurement: str, target: str = "", is_met: bool = True) -> None:
+    print(f"| {name} | {measurement} | {target}{'' if is_met else ' MISSED'} |", flush=True)
 
 
 def heading(title: str) -> None:
     print(f"\n## {title}\n\n| what | measured | target |\n| --- | --- | --- |", flush=True)
 
 
-def require(what: str, found: object, expected: object) -> None:
+def require(description: str, found: object, expected: object) -> None:
     if found != expected:
-        raise SystemExit(f"{what}: {found}, and not {expected}")
+        raise SystemExit(f"{description}: {found}, and not {expected}")
 
 
 class Writer:
@@ -93,16 +93,16 @@ class Writer:
         self.producer.init_transactions(WAIT_SECONDS_MAX)
 
     def write(self, total_bytes: int, seconds: float = 0) -> None:
-        """Commits so many bytes, spread over this time."""
-        wanted = max(total_bytes // (TRANSACTION_RECORDS * len(VALUE)), 1)
-        began = time.monotonic()
-        for done in range(wanted):
-            time.sleep(max(began + seconds * done / wanted - time.monotonic(), 0))
+        """Commits `total_bytes`, spread over `seconds`."""
+        target_count = max(total_bytes // (TRANSACTION_RECORDS * len(VALUE)), 1)
+        started_at = time.monotonic()
+        for done in range(target_count):
+            time.sleep(max(started_at + seconds * done / target_count - time.monotonic(), 0))
             while not self.transaction():
                 pass
 
     def transaction(self) -> bool:
-        """Whether it was committed."""
+        """Runs one transaction, and returns whether it committed."""
         self.transactions += 1
         commits = self.transactions % 10 != 2
         try:
@@ -136,7 +136,7 @@ class Writer:
 
 
 def consumer(cluster: Cluster, group: str) -> Consumer:
-    """It fails where a client with default settings would skip records."""
+    """Creates a consumer that fails where the default settings would skip records."""
     settings = {"isolation.level": "read_committed", "auto.offset.reset": "error", "enable.partition.eof": True}
     quiet = {"enable.auto.commit": False, "log_level": 0, "fetch.queue.backoff.ms": 10}
     return Consumer({"bootstrap.servers": cluster.address, "group.id": group, **settings, **quiet})
@@ -146,12 +146,12 @@ def read_in_order(reader: Consumer, first_keys: list[int], records_max: int | No
     """Reads to the ends, and returns the key that each partition would have next."""
     next_keys = list(first_keys)
     ended: set[int] = set()
-    heard_at = time.monotonic()
+    last_received_at = time.monotonic()
     while len(ended) < PARTITIONS and (records_max is None or sum(next_keys) < records_max):
         messages = reader.consume(100, 0.2)
         if messages:
-            heard_at = time.monotonic()
-        elif time.monotonic() - heard_at > WAIT_SECONDS_MAX:
+            last_received_at = time.monotonic()
+        elif time.monotonic() - last_received_at > WAIT_SECONDS_MAX:
             raise SystemExit(f"no more records come after {next_keys}")
         for message in messages:
             error, partition = message.error(), message.partition() or 0
@@ -182,10 +182,10 @@ def wait_for_local_deletion(cluster: Cluster, topic: str) -> None:
 def kill_leaders(run: Run, over: threading.Event) -> int:
     kills = 0
     interval = KILL_INTERVAL * run.time_scale
-    began = time.monotonic()
-    while not over.wait(max(began + interval * (kills + 0.5) - time.monotonic(), 0)):
+    started_at = time.monotonic()
+    while not over.wait(max(started_at + interval * (kills + 0.5) - time.monotonic(), 0)):
         wait_until("orders has leaders", lambda: bool(run.cluster.leaders("orders")))
-        run.cluster.crash(run.cluster.leaders("orders")[kills % PARTITIONS], away_seconds=min(interval / 10, 3))
+        run.cluster.crash(run.cluster.leaders("orders")[kills % PARTITIONS], downtime_seconds=min(interval / 10, 3))
         kills += 1
     return kills
 
@@ -253,14 +253,17 @@ def report_disks(run: Run, samples: list[tuple[float, int]], stopped_at: float, 
 
 def check_readers(run: Run, counts: list[int]) -> None:
     cluster = run.cluster
-    began = time.monotonic()
+    started_at = time.monotonic()
     require("librdkafka has read", read_from_start(cluster, "orders"), counts)
-    row("librdkafka reads from the start", f"{sum(counts)} records once and in order, {time.monotonic() - began:.0f} s")
-    began = time.monotonic()
-    program = cluster.place.java(str(Path(__file__).with_name("ReadInOrder.java")), "-Xmx512m")
+    row(
+        "librdkafka reads from the start",
+        f"{sum(counts)} records once and in order, {time.monotonic() - started_at:.0f} s",
+    )
+    started_at = time.monotonic()
+    program = cluster.paths.java(str(Path(__file__).with_name("ReadInOrder.java")), "-Xmx512m")
     printed = loads.output_of([*program, cluster.address, "orders", str(PARTITIONS)])
     require("Java has read", json.loads(printed.splitlines()[-1]), counts)
-    row("Java reads from the start", f"{sum(counts)} records once and in order, {time.monotonic() - began:.0f} s")
+    row("Java reads from the start", f"{sum(counts)} records once and in order, {time.monotonic() - started_at:.0f} s")
 
 
 def fill(run: Run, topic: str, megabytes: int) -> list[int]:
@@ -272,7 +275,7 @@ def fill(run: Run, topic: str, megabytes: int) -> list[int]:
 
 
 def wait_for_backup(cluster: Cluster, topics: list[str]) -> None:
-    """Until the newest backup has all records that these topics have now."""
+    """Waits until the newest backup has all current records of these topics."""
     ends = {(topic, index): end for topic in topics for index, end in enumerate(cluster.offsets(topic, wire.LATEST))}
 
     def is_saved() -> bool:
@@ -280,7 +283,7 @@ def wait_for_backup(cluster: Cluster, topics: list[str]) -> None:
         saved = {(it["topic"], it["partition"]): it["end_offset"] for it in report["partitions"]}
         return all(saved.get(partition, 0) >= end for partition, end in ends.items())
 
-    # Each rehearsal reads the whole store, so the first one waits for an upload and a backup.
+    # Each dry run reads the whole store, so the first one waits for an upload and a backup.
     time.sleep(4)
     wait_until("the backup has all records", is_saved)
 
@@ -288,7 +291,7 @@ def wait_for_backup(cluster: Cluster, topics: list[str]) -> None:
 def restore(run: Run, counts: list[int] | None) -> None:
     cluster = run.cluster
     counts = counts or fill(run, "orders", 500)
-    login = cluster.place.work / "login"
+    login = cluster.paths.work / "login"
     cluster.run("user", "add", "ada", f"--save={login}")
     reader = consumer(cluster, "billing")
     reader.assign([TopicPartition("orders", index, 0) for index in range(PARTITIONS)])
@@ -303,10 +306,10 @@ def restore(run: Run, counts: list[int] | None) -> None:
 
     cluster.lose_all_disks()
     cluster.start()
-    began = time.monotonic()
+    started_at = time.monotonic()
     cluster.run("restore", cluster.store.url, "--force")
     heading("Restore")
-    row("`highwater restore` after the loss of all disks", f"{time.monotonic() - began:.1f} s")
+    row("`highwater restore` after the loss of all disks", f"{time.monotonic() - started_at:.1f} s")
 
     reader = consumer(cluster, "billing")
     reader.subscribe(["orders"])
@@ -318,9 +321,9 @@ def restore(run: Run, counts: list[int] | None) -> None:
 
     wait_for_backup_of_restore(cluster)
     cluster.run("topic", "delete", "invoices")
-    began = time.monotonic()
+    started_at = time.monotonic()
     cluster.run("restore", cluster.store.url, "--topic=invoices")
-    seconds = time.monotonic() - began
+    seconds = time.monotonic() - started_at
     require("the deleted topic has", read_from_start(cluster, "invoices"), invoices)
     row("a deleted topic comes back", f"{seconds:.1f} s; {sum(invoices)} records once and in order")
 
@@ -344,7 +347,7 @@ def check_login(cluster: Cluster, login: Path) -> None:
 
 
 def produce_cpu(run: Run, is_tiered: bool) -> float:
-    """CPU seconds of all nodes for a GB, until the last of it is uploaded. Both topics delete as much from the disks."""
+    """Returns all nodes' CPU seconds per GB, including the upload. Both topics delete equal amounts locally."""
     cluster, topic = run.cluster, f"load-{time.time_ns()}"
     plain: dict[str, int | str] = {"retention.bytes": run.scaled(50), "segment.bytes": run.segment_bytes}
     cluster.create(topic, PARTITIONS, run.tiered(50) if is_tiered else plain)
@@ -352,7 +355,7 @@ def produce_cpu(run: Run, is_tiered: bool) -> float:
     loads.settle(3 * run.scaled(1000) >> 20)
     before = cluster.cpu_seconds()
     loads.produce(cluster, topic, PARTITIONS, records)
-    # Both wait as long for the last piece, so that both pay for as many idle seconds and deletions.
+    # Both topics wait equally long for the last chunk, so both include the same idle time and deletions.
     time.sleep(3)
     if is_tiered:
         cluster.wait_for_upload(topic)
@@ -362,8 +365,8 @@ def produce_cpu(run: Run, is_tiered: bool) -> float:
 
 
 def megabytes_per_second(work: Callable[[], int]) -> float:
-    began = time.monotonic()
-    return work() / MB / (time.monotonic() - began)
+    started_at = time.monotonic()
+    return work() / MB / (time.monotonic() - started_at)
 
 
 def read_for_ever(address: str, topic: str, start: int, end: int) -> None:
@@ -394,10 +397,14 @@ def tail_p99(run: Run, beside: str | None, end: int) -> float:
 
 
 def medians(run: Run, *measures: Callable[[], float]) -> list[float]:
-    """The measures take turns, so that a change of the machine hits all of them."""
+    """Interleaves the measurements, so that changes in the machine's load affect all of them."""
     rounds = [[measure() for measure in measures] for _ in range(run.rounds)]
-    print("rounds:", *(" ".join(f"{figure:.2f}" for figure in figures) + ";" for figures in rounds), file=sys.stderr)
-    return [statistics.median(figures) for figures in zip(*rounds, strict=True)]
+    print(
+        "rounds:",
+        *(" ".join(f"{measurement:.2f}" for measurement in measurements) + ";" for measurements in rounds),
+        file=sys.stderr,
+    )
+    return [statistics.median(measurements) for measurements in zip(*rounds, strict=True)]
 
 
 def speed(run: Run) -> None:
@@ -433,8 +440,10 @@ def speed(run: Run) -> None:
     )
     row("p99 at the tail, alone", f"{alone:.2f} ms")
     row("beside eight readers of the topic without tiering", f"{local:.2f} ms, {local / alone:.1f} times")
-    figure = f"{beside_cold:.2f} ms, {beside_cold / alone:.1f} times; {beside_cold / local:.1f} times the row above"
-    row("beside eight cold readers", figure, "1.5 times", beside_cold <= 1.5 * alone)
+    measurement = (
+        f"{beside_cold:.2f} ms, {beside_cold / alone:.1f} times; {beside_cold / local:.1f} times the row above"
+    )
+    row("beside eight cold readers", measurement, "1.5 times", beside_cold <= 1.5 * alone)
 
     without, tiered = medians(run, lambda: produce_cpu(run, False), lambda: produce_cpu(run, True))
     row("broker CPU of produce to three replicas, without tiering", f"{without:.2f} s/GB")
@@ -483,7 +492,7 @@ def arguments() -> argparse.Namespace:
 def on_new_cluster(args: argparse.Namespace, work: Callable[[Run], None]) -> None:
     directory = Path(tempfile.mkdtemp("-tiering", dir=args.dir)).resolve()
     store = Store(os.environ["S3_BUCKET"], f"benchmark-{time.time_ns()}")
-    cluster = Cluster(Place(args.highwater, (args.kafka or Path()).resolve(), directory), store)
+    cluster = Cluster(Paths(args.highwater, (args.kafka or Path()).resolve(), directory), store)
     try:
         cluster.start()
         work(Run(cluster, args.scale, args.time_scale, args.rounds, args.stop_store, args.start_store))

@@ -1,4 +1,4 @@
-"""Two requests on a plain socket: ListOffsets for both tiers, and a Fetch whose records nobody decodes."""
+"""Two requests on a plain socket: ListOffsets for both tiers, and a Fetch that does not decode records."""
 
 import socket
 import struct
@@ -10,11 +10,11 @@ SECONDS_MAX = 60
 # The default of max.partition.fetch.bytes.
 FETCH_BYTES = 1 << 20
 # The default of fetch.max.bytes.
-ANSWER_BYTES = 50 << 20
+RESPONSE_BYTES = 50 << 20
 
 
-class Refused(Exception):
-    """The broker has answered with an error code."""
+class BrokerError(Exception):
+    """The broker returned an error code."""
 
 
 class Connection:
@@ -22,8 +22,8 @@ class Connection:
         self.socket = connected
         self.buffer = bytearray(4 * FETCH_BYTES)
 
-    def ask(self, key: int, version: int, body: bytes) -> memoryview:
-        """The answer behind its correlation id. It is valid until the next request."""
+    def call(self, key: int, version: int, body: bytes) -> memoryview:
+        """Returns the response after its correlation id. The view is valid until the next request."""
         request = struct.pack(">hhih", key, version, 0, -1) + body
         self.socket.sendall(struct.pack(">i", len(request)) + request)
         (size,) = struct.unpack(">i", self.receive(4))
@@ -45,29 +45,31 @@ class Connection:
         """ListOffsets 9, the first version with LATEST_TIERED. Each 0 byte is an empty list of tagged fields."""
         name = bytes([len(topic) + 1]) + topic.encode()
         body = b"\0" + struct.pack(">ib", -1, 0) + b"\2" + name + b"\2" + struct.pack(">iiq", partition, -1, which)
-        answer = self.ask(2, 9, body + b"\0\0\0")
-        _, error, _, offset = struct.unpack_from(">ihqq", answer, 1 + 4 + 1 + len(name) + 1)
+        response = self.call(2, 9, body + b"\0\0\0")
+        _, error, _, offset = struct.unpack_from(">ihqq", response, 1 + 4 + 1 + len(name) + 1)
         if error != 0:
-            raise Refused(f"ListOffsets of {topic}-{partition}: error {error}")
+            raise BrokerError(f"ListOffsets of {topic}-{partition}: error {error}")
         return int(offset)
 
-    def fetch_many(self, topic: str, offsets: dict[int, int], bytes_max: int = ANSWER_BYTES) -> int:
-        """Fetch 4. Returns the bytes of the whole batches that came, and moves the offsets behind them.
+    def fetch_many(self, topic: str, offsets: dict[int, int], bytes_max: int = RESPONSE_BYTES) -> int:
+        """Fetch 4. Returns the bytes of the complete batches received, and advances the offsets past them.
 
-        As clients do, it asks last for the partitions that have just had their turn.
+        As in real clients, partitions that returned records move to the end of the next request.
         """
         name = struct.pack(">h", len(topic)) + topic.encode()
         head = struct.pack(">iiiibi", -1, 500, 1, bytes_max, 0, 1) + name + struct.pack(">i", len(offsets))
-        answer = self.ask(1, 4, head + b"".join(struct.pack(">iqi", *place, FETCH_BYTES) for place in offsets.items()))
+        response = self.call(
+            1, 4, head + b"".join(struct.pack(">iqi", *position, FETCH_BYTES) for position in offsets.items())
+        )
         at, total = 4 + 4 + len(name) + 4, 0
-        while at < len(answer):
-            partition, error, _, _, aborted = struct.unpack_from(">ihqqi", answer, at)
+        while at < len(response):
+            partition, error, _, _, aborted = struct.unpack_from(">ihqqi", response, at)
             if error != 0:
-                raise Refused(f"Fetch of {topic}-{partition} at {offsets[partition]}: error {error}")
+                raise BrokerError(f"Fetch of {topic}-{partition} at {offsets[partition]}: error {error}")
             at += 26 + 16 * max(aborted, 0) + 4
-            end = at + max(struct.unpack_from(">i", answer, at - 4)[0], 0)
+            end = at + max(struct.unpack_from(">i", response, at - 4)[0], 0)
             while at + 27 <= end:
-                base, length, last_delta = struct.unpack_from(">qi11xi", answer, at)
+                base, length, last_delta = struct.unpack_from(">qi11xi", response, at)
                 if at + 12 + length > end:
                     break
                 at += 12 + length
