@@ -1,4 +1,4 @@
-"""The schema registry of real processes: its size, its leader's deaths, an upgrade, and a suite of other tests.
+"""Tests the schema registry with real processes: resource use, leader failover, an upgrade, or an external suite.
 
     registry.py PROGRAM size [--versions 0 10000 100000]
     registry.py PROGRAM kills [--kills 10] [--clients 8]
@@ -26,17 +26,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-PATIENCE_S = 120
+TIMEOUT_SECONDS = 120
 VERSIONS_PER_SUBJECT = 10
 
 
-def check(holds: bool, what: str) -> None:
-    if not holds:
-        sys.exit(f"FAILED: {what}")
+def check(condition: bool, description: str) -> None:
+    if not condition:
+        sys.exit(f"FAILED: {description}")
 
 
 def free_address() -> str:
-    """Below the ports that clients get, so that none takes it while its node is down."""
+    """Picks a port below the ephemeral range, so that no client takes it while its node is down."""
     while True:
         port = random.randrange(22_000, 32_000)
         with socket.socket() as probe:
@@ -69,18 +69,18 @@ class Node:
         if not self.process.stdout.readline().startswith(b"ready"):
             sys.exit(f"node {self.number} does not start:\n{(self.directory / f'{self.number}.log').read_text()}")
 
-    def end(self, is_orderly: bool) -> None:
+    def end(self, is_graceful: bool) -> None:
         if self.process is None:
             return
-        if is_orderly:
+        if is_graceful:
             self.process.terminate()
         else:
             self.process.kill()
-        self.process.communicate(timeout=PATIENCE_S)
+        self.process.communicate(timeout=TIMEOUT_SECONDS)
         self.process = None
 
     def restart(self, program: str, has_registry: bool = True) -> None:
-        self.end(is_orderly=True)
+        self.end(is_graceful=True)
         self.spawn(program, has_registry)
         self.wait_until_ready()
 
@@ -108,14 +108,14 @@ def cluster(program: str, size: int, has_registry: bool = True) -> Iterator[list
             yield nodes
         finally:
             for node in nodes:
-                node.end(is_orderly=False)
+                node.end(is_graceful=False)
 
 
 class Client:
     """Keeps its connection, as serializers do."""
 
     def __init__(self, node: Node) -> None:
-        self.connection = http.client.HTTPConnection(node.schemas, timeout=PATIENCE_S)
+        self.connection = http.client.HTTPConnection(node.schemas, timeout=TIMEOUT_SECONDS)
 
     def send(self, method: str, target: str, body: object = None) -> tuple[int, Any]:
         """The status is 0 if the connection fails."""
@@ -128,28 +128,28 @@ class Client:
             self.connection.close()
             return 0, str(error)
 
-    def ask(self, method: str, target: str, body: object = None) -> Any:
-        status, answer = self.send(method, target, body)
-        check(status == 200, f"{method} {target}: {status} {answer}")
-        return answer
+    def call(self, method: str, target: str, body: object = None) -> Any:
+        status, response = self.send(method, target, body)
+        check(status == 200, f"{method} {target}: {status} {response}")
+        return response
 
 
 def schema(name: str) -> dict[str, str]:
-    """A record of about 500 bytes, in its stored spelling. Each may follow each other one."""
+    """Returns a record schema of about 500 bytes, in its stored form. All these schemas are mutually compatible."""
     fields = [{"name": f"{name}_field_{at}", "type": "long", "default": 0} for at in range(8)]
     return {"schema": json.dumps({"type": "record", "name": "Event", "fields": fields}, separators=(",", ":"))}
 
 
-def command(program: str, nodes: list[Node], *words: str, text: str = "") -> str:
+def command(program: str, nodes: list[Node], *argv: str, text: str = "") -> str:
     bootstrap = ",".join(node.clients for node in nodes if node.process is not None)
-    ran = subprocess.run([program, *words, "-b", bootstrap], input=text, capture_output=True, text=True, check=False)
-    check(ran.returncode == 0, f"{' '.join(words)}: {ran.stderr}")
+    ran = subprocess.run([program, *argv, "-b", bootstrap], input=text, capture_output=True, text=True, check=False)
+    check(ran.returncode == 0, f"{' '.join(argv)}: {ran.stderr}")
     return ran.stdout
 
 
 def leader(program: str, nodes: list[Node]) -> Node:
     """Waits until all replicas are in sync, so that the cluster can lose a node."""
-    command(program, nodes, "cluster", "under-replicated", "--wait", str(PATIENCE_S))
+    command(program, nodes, "cluster", "under-replicated", "--wait", str(TIMEOUT_SECONDS))
     described = json.loads(command(program, nodes, "topic", "describe", "__schemas", "--json"))
     return nodes[int(described["topics"][0]["partitions"][0]["leader"]) - 1]
 
@@ -159,7 +159,7 @@ def fill(node: Node, versions: int) -> None:
         client = Client(node)
         for subject in range(first, versions // VERSIONS_PER_SUBJECT, 16):
             for version in range(VERSIONS_PER_SUBJECT):
-                client.ask("POST", f"/subjects/s{subject}-value/versions", schema(f"s{subject}v{version}"))
+                client.call("POST", f"/subjects/s{subject}-value/versions", schema(f"s{subject}v{version}"))
 
     with ThreadPoolExecutor(16) as pool:
         list(pool.map(register_subjects, range(16)))
@@ -168,7 +168,7 @@ def fill(node: Node, versions: int) -> None:
 def cpu_ms_each(node: Node, requests: list[tuple[str, str, object]]) -> float:
     client, before = Client(node), node.cpu_s()
     for request in requests:
-        client.ask(*request)
+        client.call(*request)
     return (node.cpu_s() - before) * 1000 / len(requests)
 
 
@@ -178,14 +178,13 @@ def size(program: str, sizes: list[int], samples: int) -> None:
     for versions in sizes:
         with cluster(program, 1) as [node]:
             fill(node, versions)
-            node.end(is_orderly=True)
-            began = time.monotonic()
+            node.end(is_graceful=True)
+            started_at = time.monotonic()
             node.restart(program)
-            ready_ms = (time.monotonic() - began) * 1000
-            Client(node).ask("GET", "/config")
-            row = (
-                f"| {versions:,} | {ready_ms:.0f} | {(time.monotonic() - began) * 1000:.0f} | {node.memory_mb():.0f} |"
-            )
+            ready_ms = (time.monotonic() - started_at) * 1000
+            Client(node).call("GET", "/config")
+            elapsed_ms = (time.monotonic() - started_at) * 1000
+            row = f"| {versions:,} | {ready_ms:.0f} | {elapsed_ms:.0f} | {node.memory_mb():.0f} |"
             if versions == 0:
                 print(f"{row} | | |", flush=True)
                 continue
@@ -211,12 +210,12 @@ def keep_registering(nodes: list[Node], stop: threading.Event, acknowledged: lis
     clients = [Client(node) for node in nodes]
     while not stop.is_set():
         subject, body = f"s{random.randrange(20)}", schema(f"n{len(acknowledged) + random.randrange(4)}")
-        status, answer = random.choice(clients).send("POST", f"/subjects/{subject}/versions", body)
-        check(status in (0, 200, 500), f"a registration is refused: {answer}")
+        status, response = random.choice(clients).send("POST", f"/subjects/{subject}/versions", body)
+        check(status in (0, 200, 500), f"a registration is refused: {response}")
         if status == 200:
-            acknowledged.append(Acknowledged(subject, body["schema"], answer["id"], answer["version"]))
-            status, answer = random.choice(clients).send("GET", f"/subjects/{subject}/versions/{answer['version']}")
-            check(status != 404 and (status != 200 or answer["schema"] == body["schema"]), f"read back: {answer}")
+            acknowledged.append(Acknowledged(subject, body["schema"], response["id"], response["version"]))
+            status, response = random.choice(clients).send("GET", f"/subjects/{subject}/versions/{response['version']}")
+            check(status != 404 and (status != 200 or response["schema"] == body["schema"]), f"read back: {response}")
         time.sleep(0.01)
 
 
@@ -226,8 +225,8 @@ def kills(program: str, count: int, clients: int) -> None:
     stop = threading.Event()
 
     def wait_for_more(more: int) -> None:
-        wanted, deadline = len(acknowledged) + more, time.monotonic() + PATIENCE_S
-        while len(acknowledged) < wanted and not any(writer.done() for writer in writers):
+        target_count, deadline = len(acknowledged) + more, time.monotonic() + TIMEOUT_SECONDS
+        while len(acknowledged) < target_count and not any(writer.done() for writer in writers):
             check(time.monotonic() < deadline, "the registry takes no schemas")
             time.sleep(0.01)
 
@@ -237,9 +236,9 @@ def kills(program: str, count: int, clients: int) -> None:
             for _ in range(count):
                 wait_for_more(100)
                 victim = leader(program, nodes)
-                victim.end(is_orderly=False)
+                victim.end(is_graceful=False)
                 killed_at = time.monotonic()
-                # So many answers may have been on their way.
+                # This many responses may have been in flight.
                 wait_for_more(clients + 1)
                 pauses.append(time.monotonic() - killed_at)
                 victim.restart(program)
@@ -251,7 +250,7 @@ def kills(program: str, count: int, clients: int) -> None:
         check(len(ids) == len({number for number, _ in ids}), "an id has two schemas")
         check(len(ids) == len({text for _, text in ids}), "a schema has two ids")
         for node in nodes:
-            rows = Client(node).ask("GET", "/schemas")
+            rows = Client(node).call("GET", "/schemas")
             stored = {Acknowledged(row["subject"], row["schema"], row["id"], row["version"]) for row in rows}
             check(stored >= set(acknowledged), f"node {node.number} lacks an acknowledged version")
     print(
@@ -262,9 +261,9 @@ def kills(program: str, count: int, clients: int) -> None:
 
 def upgrade(program: str, older: str) -> None:
     def refusal(node: Node) -> str:
-        status, answer = Client(node).send("POST", "/subjects/s/versions", schema("a"))
-        check(status == 422, f"node {node.number} answers {status} {answer}")
-        return str(answer["message"])
+        status, response = Client(node).send("POST", "/subjects/s/versions", schema("a"))
+        check(status == 422, f"node {node.number} answers {status} {response}")
+        return str(response["message"])
 
     def use_own_topic(tool: str, text: str) -> None:
         command(tool, nodes, "produce", "__schemas", text=f"{text}\n")
@@ -274,7 +273,7 @@ def upgrade(program: str, older: str) -> None:
         command(older, nodes, "topic", "create", "__schemas", "--partitions", "1", "--replication-factor", "3")
         use_own_topic(older, "before")
         for node in nodes:
-            command(program, nodes, "cluster", "under-replicated", "--wait", str(PATIENCE_S))
+            command(program, nodes, "cluster", "under-replicated", "--wait", str(TIMEOUT_SECONDS))
             node.restart(program)
             check("cluster features upgrade" in refusal(node), "the refusal names the command")
             use_own_topic(program, f"node {node.number} is new")
@@ -286,19 +285,19 @@ def upgrade(program: str, older: str) -> None:
         check("a user has created a topic" in refusal(nodes[0]), "the refusal names the user's topic")
         command(program, nodes, "topic", "delete", "__schemas")
         time.sleep(1)
-        ids = [Client(node).ask("POST", "/subjects/s/versions", schema(f"n{node.number}"))["id"] for node in nodes]
+        ids = [Client(node).call("POST", "/subjects/s/versions", schema(f"n{node.number}"))["id"] for node in nodes]
         check(ids == [1, 2, 3], f"the ids are {ids}")
     print("the upgrade keeps a user's topic __schemas, and the registry opens once that is deleted")
 
 
-def run(program: str, words: list[str]) -> None:
+def run(program: str, argv: list[str]) -> None:
     """Runs a command with SCHEMA_REGISTRY and BOOTSTRAP: against one node, and against one of three that does not lead."""
     for count in (1, 3):
         with cluster(program, count) as nodes:
-            Client(nodes[0]).ask("POST", "/subjects/first/versions", schema("first"))
+            Client(nodes[0]).call("POST", "/subjects/first/versions", schema("first"))
             node = nodes[leader(program, nodes).number % count]
             variables = {"SCHEMA_REGISTRY": f"http://{node.schemas}", "BOOTSTRAP": node.clients}
-            ran = subprocess.run(words, env={**os.environ, **variables}, check=False)
+            ran = subprocess.run(argv, env={**os.environ, **variables}, check=False)
             check(ran.returncode == 0, f"the command has failed against {count} nodes")
 
 

@@ -26,7 +26,7 @@ import org.apache.avro.SchemaCompatibility;
  */
 public final class Differential {
   private static final int PAIRS_PER_CHAIN = 5;
-  /** As many as Java keeps connections for. */
+  /** Matches the size of Java's keep-alive connection pool. */
   private static final int THREADS = 5;
   private static final ObjectMapper JSON = new ObjectMapper();
 
@@ -105,7 +105,7 @@ public final class Differential {
     return null;
   }
 
-  /** Says whether the schema is valid. */
+  /** Returns whether the schema is valid. */
   private boolean register(Version version, boolean usesLibrary) throws IOException {
     String sent = version.tree().toString();
     Answer answer = call("/subjects/" + version.subject() + "/versions", request(sent, usesLibrary));
@@ -166,7 +166,7 @@ public final class Differential {
     }
   }
 
-  /** By default, Confluent requires ASCII names and fitting defaults of a new schema. */
+  /** By default, Confluent requires ASCII names and valid defaults in a new schema. */
   private static boolean isValidAsNew(String sent, boolean usesLibrary) {
     Schema.Parser strict = new Schema.Parser(NameValidator.STRICT_VALIDATOR).setValidateDefaults(true);
     if (usesLibrary) {

@@ -10,7 +10,7 @@ import java.util.Map;
 import java.util.Random;
 import java.util.function.Consumer;
 
-/** Makes random Avro schemas and small changes to them. Names are few, so that they meet; some results are invalid. */
+/** Makes random Avro schemas and small changes to them. Names often collide by design; some results are invalid. */
 final class Generator {
   /** A schema that others may refer to, with a second type inside of it. */
   static final String LIBRARY =
@@ -55,7 +55,7 @@ final class Generator {
     return holder.get(0);
   }
 
-  /** A place in a schema that holds a type. */
+  /** A position in a schema that holds a type. */
   private record Slot(JsonNode type, Consumer<JsonNode> replace) {}
 
   private static void collect(JsonNode type, Consumer<JsonNode> replace, List<Slot> slots) {
@@ -167,7 +167,7 @@ final class Generator {
     return attributes(type);
   }
 
-  /** The name of an enclosing type, of an earlier one, or of the next. It may lie in another namespace. */
+  /** The name of an enclosing type, of an earlier one, or of the next. It may be in another namespace. */
   private JsonNode reference() {
     if (usesLibrary && oneIn(2)) {
       return JSON.textNode(pick("lib.Address", "lib.Kind"));

@@ -36,7 +36,7 @@ def topic() -> str:
 
 
 def through_broker(topic: str, records: list[tuple[Serializer, Any]], deserializer: Serializer) -> list[Any]:
-    """Produces each record with its serializer, and returns what a consumer makes of them."""
+    """Produces each record with its serializer, and returns the records that a consumer deserializes."""
     context = SerializationContext(topic, MessageField.VALUE)
     producer = Producer({"bootstrap.servers": os.environ["BOOTSTRAP"]})
     for serializer, record in records:
@@ -93,7 +93,7 @@ def test_json_with_a_reference(topic: str) -> None:
     assert through_broker(topic, [(JSONSerializer(schema, connect()), record)], reader) == [record]
 
 
-def test_a_serializer_is_told_why_its_schema_is_refused(topic: str) -> None:
+def test_a_rejected_schema_reports_the_reason(topic: str) -> None:
     context = SerializationContext(topic, MessageField.VALUE)
 
     def write(*names: str) -> None:

@@ -22,7 +22,7 @@ func connect(t *testing.T) *sr.Client {
 	return must(sr.NewClient(sr.URLs(url)))(t)
 }
 
-// must takes the results of a call, and then the test that fails if the call did.
+// must wraps a call's results in a function that returns the value, or fails the test on an error.
 func must[T any](value T, err error) func(*testing.T) T {
 	return func(t *testing.T) T {
 		t.Helper()
@@ -97,7 +97,7 @@ func TestARecordNamesItsSchema(t *testing.T) {
 	equal(t, must(connect(t).SchemaTextByID(ctx, id))(t), text)
 }
 
-func TestTheLevelDecidesWhatMayFollow(t *testing.T) {
+func TestCompatibilityLevelIsEnforced(t *testing.T) {
 	client, ctx, subject := connect(t), t.Context(), unique()
 	withTip := ride(subject, `,{"name":"tip","type":"int"}`)
 	must(client.CreateSchema(ctx, subject, ride(subject, "")))(t)

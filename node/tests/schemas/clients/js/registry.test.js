@@ -57,7 +57,7 @@ test("a consumer that knows no schema reads records of all three types", { timeo
   assert.deepEqual(await Promise.all(received.map(decode)), [ride, ride, ride]);
 });
 
-test("the first registration sets the level, and later ones are held to it", async () => {
+test("the first registration sets the level, and later ones must satisfy it", async () => {
   const subject = unique();
   const options = { subject, compatibility: COMPATIBILITY.FULL };
   const fare = { name: "fare", type: "int" };
