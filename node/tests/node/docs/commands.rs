@@ -11,8 +11,8 @@ const INFALLIBLE_WRITE: &str = "writing to a String cannot fail";
 const GLOBAL_FLAGS: [&str; 3] = ["json", "help", "version"];
 
 const INTRODUCTION: &str = "
-`highwater COMMAND --help` shows the same in a terminal. Every command takes `--json`, `--help` and `--version`, so the
-tables leave them out.
+Use this page to look up any command or flag. `--help` shows the same text in a terminal, for example
+`highwater topic create --help`. Every command accepts `--json`, `--help` and `--version`, so the tables omit these flags.
 ";
 
 pub(crate) fn page() -> String {

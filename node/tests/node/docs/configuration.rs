@@ -50,34 +50,46 @@ const CATEGORIES: Categories = &[
 ];
 
 const INTRODUCTION: &str = "
-A broker reads its settings from a file (`--config`), from variables such as `HIGHWATER_LOG_RETENTION_MS` and from
-`--set NAME=VALUE`; the later one wins. `highwater config explain` shows the value of each and where it comes from.
-Names and types are Apache Kafka's, and so are nearly all defaults. `highwater config set` changes settings of running
-brokers, `highwater config get` shows them, and Kafka's own tools work, too.
+Use this page to look up the meaning and default of any setting. Settings have the same names and types as in Apache
+Kafka, and nearly all have the same defaults.
 
-First come the settings with effect, then [those without](#settings-without-effect). In the tables,
+A broker reads its settings from three sources. A later source overrides an earlier source:
 
-- *no limit* stands for the largest number of the type: 2147483647 for `int`, 9223372036854775807 for `long`;
-- under *Changes*, *running* means that the setting can change while the broker runs, for one broker or for all. *Running,
-  each* means for one broker at a time, and *start* that only the next start reads it.
+1. a file, as in `highwater serve --config server.properties`
+2. environment variables, such as `HIGHWATER_LOG_RETENTION_MS=3600000`
+3. flags, such as `--set log.retention.ms=3600000`
+
+`highwater config explain` shows each setting's value and source. On running brokers, read settings with
+`highwater config get`, and change them with `highwater config set`. Kafka's own tools work too.
+
+The column *Changes* says when you can change a setting:
+
+- *running*: while the cluster runs, for one broker or for all brokers
+- *running, each*: while the cluster runs, for one broker at a time
+- *start*: only by restarting the broker
+
+A default of *no limit* is the type's largest number: 2147483647 for `int`, and 9223372036854775807 for `long`.
+Kafka settings that have [no effect in Highwater](#settings-without-effect) are listed last.
 ";
 
 const TOPICS: &str = "
-They change at any time. A topic that does not set one takes the value of the broker setting beside it.
+You can change a topic's settings at any time with `highwater topic alter`. If a topic has no value of its own, the
+setting in the column *Broker setting* applies.
 ";
 
 const GROUPS: &str = "
-They belong to one group and change at any time: `highwater group alter`.
+Each group has its own settings. You can change them at any time with `highwater group alter`.
 ";
 
 const WITHOUT_EFFECT: &str = "
-Kafka has these settings, and files that set them are accepted. Here they change nothing yet, and the broker warns about
-each one that is set. The descriptions say what Kafka uses them for. Where a broker would be unsafe without the effect,
-it refuses any value but the default.
+Highwater accepts these Kafka settings, but they have no effect. The broker warns about each one that you set. The
+descriptions say what the settings do in Kafka. If ignoring a setting would be unsafe, the broker accepts only its
+default value.
 ";
 
 const SUBSCRIPTIONS: &str = "
-They belong to subscriptions of client metrics (KIP-714), which are kept, described and listed.
+These settings belong to client metrics subscriptions (KIP-714). Highwater stores, describes and lists subscriptions,
+but does not ask clients for metrics.
 ";
 
 pub(crate) fn page() -> String {
