@@ -1,29 +1,30 @@
-//! Tells apart the producers and consumers that share a `client.id`.
+//! Distinguishes the producers and consumers that share a `client.id`.
 //!
-//! A producer id or a member id names a client. Its other requests follow by their connection. A fetch names nobody, so its
-//! connection goes to the member that has the partition.
+//! A producer id or member id identifies a client, and other requests are matched by their connection. A fetch
+//! carries neither id, so its connection is attributed to the member that owns the partition.
 
+use super::activity::Listener;
 use super::details::ClientDetails;
 use super::journal::{Connections, Entry, Event};
-use super::{Fact, Identity, Lane, Place};
+use super::{Fact, Identity, Lane, PartitionName};
 use crate::Request;
 use highwater_core::sorted::SortedMap;
 
-/// How many of the latest clients with an id are tried as the owner of a new connection.
+/// How many recent clients with the same `client.id` are considered as the owner of a new connection.
 const CANDIDATES_MAX: usize = 32;
 /// After a longer silence, only a common topic shows that a new connection belongs to a known client.
 const SILENCE_MS_MAX: u64 = 1000;
 
 /// What a connection is used for. A client has one connection to a node for each purpose.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Purpose {
+enum ConnectionPurpose {
     Write,
     Transaction,
     Fetch,
     Group,
 }
 
-impl Purpose {
+impl ConnectionPurpose {
     const fn of(request: Request) -> Self {
         match request {
             Request::Produce => Self::Write,
@@ -38,21 +39,21 @@ impl Purpose {
     }
 }
 
-/// A node, and what the connection to it is for.
-type Slot = (Option<i32>, Purpose);
+/// A node id and the purpose of the connection to that node.
+type ConnectionSlot = (Option<i32>, ConnectionPurpose);
 
 #[derive(Default)]
 struct Client {
     name: String,
-    is_service: bool,
-    produces: bool,
-    consumes: bool,
+    listener: Listener,
+    is_producer: bool,
+    is_consumer: bool,
     has_identity: bool,
-    /// It has left its group, or was killed.
+    /// Whether the client left its group or was killed.
     is_gone: bool,
     group: Option<String>,
-    places: Vec<Place>,
-    connections: SortedMap<Slot, u64>,
+    partitions: Vec<PartitionName>,
+    connections: SortedMap<ConnectionSlot, u64>,
 }
 
 pub(super) struct Clients {
@@ -62,7 +63,7 @@ pub(super) struct Clients {
 
 impl Clients {
     pub(super) fn of(entries: &[Entry], ends: &Connections) -> Self {
-        let mut sorter = Sorter {
+        let mut resolver = ClientResolver {
             ends,
             all: Vec::new(),
             by_id: SortedMap::new(),
@@ -71,8 +72,8 @@ impl Clients {
             last_steps: SortedMap::new(),
             node_deaths: SortedMap::new(),
         };
-        let of_step = entries.iter().map(|entry| sorter.see(entry)).collect();
-        let Sorter { mut all, by_id, .. } = sorter;
+        let of_step = entries.iter().map(|entry| resolver.observe(entry)).collect();
+        let ClientResolver { mut all, by_id, .. } = resolver;
         for (lane, indexes) in &by_id {
             for (number, index) in (1..).zip(indexes) {
                 all[*index].name =
@@ -82,7 +83,7 @@ impl Clients {
         Self { all, of_step }
     }
 
-    /// Who takes the step with this number, if it is a request.
+    /// The index of the client that sent this step's request.
     pub(super) fn at(&self, step: usize) -> Option<usize> {
         self.of_step[step - 1]
     }
@@ -95,14 +96,9 @@ impl Clients {
         self.all[self.at(step)?].group.as_ref()
     }
 
-    /// Whether a group has given partitions to the client.
-    pub(super) fn is_member_at(&self, step: usize) -> bool {
-        self.at(step).is_some_and(|index| self.all[index].has_identity && self.all[index].group.is_some())
-    }
-
     pub(super) fn into_details(self) -> (Vec<ClientDetails>, Vec<Option<usize>>) {
         let clients = self.all.into_iter().map(|client| {
-            let kind = match (client.produces, client.consumes) {
+            let kind = match (client.is_producer, client.is_consumer) {
                 (true, true) => "producer and consumer",
                 (true, false) => "producer",
                 (false, _) => "consumer",
@@ -117,12 +113,12 @@ impl Clients {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ConnectionState {
     Open,
-    /// A trouble has ended it, so its client opens another one.
+    /// A fault closed the connection, so the client is expected to reconnect.
     Broken,
     ClosedByClient,
 }
 
-struct Sorter<'a> {
+struct ClientResolver<'a> {
     ends: &'a Connections,
     all: Vec<Client>,
     by_id: SortedMap<&'a Lane, Vec<usize>>,
@@ -133,14 +129,14 @@ struct Sorter<'a> {
     node_deaths: SortedMap<i32, u64>,
 }
 
-impl<'a> Sorter<'a> {
-    fn see(&mut self, entry: &'a Entry) -> Option<usize> {
+impl<'a> ClientResolver<'a> {
+    fn observe(&mut self, entry: &'a Entry) -> Option<usize> {
         let (Some(request), Some(connection)) = (entry.step.request, entry.connection) else {
-            self.see_event(entry);
+            self.observe_event(entry);
             return None;
         };
         let lane = &entry.step.lane;
-        let slot = (entry.step.node, Purpose::of(request));
+        let slot = (entry.step.node, ConnectionPurpose::of(request));
         let identity = entry.facts.iter().find_map(Fact::identity);
         let named = identity.clone().and_then(|identity| self.by_identity.get(&(lane, identity)));
         // A transactional producer keeps its id when it is started again.
@@ -149,12 +145,12 @@ impl<'a> Sorter<'a> {
         let index = known.or_else(|| self.owner_of_new_connection(entry, slot, identity.is_some()));
         let index = index.unwrap_or_else(|| {
             self.by_id.entry(lane).or_default().push(self.all.len());
-            self.all.push(Client { is_service: entry.is_service, ..Client::default() });
+            self.all.push(Client { listener: entry.listener, ..Client::default() });
             self.all.len() - 1
         });
         let client = &mut self.all[index];
-        // A fetch that has failed names no partition, so the next one knows better whose connection it is.
-        if slot.1 != Purpose::Fetch || !entry.facts.is_empty() {
+        // A failed fetch names no partition, so leave the connection unattributed until the next fetch.
+        if slot.1 != ConnectionPurpose::Fetch || !entry.facts.is_empty() {
             self.by_connection.insert((lane, connection), index);
             client.connections.insert(slot, connection);
         }
@@ -163,13 +159,13 @@ impl<'a> Sorter<'a> {
             client.has_identity = true;
             self.by_identity.insert((lane, identity), index);
         }
-        client.see(entry, slot.1);
+        client.observe(entry, slot.1);
         Some(index)
     }
 
-    fn see_event(&mut self, entry: &Entry) {
+    fn observe_event(&mut self, entry: &Entry) {
         if entry.event == Some(Event::ServiceDied) {
-            for client in self.all.iter_mut().filter(|client| client.is_service) {
+            for client in self.all.iter_mut().filter(|client| client.listener == Listener::Service) {
                 client.is_gone = true;
             }
         } else if let Some(Event::NodeDied(node)) = entry.event {
@@ -177,46 +173,55 @@ impl<'a> Sorter<'a> {
         }
     }
 
-    /// An earlier client that lacks such a connection. `None` if the connection is that of a new client.
-    fn owner_of_new_connection(&self, entry: &Entry, slot: Slot, has_identity: bool) -> Option<usize> {
+    /// Finds a known client that has no connection in this slot. `None` means that the client is new.
+    fn owner_of_new_connection(
+        &self,
+        entry: &Entry,
+        slot: ConnectionSlot,
+        has_identity: bool,
+    ) -> Option<usize> {
         let latest = self.by_id.get(&entry.step.lane)?.iter().rev().take(CANDIDATES_MAX).copied();
         let mut candidates = latest.filter(|index| self.can_open(&self.all[*index], entry, slot));
-        let place = entry.facts.iter().find_map(Fact::place);
-        match place {
-            Some(place) if slot.1 == Purpose::Fetch => {
-                let has_place = |index: &usize| self.all[*index].places.contains(place);
-                let owners: Vec<_> = candidates.clone().filter(has_place).collect();
+        let partition = entry.facts.iter().find_map(Fact::partition);
+        match partition {
+            Some(partition) if slot.1 == ConnectionPurpose::Fetch => {
+                let has_partition = |index: &usize| self.all[*index].partitions.contains(partition);
+                let owners: Vec<_> = candidates.clone().filter(has_partition).collect();
                 let is_one_group = owners.iter().all(|it| self.all[*it].group == self.all[owners[0]].group);
                 match owners.first() {
-                    // An older member of the group has lost the partition, and has not been told yet.
+                    // Older members have lost the partition, but have not received their new assignment yet.
                     Some(newest) if is_one_group => Some(*newest),
-                    // Members of several groups can have sent it.
+                    // The sender is ambiguous: members of several groups own the partition.
                     Some(_) => None,
-                    None => candidates.find(|index| self.goes_on(&self.all[*index], entry)),
+                    None => candidates.find(|index| self.is_continued_by(&self.all[*index], entry)),
                 }
             }
-            // A client with another id is another client, and one without idempotence has no id.
-            _ if has_identity || slot.1 == Purpose::Write => {
-                candidates.find(|index| self.goes_on(&self.all[*index], entry))
+            // A new identity, or a non-idempotent write, can only belong to a client that has no identity yet.
+            _ if has_identity || slot.1 == ConnectionPurpose::Write => {
+                candidates.find(|index| self.is_continued_by(&self.all[*index], entry))
             }
             _ => candidates.next(),
         }
     }
 
-    /// Whether the request goes on with the work of a client that has no id of its own.
-    fn goes_on(&self, client: &Client, entry: &Entry) -> bool {
-        let topic =
-            |entry: &'_ Entry| entry.facts.iter().find_map(Fact::place).map(|place| place.topic.clone());
+    /// Whether the request continues the work of a client that has no producer id or member id.
+    fn is_continued_by(&self, client: &Client, entry: &Entry) -> bool {
+        let topic = |entry: &'_ Entry| {
+            entry.facts.iter().find_map(Fact::partition).map(|partition| partition.topic.clone())
+        };
         let is_related =
             |last: &Entry| entry.step.ms - last.step.ms <= SILENCE_MS_MAX || topic(last) == topic(entry);
         let mut last_steps = client.connections.values().map(|connection| self.last_steps[connection]);
         !client.has_identity && (client.connections.is_empty() || last_steps.any(is_related))
     }
 
-    fn can_open(&self, client: &Client, entry: &Entry, slot: Slot) -> bool {
+    fn can_open(&self, client: &Client, entry: &Entry, slot: ConnectionSlot) -> bool {
         let state = |connection: &u64| self.state(*connection, entry.serial);
-        let has_role = if slot.1.is_of_producer() { client.produces } else { client.consumes };
-        let is_same_group = entry.group.is_none() || client.group.is_none() || entry.group == client.group;
+        let has_role = if slot.1.is_of_producer() { client.is_producer } else { client.is_consumer };
+        // A consumer that fetched without a group can later commit offsets, but only without a member id.
+        let is_standalone_commit = matches!(entry.facts.first(), Some(Fact::Committed { sender: None, .. }));
+        let can_adopt_group = client.group.is_none() && (slot.1.is_of_producer() || is_standalone_commit);
+        let is_same_group = entry.group.is_none() || entry.group == client.group || can_adopt_group;
         let is_alive = client.connections.is_empty()
             || client.connections.values().any(|it| state(it) != ConnectionState::ClosedByClient);
         let is_slot_free =
@@ -226,13 +231,13 @@ impl<'a> Sorter<'a> {
             && is_alive
             && is_slot_free
             && !client.is_gone
-            && client.is_service == entry.is_service
+            && client.listener == entry.listener
     }
 
-    /// Just before the step with this serial.
+    /// The connection's state just before the step with this serial.
     fn state(&self, connection: u64, serial: u64) -> ConnectionState {
         let last = self.last_steps[&connection];
-        // The proxy may see the end only after the client has connected again. An answer with an error ends no connection.
+        // The proxy may notice a close only after the client has reconnected. An error response closes nothing.
         if last.step.mishap.is_some() && last.error().is_none() {
             return ConnectionState::Broken;
         }
@@ -249,19 +254,19 @@ impl<'a> Sorter<'a> {
 }
 
 impl Client {
-    fn see(&mut self, entry: &Entry, purpose: Purpose) {
+    fn observe(&mut self, entry: &Entry, purpose: ConnectionPurpose) {
         if purpose.is_of_producer() {
-            self.produces = true;
+            self.is_producer = true;
             return;
         }
-        self.consumes = true;
+        self.is_consumer = true;
         if entry.group.is_some() {
             self.group.clone_from(&entry.group);
         }
         for fact in &entry.facts {
             match fact {
-                Fact::Assigned(places) => {
-                    self.places.clone_from(places);
+                Fact::Assigned(partitions) => {
+                    self.partitions.clone_from(partitions);
                     self.is_gone = false;
                 }
                 Fact::Left => self.is_gone = true,

@@ -1,57 +1,73 @@
-//! What the page shows beside a [`Timeline`](super::Timeline), whose fields are fixed since the first release.
+//! Data that supplements a [`Timeline`](super::Timeline), whose released fields cannot change.
 
-use super::{Diagnosis, Finding};
+use super::observations::{Observations, Observed};
 use serde::{Deserialize, Serialize};
 
-/// What the top of the page says about a run.
+/// The summary of a run at the top of the HTML page.
 #[derive(Clone, Debug, Default)]
 pub struct Heading {
     /// The command that ran the tests.
     pub command: String,
-    /// The seed that drew the troubles.
+    /// The seed that drew the faults.
     pub seed: Option<u64>,
     /// How the command ended, such as `exit code 1`.
     pub end: Option<String>,
     /// The names of the tests that failed.
     pub failed_tests: Vec<String>,
-    /// A sentence for each trouble that happened.
-    pub troubles: Vec<String>,
+    /// A description of each fault that fired.
+    pub faults: Vec<String>,
     /// The command that repeats the run.
     pub replay_command: Option<String>,
+    /// If this is empty, the page shows the observations of `failed_tests` without a comparison.
+    pub failures: Vec<FailureSummary>,
 }
 
-/// What the page knows about a cluster beside its timeline.
+/// The evidence about one failed test.
+#[derive(Clone, Debug, Default)]
+pub struct FailureSummary {
+    /// `None` if the command failed without naming a test.
+    pub test: Option<String>,
+    /// The test's own error.
+    pub error: Option<String>,
+    /// How often the test failed with and without the faults.
+    pub experiment: Option<String>,
+    /// `None` if the test also fails without faults.
+    pub observations: Option<Observations>,
+}
+
+/// A cluster's clients, tests, faults and observations.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Details {
-    /// The steps that met an injected trouble, each with the trouble's sentence.
-    pub(super) troubles: Vec<(usize, String)>,
+    /// The number of each step that a fault hit, with the fault's description.
+    #[serde(rename = "troubles")]
+    pub(super) faults: Vec<(usize, String)>,
     pub(super) clients: Vec<ClientDetails>,
     /// For each step that is a request, an index into `clients`.
     pub(super) client_of_step: Vec<Option<usize>>,
-    /// In the order in which they began.
+    /// Ordered by start time.
     pub(super) tests: Vec<TestDetails>,
-    /// Those of failed tests come first.
-    pub(super) diagnoses: Vec<Diagnosis>,
+    /// Covers the whole run.
+    pub(super) observed: Observed,
 }
 
 impl Details {
-    /// Whether a finding can explain the failure of these tests. One from another test that has passed cannot.
-    pub fn explains(&self, finding: &Finding, failed_tests: &[String]) -> bool {
-        finding.steps.last().is_none_or(|step| self.is_near_failure(*step, failed_tests))
+    /// Describes each fault that hit a request while this test ran. `None` if the cluster has no such test.
+    pub fn faults_during(&self, test: &str) -> Option<Vec<String>> {
+        let test = self.test(test)?;
+        let mut descriptions = Vec::new();
+        for (step, fault) in &self.faults {
+            if (test.first..test.end).contains(step) && !descriptions.contains(fault) {
+                descriptions.push(fault.clone());
+            }
+        }
+        Some(descriptions)
     }
 
-    /// The likely cause of the failure of these tests, or of a run that names none.
-    pub fn diagnosis(&self, failed_tests: &[String]) -> Option<&Diagnosis> {
-        self.diagnoses.iter().find(|it| it.step.is_none_or(|step| self.is_near_failure(step, failed_tests)))
-    }
-
-    fn is_near_failure(&self, step: usize, failed_tests: &[String]) -> bool {
-        let mut around = self.tests.iter().filter(|test| (test.first..test.end).contains(&step)).peekable();
-        // A cluster that ends within its test does not learn of the failure.
-        let may_have_failed =
-            |test: &TestDetails| test.outcome != TestOutcome::Passed || failed_tests.contains(&test.name);
-        failed_tests.is_empty() || around.peek().is_none() || around.any(may_have_failed)
+    /// If several tests share the name, returns the first with the worst outcome.
+    pub(super) fn test(&self, name: &str) -> Option<&TestDetails> {
+        let name = super::printable(name);
+        self.tests.iter().filter(|test| test.name == name).min_by_key(|test| test.outcome)
     }
 }
 
@@ -72,15 +88,18 @@ pub(super) struct TestDetails {
     pub(super) first: usize,
     /// The number of the step after its last one.
     pub(super) end: usize,
-    pub(super) has_trouble: bool,
+    #[serde(rename = "has_trouble")]
+    pub(super) has_fault: bool,
     /// How many of its steps are missing because the timeline was full.
     pub(super) steps_left_out: u64,
+    #[serde(default)]
+    pub(super) observed: Observed,
 }
 
-/// The worst comes first.
+/// Ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum TestOutcome {
+pub(crate) enum TestOutcome {
     Failed,
     Unfinished,
     Passed,

@@ -1,67 +1,45 @@
-//! The likely cause of a failed run, in few enough kinds that a sweep can group its seeds by them.
+//! The `verdict` object of the JSON report. Its fields and values are released, so unused ones remain.
 
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
-/// Those that point to a mistake in the service come first.
+/// The category of a failed test's gravest row. See [`RowKind::cause`](super::RowKind::cause).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
-    /// A record, or the work for it, is lost.
+    /// A record was sent, but never stored or committed.
     Lost,
-    /// A consumer never reads some records.
+    /// A consumer skipped records.
     Skipped,
-    /// A record is stored or handled twice.
+    /// A record was stored or delivered twice.
     Doubled,
-    /// Records are stored or delivered out of order.
+    /// Records were stored or delivered out of order.
     Reordered,
-    /// A consumer reads records of an aborted transaction.
+    /// A consumer received records of an aborted transaction.
     AbortedRead,
-    /// A client does not go on after a fault, although it has the time.
+    /// A client made no progress after an error.
     Stopped,
     /// The client library does not survive the fault with its default settings.
     ClientLimit,
-    /// The test ends before a client could recover.
+    /// No longer reported: brokers cannot know why a test ended.
     GaveUp,
-    /// The brokers have seen nothing wrong.
+    /// There is no row in any of the other categories.
     #[default]
     #[serde(other)]
     NoFinding,
 }
 
-/// What a verdict says about a failed run.
+/// The gravest row of a failed run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Diagnosis {
-    /// Its kind.
+    /// The row's category.
     pub cause: Cause,
-    /// The `client.id` that it is about, with `*` for parts that look random.
+    /// The `client.id` in the row's example, with `*` for parts that look random.
     pub client: Option<String>,
-    /// The step that shows it.
+    /// The main step of the row's example.
     pub step: Option<usize>,
-    /// For [`Cause::GaveUp`], the time from the fault to the end of the test.
+    /// Always `None`.
     pub waited_ms: Option<u64>,
-    /// If the faults seem to have hit only the test's own clients, the selectors that spare them.
+    /// Always empty.
     pub spare: Vec<String>,
-}
-
-impl fmt::Display for Diagnosis {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let who = self.client.as_deref().unwrap_or("a client");
-        match self.cause {
-            Cause::Lost => write!(f, "records lost by {who}"),
-            Cause::Skipped => write!(f, "records skipped by {who}"),
-            Cause::Doubled => write!(f, "records stored or handled twice by {who}"),
-            Cause::Reordered => write!(f, "records out of order at {who}"),
-            Cause::AbortedRead => write!(f, "aborted records read by {who}"),
-            Cause::Stopped => write!(f, "{who} stopped after a fault"),
-            Cause::ClientLimit => write!(f, "a known limit of the client library of {who}"),
-            Cause::GaveUp => {
-                let wait =
-                    self.waited_ms.map_or("soon".to_owned(), |ms| format!("{:.1} s", ms as f64 / 1000.0));
-                write!(f, "the test gave up {wait} after a fault, before {who} could recover")
-            }
-            Cause::NoFinding => f.write_str("no finding"),
-        }
-    }
 }

@@ -1,7 +1,7 @@
-//! What a request did.
+//! The effects of a request, as the proxy decodes them from the request and its response.
 
 use super::printable;
-use super::schemas::Encoded;
+use super::schemas::EncodedPart;
 use bytes::Bytes;
 use highwater_core::batch::Record;
 use std::fmt;
@@ -10,35 +10,32 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const EXCERPT_BYTES_MAX: usize = 80;
-/// September 2001. A timestamp before it does not come from a clock.
-const CLOCK_MS_MIN: i64 = 1_000_000_000_000;
 
-/// A partition.
+/// A partition, identified by its topic's name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct PartitionName {
     pub(crate) topic: Arc<str>,
-    pub(crate) partition: i32,
+    pub(crate) index: i32,
 }
 
-/// Enough of a record to show it, and to know it again.
+/// A record's preview for display, and its hashes for comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Excerpt {
     pub(super) key: Option<String>,
     pub(super) value: Option<String>,
-    /// Of the whole key and value.
+    /// The hash of the full key and value.
     pub(super) hash: u64,
-    /// Of the whole key, unless it is null or empty.
+    /// `None` if the key is null or empty.
     pub(super) key_hash: Option<u64>,
-    /// Of the whole value, unless it is null or empty.
+    /// `None` if the value is null or empty.
     pub(super) value_hash: Option<u64>,
-    /// When the application made the record, if its timestamp looks like the time of day. Most client libraries keep it in a
-    /// retry, so it tells their retries from records that the application sends anew.
-    pub(super) made_ms: Option<i64>,
+    /// Most client libraries keep the timestamp when they retry a write.
+    pub(super) timestamp_ms: i64,
     /// The parts that name a schema, until they are decoded.
-    pub(super) encoded: Vec<Encoded>,
+    pub(super) encoded: Vec<EncodedPart>,
 }
 
-/// What tells a client from others with the same `client.id`.
+/// Distinguishes a client from others with the same `client.id`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Identity {
     Member(Arc<str>),
@@ -55,66 +52,65 @@ impl Identity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stored {
     At(i64),
-    Perhaps,
+    Unknown,
     No,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Write {
-    pub(crate) place: Place,
+    pub(crate) partition: PartitionName,
     pub(crate) stored: Stored,
     pub(crate) records: Vec<Excerpt>,
     pub(crate) is_idempotent: bool,
     pub(crate) is_transactional: bool,
     /// An idempotent batch with base sequence 0.
     pub(crate) is_first_of_producer: bool,
-    /// It means nothing unless the write is idempotent.
+    /// Valid only if the write is idempotent.
     pub(crate) producer_id: i64,
-    pub(crate) producer_epoch: i16,
     /// False with `acks=0`.
-    pub(crate) awaits_answer: bool,
+    pub(crate) expects_response: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Fact {
     Wrote(Write),
     Read {
-        place: Place,
+        partition: PartitionName,
         offsets: RangeInclusive<i64>,
-        /// Whether the client hands on records of aborted transactions. It is unknown for a share group.
-        takes_aborted: Option<bool>,
+        /// Whether the client passes aborted records to the application. Unknown for a share group.
+        includes_aborted: Option<bool>,
     },
-    /// A consumer has asked for the latest offset, and fetches from there.
+    /// A consumer listed the latest offset, and then fetched from it.
     StartedAtEnd {
-        place: Place,
+        partition: PartitionName,
         offset: i64,
     },
     Acknowledged {
-        place: Place,
+        partition: PartitionName,
         offsets: RangeInclusive<i64>,
         verb: &'static str,
         is_accepted: bool,
     },
     Committed {
-        place: Place,
+        partition: PartitionName,
         next: i64,
         is_stored: bool,
         sender: Option<Identity>,
     },
-    /// Comes with the three facts below, and says whom they are about.
+    /// Identifies the member of an accompanying `Joined`, `Assigned` or `Left`.
     Member(Identity),
     Joined,
-    Assigned(Vec<Place>),
+    Assigned(Vec<PartitionName>),
     Left,
-    /// A producer, which aborts the transaction of the one before.
-    Began {
+    /// InitProducerId, which aborts any open transaction of the producer's previous incarnation.
+    ProducerInitialized {
         producer_id: i64,
         is_stored: bool,
     },
-    /// A transaction.
-    Ended {
+    /// EndTxn.
+    TransactionEnded {
         producer_id: i64,
-        commits: bool,
+        is_commit: bool,
         is_stored: bool,
     },
 }
@@ -123,17 +119,17 @@ impl Excerpt {
     pub(crate) fn of(record: &Record) -> Self {
         let part_hash = |part: &Option<Bytes>| part.as_ref().filter(|bytes| !bytes.is_empty()).map(hash);
         Self {
-            key: record.key.as_deref().map(beginning),
-            value: record.value.as_deref().map(beginning),
+            key: record.key.as_deref().map(preview),
+            value: record.value.as_deref().map(preview),
             hash: hash(&(&record.key, &record.value)),
             key_hash: part_hash(&record.key),
             value_hash: part_hash(&record.value),
-            made_ms: Some(record.timestamp.0).filter(|ms| *ms >= CLOCK_MS_MIN),
-            encoded: Encoded::of(record),
+            timestamp_ms: record.timestamp.0,
+            encoded: EncodedPart::of(record),
         }
     }
 
-    /// What links a result to its input: the key, or the value of a record without a key.
+    /// The hash that matches records across topics: of the key, or of the value if there is no key.
     pub(super) fn link(&self) -> Option<u64> {
         self.key_hash.or(self.value_hash)
     }
@@ -145,7 +141,7 @@ fn hash(content: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-pub(super) fn beginning(bytes: &[u8]) -> String {
+pub(super) fn preview(bytes: &[u8]) -> String {
     let (shown, more) = bytes.split_at(bytes.len().min(EXCERPT_BYTES_MAX));
     let text: String = shown
         .utf8_chunks()
@@ -155,13 +151,13 @@ pub(super) fn beginning(bytes: &[u8]) -> String {
 }
 
 impl Fact {
-    pub(crate) const fn place(&self) -> Option<&Place> {
+    pub(crate) const fn partition(&self) -> Option<&PartitionName> {
         match self {
-            Self::Wrote(Write { place, .. })
-            | Self::Read { place, .. }
-            | Self::StartedAtEnd { place, .. }
-            | Self::Acknowledged { place, .. }
-            | Self::Committed { place, .. } => Some(place),
+            Self::Wrote(Write { partition, .. })
+            | Self::Read { partition, .. }
+            | Self::StartedAtEnd { partition, .. }
+            | Self::Acknowledged { partition, .. }
+            | Self::Committed { partition, .. } => Some(partition),
             _ => None,
         }
     }
@@ -169,28 +165,28 @@ impl Fact {
     pub(super) fn identity(&self) -> Option<Identity> {
         match self {
             Self::Wrote(Write { is_idempotent: true, producer_id, .. })
-            | Self::Began { producer_id, is_stored: true }
-            | Self::Ended { producer_id, .. } => Some(Identity::Producer(*producer_id)),
+            | Self::ProducerInitialized { producer_id, is_stored: true }
+            | Self::TransactionEnded { producer_id, .. } => Some(Identity::Producer(*producer_id)),
             Self::Committed { sender, .. } => sender.clone(),
             Self::Member(identity) => Some(identity.clone()),
             _ => None,
         }
     }
 
-    /// How many records or partitions it keeps in memory.
+    /// How many records or partitions the fact holds, which counts against the journal's capacity.
     pub(super) const fn weight(&self) -> usize {
         match self {
             Self::Wrote(write) => write.records.len(),
-            Self::Assigned(places) => places.len(),
+            Self::Assigned(partitions) => partitions.len(),
             _ => 1,
         }
     }
 
-    /// What the client does.
-    pub(super) fn told(&self, group: &str) -> Option<String> {
+    /// The step's text, with the client as its implied subject.
+    pub(super) fn describe(&self, group: &str) -> Option<String> {
         Some(match self {
             Self::Member(_) => return None,
-            Self::Wrote(Write { place, stored, records, .. }) => {
+            Self::Wrote(Write { partition, stored, records, .. }) => {
                 let what = if let [one] = &records[..] {
                     one.to_string()
                 } else {
@@ -199,42 +195,46 @@ impl Fact {
                 match stored {
                     Stored::At(first) => format!(
                         "writes {what} as {}",
-                        place.span(&(*first..=first + records.len() as i64 - 1))
+                        partition.span(&(*first..=first + records.len() as i64 - 1))
                     ),
-                    Stored::Perhaps | Stored::No => format!("sends {what} to {place}"),
+                    Stored::Unknown | Stored::No => format!("sends {what} to {partition}"),
                 }
             }
-            Self::Read { place, offsets, .. } => format!("fetches {}", place.span(offsets)),
-            Self::Acknowledged { place, offsets, verb, .. } => format!("{verb} {}", place.span(offsets)),
-            Self::Committed { place, next: next @ 1.., .. } => format!("commits up to {place}@{}", next - 1),
-            Self::Committed { place, .. } => format!("commits the start of {place}"),
-            Self::StartedAtEnd { place, offset } => {
-                format!("fetches from the end of {place}, offset {offset}")
+            Self::Read { partition, offsets, .. } => format!("fetches {}", partition.span(offsets)),
+            Self::Acknowledged { partition, offsets, verb, .. } => {
+                format!("{verb} {}", partition.span(offsets))
+            }
+            Self::Committed { partition, next: next @ 1.., .. } => {
+                format!("commits up to {partition}@{}", next - 1)
+            }
+            Self::Committed { partition, .. } => format!("commits the start of {partition}"),
+            Self::StartedAtEnd { partition, offset } => {
+                format!("fetches from the end of {partition}, offset {offset}")
             }
             Self::Joined => format!("joins {group}"),
-            Self::Assigned(places) if places.is_empty() => format!("gets no partition in {group}"),
-            Self::Assigned(places) => format!(
+            Self::Assigned(partitions) if partitions.is_empty() => format!("gets no partition in {group}"),
+            Self::Assigned(partitions) => format!(
                 "gets {} in {group}",
-                places.iter().map(Place::to_string).collect::<Vec<_>>().join(", ")
+                partitions.iter().map(PartitionName::to_string).collect::<Vec<_>>().join(", ")
             ),
             Self::Left => format!("leaves {group}"),
-            Self::Began { .. } => "asks for a producer id".to_owned(),
-            Self::Ended { commits: true, .. } => "commits its transaction".to_owned(),
-            Self::Ended { commits: false, .. } => "aborts its transaction".to_owned(),
+            Self::ProducerInitialized { .. } => "requests a producer id".to_owned(),
+            Self::TransactionEnded { is_commit: true, .. } => "commits its transaction".to_owned(),
+            Self::TransactionEnded { is_commit: false, .. } => "aborts its transaction".to_owned(),
         })
     }
 }
 
-impl Place {
+impl PartitionName {
     pub(super) fn span(&self, offsets: &RangeInclusive<i64>) -> String {
         let (first, last) = (offsets.start(), offsets.end());
         if first == last { format!("{self}@{first}") } else { format!("{self}@{first} to {last}") }
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for PartitionName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.topic, self.partition)
+        write!(f, "{}-{}", self.topic, self.index)
     }
 }
 

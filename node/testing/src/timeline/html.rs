@@ -1,8 +1,8 @@
-//! Timelines as one page. What failed and why stands in it as plain HTML; a script draws the steps from JSON.
+//! Renders timelines as one HTML page. The summary is static HTML, and a script draws the steps from JSON.
 
-use super::data::ClusterData;
 use super::details::{TestDetails, TestOutcome};
-use super::{Details, Finding, Heading, Timeline};
+use super::page_data::ClusterData;
+use super::{Details, FailureSummary, Finding, Heading, Observations, Timeline};
 use base64::Engine;
 use highwater_core::sorted::SortedMap;
 use std::fmt::{self, Display, Formatter, Write};
@@ -11,26 +11,27 @@ use std::fmt::{self, Display, Formatter, Write};
 const MODULES: [&str; 5] = [
     include_str!("web/text.js"),
     include_str!("web/model.js"),
-    include_str!("web/drawing.js"),
+    include_str!("web/diagram.js"),
     include_str!("web/panel.js"),
     include_str!("web/main.js"),
 ];
-/// More troubles and findings are folded, so that the drawing keeps its room.
-const TROUBLES_SHOWN: usize = 2;
-const FINDINGS_SHOWN: usize = 1;
+/// Further items are collapsed, to leave space for the diagram.
+const FAULTS_DISPLAYED: usize = 2;
+const FAILURES_DISPLAYED: usize = 1;
+const FINDINGS_DISPLAYED: usize = 3;
 const TOOLS: &str = "<div id=tools><span id=size></span><span class='legend write'>write</span>\
     <span class='legend read'>fetch</span><span class='legend commit'>commit</span>\
     <span class='legend injected'>fault</span><span class='legend error'>the broker's own error</span></div>";
 
-pub(super) struct Page<'a> {
+pub(super) struct HtmlPage<'a> {
     pub(super) heading: &'a Heading,
     pub(super) clusters: &'a [(&'a Timeline, &'a Details)],
 }
 
-/// Stays text between tags.
-struct Text<'a>(&'a str);
+/// Escapes text for use between tags. It is not safe inside attributes.
+struct Escaped<'a>(&'a str);
 
-impl Display for Text<'_> {
+impl Display for Escaped<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.0.chars().try_for_each(|char| match char {
             '<' => f.write_str("&lt;"),
@@ -42,9 +43,9 @@ impl Display for Text<'_> {
     }
 }
 
-impl Display for Page<'_> {
+impl Display for HtmlPage<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        // The modules become one, so they need no imports. A browser hashes the text with Unix line ends.
+        // Concatenated modules need no imports. Browsers hash the text with Unix line endings.
         let lines = MODULES.iter().flat_map(|module| module.lines());
         let script = lines.filter(|line| !line.starts_with("import ")).collect::<Vec<_>>().join("\n");
         let style = include_str!("web/style.css").replace('\r', "");
@@ -57,22 +58,28 @@ impl Display for Page<'_> {
             policy_hash(&style),
             policy_hash(&script)
         )?;
-        writeln!(f, "<title>{}</title><style>{style}</style>", Text(&self.title()))?;
+        writeln!(f, "<title>{}</title><style>{style}</style>", Escaped(&self.title()))?;
         writeln!(
             f,
             "<header><span class=brand>{} Highwater</span>",
             include_str!("web/icon.svg").trim_end()
         )?;
-        writeln!(f, "<span class=view>Timeline</span><code>{}</code></header>", Text(&self.heading.command))?;
+        writeln!(
+            f,
+            "<span class=view>Timeline</span><code>{}</code></header>",
+            Escaped(&self.heading.command)
+        )?;
         writeln!(f, "<main><section id=summary>")?;
         self.write_title(f)?;
         writeln!(f, "<div class=cards><div class=card>")?;
+        let failures = self.failures();
+        write_errors(f, &failures)?;
         self.write_troubles(f)?;
         writeln!(f, "</div><div class=card>")?;
-        self.write_findings(f)?;
+        self.write_observations(f, &failures)?;
         writeln!(f, "</div></div>")?;
         self.write_replay_command(f)?;
-        writeln!(f, "</section>{TOOLS}<noscript>The drawing of the steps needs JavaScript.</noscript>")?;
+        writeln!(f, "</section>{TOOLS}<noscript>The diagram of the steps needs JavaScript.</noscript>")?;
         writeln!(
             f,
             "<div class=work><div id=tests></div><aside id=panel aria-live=polite hidden></aside></div></main>"
@@ -80,14 +87,14 @@ impl Display for Page<'_> {
         let data: Vec<_> =
             self.clusters.iter().map(|(timeline, details)| ClusterData::of(timeline, details)).collect();
         let json = serde_json::to_string(&data).expect("the data has only text and numbers");
-        // Without a `<`, no text of a user can end the element.
+        // Escaping `<` prevents user data from closing the script element.
         writeln!(f, "<script id=data type=application/json>{}</script>", json.replace('<', "\\u003c"))?;
         writeln!(f, "<script type=module>{script}</script>")
     }
 }
 
-impl Page<'_> {
-    /// In the order of the drawing.
+impl HtmlPage<'_> {
+    /// In the order of the diagram.
     fn failed_tests(&self) -> Vec<&String> {
         let mut failed: Vec<_> = self.heading.failed_tests.iter().collect();
         if failed.is_empty() {
@@ -127,13 +134,18 @@ impl Page<'_> {
         let title = self.title();
         // Test runners write the file and the class before `::`.
         let (path, name) = title.split_at(title.rfind("::").map_or(0, |at| at + 2));
-        write!(f, "<div class=title><h1><span class=path>{}</span><wbr>{}</h1>", Text(path), Text(name))?;
+        write!(
+            f,
+            "<div class=title><h1><span class=path>{}</span><wbr>{}</h1>",
+            Escaped(path),
+            Escaped(name)
+        )?;
         if let Some(seed) = self.heading.seed {
             write!(f, "<span class='tag quiet'>seed {seed}</span>")?;
         }
         if let Some(end) = &self.heading.end {
             let class = if self.has_command_failed() { "bad" } else { "quiet" };
-            write!(f, "<span class='tag {class}'>{}</span>", Text(end))?;
+            write!(f, "<span class='tag {class}'>{}</span>", Escaped(end))?;
         }
         let left_out: u64 = self.clusters.iter().map(|(timeline, _)| timeline.steps_left_out).sum();
         if left_out > 0 {
@@ -142,44 +154,46 @@ impl Page<'_> {
         writeln!(f, "</div>")
     }
 
-    /// The sentence of each trouble, with the cluster and the step where it first happened. Those of failed tests come first.
-    fn troubles(&self) -> Vec<(&str, Option<(usize, usize)>)> {
-        let mut places = SortedMap::new();
-        let mut sentences: Vec<&str> = self.heading.troubles.iter().map(String::as_str).collect();
+    /// Each fault's description, with the cluster and step where it first fired. Faults of failed tests come first.
+    fn faults(&self) -> Vec<(&str, Option<(usize, usize)>)> {
+        let mut positions = SortedMap::new();
+        let mut sentences: Vec<&str> = self.heading.faults.iter().map(String::as_str).collect();
         for (cluster, (_, details)) in self.clusters.iter().enumerate() {
-            for (step, sentence) in &details.troubles {
-                places.entry(sentence.as_str()).or_insert((cluster, *step));
+            for (step, sentence) in &details.faults {
+                positions.entry(sentence.as_str()).or_insert((cluster, *step));
             }
         }
-        // The heading lacks the troubles that a test has set by itself.
-        let mut own: Vec<_> = places.iter().filter(|(sentence, _)| !sentences.contains(sentence)).collect();
-        own.sort_by_key(|(_, place)| *place);
+        // The heading omits the faults that tests injected themselves.
+        let mut own: Vec<_> =
+            positions.iter().filter(|(sentence, _)| !sentences.contains(sentence)).collect();
+        own.sort_by_key(|(_, position)| *position);
         sentences.extend(own.into_iter().map(|(sentence, _)| *sentence));
-        let mut troubles: Vec<_> = sentences.into_iter().map(|it| (it, places.get(it).copied())).collect();
-        troubles.sort_by_cached_key(|(_, place)| {
-            let test = place.and_then(|(cluster, step)| self.test_at(cluster, step));
+        let mut faults: Vec<_> = sentences.into_iter().map(|it| (it, positions.get(it).copied())).collect();
+        faults.sort_by_cached_key(|(_, position)| {
+            let test = position.and_then(|(cluster, step)| self.test_at(cluster, step));
             test.map_or(TestOutcome::Unfinished, |test| test.outcome)
         });
-        troubles
+        faults
     }
 
-    /// Of overlapping tests, one that has failed.
+    /// Prefers a failed test if several overlap.
     fn test_at(&self, cluster: usize, step: usize) -> Option<&TestDetails> {
         let tests = self.clusters[cluster].1.tests.iter();
         tests.filter(|test| (test.first..test.end).contains(&step)).min_by_key(|test| test.outcome)
     }
 
     fn write_troubles(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let troubles = self.troubles();
+        let faults = self.faults();
         writeln!(f, "<h2>Faults</h2>")?;
-        if troubles.is_empty() {
-            writeln!(f, "<p class=quiet>None is known to have happened.</p>")?;
+        if faults.is_empty() {
+            writeln!(f, "<p class=quiet>No fault was recorded.</p>")?;
         }
-        write_folded(f, &troubles, TROUBLES_SHOWN, |f, troubles| {
-            writeln!(f, "<ul class=troubles>")?;
-            for (sentence, place) in troubles {
-                let data = place.map(|(cluster, step)| format!(" data-cluster={cluster} data-step={step}"));
-                writeln!(f, "<li{}>{}</li>", data.unwrap_or_default(), Text(sentence))?;
+        write_folded(f, &faults, FAULTS_DISPLAYED, |f, faults| {
+            writeln!(f, "<ul class=faults>")?;
+            for (sentence, position) in faults {
+                let data =
+                    position.map(|(cluster, step)| format!(" data-cluster={cluster} data-step={step}"));
+                writeln!(f, "<li{}>{}</li>", data.unwrap_or_default(), Escaped(sentence))?;
             }
             writeln!(f, "</ul>")
         })?;
@@ -191,71 +205,118 @@ impl Page<'_> {
         writeln!(
             f,
             "<div class=command><span class=quiet>Run it again</span><code id=replay>{}</code></div>",
-            Text(command)
+            Escaped(command)
         )
     }
 
+    fn failures(&self) -> Vec<FailureSummary> {
+        if !self.heading.failures.is_empty() {
+            return self.heading.failures.clone();
+        }
+        let summary = |test: &String| {
+            let observations =
+                Observations::of(self.clusters.iter().map(|(_, details)| *details), Some(test));
+            FailureSummary {
+                test: Some(test.clone()),
+                observations: Some(observations),
+                ..Default::default()
+            }
+        };
+        self.heading.failed_tests.iter().map(summary).collect()
+    }
+
+    fn write_observations(&self, f: &mut Formatter<'_>, failures: &[FailureSummary]) -> fmt::Result {
+        if failures.is_empty() {
+            return self.write_findings(f);
+        }
+        write_each_failure(f, failures, |f, failure| {
+            let Some(observations) = &failure.observations else {
+                return writeln!(f, "<p class=quiet>This failure is not attributed to a fault.</p>");
+            };
+            writeln!(f, "<h2>{}</h2>", Escaped(&observations.title()))?;
+            if let Some(losses) = observations.loss_summary() {
+                writeln!(f, "<p class=finding>{}</p>", Escaped(losses))?;
+            }
+            write_findings(f, &observations.findings_by_cluster())?;
+            writeln!(f, "<p class=quiet>{}</p>", Escaped(&observations.notes().join(" ")))
+        })
+    }
+
+    /// Without a failed test, the page lists the findings of each timeline.
     fn write_findings(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let mut findings = Vec::new();
         for (cluster, (timeline, _)) in self.clusters.iter().enumerate() {
-            for finding in &timeline.findings {
-                let test = finding.steps.first().and_then(|step| self.test_at(cluster, *step));
-                findings.push((cluster, finding, test));
-            }
+            findings.extend(timeline.findings.iter().map(|finding| (cluster, finding.clone())));
         }
-        findings.sort_by_key(|(_, _, test)| test.map_or(TestOutcome::Unfinished, |test| test.outcome));
         writeln!(f, "<h2>What the brokers saw</h2>")?;
-        let has_passed =
-            |test: &Option<&TestDetails>| test.is_some_and(|test| test.outcome == TestOutcome::Passed);
-        // A finding of a test that passes does not explain the failure of another.
-        let is_relevant =
-            findings.first().is_some_and(|(_, _, test)| !has_passed(test) || self.failed_tests().is_empty());
-        if !is_relevant {
+        if findings.is_empty() {
+            writeln!(f, "<p class=quiet>No findings. The brokers cannot see work outside of Kafka.</p>")?;
+        }
+        write_findings(f, &findings)
+    }
+}
+
+fn write_errors(f: &mut Formatter<'_>, failures: &[FailureSummary]) -> fmt::Result {
+    if failures.iter().all(|failure| failure.error.is_none() && failure.experiment.is_none()) {
+        return Ok(());
+    }
+    write_each_failure(f, failures, |f, failure| {
+        if let Some(error) = &failure.error {
+            write!(f, "<h2>Error</h2><pre>")?;
+            error.lines().try_for_each(|line| writeln!(f, "{}", Escaped(&line.replace('\t', "  "))))?;
+            writeln!(f, "</pre>")?;
+        }
+        failure
+            .experiment
+            .iter()
+            .try_for_each(|text| writeln!(f, "<h2>Experiment</h2><p>{}</p>", Escaped(text)))
+    })
+}
+
+/// Labels each failure with its test if there are several.
+fn write_each_failure(
+    f: &mut Formatter<'_>,
+    failures: &[FailureSummary],
+    write: impl Fn(&mut Formatter<'_>, &FailureSummary) -> fmt::Result,
+) -> fmt::Result {
+    write_folded(f, failures, FAILURES_DISPLAYED, |f, chunk| {
+        chunk.iter().try_for_each(|failure| {
+            if let Some(test) = &failure.test
+                && failures.len() > 1
+            {
+                writeln!(f, "<p class=test-name>{}</p>", Escaped(test))?;
+            }
+            write(f, failure)
+        })
+    })
+}
+
+fn write_findings(f: &mut Formatter<'_>, findings: &[(usize, Finding)]) -> fmt::Result {
+    write_folded(f, findings, FINDINGS_DISPLAYED, |f, findings| {
+        findings.iter().try_for_each(|(cluster, finding)| {
+            let steps = finding.steps.iter().map(usize::to_string).collect::<Vec<_>>().join(" ");
+            let last = finding.steps.last().copied().unwrap_or_default();
+            let (label, text) = finding.text.split_at(finding.text.find(": ").map_or(0, |at| at + 1));
             writeln!(
                 f,
-                "<p class=quiet>No record is seen to be lost, stored twice, handled twice or out of order. The brokers cannot \
-                 see work outside of Kafka.</p>"
-            )?;
-        }
-        let names_tests = self.failed_tests().len() != 1;
-        write_folded(f, &findings, if is_relevant { FINDINGS_SHOWN } else { 0 }, |f, findings| {
-            findings.iter().try_for_each(|(cluster, finding, test)| {
-                write_finding(
-                    f,
-                    *cluster,
-                    finding,
-                    if names_tests || has_passed(test) { *test } else { None },
-                )
-            })
+                "<p class=finding><b>{}</b><span data-cluster={cluster} data-step={last} data-steps='{steps}'>{}</span> \
+                 <span class=quiet>{}</span></p>",
+                Escaped(label),
+                Escaped(text),
+                Escaped(&finding.hint)
+            )
         })
-    }
+    })
 }
 
-fn write_finding(
-    f: &mut Formatter<'_>,
-    cluster: usize,
-    finding: &Finding,
-    test: Option<&TestDetails>,
-) -> fmt::Result {
-    write!(f, "<div class=finding>")?;
-    if let Some(test) = test {
-        let outcome = if test.outcome == TestOutcome::Passed { ", which passes" } else { "" };
-        write!(f, "<p class=quiet>In {}{outcome}:</p>", Text(&test.name))?;
-    }
-    let steps = finding.steps.iter().map(usize::to_string).collect::<Vec<_>>().join(" ");
-    let last = finding.steps.last().copied().unwrap_or_default();
-    let data = format!("data-cluster={cluster} data-step={last} data-steps='{steps}'");
-    writeln!(f, "<p {data}>{}</p><p class=hint {data}>{}</p></div>", Text(&finding.text), Text(&finding.hint))
-}
-
-/// Writes the first items, and the others behind a fold.
+/// Writes the first items, and collapses the rest.
 fn write_folded<T>(
     f: &mut Formatter<'_>,
     items: &[T],
-    shown: usize,
+    displayed: usize,
     write: impl Fn(&mut Formatter<'_>, &[T]) -> fmt::Result,
 ) -> fmt::Result {
-    let (first, others) = items.split_at(shown.min(items.len()));
+    let (first, others) = items.split_at(displayed.min(items.len()));
     write(f, first)?;
     if !others.is_empty() {
         writeln!(f, "<details><summary>{} more</summary>", others.len())?;
@@ -265,7 +326,7 @@ fn write_folded<T>(
     Ok(())
 }
 
-/// What a Content-Security-Policy needs to allow exactly this script or style.
+/// The Content-Security-Policy source that allows exactly this script or style.
 fn policy_hash(text: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
     format!("sha256-{}", base64::engine::general_purpose::STANDARD.encode(digest))

@@ -1,11 +1,15 @@
 //! Collects the steps of a running cluster, in bounded memory.
 
+use super::activity::{LastRequests, Listener};
 use super::clients::Clients;
-use super::findings::{self, Evidence};
-use super::spans::{Keep, Spans};
-use super::{Details, Fact, Lane, Mishap, Place, Step, Stored, Timeline, Write, printable, ways};
-use crate::trouble::library::Library;
-use crate::trouble::plan::Sighting;
+use super::details::TestOutcome;
+use super::observations::{self, Evidence};
+use super::spans::{Retention, TestSpans};
+use super::{
+    Details, Disruption, Fact, Lane, PartitionName, Step, Stored, Timeline, Write, printable, traces,
+};
+use crate::faults::RequestInfo;
+use crate::faults::library::Library;
 use highwater_broker::node::Node;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
@@ -16,24 +20,24 @@ use tokio::time::Instant;
 
 const STEPS_MAX: usize = 20_000;
 pub(crate) const RECORDS_MAX: usize = 50_000;
-/// How many steps before a write the fetch that has read it is looked for.
+/// How many steps [`Journal::early_fetch`] searches backwards.
 const OVERTAKING_STEPS_MAX: usize = 64;
 
-/// A step with all that the hints need to know about it.
+/// A step, with the request data from which traces and observations are derived.
 pub(super) struct Entry {
     pub(super) step: Step,
-    /// Counts all steps of the run. Unlike the step's number, it stays when earlier steps are dropped.
+    /// The position among all steps of the run. Unlike the step's number, eviction does not change it.
     pub(super) serial: u64,
     pub(super) group: Option<String>,
     pub(super) facts: Vec<Fact>,
     pub(super) connection: Option<u64>,
-    pub(super) is_service: bool,
+    pub(super) listener: Listener,
     pub(super) library: Library,
-    /// See [`Sighting::is_established`].
+    /// See [`RequestInfo::is_established`].
     pub(super) is_established: bool,
-    /// The JoinGroup that its client has sent next. That becomes a step only with its response, which may never come.
+    /// The JoinGroup that the client sent next. A JoinGroup becomes a step only if it gets a response.
     pub(super) rejoin: Option<Rejoin>,
-    pub(super) mishap: Mishap,
+    pub(super) disruption: Disruption,
     pub(super) event: Option<Event>,
 }
 
@@ -43,12 +47,12 @@ pub(crate) enum Rejoin {
     NewMember,
 }
 
-/// A step that is no request, and that changes what later requests mean.
+/// A step that is not a request, but affects how later requests are interpreted.
 #[derive(PartialEq, Eq)]
 pub(super) enum Event {
     ServiceDied,
     NodeDied(i32),
-    /// Its offsets begin at 0 again.
+    /// The topic's offsets restart at 0.
     TopicRecreated(Arc<str>),
 }
 
@@ -58,33 +62,35 @@ impl Entry {
     }
 
     /// Whether it is the same failed request as `other`.
-    fn repeats(&self, other: &Self) -> bool {
+    fn is_repeat_of(&self, other: &Self) -> bool {
         let Step { number, ms, times, .. } = other.step;
         self.step.mishap.is_some()
+            && self.group == other.group
             && self.facts == other.facts
             && other.step == Step { number, ms, times, ..self.step.clone() }
     }
 }
 
-/// For each connection that has taken a step, the serial of the first step after its end.
+/// For each recorded connection that has closed, the serial of the first step after the close.
 pub(super) type Connections = SortedMap<u64, Option<u64>>;
 
 pub(crate) struct Journal {
-    began: Instant,
-    /// Stands in for the clock.
+    started: Instant,
+    /// Overrides the clock.
     #[cfg(test)]
     pub(super) fixed_ms: Option<u64>,
     entries: Vec<Entry>,
     next_serial: u64,
     weight: usize,
-    /// The serials of the steps that found no room.
+    /// The serials of the steps that were discarded because the journal was full.
     gaps: Vec<std::ops::Range<u64>>,
-    spans: Spans,
+    spans: TestSpans,
+    last_requests: LastRequests,
     connections: Connections,
-    /// The offset behind the last record that is known to be stored.
-    log_ends: SortedMap<Place, i64>,
+    /// The offset after the last record that is known to be stored.
+    log_ends: SortedMap<PartitionName, i64>,
     image: Arc<MetadataImage>,
-    /// Nodes that were the controller at the last look. One that is cut off may not know that it is no more.
+    /// The nodes that last reported being the active controller. An isolated node may still do so wrongly.
     controllers: SortedSet<BrokerId>,
     /// Time and generation of each group's last rebalance.
     rebalances: SortedMap<String, (i64, i32)>,
@@ -93,14 +99,15 @@ pub(crate) struct Journal {
 impl Journal {
     pub(crate) fn new() -> Self {
         Self {
-            began: Instant::now(),
+            started: Instant::now(),
             #[cfg(test)]
             fixed_ms: None,
             entries: Vec::new(),
             next_serial: 0,
             weight: 0,
             gaps: Vec::new(),
-            spans: Spans::default(),
+            spans: TestSpans::default(),
+            last_requests: LastRequests::default(),
             connections: Connections::new(),
             log_ends: SortedMap::new(),
             image: Arc::default(),
@@ -113,42 +120,55 @@ impl Journal {
         self.push(self.entry(self.step(lane, text)));
     }
 
-    pub(crate) fn request(&mut self, seen: Sighting<'_>, node: i32, facts: Vec<Fact>, mishap: Mishap) {
-        let told: Vec<_> =
-            facts.iter().filter_map(|fact| fact.told(seen.group.unwrap_or_default())).collect();
-        let text = if told.is_empty() { format!("sends {:?}", seen.request) } else { told.join("; ") };
-        let step = self.step(Lane::Client(printable(seen.client)), &text);
-        let step = Step { request: Some(seen.request), node: Some(node), mishap: mishap.words(), ..step };
+    pub(crate) fn request(
+        &mut self,
+        info: RequestInfo<'_>,
+        node: i32,
+        facts: Vec<Fact>,
+        disruption: Disruption,
+    ) {
+        let actions: Vec<_> =
+            facts.iter().filter_map(|fact| fact.describe(info.group.unwrap_or_default())).collect();
+        let text = if actions.is_empty() { format!("sends {:?}", info.request) } else { actions.join("; ") };
+        let step = self.step(Lane::Client(printable(info.client)), &text);
+        let step =
+            Step { request: Some(info.request), node: Some(node), mishap: disruption.describe(), ..step };
         let entry = Entry {
-            group: seen.group.map(printable),
+            group: info.group.map(printable),
             facts,
-            connection: Some(seen.connection),
-            is_service: seen.is_service,
-            library: seen.library,
-            is_established: seen.is_established,
-            mishap,
+            connection: Some(info.connection),
+            listener: Listener::of(info),
+            library: info.library,
+            is_established: info.is_established,
+            disruption,
             ..self.entry(step)
         };
-        if entry.trouble().is_some() {
-            self.spans.see_trouble();
+        if entry.fault().is_some() {
+            self.spans.record_fault();
         }
-        let test_began = self.spans.last_change();
+        let test_start = self.spans.last_change();
         match self.entries.last_mut() {
-            Some(last) if last.serial >= test_began && entry.repeats(last) => last.step.times += 1,
+            Some(last) if last.serial >= test_start && entry.is_repeat_of(last) => last.step.times += 1,
             _ => self.push(entry),
         }
     }
 
-    pub(crate) fn join_began(&mut self, seen: Sighting<'_>, rejoin: Rejoin) {
-        let lane = Lane::Client(printable(seen.client));
-        let group = seen.group.map(printable);
-        if let Some(last) = self.entries.iter_mut().rfind(|it| it.group == group && it.step.lane == lane) {
+    /// The proxy calls this for every request, including those that never become a step.
+    pub(crate) fn request_received(&mut self, info: RequestInfo<'_>) {
+        self.last_requests.insert(info, self.now_ms());
+    }
+
+    pub(crate) fn join_started(&mut self, info: RequestInfo<'_>, rejoin: Rejoin) {
+        let lane = Lane::Client(printable(info.client));
+        let group = info.group.map(printable);
+        let mut recent = self.entries.iter_mut().rev().take_while(|it| it.serial >= self.spans.last_change());
+        if let Some(last) = recent.find(|it| it.group == group && it.step.lane == lane) {
             last.rejoin.get_or_insert(rejoin);
         }
     }
 
-    /// Notes the elections that this node knows of.
-    pub(crate) fn see_node(&mut self, node: &Node) {
+    /// Records the elections and recreated topics in this node's metadata.
+    pub(crate) fn observe_node(&mut self, node: &Node) {
         if !node.controller().is_active() {
             self.controllers.remove(&node.id());
         } else if self.controllers.insert(node.id()) {
@@ -166,18 +186,18 @@ impl Journal {
             }
             for (index, state) in topic.partitions.iter() {
                 let before = self.image.partition(TopicPartition { topic_id: topic.id, partition: *index });
-                let is_news =
+                let has_changed =
                     before.map_or(!topic.name.starts_with("__"), |before| before.leader != state.leader);
-                if let Some(leader) = state.leader.filter(|_| is_news) {
+                if let Some(leader) = state.leader.filter(|_| has_changed) {
                     elected.entry(leader).or_default().push(format!("{}-{}", topic.name, index.0));
                 }
             }
         }
         self.image = image;
         for topic in created {
-            let had_records = !self.log_ends.take_if(|place, _| place.topic == topic).is_empty();
+            let had_records = !self.log_ends.take_if(|partition, _| partition.topic == topic).is_empty();
             if had_records {
-                let step = self.step(Lane::Node(node.id().0), &format!("creates {topic} anew"));
+                let step = self.step(Lane::Node(node.id().0), &format!("recreates {topic}"));
                 self.push(Entry { event: Some(Event::TopicRecreated(topic)), ..self.entry(step) });
             }
         }
@@ -186,8 +206,8 @@ impl Journal {
         }
     }
 
-    /// Notes those of a group's last rebalances that are new. `clients` has the `client.id` of each member.
-    pub(crate) fn see_rebalances(
+    /// Records the group's new rebalances. `clients` maps each member id to its `client.id`.
+    pub(crate) fn observe_rebalances(
         &mut self,
         group: &str,
         last: Vec<DescribedRebalance>,
@@ -197,13 +217,13 @@ impl Journal {
             let known = self.rebalances.entry(group.to_owned()).or_default();
             if *known < (timestamp_ms, generation) {
                 *known = (timestamp_ms, generation);
-                let who = clients
+                let member = clients
                     .iter()
                     .find(|(id, _)| member_id.contains(*id))
                     .map_or(&member_id, |(_, client)| client);
                 self.note(
                     Lane::Group(printable(group)),
-                    &format!("rebalances: {}", format!("{who} {cause}").trim_start()),
+                    &format!("rebalances: {}", format!("{member} {cause}").trim_start()),
                 );
             }
         }
@@ -211,13 +231,11 @@ impl Journal {
 
     pub(crate) fn timeline(&self) -> Timeline {
         let clients = Clients::of(&self.entries, &self.connections);
-        let ways = ways::of(&self.entries, &clients);
-        let evidence = Evidence { entries: &self.entries, clients: &clients, ways: &ways };
-        let parts = self.spans.parts(self.now_ms(), &self.gaps);
+        let traces = traces::of(&self.entries, &clients);
         Timeline {
-            findings: findings::of(evidence, &parts),
+            findings: observations::findings(&self.analyze(&clients, &traces)),
             steps: self.entries.iter().map(|entry| entry.step.clone()).collect(),
-            records: ways.into_records(),
+            records: traces.into_records(),
             steps_left_out: self.next_serial - self.entries.len() as u64,
             ..Timeline::default()
         }
@@ -225,18 +243,22 @@ impl Journal {
 
     pub(crate) fn details(&self) -> Details {
         let clients = Clients::of(&self.entries, &self.connections);
-        let ways = ways::of(&self.entries, &clients);
-        let evidence = Evidence { entries: &self.entries, clients: &clients, ways: &ways };
-        let diagnoses = findings::diagnoses(evidence, &self.spans.parts(self.now_ms(), &self.gaps));
+        let traces = traces::of(&self.entries, &clients);
+        let analysis = self.analyze(&clients, &traces);
         let (clients, client_of_step) = clients.into_details();
-        let troubled = self.entries.iter().filter_map(|it| Some((it.step.number, it.trouble()?.to_string())));
-        Details {
-            clients,
-            client_of_step,
-            troubles: troubled.collect(),
-            diagnoses,
-            tests: self.spans.details(&self.entries, self.next_serial),
-        }
+        let faults = self.entries.iter().filter_map(|it| Some((it.step.number, it.fault()?.to_string())));
+        Details { clients, client_of_step, faults: faults.collect(), ..analysis }
+    }
+
+    /// Computes the observations of the whole run and of each test.
+    fn analyze(&self, clients: &Clients, traces: &traces::Traces<'_>) -> Details {
+        let evidence = Evidence::new(&self.entries, clients, traces);
+        let now = self.last_requests.between(0, self.now_ms());
+        let mut tests = self.spans.details(&self.entries, self.next_serial);
+        let ends: Vec<_> = self.spans.ends().map(|end| end.unwrap_or(&now)).collect();
+        evidence.observe_tests(&mut tests, &ends);
+        let observed = evidence.observe_run(&now, self.next_serial - self.entries.len() as u64);
+        Details { tests, observed, ..Details::default() }
     }
 
     fn now_ms(&self) -> u64 {
@@ -245,10 +267,10 @@ impl Journal {
             return ms;
         }
 
-        self.began.elapsed().as_millis() as u64
+        self.started.elapsed().as_millis() as u64
     }
 
-    /// It gets its number when it is pushed.
+    /// [`Self::push`] assigns the step's number.
     fn step(&self, lane: Lane, text: &str) -> Step {
         let text = printable(text);
         Step { number: 0, ms: self.now_ms(), lane, request: None, node: None, text, mishap: None, times: 1 }
@@ -261,11 +283,11 @@ impl Journal {
             group: None,
             facts: Vec::new(),
             connection: None,
-            is_service: false,
+            listener: Listener::Default,
             library: Library::Other,
             is_established: false,
             rejoin: None,
-            mishap: Mishap::default(),
+            disruption: Disruption::default(),
             event: None,
         }
     }
@@ -273,18 +295,18 @@ impl Journal {
     fn push(&mut self, mut entry: Entry) {
         self.next_serial += 1;
         let weight = entry.weight();
-        for keep in [Keep::Troubled, Keep::NotPassed, Keep::Failed] {
-            if !self.has_room(weight) {
-                self.drop_passed_tests(keep);
+        for retention in [Retention::FaultedOrNotPassed, Retention::NotPassed, Retention::Failed] {
+            if !self.has_capacity(weight) {
+                self.drop_passed_tests(retention);
             }
         }
-        // After a gap, a test's steps would mislead. The next test may find room again.
+        // Steps after a gap would mislead, so recording resumes only when a test starts or ends.
         let last_gap = self.gaps.last_mut().filter(|gap| gap.end == entry.serial);
         if let Some(gap) = last_gap.filter(|gap| gap.end > self.spans.last_change()) {
             gap.end += 1;
             return;
         }
-        if !self.has_room(weight) {
+        if !self.has_capacity(weight) {
             self.gaps.push(entry.serial..self.next_serial);
             return;
         }
@@ -300,22 +322,22 @@ impl Journal {
         }
     }
 
-    /// The broker can answer a waiting fetch before it answers the write that has woken it. Returns the index of the first fetch
-    /// that has read new records of this entry.
+    /// The broker can respond to a waiting fetch before it responds to the write that woke it. Returns the index
+    /// of the first fetch that returned new records of this entry.
     fn early_fetch(&mut self, entry: &Entry) -> Option<usize> {
         let mut new_records = Vec::new();
         for fact in &entry.facts {
-            if let Fact::Wrote(Write { place, stored: Stored::At(first), records, .. }) = fact {
-                let end = self.log_ends.entry(place.clone()).or_default();
+            if let Fact::Wrote(Write { partition, stored: Stored::At(first), records, .. }) = fact {
+                let end = self.log_ends.entry(partition.clone()).or_default();
                 if *first >= *end {
                     *end = first + records.len() as i64;
-                    new_records.push((place, *first));
+                    new_records.push((partition, *first));
                 }
             }
         }
         let reads_them = |fact: &Fact| {
-            let Fact::Read { place, offsets, .. } = fact else { return false };
-            new_records.iter().any(|(written, first)| *written == place && offsets.contains(first))
+            let Fact::Read { partition, offsets, .. } = fact else { return false };
+            new_records.iter().any(|(written, first)| *written == partition && offsets.contains(first))
         };
         let is_barrier = |it: &Entry| matches!(it.event, Some(Event::ServiceDied | Event::TopicRecreated(_)));
         let recent = self.entries.iter().enumerate().rev().take(OVERTAKING_STEPS_MAX);
@@ -323,7 +345,7 @@ impl Journal {
         recent.filter(|(_, it)| it.facts.iter().any(reads_them)).last().map(|(index, _)| index)
     }
 
-    /// Numbers, serials and times stay in their order.
+    /// Moves the last entry to `index`, keeping numbers, serials and times ascending.
     fn move_last_to(&mut self, index: usize) {
         let moved = &mut self.entries[index..];
         let positions: Vec<_> = moved.iter().map(|entry| (entry.step.number, entry.serial)).collect();
@@ -335,18 +357,18 @@ impl Journal {
         }
     }
 
-    /// Whether the steps of the present test are left out.
+    /// Whether the current test's steps are being discarded.
     pub(crate) fn is_full(&self) -> bool {
         self.gaps.last().is_some_and(|gap| gap.end == self.next_serial && gap.end > self.spans.last_change())
     }
 
-    const fn has_room(&self, weight: usize) -> bool {
+    const fn has_capacity(&self, weight: usize) -> bool {
         self.entries.len() < STEPS_MAX && self.weight + weight <= RECORDS_MAX
     }
 
-    /// Makes room for the test that may fail yet.
-    fn drop_passed_tests(&mut self, keep: Keep) {
-        let Some(dropped) = self.spans.give_up(keep) else { return };
+    /// Frees capacity for tests that may still fail.
+    fn drop_passed_tests(&mut self, retention: Retention) {
+        let Some(dropped) = self.spans.evict(retention) else { return };
         let is_needed = |entry: &Entry| matches!(entry.event, Some(Event::TopicRecreated(_)));
         self.entries.retain(|entry| is_needed(entry) || !dropped.contains(entry.serial));
         for (number, entry) in (1..).zip(&mut self.entries) {
@@ -359,11 +381,11 @@ impl Journal {
 
     /// Tests may overlap, and a test may never end.
     pub(crate) fn begin_test(&mut self, name: &str) {
-        self.spans.begin(printable(name), self.next_serial);
+        self.spans.begin(printable(name), self.next_serial, self.now_ms());
     }
 
-    pub(crate) fn end_test(&mut self, name: &str, has_failed: bool) {
-        self.spans.end(&printable(name), has_failed, self.next_serial, self.now_ms());
+    pub(crate) fn end_test(&mut self, name: &str, outcome: TestOutcome) {
+        self.spans.end(&printable(name), outcome, self.next_serial, self.now_ms(), &self.last_requests);
     }
 
     pub(crate) fn connection_closed(&mut self, connection: u64) {
@@ -384,7 +406,7 @@ impl Journal {
 
     pub(crate) fn service_died(&mut self) {
         let step = self.step(Lane::Test, "kills the service");
-        self.spans.see_trouble();
+        self.spans.record_fault();
         self.push(Entry { event: Some(Event::ServiceDied), ..self.entry(step) });
     }
 }

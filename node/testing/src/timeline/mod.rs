@@ -1,27 +1,29 @@
-//! What happened in a test cluster: its steps, each record's way, and what follows from them.
+//! The history of a test cluster: its steps, its records, and the observations derived from them.
 
+mod activity;
 mod clients;
-mod data;
 mod details;
 mod diagnosis;
+mod disruption;
 mod fact;
-mod findings;
 mod html;
 mod journal;
-mod mishap;
+mod observations;
+mod page_data;
 mod schemas;
 mod spans;
-#[cfg(test)]
-mod story;
-mod ways;
+mod traces;
 
+pub(crate) use details::TestOutcome;
 #[doc(hidden)]
-pub use details::{Details, Heading};
+pub use details::{Details, FailureSummary, Heading};
 #[doc(hidden)]
 pub use diagnosis::{Cause, Diagnosis};
-pub(crate) use fact::{Excerpt, Fact, Identity, Place, Stored, Write};
+pub(crate) use disruption::{Disruption, Failure};
+pub(crate) use fact::{Excerpt, Fact, Identity, PartitionName, Stored, Write};
 pub(crate) use journal::{Journal, RECORDS_MAX, Rejoin};
-pub(crate) use mishap::{Failure, Mishap};
+#[doc(hidden)]
+pub use observations::{Observations, RowKind};
 pub(crate) use schemas::Schemas;
 
 use crate::{Error, Request, Trouble};
@@ -35,32 +37,32 @@ const FILE_NAME_CHARS_MAX: usize = 150;
 /// What happened in a test cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
-    /// The test that has failed with this cluster.
+    /// The test that failed with this cluster.
     pub failed_test: Option<String>,
-    /// The faults of the seed or the options that happened.
+    /// The faults of the seed or the options that fired.
     pub troubles: Vec<Trouble>,
-    /// What the steps prove. Those of failed tests come first, and among them the gravest.
+    /// Anomalies in the steps, not compared with other runs. Failed tests come first, each with its gravest finding first.
     pub findings: Vec<Finding>,
-    /// Without heartbeats and fetches that brought nothing new.
+    /// Excludes successful heartbeats and empty fetches.
     pub steps: Vec<Step>,
     /// Each record that a client is known to have stored.
-    pub records: Vec<Way>,
+    pub records: Vec<RecordHistory>,
     /// How many steps are missing because the timeline was full.
     pub steps_left_out: u64,
 }
 
-/// Something that went wrong for a record.
+/// An anomaly that the brokers observed, such as a record that was stored twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// What the broker has seen.
+    /// The observation, with one example.
     pub text: String,
-    /// The mistake that usually causes it. The broker cannot see the code, so this is a guess.
+    /// A reference to the section of the manual that gives advice.
     pub hint: String,
-    /// The steps that show it.
+    /// The numbers of the example's steps.
     pub steps: Vec<usize>,
 }
 
-/// Who takes a step.
+/// The actor of a step, drawn as one lane of the sequence diagram.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", tag = "kind", content = "name")]
 pub enum Lane {
@@ -77,46 +79,46 @@ pub enum Lane {
 /// A request, an election or a rebalance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// From 1.
+    /// Starts at 1.
     pub number: usize,
-    /// Since the cluster's start.
+    /// Milliseconds since the cluster started.
     pub ms: u64,
-    /// Who takes it.
+    /// The actor.
     pub lane: Lane,
     /// The kind of request, if it is one.
     pub request: Option<Request>,
-    /// The node that was asked.
+    /// The node that received the request.
     pub node: Option<i32>,
-    /// What the lane does.
+    /// The action, such as `fetches orders-0@3`.
     pub text: String,
-    /// What went wrong with the request.
+    /// The fault or error that disrupted the request.
     pub mishap: Option<String>,
-    /// How often it came in a row. Only steps that went wrong are counted so.
+    /// The number of consecutive repetitions. Only disrupted requests are merged.
     pub times: u64,
 }
 
-/// A record's way from its producer to the groups.
+/// A record's write, deliveries and commits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Way {
+pub struct RecordHistory {
     /// Such as `orders-1@812`.
     pub name: String,
-    /// The beginning of its key.
+    /// The first bytes of the key.
     pub key: Option<String>,
-    /// The beginning of its value.
+    /// The first bytes of the value.
     pub value: Option<String>,
-    /// Who stored it.
-    pub written: Visit,
+    /// The write that stored the record.
+    pub written: RecordEvent,
     /// Whether it belongs to a transaction that was not committed.
     pub is_uncommitted: bool,
-    /// Who fetched it. Clients fetch ahead, so a service may not have seen it.
-    pub delivered: Vec<Visit>,
-    /// Who committed an offset behind it, or accepted it.
-    pub committed: Vec<Visit>,
+    /// The fetches that returned the record. Clients prefetch, so the application may not have seen it.
+    pub delivered: Vec<RecordEvent>,
+    /// The offset commits that cover the record, and its acceptances in share groups.
+    pub committed: Vec<RecordEvent>,
 }
 
-/// A client's step on a record's way.
+/// A write, delivery or commit in a [`RecordHistory`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Visit {
+pub struct RecordEvent {
     /// The step's number.
     pub step: usize,
     /// The `client.id`.
@@ -125,59 +127,81 @@ pub struct Visit {
     pub group: Option<String>,
 }
 
+/// The former name of [`RecordHistory`].
+pub type Way = RecordHistory;
+/// The former name of [`RecordEvent`].
+pub type Visit = RecordEvent;
+
 impl Timeline {
     /// Where failed tests leave their timelines, below the current directory.
     pub const DIRECTORY: &str = "highwater-test";
 
-    /// One page with these timelines. It is one file, and makes no request.
+    /// Renders these timelines as one self-contained HTML page.
     pub fn html(title: &str, timelines: &[Self]) -> String {
-        let troubles = timelines.iter().flat_map(|timeline| &timeline.troubles).map(Trouble::to_string);
-        let heading =
-            Heading { command: title.to_owned(), troubles: troubles.collect(), ..Heading::default() };
+        let faults = timelines.iter().flat_map(|timeline| &timeline.troubles).map(Trouble::to_string);
+        let heading = Heading { command: title.to_owned(), faults: faults.collect(), ..Heading::default() };
         let details = Details::default();
         page(&heading, &timelines.iter().map(|timeline| (timeline, &details)).collect::<Vec<_>>())
     }
 
-    /// Writes the page, and makes its directory.
+    /// Writes the HTML page, creating its directory if necessary.
     pub fn save(&self, path: impl AsRef<Path>) -> Result<(), Error> {
         write_page(path.as_ref(), &Self::html("Timeline", std::slice::from_ref(self)))
     }
 
     /// Saves the page under the name of a failed test, and returns what to print.
     ///
-    /// `troubles` has a sentence for each fault that happened. If it is empty, the timeline's own faults are told.
-    pub(crate) fn report(mut self, test: &str, details: &Details, troubles: &[String]) -> String {
+    /// `faults` describes each fault that fired. If it is empty, the timeline's own faults are listed.
+    pub(crate) fn report(
+        mut self,
+        test: &str,
+        error: Option<&str>,
+        details: &Details,
+        faults: &[String],
+    ) -> String {
         let safe = |char: char| if char.is_ascii_alphanumeric() || char == '_' { char } else { '-' };
         let name: String =
             test.chars().skip(test.chars().count().saturating_sub(FILE_NAME_CHARS_MAX)).map(safe).collect();
         let path = Path::new(Self::DIRECTORY).join(name + ".html");
         let path = std::path::absolute(&path).unwrap_or(path);
         self.failed_test = Some(test.to_owned());
-        let troubles = match troubles {
+        let faults = match faults {
             [] => self.troubles.iter().map(Trouble::to_string).collect(),
-            told => told.to_vec(),
+            given => given.to_vec(),
         };
-        let heading = Heading { failed_tests: vec![test.to_owned()], troubles, ..Heading::default() };
+        let observations = Observations::of([details], Some(test));
+        let failure = FailureSummary {
+            test: Some(test.to_owned()),
+            error: error.map(str::to_owned),
+            experiment: None,
+            observations: Some(observations.clone()),
+        };
+        let heading = Heading {
+            failed_tests: vec![test.to_owned()],
+            faults,
+            failures: vec![failure],
+            ..Heading::default()
+        };
         let saved = match write_page(&path, &page(&heading, &[(&self, details)])) {
             Ok(()) => path.display().to_string(),
             Err(error) => error.0,
         };
-        let troubles = heading.troubles.iter().map(|trouble| format!("{trouble}\n"));
-        let findings = self.findings.iter().filter(|it| details.explains(it, &heading.failed_tests));
-        let told: String = troubles.chain(findings.map(|it| format!("{} {}\n", it.text, it.hint))).collect();
-        format!("{told}Timeline: {saved}")
+        let faults = details.faults_during(test).unwrap_or(heading.faults);
+        let faults: String = faults.into_iter().map(|fault| fault + "\n").collect();
+        format!("{faults}{observations}Timeline: {saved}")
     }
 }
 
-/// One page for the clusters of a run.
+/// Renders one HTML page for all clusters of a run.
 #[doc(hidden)]
 pub fn page(heading: &Heading, clusters: &[(&Timeline, &Details)]) -> String {
-    html::Page { heading, clusters }.to_string()
+    html::HtmlPage { heading, clusters }.to_string()
 }
 
 fn write_page(path: &Path, page: &str) -> Result<(), Error> {
-    let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    made.and_then(|()| std::fs::write(path, page))
+    let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    created
+        .and_then(|()| std::fs::write(path, page))
         .map_err(|error| Error(format!("{} cannot be written: {error}", path.display())))
 }
 
@@ -193,7 +217,7 @@ impl fmt::Display for Lane {
     }
 }
 
-/// Text of a client as one bounded line that means nothing to a terminal.
+/// Truncates client-supplied text and escapes its control characters, so that it is safe to print.
 pub(crate) fn printable(text: &str) -> String {
     let (mut chars, mut line) = (text.chars(), String::new());
     for char in chars.by_ref().take(TEXT_CHARS_MAX) {

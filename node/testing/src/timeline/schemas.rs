@@ -1,6 +1,6 @@
 //! Shows keys and values as JSON if they name a schema of the cluster's registry.
 
-use super::fact::{Excerpt, beginning};
+use super::fact::{Excerpt, preview};
 use super::{Fact, printable};
 use bytes::Bytes;
 use highwater_codec::Frame;
@@ -11,21 +11,21 @@ use highwater_schema::frame::{self, RecordPart, SchemaId};
 use highwater_schema::{ResolvedReference, Schema, SchemaType};
 use std::sync::Arc;
 
-/// A longer key or value is not decoded: its producer waits meanwhile, and the timeline shows only the beginning.
+/// Longer keys and values are not decoded: decoding delays the producer, and only a preview is displayed.
 const PAYLOAD_BYTES_MAX: usize = 256 << 10;
 
-/// A key or value that names a schema, kept until it is decoded.
+/// A key or value that references a schema and has not been decoded yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Encoded {
+pub(super) struct EncodedPart {
     is_key: bool,
     id: SchemaId,
-    /// Whether the bytes may only happen to begin like an id. A header or a GUID is no accident.
+    /// Whether the bytes may resemble a schema id by chance, which is impossible with a header or a GUID.
     may_be_coincidence: bool,
     /// `None` if it is too long.
     payload: Option<Bytes>,
 }
 
-impl Encoded {
+impl EncodedPart {
     /// The parts of a record that name a schema.
     pub(super) fn of(record: &Record) -> Vec<Self> {
         let parts = [(RecordPart::Key, &record.key), (RecordPart::Value, &record.value)];
@@ -39,7 +39,7 @@ impl Encoded {
     }
 }
 
-/// The registry's state as it was last seen, and the schemas that were parsed from it.
+/// The latest snapshot of the schema registry, and a cache of parsed schemas.
 #[derive(Default)]
 pub(crate) struct Schemas {
     /// `None` until the cluster has a registry. Then records that merely begin with a zero get no remark.
@@ -48,25 +48,25 @@ pub(crate) struct Schemas {
 }
 
 impl Schemas {
-    /// Whether these facts have a record whose schema was not registered for its topic at the last look.
+    /// Whether any record uses a schema that the snapshot does not list for its topic.
     pub(crate) fn lacks_any(&self, facts: &[Fact]) -> bool {
         facts.iter().any(|fact| {
             let Fact::Wrote(write) = fact else { return false };
             let mut parts = write.records.iter().flat_map(|record| &record.encoded);
-            parts.any(|part| !self.belongs(&write.place.topic, part))
+            parts.any(|part| !self.is_registered(&write.partition.topic, part))
         })
     }
 
-    pub(crate) fn see(&mut self, catalog: Catalog) {
+    pub(crate) fn update(&mut self, catalog: Catalog) {
         self.catalog = Some(catalog);
     }
 
-    /// Replaces the excerpts of keys and values by those of their JSON, or adds why they stay bytes.
+    /// Replaces the previews of keys and values with JSON, or appends the reason why decoding failed.
     pub(crate) fn decode(&mut self, facts: &mut [Fact]) {
         for fact in facts {
             if let Fact::Wrote(write) = fact {
                 for record in &mut write.records {
-                    self.decode_record(&write.place.topic, record);
+                    self.decode_record(&write.partition.topic, record);
                 }
             }
         }
@@ -77,31 +77,29 @@ impl Schemas {
             if self.catalog.is_none() {
                 return;
             }
-            let shown = if part.is_key { &mut record.key } else { &mut record.value };
-            let bytes = shown.take().unwrap_or_default();
-            *shown = Some(match self.json(topic, &part) {
-                Ok(json) if part.may_be_coincidence && !self.belongs(topic, &part) => format!(
-                    "{} (a guess: schema {} is not this topic's)",
-                    beginning(json.as_bytes()),
-                    part.id
-                ),
+            let excerpt = if part.is_key { &mut record.key } else { &mut record.value };
+            let bytes = excerpt.take().unwrap_or_default();
+            *excerpt = Some(match self.json(topic, &part) {
+                Ok(json) if part.may_be_coincidence && !self.is_registered(topic, &part) => {
+                    format!("{} (a guess: schema {} is not this topic's)", preview(json.as_bytes()), part.id)
+                }
                 Ok(json) if self.is_ambiguous(topic, &part) => format!(
                     "{} (a guess: schema {} differs between contexts)",
-                    beginning(json.as_bytes()),
+                    preview(json.as_bytes()),
                     part.id
                 ),
-                Ok(json) => beginning(json.as_bytes()),
-                Err(why) => format!("{bytes} (not decoded: {})", printable(&why)),
+                Ok(json) => preview(json.as_bytes()),
+                Err(error) => format!("{bytes} (not decoded: {})", printable(&error)),
             });
         }
     }
 
-    fn belongs(&self, topic: &str, part: &Encoded) -> bool {
-        !self.own_ids(topic, part).is_empty()
+    fn is_registered(&self, topic: &str, part: &EncodedPart) -> bool {
+        !self.registered_ids(topic, part).is_empty()
     }
 
-    /// What the part's id or GUID stands for in each context in which a subject of the topic has it.
-    fn own_ids(&self, topic: &str, part: &Encoded) -> Vec<schemas::SchemaId> {
+    /// Resolves the part's id or GUID in every context where a subject of the topic uses it.
+    fn registered_ids(&self, topic: &str, part: &EncodedPart) -> Vec<schemas::SchemaId> {
         let Some(catalog) = &self.catalog else { return Vec::new() };
         let contexts = std::iter::successors(Some(Arc::<str>::from(Subject::DEFAULT_CONTEXT)), |last| {
             catalog.context_after(last)
@@ -116,7 +114,7 @@ impl Schemas {
         ids
     }
 
-    fn is_ambiguous(&self, topic: &str, part: &Encoded) -> bool {
+    fn is_ambiguous(&self, topic: &str, part: &EncodedPart) -> bool {
         let Some(catalog) = &self.catalog else { return false };
         let texts = |id: &schemas::SchemaId| {
             let stored = catalog.schema(id)?;
@@ -125,22 +123,22 @@ impl Schemas {
                 Vec::from_iter(sources(catalog, &id.context, stored).iter().map(|it| it.text)),
             ))
         };
-        self.own_ids(topic, part).windows(2).any(|pair| texts(&pair[0]) != texts(&pair[1]))
+        self.registered_ids(topic, part).windows(2).any(|pair| texts(&pair[0]) != texts(&pair[1]))
     }
 
-    fn json(&mut self, topic: &str, part: &Encoded) -> Result<String, String> {
+    fn json(&mut self, topic: &str, part: &EncodedPart) -> Result<String, String> {
         let (Some(id), Some(catalog)) = (self.find(topic, part), &self.catalog) else {
             return Err(format!("schema {} is unknown", part.id));
         };
         let payload = part.payload.as_ref().ok_or("it is too long")?;
         let schema = self.parsed.entry(id.clone()).or_insert_with(|| parse(catalog, &id));
-        schema.as_ref().map_err(String::clone)?.decode(payload).map_err(|why| why.to_string())
+        schema.as_ref().map_err(String::clone)?.decode(payload).map_err(|error| error.to_string())
     }
 
-    /// An id is that of a context in which the topic's subject has it, or else that of the default context.
-    fn find(&self, topic: &str, part: &Encoded) -> Option<schemas::SchemaId> {
+    /// Prefers a context where the topic's subject uses the id, and falls back to the default context.
+    fn find(&self, topic: &str, part: &EncodedPart) -> Option<schemas::SchemaId> {
         let catalog = self.catalog.as_ref()?;
-        let id = self.own_ids(topic, part).into_iter().next().or_else(|| match part.id {
+        let id = self.registered_ids(topic, part).into_iter().next().or_else(|| match part.id {
             SchemaId::Guid(guid) => catalog.ids_of_guid(guid).next().cloned(),
             SchemaId::Id(number) => Some(Subject::parse("").id(number)),
         })?;
@@ -150,11 +148,12 @@ impl Schemas {
 
 fn parse(catalog: &Catalog, id: &schemas::SchemaId) -> Result<Schema, String> {
     let stored = catalog.schema(id).expect("the id was found in this catalog");
-    let kind = stored.kind.parse::<SchemaType>().map_err(|why| why.to_string())?;
-    Schema::parse(kind, &stored.text, &sources(catalog, &id.context, stored)).map_err(|why| why.to_string())
+    let kind = stored.kind.parse::<SchemaType>().map_err(|error| error.to_string())?;
+    Schema::parse(kind, &stored.text, &sources(catalog, &id.context, stored))
+        .map_err(|error| error.to_string())
 }
 
-/// All that a schema uses, each behind what that one uses. The parser names what is missing.
+/// The schema's transitive references, dependencies first. The parser reports missing ones.
 fn sources<'a>(catalog: &'a Catalog, context: &str, stored: &'a StoredSchema) -> Vec<ResolvedReference<'a>> {
     let mut sources = Vec::new();
     let mut seen = SortedSet::new();

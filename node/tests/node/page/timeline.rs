@@ -6,20 +6,20 @@ use highwater_client::{
     Consumer, ConsumerOptions, MembershipOptions, NewRecord, Producer, ProducerOptions, Reset,
 };
 use highwater_test::sweep::Report;
-use highwater_test::timeline::{Details, Heading, Lane, Step, page};
+use highwater_test::timeline::{Details, FailureSummary, Heading, Lane, Observations, Step, page};
 use highwater_test::{Cluster, Request, Timeline};
 use serde_json::{Value, json};
 use std::path::Path;
 
 const TOPIC: &str = "orders-3f2b8c1e-07aa-4c1d-9e55-0123456789ab";
-/// Whether the step to which the page has gone is inside the drawing's window.
+/// Whether the selected step is inside the viewport of the diagram.
 const CURRENT_IS_VISIBLE: &str = "(() => {
     const [step, window] = ['.step.current', '#tests'].map((it) => document.querySelector(it).getBoundingClientRect());
     return step.top > window.top && step.bottom < window.bottom && window.bottom <= innerHeight;
 })()";
 
 #[tokio::test]
-async fn a_timeline_opens_at_its_trouble_and_shows_the_way_of_a_record() {
+async fn a_timeline_opens_at_its_fault_and_shows_the_history_of_a_record() {
     let Some(mut browser) = Browser::start() else { return };
     let dir = tempfile::tempdir().unwrap();
     // The policy reports each script, style or request that it blocks.
@@ -35,28 +35,43 @@ async fn a_timeline_opens_at_its_trouble_and_shows_the_way_of_a_record() {
         seed: Some(7),
         end: Some("exit code 1".to_owned()),
         failed_tests: vec!["test_billing".to_owned()],
-        troubles: Vec::new(),
+        faults: Vec::new(),
+        failures: vec![FailureSummary {
+            test: Some("test_billing".to_owned()),
+            error: Some(format!("AssertionError: 3 != 2\n{MARKUP}")),
+            experiment: Some("fails 3 of 3 times".to_owned()),
+            observations: Some(Observations::of([&report.details], Some("test_billing"))),
+        }],
         replay_command: Some(format!("highwater test --replay seed-7.toml -- {MARKUP}")),
     };
     open(&mut browser, &dir.path().join("run.html"), &page(&heading, &[(&report.timeline, &report.details)]));
-    for words in
-        ["test_billing fails", "seed 7", "its answer is lost", "--replay seed-7.toml", "is stored twice"]
-    {
-        assert!(text(&mut browser, "#summary").contains(words), "{words}");
+    for phrase in [
+        "test_billing fails",
+        "seed 7",
+        "its response is lost",
+        "--replay seed-7.toml",
+        "Stored twice: 1 record",
+        "AssertionError: 3 != 2",
+        "fails 3 of 3 times",
+    ] {
+        assert!(text(&mut browser, "#summary").contains(phrase), "{phrase}");
     }
     browser.until(CURRENT_IS_VISIBLE);
-    assert!(text(&mut browser, ".step.current.trouble").contains("its answer is lost"));
+    assert!(text(&mut browser, ".step.current.fault").contains("its response is lost"));
     assert_eq!(text(&mut browser, ".fold[open] > summary .name"), "test_billing");
     let lanes = text(&mut browser, ".lanes");
     assert!(["#2", "#3", "consumer in billing", "node 1"].iter().all(|it| lanes.contains(it)), "{lanes}");
 
     assert_eq!(text(&mut browser, ".step.current .record"), "orders-3f2b…-0@1");
     browser.value("document.querySelector('.step.current .record').click()");
-    let way = text(&mut browser, "#panel");
-    let stations = [TOPIC, "Written by rdkafka #2", "Delivered to rdkafka #3", "Committed by rdkafka #3"];
-    assert!(stations.iter().all(|it| way.contains(it)), "{way}");
-    assert!(way.contains("</script><script>window.harmed=1") && way.contains("\\u{202e}"), "{way}");
-    assert_eq!(browser.value("document.querySelectorAll('.step.on-way').length"), 3);
+    let history = text(&mut browser, "#panel");
+    let events = [TOPIC, "Written by rdkafka #2", "Delivered to rdkafka #3", "Committed by rdkafka #3"];
+    assert!(events.iter().all(|it| history.contains(it)), "{history}");
+    assert!(
+        history.contains("</script><script>window.harmed=1") && history.contains("\\u{202e}"),
+        "{history}"
+    );
+    assert_eq!(browser.value("document.querySelectorAll('.step.of-record').length"), 3);
     browser.call("Input.dispatchKeyEvent", json!({ "type": "keyDown", "key": "Escape" }));
     browser.until("document.querySelector('#panel').hidden");
     assert_is_unharmed(&mut browser);
@@ -89,7 +104,7 @@ async fn two_tests() -> Cluster {
     kafka.end_test(MARKUP, false);
 
     kafka.begin_test("test_billing");
-    kafka.lose_answer(Request::Produce);
+    kafka.lose_response(Request::Produce);
     send(false).await;
     let options = ConsumerOptions { reset: Reset::Earliest, auto_commit: None, ..Default::default() };
     let group = MembershipOptions::of_group("billing");
@@ -107,7 +122,7 @@ async fn two_tests() -> Cluster {
 fn a_long_suite(browser: &mut Browser, dir: &Path) {
     const TESTS: usize = 400;
     const STEPS_OF_TEST: usize = 50;
-    const TROUBLED_STEP: usize = 18_020;
+    const FAULTED_STEP: usize = 18_020;
     let steps = (1..=TESTS * STEPS_OF_TEST).map(|number| Step {
         number,
         ms: number as u64,
@@ -115,13 +130,13 @@ fn a_long_suite(browser: &mut Browser, dir: &Path) {
         request: Some(Request::Produce),
         node: Some(1),
         text: format!("writes record {number}"),
-        mishap: (number == TROUBLED_STEP).then(|| "is lost on its way".to_owned()),
+        mishap: (number == FAULTED_STEP).then(|| "is lost on its way".to_owned()),
         times: 1,
     });
     let timeline = Timeline { steps: steps.collect(), ..Timeline::default() };
     let tests = (0..TESTS).map(|index| {
         let steps = 1 + index * STEPS_OF_TEST..1 + (index + 1) * STEPS_OF_TEST;
-        let has_failed = steps.contains(&TROUBLED_STEP);
+        let has_failed = steps.contains(&FAULTED_STEP);
         json!({
             "name": format!("test_{index}"),
             "outcome": if has_failed { "failed" } else { "passed" },

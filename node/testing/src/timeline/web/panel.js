@@ -1,13 +1,13 @@
 /**
- * What stands beside the drawing: a step in full, the way of a record, or the results of a search.
+ * The side panel: a step's details, a record's history, or search results.
  * @module
  */
 
 import { button, counted, element, shortened } from "./text.js";
 
 /** @typedef {import("./model.js").Step} Step */
-/** @typedef {import("./model.js").Way} Way */
-/** @typedef {{goTo: (step: Step) => void, showRecord: (way: Way) => void}} PanelActions */
+/** @typedef {import("./model.js").RecordHistory} RecordHistory */
+/** @typedef {{goTo: (step: Step) => void, showRecord: (record: RecordHistory) => void}} PanelActions */
 
 const LISTED_MAX = 100;
 
@@ -20,43 +20,43 @@ export function stepPanel(step, actions) {
   return [
     element("h2", "", `Step ${step.number}`),
     element("p", "quiet", `${to}after ${(step.ms / 1000).toFixed(3)} s`),
-    element("p", "", element("b", "", step.lane.name), ` ${step.text}.`, step.mishap && ` This ${step.mishap}.`),
-    step.trouble && element("p", "bad", step.trouble),
+    element("p", "", element("b", "", step.lane.name), ` ${step.text}.`, step.disruption && ` This ${step.disruption}.`),
+    step.fault && element("p", "bad", step.fault),
     ...(step.records.length > 0 ? recordList(step.records, actions) : []),
   ];
 }
 
 /**
- * @param {Way} way
+ * @param {RecordHistory} record
  * @param {PanelActions} actions
  */
-export function recordPanel(way, actions) {
-  const { steps, visitsMax } = way.cluster;
-  const stations = [
-    { kind: "write", verb: "Written by", number: way.written, group: null },
-    ...way.delivered.map(([number, group]) => ({ kind: "read", verb: "Delivered to", number, group })),
-    ...way.committed.map(([number, group]) => ({ kind: "commit", verb: "Committed by", number, group })),
+export function recordPanel(record, actions) {
+  const { steps, eventsMax } = record.cluster;
+  const events = [
+    { kind: "write", verb: "Written by", number: record.written, group: null },
+    ...record.delivered.map(([number, group]) => ({ kind: "read", verb: "Delivered to", number, group })),
+    ...record.committed.map(([number, group]) => ({ kind: "commit", verb: "Committed by", number, group })),
   ].sort((one, other) => one.number - other.number);
-  const items = stations.map(({ kind, verb, number, group }) => {
+  const items = events.map(({ kind, verb, number, group }) => {
     const step = steps[number - 1];
     const link = button("link", `step ${number}`, () => actions.goTo(step));
     const where = element("div", "quiet", link, group && ` · group ${shortened(group)}`);
-    const mishap = step.mishap && element("div", "bad", `This ${step.mishap}.`);
-    return element("li", kind, `${verb} `, element("b", "", shortened(step.lane.name)), where, mishap);
+    const disruption = step.disruption && element("div", "bad", `This ${step.disruption}.`);
+    return element("li", kind, `${verb} `, element("b", "", shortened(step.lane.name)), where, disruption);
   });
   const field = (/** @type {string} */ name, /** @type {string | null} */ text) => [
     element("dt", "", name),
     element("dd", text === null ? "quiet" : "", text ?? "null"),
   ];
-  const isCut = way.delivered.length >= visitsMax || way.committed.length >= visitsMax;
+  const isTruncated = record.delivered.length >= eventsMax || record.committed.length >= eventsMax;
   const delivery = "Clients fetch ahead, so a service may not have seen each record that was delivered.";
   return [
-    element("h2", "", way.name),
-    element("dl", "", ...field("key", way.key), ...field("value", way.value)),
-    way.isUncommitted && element("p", "bad", "Its transaction is not committed."),
-    element("ol", "way", ...items),
-    isCut && element("p", "quiet", "Later deliveries and commits are not listed."),
-    element("p", "quiet", way.delivered.length > 0 ? delivery : "It was delivered to nobody."),
+    element("h2", "", record.name),
+    element("dl", "", ...field("key", record.key), ...field("value", record.value)),
+    record.isUncommitted && element("p", "bad", "Its transaction is not committed."),
+    element("ol", "history", ...items),
+    isTruncated && element("p", "quiet", "Later deliveries and commits are not listed."),
+    element("p", "quiet", record.delivered.length > 0 ? delivery : "No recorded fetch returned it."),
   ];
 }
 
@@ -66,10 +66,10 @@ export function recordPanel(way, actions) {
  * @param {PanelActions} actions
  */
 export function searchPanel(query, clusters, actions) {
-  const wanted = query.toLowerCase();
-  const has = (/** @type {(string | null)[]} */ texts) => texts.some((text) => text?.toLowerCase().includes(wanted));
-  const records = clusters.flatMap((cluster) => cluster.records.filter((way) => has([way.name, way.key, way.value])));
-  const steps = clusters.flatMap((cluster) => cluster.steps.filter((step) => has([step.text, step.mishap, step.lane.name])));
+  const needle = query.toLowerCase();
+  const has = (/** @type {(string | null)[]} */ texts) => texts.some((text) => text?.toLowerCase().includes(needle));
+  const records = clusters.flatMap((cluster) => cluster.records.filter((record) => has([record.name, record.key, record.value])));
+  const steps = clusters.flatMap((cluster) => cluster.steps.filter((step) => has([step.text, step.disruption, step.lane.name])));
   const stepItem = (/** @type {Step} */ step) => {
     const link = button("link", `step ${step.number}`, () => actions.goTo(step));
     return element("li", "", link, shortened(` ${step.lane.name} ${step.text}`));
@@ -78,13 +78,13 @@ export function searchPanel(query, clusters, actions) {
 }
 
 /**
- * @param {Way[]} records
+ * @param {RecordHistory[]} records
  * @param {PanelActions} actions
  */
 function recordList(records, actions) {
-  return list(records, "record", (way) => {
-    const content = way.key === null ? ` ${way.value}` : ` ${way.key}: ${way.value}`;
-    return element("li", "", button("link record", shortened(way.name), () => actions.showRecord(way)), shortened(content));
+  return list(records, "record", (record) => {
+    const content = record.key === null ? ` ${record.value}` : ` ${record.key}: ${record.value}`;
+    return element("li", "", button("link record", shortened(record.name), () => actions.showRecord(record)), shortened(content));
   });
 }
 

@@ -1,11 +1,11 @@
 /**
- * Elements from text. Nothing here takes markup, so what users write into records and names is only ever text.
+ * DOM helpers. None of them parses markup, so user data is always rendered as text.
  * @module
  */
 
 /** @typedef {Node | string | null | undefined | false} Child */
 
-/** Characters that turn the direction of text around, or that have no width. */
+/** Bidirectional controls and zero-width characters. */
 const HIDDEN = /[\u200b-\u200f\u202a-\u202e\u2060-\u2069\ufeff]/g;
 /** A UUID, a run of hexadecimal digits, or a long word that mixes letters and digits. */
 const RANDOM = /[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?<![a-z0-9])(?=[a-z]*\d)(?:[a-z0-9]{20,}|[0-9a-f]{12,})(?![a-z0-9])/gi;
@@ -23,12 +23,12 @@ const takenNames = new Set();
  * @param {Child[]} children
  */
 export function element(tag, className, ...children) {
-  const made = document.createElement(tag);
-  if (className) made.className = className;
+  const created = document.createElement(tag);
+  if (className) created.className = className;
   for (const child of children) {
-    if (child) made.append(child instanceof Node ? child : visible(child));
+    if (child) created.append(child instanceof Node ? child : visible(child));
   }
-  return made;
+  return created;
 }
 
 /**
@@ -37,17 +37,17 @@ export function element(tag, className, ...children) {
  * @param {() => void} action
  */
 export function button(className, label, action) {
-  const made = element("button", className, label);
-  made.type = "button";
-  made.onclick = (event) => {
+  const created = element("button", className, label);
+  created.type = "button";
+  created.onclick = (event) => {
     event.stopPropagation();
     action();
   };
-  return made;
+  return created;
 }
 
 /** @param {string} selector */
-export function part(selector) {
+export function requireElement(selector) {
   const found = document.querySelector(selector);
   if (!(found instanceof HTMLElement)) throw new Error(`the page has no ${selector}`);
   return found;
@@ -59,7 +59,7 @@ export function visible(text) {
 }
 
 /**
- * Cuts the random parts of names short. Parts that differ stay different.
+ * Abbreviates the random parts of names, keeping distinct parts distinct.
  * @param {string} text
  */
 export function shortened(text) {

@@ -1,8 +1,8 @@
-//! A cluster's timeline as the page's script reads it (`web/model.js`). Steps and records are rows, which keeps the file small.
+//! The JSON that `web/model.js` reads. Steps and records are arrays, which keeps the file small.
 
-use super::details::TestDetails;
-use super::ways::VISITS_MAX;
-use super::{Details, Lane, Timeline, Visit};
+use super::details::{TestDetails, TestOutcome};
+use super::traces::RECORD_EVENTS_MAX;
+use super::{Details, Lane, RecordEvent, Timeline};
 use crate::Request;
 use highwater_core::sorted::SortedMap;
 use serde::Serialize;
@@ -14,12 +14,13 @@ struct LaneData<'a> {
     role: &'a str,
 }
 
-/// Time, lane, the node's lane, request, text, mishap, times.
+/// Time, lane, the node's lane, request, text, disruption, repetitions.
 type StepRow<'a> = (u64, usize, Option<usize>, Option<Request>, &'a str, Option<&'a str>, u64);
 /// Steps, each with a group.
-type Visits<'a> = Vec<(usize, Option<&'a str>)>;
+type RecordEvents<'a> = Vec<(usize, Option<&'a str>)>;
 /// Name, key, value, whether it is uncommitted, written, delivered, committed.
-type RecordRow<'a> = (&'a str, Option<&'a str>, Option<&'a str>, bool, usize, Visits<'a>, Visits<'a>);
+type RecordRow<'a> =
+    (&'a str, Option<&'a str>, Option<&'a str>, bool, usize, RecordEvents<'a>, RecordEvents<'a>);
 
 #[derive(Serialize)]
 pub(super) struct ClusterData<'a> {
@@ -27,11 +28,9 @@ pub(super) struct ClusterData<'a> {
     lanes: Vec<LaneData<'a>>,
     steps: Vec<StepRow<'a>>,
     records: Vec<RecordRow<'a>>,
-    troubles: Vec<(usize, &'a str)>,
-    /// The steps of the findings.
-    cited: Vec<usize>,
-    tests: &'a [TestDetails],
-    visits_max: usize,
+    faults: Vec<(usize, &'a str)>,
+    tests: Vec<TestData<'a>>,
+    events_max: usize,
 }
 
 impl<'a> ClusterData<'a> {
@@ -54,16 +53,16 @@ impl<'a> ClusterData<'a> {
             let node = step.node.map(|node| index_of(LaneData::of(&Lane::Node(node))));
             steps.push((step.ms, lane, node, step.request, &*step.text, step.mishap.as_deref(), step.times));
         }
-        let records = timeline.records.iter().map(|way| {
-            let [key, value] = [way.key.as_deref(), way.value.as_deref()];
+        let records = timeline.records.iter().map(|record| {
+            let [key, value] = [record.key.as_deref(), record.value.as_deref()];
             (
-                &*way.name,
+                &*record.name,
                 key,
                 value,
-                way.is_uncommitted,
-                way.written.step,
-                visits(&way.delivered),
-                visits(&way.committed),
+                record.is_uncommitted,
+                record.written.step,
+                events(&record.delivered),
+                events(&record.committed),
             )
         });
         Self {
@@ -71,11 +70,27 @@ impl<'a> ClusterData<'a> {
             lanes,
             steps,
             records: records.collect(),
-            troubles: troubles(timeline, details),
-            cited: timeline.findings.iter().flat_map(|finding| finding.steps.iter().copied()).collect(),
-            tests: &details.tests,
-            visits_max: VISITS_MAX,
+            faults: faults(timeline, details),
+            tests: details.tests.iter().map(TestData::of).collect(),
+            events_max: RECORD_EVENTS_MAX,
         }
+    }
+}
+
+#[derive(Serialize)]
+struct TestData<'a> {
+    name: &'a str,
+    outcome: TestOutcome,
+    first: usize,
+    end: usize,
+    has_fault: bool,
+    steps_left_out: u64,
+}
+
+impl<'a> TestData<'a> {
+    fn of(test: &'a TestDetails) -> Self {
+        let TestDetails { outcome, first, end, has_fault, steps_left_out, .. } = *test;
+        Self { name: &test.name, outcome, first, end, has_fault, steps_left_out }
     }
 }
 
@@ -91,13 +106,13 @@ impl LaneData<'_> {
     }
 }
 
-fn visits(visits: &[Visit]) -> Visits<'_> {
-    visits.iter().map(|visit| (visit.step, visit.group.as_deref())).collect()
+fn events(events: &[RecordEvent]) -> RecordEvents<'_> {
+    events.iter().map(|event| (event.step, event.group.as_deref())).collect()
 }
 
-/// Without details, nothing tells an injected trouble from the broker's own error. Then each mishap is shown as a trouble,
-/// and has no sentence.
-fn troubles<'a>(timeline: &'a Timeline, details: &'a Details) -> Vec<(usize, &'a str)> {
+/// Without details, injected faults are indistinguishable from broker errors. Every disrupted step is then
+/// displayed as a fault without a description.
+fn faults<'a>(timeline: &'a Timeline, details: &'a Details) -> Vec<(usize, &'a str)> {
     if details.client_of_step.is_empty() {
         return timeline
             .steps
@@ -106,5 +121,5 @@ fn troubles<'a>(timeline: &'a Timeline, details: &'a Details) -> Vec<(usize, &'a
             .map(|step| (step.number, ""))
             .collect();
     }
-    details.troubles.iter().map(|(step, sentence)| (*step, &**sentence)).collect()
+    details.faults.iter().map(|(step, sentence)| (*step, &**sentence)).collect()
 }

@@ -1,5 +1,5 @@
 /**
- * The drawing of one section: a lane for each client, group and node, and a row for each step.
+ * The diagram of one section: a lane for each client, group and node, and a row for each step.
  * Rows exist only near the window, so that 20,000 steps open at once.
  * @module
  */
@@ -9,16 +9,16 @@ import { recordNamed } from "./model.js";
 
 /** @typedef {import("./model.js").Lane} Lane */
 /** @typedef {import("./model.js").Step} Step */
-/** @typedef {import("./model.js").Way} Way */
+/** @typedef {import("./model.js").RecordHistory} RecordHistory */
 /** @typedef {import("./model.js").Cluster} Cluster */
-/** @typedef {{showStep: (step: Step) => void, showRecord: (way: Way) => void, mark: (row: HTMLElement, step: Step) => void}} Actions */
-/** @typedef {{lane: Lane, first: number, last: number, column: number}} Life A lane from its first row to its last. */
+/** @typedef {{showStep: (step: Step) => void, showRecord: (record: RecordHistory) => void, mark: (row: HTMLElement, step: Step) => void}} Actions */
+/** @typedef {{lane: Lane, first: number, last: number, column: number}} Lifeline A lane from its first row to its last. */
 
 const ROW_PIXELS = 32;
-const MISHAP_ROW_PIXELS = 56;
+const DISRUPTED_ROW_PIXELS = 56;
 const CHUNK_ROWS = 60;
-/** With more lanes, one that has ended leaves its column to a later one. */
-const COLUMNS_WANTED = 7;
+/** Beyond this many columns, new lanes reuse the columns of finished ones. */
+const COLUMNS_TARGET = 7;
 /** A longer pause between two steps is shown. */
 const PAUSE_MS = 500;
 const RECORD_NAME = /([\w.-]+-\d+@\d+)/;
@@ -34,7 +34,7 @@ const ARROWS = {
   EndTxn: "commit",
 };
 
-export class Drawing {
+export class Diagram {
   /**
    * @param {import("./model.js").Section} section
    * @param {HTMLElement} scroller
@@ -47,16 +47,16 @@ export class Drawing {
     /** The top of each row, and the bottom of the last. */
     this.tops = [0];
     for (const step of this.steps) {
-      this.tops.push(this.tops[this.tops.length - 1] + (step.mishap || step.trouble ? MISHAP_ROW_PIXELS : ROW_PIXELS));
+      this.tops.push(this.tops[this.tops.length - 1] + (step.disruption || step.fault ? DISRUPTED_ROW_PIXELS : ROW_PIXELS));
     }
-    this.lives = livesOf(this.steps);
-    this.columns = columnsOf([...this.lives.values()]);
+    this.lifelines = lifelinesOf(this.steps);
+    this.columns = columnsOf([...this.lifelines.values()]);
     this.head = element("div", "lanes");
     this.body = element("div", "steps");
-    this.element = element("div", "drawing", this.head, this.body);
+    this.element = element("div", "diagram", this.head, this.body);
     this.element.style.setProperty("--columns", String(Math.max(1, this.columns.length)));
     this.element.style.setProperty("--nodes", String(this.cluster.nodes.length));
-    /** @type {Life[]} */
+    /** @type {Lifeline[]} */
     this.named = [];
     this.nameLanes(0);
     this.drawLifelines();
@@ -64,25 +64,25 @@ export class Drawing {
   }
 
   /**
-   * The middle of a lane, as a length of CSS.
+   * The centre of a lane, as a CSS length.
    * @param {Lane} lane
    */
   middle(lane) {
     if (lane.kind === "node") {
       return `calc(100% - ${this.cluster.nodes.length - this.cluster.nodes.indexOf(lane) - 0.5} * var(--node))`;
     }
-    return `calc(var(--gutter) + ${(this.lives.get(lane)?.column ?? 0) + 0.5} * var(--column))`;
+    return `calc(var(--gutter) + ${(this.lifelines.get(lane)?.column ?? 0) + 0.5} * var(--column))`;
   }
 
   /**
-   * Writes above each column whose it is at this height.
+   * Labels each column with the lane that occupies it at this scroll position.
    * @param {number} pixels
    */
   nameLanes(pixels) {
-    const named = this.columns.map((lives) => lives.find((life) => this.tops[life.last + 1] > pixels) ?? lives[lives.length - 1]);
-    if (this.head.hasChildNodes() && named.every((life, index) => life === this.named[index])) return;
+    const named = this.columns.map((lifelines) => lifelines.find((lifeline) => this.tops[lifeline.last + 1] > pixels) ?? lifelines[lifelines.length - 1]);
+    if (this.head.hasChildNodes() && named.every((lifeline, index) => lifeline === this.named[index])) return;
     this.named = named;
-    const boxes = [...named.map((life) => life.lane), ...this.cluster.nodes].map((lane) => {
+    const boxes = [...named.map((lifeline) => lifeline.lane), ...this.cluster.nodes].map((lane) => {
       const box = element("div", `lane ${lane.kind}`, laneName(lane), lane.role && element("span", "", shortened(lane.role)));
       box.title = visible(`${lane.name}\n${lane.role}`.trim());
       box.style.left = this.middle(lane);
@@ -93,9 +93,9 @@ export class Drawing {
 
   drawLifelines() {
     const all = this.cluster.nodes.map((lane) => ({ lane, first: 0, last: this.steps.length - 1 }));
-    for (const lives of this.columns) {
-      // The first lane of a column hangs from its name.
-      all.push(...lives.map((life, index) => (index === 0 ? { ...life, first: 0 } : life)));
+    for (const lifelines of this.columns) {
+      // The first lifeline of a column starts at the header.
+      all.push(...lifelines.map((lifeline, index) => (index === 0 ? { ...lifeline, first: 0 } : lifeline)));
     }
     for (const { lane, first, last } of all) {
       const line = element("div", `lifeline ${lane.kind}`);
@@ -148,12 +148,12 @@ export class Drawing {
     row.style.height = `${this.tops[index + 1] - this.tops[index]}px`;
     row.style.setProperty("--from", this.middle(step.lane));
     row.classList.toggle("cited", step.isCited);
-    row.classList.toggle("trouble", step.trouble !== null);
+    row.classList.toggle("fault", step.fault !== null);
     row.onclick = () => this.actions.showStep(step);
     const label = element("div", "label", ...linked(step.text, this.cluster, step.number, this.actions));
     label.title = visible(`${step.lane.name} ${step.text}`);
-    const life = this.lives.get(step.lane);
-    if (life?.first === index && this.columns[life.column][0] !== life) {
+    const lifeline = this.lifelines.get(step.lane);
+    if (lifeline?.first === index && this.columns[lifeline.column][0] !== lifeline) {
       label.prepend(element("b", "", `${shortened(step.lane.name)} `));
     }
     if (step.node) {
@@ -163,12 +163,12 @@ export class Drawing {
       label.classList.add("note", step.lane.kind);
       // The note may lie across the lanes of other nodes.
       if (step.lane.kind === "node") label.prepend(`${step.lane.name} `);
-      label.classList.toggle("grave", /^(dies|is killed|is cut off|kills)/.test(step.text));
+      label.classList.toggle("severe", /^(dies|is killed|is cut off|is isolated|kills)/.test(step.text));
       row.append(label);
     }
     const times = step.times > 1 ? ` (${step.times} times)` : "";
-    const fate = step.mishap ? `${step.mishap}${times}` : step.trouble;
-    if (fate) row.append(element("div", "fate", element("span", "", shortened(fate))));
+    const effect = step.disruption ? `${step.disruption}${times}` : step.fault;
+    if (effect) row.append(element("div", "effect", element("span", "", shortened(effect))));
     this.actions.mark(row, step);
     return row;
   }
@@ -187,42 +187,42 @@ function laneName(lane) {
  * The lanes that are not nodes, in the order of their first steps.
  * @param {Step[]} steps
  */
-function livesOf(steps) {
-  /** @type {Map<Lane, Life>} */
-  const lives = new Map();
+function lifelinesOf(steps) {
+  /** @type {Map<Lane, Lifeline>} */
+  const lifelines = new Map();
   steps.forEach(({ lane }, row) => {
-    if (lane.kind !== "node") lives.set(lane, { lane, first: lives.get(lane)?.first ?? row, last: row, column: 0 });
+    if (lane.kind !== "node") lifelines.set(lane, { lane, first: lifelines.get(lane)?.first ?? row, last: row, column: 0 });
   });
-  return lives;
+  return lifelines;
 }
 
 /**
  * Gives each lane its column.
- * @param {Life[]} lives
+ * @param {Lifeline[]} lifelines
  */
-function columnsOf(lives) {
-  /** @type {Life[][]} */
+function columnsOf(lifelines) {
+  /** @type {Lifeline[][]} */
   const columns = [];
-  for (const life of lives) {
-    const end = (/** @type {Life[]} */ column) => column[column.length - 1].last;
-    const free = columns.filter((column) => end(column) < life.first).sort((one, other) => end(one) - end(other));
-    const column = (columns.length >= COLUMNS_WANTED && free.at(0)) || columns[columns.push([]) - 1];
-    life.column = columns.indexOf(column);
-    column.push(life);
+  for (const lifeline of lifelines) {
+    const end = (/** @type {Lifeline[]} */ column) => column[column.length - 1].last;
+    const free = columns.filter((column) => end(column) < lifeline.first).sort((one, other) => end(one) - end(other));
+    const column = (columns.length >= COLUMNS_TARGET && free.at(0)) || columns[columns.push([]) - 1];
+    lifeline.column = columns.indexOf(column);
+    column.push(lifeline);
   }
   return columns;
 }
 
 /**
- * A text in which the names of records are buttons, and random names are short.
+ * Turns the record names in a text into buttons, and abbreviates random names.
  * @param {string} text
  * @param {Cluster} cluster
  * @param {number} step
  * @param {Actions} actions
  */
 export function linked(text, cluster, step, actions) {
-  return text.split(RECORD_NAME).map((piece) => {
-    const way = recordNamed(cluster, piece, step);
-    return way ? button("link record", shortened(piece), () => actions.showRecord(way)) : visible(shortened(piece));
+  return text.split(RECORD_NAME).map((fragment) => {
+    const record = recordNamed(cluster, fragment, step);
+    return record ? button("link record", shortened(fragment), () => actions.showRecord(record)) : visible(shortened(fragment));
   });
 }

@@ -1,0 +1,237 @@
+//! What the brokers observed during a test, and how that differs from passing runs.
+//!
+//! Each cluster reduces its journal to one [`Observed`] per test, which travels to `highwater test` in its report.
+//! [`Observations`] merges the clusters, compares runs and prints the result. A row states only what the journal
+//! shows. It never infers what a client intended, or whether the client belongs to the test.
+
+mod comparison;
+mod progress;
+mod reads;
+mod row;
+#[cfg(test)]
+mod scenario;
+#[cfg(test)]
+mod tests;
+mod window;
+mod writes;
+
+pub use row::RowKind;
+pub(super) use window::Evidence;
+
+use super::{Details, Diagnosis, Finding, TestOutcome};
+use crate::faults::names::pattern;
+use row::Row;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+const ROWS_PRINTED_MAX: usize = 6;
+const FINDINGS_MAX: usize = 12;
+
+/// The rows and totals of one test, or of a whole run. The default means that nothing is known.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Observed {
+    rows: Vec<Row>,
+    /// In order of first use, which pairs random names between runs.
+    topics: Vec<TopicTotals>,
+    /// The groups and clients, also in order of first use.
+    actors: Vec<String>,
+    /// Whether every step was recorded. Only then can a row say that something never happened.
+    is_complete: bool,
+    has_concurrent_tests: bool,
+    /// The time from the last request that a fault hit to the end.
+    since_fault_ms: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct TopicTotals {
+    name: String,
+    /// Excludes the records of transactions that did not commit.
+    stored: usize,
+    /// How many of the stored records repeat the key and value of another.
+    duplicates: usize,
+    /// Records that may be stored at an unknown offset, as with `acks=0`.
+    untraced: usize,
+}
+
+/// The observations of one test in one run.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Observations {
+    #[serde(flatten)]
+    observed: Observed,
+    /// Whether no cluster knows where the test began and ended.
+    is_whole_run: bool,
+    passing_runs: usize,
+    /// Whether the comparison removed a loss that passing runs have too.
+    has_usual_losses: bool,
+}
+
+impl Observations {
+    /// Collects a test's observations from all clusters. Covers the whole run if no cluster has marked the test.
+    pub fn of<'a>(clusters: impl IntoIterator<Item = &'a Details>, test: Option<&str>) -> Self {
+        let clusters: Vec<_> = clusters.into_iter().enumerate().collect();
+        let marked = clusters.iter().filter_map(|(index, it)| Some((*index, &it.test(test?)?.observed)));
+        let mut parts: Vec<_> = marked.collect();
+        let is_whole_run = parts.is_empty();
+        if is_whole_run {
+            parts.extend(clusters.iter().map(|(index, details)| (*index, &details.observed)));
+        }
+        let mut observed = Observed { is_complete: !parts.is_empty(), ..Observed::default() };
+        for (cluster, part) in parts {
+            observed.merge(cluster, part);
+        }
+        // Within a kind, earlier rows come first, because later ones are often their consequence.
+        observed.rows.sort_by_key(|row| (row.kind, row.example.steps.first().copied()));
+        Self { observed, is_whole_run, ..Self::default() }
+    }
+
+    /// The kind of the first row.
+    pub fn gravest(&self) -> Option<RowKind> {
+        self.rows().next().map(|row| row.kind)
+    }
+
+    /// The first row as the `verdict` of the JSON report.
+    pub fn diagnosis(&self) -> Diagnosis {
+        self.rows().next().map_or_else(Diagnosis::default, |row| Diagnosis {
+            cause: row.kind.cause(),
+            client: row.example.client.as_deref().map(pattern),
+            step: row.example.steps.first().copied(),
+            ..Diagnosis::default()
+        })
+    }
+
+    /// Whether the only rows are duplicates, which at-least-once delivery permits.
+    pub fn has_only_duplicates(&self) -> bool {
+        use RowKind::{DeliveredTwice, MoreStored, Refetched, StoredTwice};
+        let is_duplicate = |row: &Row| match row.kind {
+            StoredTwice | DeliveredTwice | Refetched => true,
+            MoreStored => row.passing_count > Some(0),
+            _ => false,
+        };
+        self.observed.is_complete
+            && matches!(self.gravest(), Some(StoredTwice | DeliveredTwice))
+            && self.rows().all(is_duplicate)
+    }
+
+    /// The rows as the `findings` of the JSON report.
+    pub fn findings(&self) -> Vec<Finding> {
+        self.rows().map(Row::finding).collect()
+    }
+
+    pub(super) fn findings_by_cluster(&self) -> Vec<(usize, Finding)> {
+        self.rows().map(|row| (row.example.cluster, row.finding())).collect()
+    }
+
+    /// A topic without any consumer is worth a row only if passing runs have one.
+    fn rows(&self) -> impl Iterator<Item = &Row> {
+        let rows = self.observed.rows.iter();
+        rows.filter(|row| row.kind != RowKind::Undelivered || row.actor.is_some() || self.passing_runs > 0)
+    }
+
+    pub(super) fn title(&self) -> String {
+        let scope = if self.is_whole_run { "the whole run" } else { "this test" };
+        match self.passing_runs {
+            0 => format!("What the brokers saw in {scope} (not compared with a passing run)"),
+            1 => format!("How {scope} differs from 1 passing run"),
+            runs => format!("How {scope} differs from {runs} passing runs"),
+        }
+    }
+
+    /// The line about losses. `None` if the first row already reports one.
+    pub(super) fn loss_summary(&self) -> Option<&'static str> {
+        use RowKind::{FailedWrite, FewerStored, StoredElsewhere, Unconfirmed};
+        let has = |kind| self.rows().any(|row| row.kind == kind);
+        Some(if self.gravest().is_some_and(RowKind::is_loss) {
+            return None;
+        } else if !self.observed.is_complete {
+            "Lost: unknown, because the timeline is incomplete."
+        } else if has(Unconfirmed) || has(FailedWrite) {
+            "Lost: unknown. The brokers cannot tell whether every record below was stored in some form."
+        } else if self.observed.topics.iter().any(|topic| topic.untraced > 0) {
+            "Lost: unknown. Some writes were never acknowledged, as with acks=0, and cannot be traced."
+        } else if self.has_usual_losses {
+            "Lost in Kafka: no more than in passing runs. Brokers cannot see a service's database."
+        } else if has(FewerStored) && !has(StoredElsewhere) {
+            "Lost: none seen in Kafka, but fewer records were written. Brokers cannot see a service's database."
+        } else {
+            "Lost: none seen in Kafka. Brokers cannot see a loss inside a service or its database."
+        })
+    }
+
+    pub(super) fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.observed.is_complete && self.gravest().is_none() {
+            notes.push("No other row applies.".to_owned());
+        }
+        if let Some(ms) = self.observed.since_fault_ms {
+            notes.push(format!("The last recorded fault hit {} before the end.", seconds(ms)));
+        }
+        if self.observed.has_concurrent_tests {
+            notes.push("Other tests ran at the same time, and the rows include their requests.".to_owned());
+        }
+        notes
+    }
+}
+
+impl fmt::Display for Observations {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}:", self.title())?;
+        self.loss_summary().iter().try_for_each(|line| writeln!(f, "  {line}"))?;
+        for row in self.rows().take(ROWS_PRINTED_MAX) {
+            writeln!(f, "  {} See {}", row.summary(), row.kind.link())?;
+            if !row.example.text.is_empty() {
+                writeln!(f, "    {}", row.example.text)?;
+            }
+        }
+        if let omitted @ 1.. = self.rows().skip(ROWS_PRINTED_MAX).count() {
+            writeln!(f, "  The timeline lists {omitted} more.")?;
+        }
+        self.notes().iter().try_for_each(|note| writeln!(f, "  {note}"))
+    }
+}
+
+impl Observed {
+    fn merge(&mut self, cluster: usize, other: &Self) {
+        let known_rows = self.rows.len();
+        for mut row in other.rows.iter().cloned() {
+            row.example.cluster = cluster;
+            let mut known = self.rows[..known_rows].iter_mut();
+            match known.find(|it| it.kind == row.kind && it.topic == row.topic && it.actor == row.actor) {
+                Some(known) => known.count += row.count,
+                None => self.rows.push(row),
+            }
+        }
+        for topic in &other.topics {
+            match self.topics.iter_mut().find(|it| it.name == topic.name) {
+                Some(known) => {
+                    known.stored += topic.stored;
+                    known.duplicates += topic.duplicates;
+                    known.untraced += topic.untraced;
+                }
+                None => self.topics.push(topic.clone()),
+            }
+        }
+        self.actors.extend_from_slice(&other.actors);
+        self.is_complete &= other.is_complete;
+        self.has_concurrent_tests |= other.has_concurrent_tests;
+        self.since_fault_ms = other.since_fault_ms.or(self.since_fault_ms);
+    }
+}
+
+/// The findings of a [`Timeline`](super::Timeline), with failed tests first. Omits tests that passed without a fault.
+pub(super) fn findings(details: &Details) -> Vec<Finding> {
+    let mut tests: Vec<_> =
+        details.tests.iter().filter(|it| it.has_fault || it.outcome != TestOutcome::Passed).collect();
+    tests.sort_by_key(|test| test.outcome);
+    let is_in_test = |step: &usize| details.tests.iter().any(|test| (test.first..test.end).contains(step));
+    let outside_tests = details.observed.rows.iter().filter(|row| !row.example.steps.iter().any(is_in_test));
+    let rows = tests
+        .iter()
+        .flat_map(|test| &test.observed.rows)
+        .chain(outside_tests)
+        .filter(|row| !row.kind.is_backlog());
+    rows.take(FINDINGS_MAX).map(Row::finding).collect()
+}
+
+fn seconds(ms: u64) -> String {
+    format!("{:.1} s", ms as f64 / 1000.0)
+}

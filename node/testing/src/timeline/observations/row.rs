@@ -1,0 +1,174 @@
+//! The rows of a report. docs/test-results.md has a section for each [`RowKind`].
+
+use crate::timeline::{Cause, Finding};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// What a row counts, ordered from the gravest kind to the mildest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RowKind {
+    /// Every write of a record failed.
+    NeverStored,
+    /// A record exists only in aborted transactions.
+    Aborted,
+    /// A group committed past a record that it never received.
+    CommittedUndelivered,
+    /// A consumer jumped to the latest offset, past uncommitted records.
+    Skipped,
+    /// A fault matches a known limit of the client's library.
+    ClientLimit,
+    /// A consumer without a group read other partitions of the topic, but not this one.
+    UnreadPartition,
+    /// A `read_uncommitted` consumer received an aborted record.
+    AbortedRead,
+    /// Every write of a record failed, and its key was then stored in another topic.
+    StoredElsewhere,
+    /// A later record overtook one whose first write failed.
+    StoredOutOfOrder,
+    /// A client made no progress after a failed request.
+    Stopped,
+    /// The journal does not show whether a record was stored.
+    Unconfirmed,
+    /// A record repeats the key and value of another in its topic.
+    StoredTwice,
+    /// A failed write has no recognisable retry, yet its topic has as many records as in passing runs.
+    FailedWrite,
+    /// A consumer received the same offset again.
+    DeliveredTwice,
+    /// A consumer of the topic had not received a record by the end.
+    Undelivered,
+    /// A consumer received a record after a newer one from another partition.
+    DeliveredOutOfOrder,
+    /// A group had not committed a delivered record by the end.
+    Uncommitted,
+    /// A topic received fewer records than in any passing run.
+    FewerStored,
+    /// A topic received more records than in any passing run.
+    MoreStored,
+    /// A restarted service fetched records again that it had never tried to commit.
+    Refetched,
+}
+
+impl RowKind {
+    /// The row's title, which is also its heading in the manual.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::NeverStored => "never stored",
+            Self::Aborted => "aborted and never committed",
+            Self::CommittedUndelivered => "committed but never delivered",
+            Self::Skipped => "skipped",
+            Self::ClientLimit => "known client limit",
+            Self::UnreadPartition => "partition not read",
+            Self::AbortedRead => "aborted but delivered",
+            Self::StoredElsewhere => "stored in another topic",
+            Self::StoredOutOfOrder => "stored out of order",
+            Self::Stopped => "no progress after an error",
+            Self::Unconfirmed => "outcome unknown",
+            Self::StoredTwice => "stored twice",
+            Self::FailedWrite => "failed write",
+            Self::DeliveredTwice => "delivered twice",
+            Self::Undelivered => "not delivered",
+            Self::DeliveredOutOfOrder => "delivered out of order",
+            Self::Uncommitted => "left uncommitted",
+            Self::FewerStored => "fewer records",
+            Self::MoreStored => "more records",
+            Self::Refetched => "fetched again after a restart",
+        }
+    }
+
+    /// The section of the manual that explains the row.
+    pub fn link(self) -> String {
+        format!("docs/test-results.md#{}", self.label().replace(' ', "-"))
+    }
+
+    /// The value of `verdict.cause`. Kinds that no released value describes map to [`Cause::NoFinding`].
+    pub const fn cause(self) -> Cause {
+        match self {
+            Self::NeverStored | Self::Aborted => Cause::Lost,
+            Self::CommittedUndelivered | Self::Skipped | Self::UnreadPartition => Cause::Skipped,
+            Self::ClientLimit => Cause::ClientLimit,
+            Self::AbortedRead => Cause::AbortedRead,
+            Self::StoredOutOfOrder | Self::DeliveredOutOfOrder => Cause::Reordered,
+            Self::Stopped => Cause::Stopped,
+            Self::StoredTwice | Self::DeliveredTwice => Cause::Doubled,
+            _ => Cause::NoFinding,
+        }
+    }
+
+    pub(super) fn is_loss(self) -> bool {
+        self <= Self::Skipped
+    }
+
+    /// Whether the row counts pending work, which many passing tests leave behind too.
+    pub(super) const fn is_backlog(self) -> bool {
+        matches!(self, Self::Undelivered | Self::Uncommitted | Self::UnreadPartition)
+    }
+}
+
+/// The group or client that a row is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Actor {
+    Group(String),
+    Client(String),
+}
+
+impl fmt::Display for Actor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Group(id) => write!(f, "group {id}"),
+            Self::Client(id) => write!(f, "client {id}"),
+        }
+    }
+}
+
+/// All occurrences of one kind for one topic and actor.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Row {
+    pub(super) kind: RowKind,
+    pub(super) topic: Option<String>,
+    pub(super) actor: Option<Actor>,
+    pub(super) count: usize,
+    /// The closest count among the passing runs, if the row was compared.
+    pub(super) passing_count: Option<usize>,
+    pub(super) example: Example,
+}
+
+/// One occurrence, in full sentences.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Example {
+    pub(super) text: String,
+    /// The `client.id` of the first cited step.
+    pub(super) client: Option<String>,
+    /// The index of the cluster to which `steps` refer.
+    pub(super) cluster: usize,
+    pub(super) steps: Vec<usize>,
+    /// The topics that stored the record's key after its write had failed.
+    pub(super) other_topics: Vec<String>,
+}
+
+impl Row {
+    pub(super) fn summary(&self) -> String {
+        let (initial, rest) = self.kind.label().split_at(1);
+        let noun = if self.count == 1 { "record" } else { "records" };
+        let is_total = matches!(self.kind, RowKind::FewerStored | RowKind::MoreStored);
+        let relation = if is_total { "in total for" } else { "of" };
+        let records = self.topic.iter().map(|topic| format!("{} {noun} {relation} {topic}", self.count));
+        let subject: Vec<_> = records.chain(self.actor.iter().map(Actor::to_string)).collect();
+        let comparison = match self.passing_count {
+            None | Some(0) => String::new(),
+            Some(count) if count > self.count => format!(" (passing runs: at least {count})"),
+            Some(count) => format!(" (passing runs: at most {count})"),
+        };
+        format!("{}{rest}: {}{comparison}.", initial.to_uppercase(), subject.join(", "))
+    }
+
+    pub(super) fn finding(&self) -> Finding {
+        let mut steps = self.example.steps.clone();
+        steps.sort_unstable();
+        steps.dedup();
+        let text = format!("{} {}", self.summary(), self.example.text).trim_end().to_owned();
+        Finding { text, hint: format!("See {}", self.kind.link()), steps }
+    }
+}

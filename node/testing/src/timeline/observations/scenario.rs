@@ -1,0 +1,237 @@
+//! Feeds scripted requests to a journal, without a cluster. Every `client.id` is `rdkafka`.
+
+use crate::faults::RequestInfo;
+use crate::faults::library::Library;
+use crate::timeline::{
+    Disruption, Excerpt, Fact, Identity, Journal, Observations, PartitionName, Rejoin, Stored, Write,
+};
+use crate::{Fault, FaultEffect, Request};
+use highwater_core::batch::Record;
+use highwater_core::ids::Offset;
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
+use highwater_protocol::ErrorCode;
+use std::ops::RangeInclusive;
+
+const START_OF_CLOCK_MS: i64 = 1_700_000_000_000;
+
+/// The effect and error code of the fault that hits a request.
+pub(super) type Injection = Option<(FaultEffect, Option<ErrorCode>)>;
+
+pub(super) const OK: Injection = None;
+pub(super) const REFUSED: Injection = Some((FaultEffect::Refuse, Some(ErrorCode::NotEnoughReplicas)));
+pub(super) const DENIED: Injection = Some((FaultEffect::Refuse, Some(ErrorCode::TopicAuthorizationFailed)));
+pub(super) const RESPONSE_LOST: Injection = Some((FaultEffect::LoseAnswer, None));
+pub(super) const HELD: Injection = Some((FaultEffect::Hold, None));
+
+/// The number is both the connection and the producer id.
+#[derive(Clone, Copy)]
+pub(super) enum Producer {
+    Plain(u64),
+    Idempotent(u64),
+    Transactional(u64),
+}
+
+pub(super) struct Scenario {
+    pub(super) journal: Journal,
+    pub(super) is_service: bool,
+    pub(super) library: Library,
+    pub(super) includes_aborted: bool,
+    pub(super) expects_response: bool,
+    pub(super) group: &'static str,
+    ms: u64,
+    log_ends: SortedMap<PartitionName, i64>,
+}
+
+/// `orders` is partition 0, and `orders/2` is partition 2.
+fn parse_partition(name: &str) -> PartitionName {
+    let (topic, partition) = name.split_once('/').unwrap_or((name, "0"));
+    PartitionName { topic: topic.into(), index: partition.parse().unwrap() }
+}
+
+impl Scenario {
+    pub(super) fn new() -> Self {
+        let mut journal = Journal::new();
+        journal.fixed_ms = Some(0);
+        Self {
+            journal,
+            is_service: false,
+            library: Library::Other,
+            includes_aborted: false,
+            expects_response: true,
+            group: "billing",
+            ms: 0,
+            log_ends: SortedMap::new(),
+        }
+    }
+
+    pub(super) fn wait(&mut self, ms: u64) {
+        self.ms += ms;
+        self.journal.fixed_ms = Some(self.ms);
+    }
+
+    /// Parses `key=value` into a record with the current timestamp.
+    pub(super) fn record(&self, text: &str) -> Excerpt {
+        let (key, value) = text.split_once('=').unwrap();
+        Excerpt::of(&Record {
+            offset: Offset(0),
+            timestamp: Timestamp(START_OF_CLOCK_MS + self.ms as i64),
+            key: Some(key.to_owned().into()),
+            value: Some(value.to_owned().into()),
+            headers: Vec::new(),
+        })
+    }
+
+    pub(super) fn write(
+        &mut self,
+        producer: Producer,
+        partition: &str,
+        text: &str,
+        injection: Injection,
+    ) -> Excerpt {
+        let record = self.record(text);
+        self.send(producer, partition, &record, injection);
+        record
+    }
+
+    pub(super) fn send(
+        &mut self,
+        producer: Producer,
+        partition: &str,
+        record: &Excerpt,
+        injection: Injection,
+    ) {
+        let end = self.log_ends.entry(parse_partition(partition)).or_default();
+        let mut stored = Stored::No;
+        if is_executed(injection) {
+            stored = Stored::At(*end);
+            *end += 1;
+        }
+        self.send_as(producer, partition, record, stored, injection);
+    }
+
+    pub(super) fn send_as(
+        &mut self,
+        producer: Producer,
+        partition: &str,
+        record: &Excerpt,
+        stored: Stored,
+        injection: Injection,
+    ) {
+        let (Producer::Plain(connection)
+        | Producer::Idempotent(connection)
+        | Producer::Transactional(connection)) = producer;
+        let write = Write {
+            partition: parse_partition(partition),
+            stored,
+            records: vec![record.clone()],
+            is_idempotent: !matches!(producer, Producer::Plain(_)),
+            is_transactional: matches!(producer, Producer::Transactional(_)),
+            is_first_of_producer: false,
+            producer_id: connection as i64,
+            expects_response: self.expects_response,
+        };
+        self.request(connection, Request::Produce, vec![Fact::Wrote(write)], injection);
+    }
+
+    pub(super) fn abort(&mut self, connection: u64) {
+        let fact =
+            Fact::TransactionEnded { producer_id: connection as i64, is_commit: false, is_stored: true };
+        self.request(connection, Request::EndTxn, vec![fact], OK);
+    }
+
+    /// Writes `order-0` and so on to `orders`.
+    pub(super) fn feed(&mut self, count: usize) {
+        for number in 0..count {
+            self.write(Producer::Idempotent(999), "orders", &format!("order-{number}=paid"), OK);
+        }
+    }
+
+    /// A member of `billing` gets `orders` and fetches. It fetches on the connection with the next number.
+    pub(super) fn join_and_fetch(&mut self, connection: u64, offsets: RangeInclusive<i64>) {
+        self.sync(connection, OK);
+        self.fetch(connection + 1, "orders", offsets, OK);
+    }
+
+    pub(super) fn start_at_end(&mut self, connection: u64) {
+        let partition = parse_partition("orders");
+        let offset = self.log_ends[&partition];
+        self.request(connection, Request::Fetch, vec![Fact::StartedAtEnd { partition, offset }], OK);
+    }
+
+    pub(super) fn sync(&mut self, connection: u64, injection: Injection) {
+        let facts = vec![Fact::Member(member(connection)), Fact::Assigned(vec![parse_partition("orders")])];
+        self.request(connection, Request::SyncGroup, facts, injection);
+    }
+
+    pub(super) fn fetch(
+        &mut self,
+        connection: u64,
+        partition: &str,
+        offsets: RangeInclusive<i64>,
+        injection: Injection,
+    ) {
+        let fact = Fact::Read {
+            partition: parse_partition(partition),
+            offsets,
+            includes_aborted: Some(self.includes_aborted),
+        };
+        self.request(connection, Request::Fetch, vec![fact], injection);
+    }
+
+    pub(super) fn commit(&mut self, connection: u64, next: i64, injection: Injection) {
+        let sender = Some(member(connection));
+        let fact = Fact::Committed {
+            partition: parse_partition("orders"),
+            next,
+            is_stored: is_executed(injection),
+            sender,
+        };
+        self.request(connection, Request::OffsetCommit, vec![fact], injection);
+    }
+
+    pub(super) fn begin_join(&mut self, connection: u64, rejoin: Rejoin) {
+        self.journal.join_started(self.request_info(connection, Request::JoinGroup), rejoin);
+    }
+
+    fn request_info(&self, connection: u64, request: Request) -> RequestInfo<'static> {
+        let group = matches!(request, Request::JoinGroup | Request::SyncGroup | Request::OffsetCommit)
+            .then_some(self.group);
+        RequestInfo {
+            request,
+            client: "rdkafka",
+            group,
+            facts: &[],
+            connection,
+            is_service: self.is_service,
+            library: self.library,
+            is_established: false,
+            is_fault_free: false,
+        }
+    }
+
+    fn request(&mut self, connection: u64, request: Request, facts: Vec<Fact>, injection: Injection) {
+        let info = self.request_info(connection, request);
+        self.journal.request_received(info);
+        let fault = injection.map(|(effect, error)| {
+            let error = error.map(|code| code.name().to_owned());
+            Box::new(Fault { error, ..Fault::new(request, effect) })
+        });
+        let partitions = facts.iter().filter_map(Fact::partition).cloned().collect();
+        let facts = if injection == HELD { Vec::new() } else { facts };
+        self.journal.request(info, 1, facts, Disruption { fault, partitions, failure: None });
+        self.wait(1);
+    }
+
+    pub(super) fn observe(&self, test: Option<&str>) -> Observations {
+        Observations::of([&self.journal.details()], test)
+    }
+}
+
+fn member(connection: u64) -> Identity {
+    Identity::Member(format!("member-{connection}").into())
+}
+
+fn is_executed(injection: Injection) -> bool {
+    !matches!(injection, Some((FaultEffect::Refuse | FaultEffect::Rebalance | FaultEffect::KillService, _)))
+}
