@@ -41,7 +41,7 @@ fn a_failing_seed_shrinks_to_a_replay() {
     assert_eq!(verdict["verdict"]["cause"], "doubled");
     assert_eq!(verdict["fails_without_faults"], false);
     let replay = format!("--replay {}", verdict["replay"].as_str().unwrap());
-    assert!(test(dir.path(), &replay, script).out.contains("is stored twice"));
+    assert!(test(dir.path(), &replay, script).out.contains("Stored twice: 1 record of orders"));
     test(dir.path(), &replay, &script.replace("--acks 1", "")).ok();
 }
 
