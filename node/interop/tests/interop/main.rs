@@ -1,17 +1,17 @@
-//! Highwater against other projects' code: librdkafka as a client, and the `kafka-protocol` crate as a second codec.
+//! Interoperability tests, with librdkafka as a client and the `kafka-protocol` crate as a reference codec.
 //!
-//! Both take minutes to build, so only `cargo test --workspace` has them.
+//! Both take minutes to build, so only `cargo test --workspace` runs these tests.
 
 #[path = "../../../../core/protocol/tests/protocol/common/mod.rs"]
 mod common;
 mod differential;
 #[path = "../../../tests/node/cluster/harness.rs"]
-#[allow(dead_code, reason = "the cluster's own tests need more of it")]
+#[allow(dead_code, reason = "shared with the `node` tests")]
 mod harness;
 #[path = "../../../tests/node/launcher.rs"]
 #[allow(dead_code, reason = "shared with the `node` tests")]
 mod launcher;
 mod librdkafka;
 #[path = "../../../tests/node/ports.rs"]
-#[allow(dead_code, reason = "the node's own tests need more of it")]
+#[allow(dead_code, reason = "shared with the `node` tests")]
 mod ports;
