@@ -304,6 +304,9 @@ impl ConfigLoader {
                 (Ok(()), Some(warning)) if is_bound_users => {
                     self.errors.push(format!("{origin}: {name}: {warning}"))
                 }
+                _ if is_bound_users && has_partial_wildcard(&value) => self.errors.push(format!(
+                    "{origin}: {name} does not support patterns; list each user, or use * alone for all users"
+                )),
                 (Err(error), None) => self.errors.push(format!("{origin}: {error}")),
                 (Err(error), Some(warning)) => self.errors.push(format!("{origin}: {error}; {warning}")),
                 (Ok(()), Some(warning)) => self.value_warnings.push(format!("{origin}: {name}: {warning}")),
@@ -487,6 +490,11 @@ fn static_value<'a>(
     definition: &highwater_core::config::SettingDefinition,
 ) -> ResolvedValue<'a> {
     ConfigLayers { dynamic: empty, dynamic_default: empty, static_config }.broker(definition)
+}
+
+/// Returns whether a list of users has an entry such as `rider*`, which would be compared literally.
+fn has_partial_wildcard(users: &str) -> bool {
+    users.split([';', ',']).any(|entry| entry.contains('*') && !matches!(entry.trim(), "*" | "User:*"))
 }
 
 #[cfg(test)]

@@ -370,6 +370,7 @@ fn a_mistake_in_the_bound_users_prevents_the_start() {
         "highwater.oauth.bound.user=*",
         "highwater.oauth.bound.users=\"riders\"",
         "highwater.oauth.bound.users=riders # phones",
+        "highwater.oauth.bound.users=customers;rider*",
     ] {
         let error = properties(&format!("node.id=1\n{line}")).finish().expect_err(line);
         assert!(error.to_string().contains("highwater.oauth.bound.user"), "{error}");
