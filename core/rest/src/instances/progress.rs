@@ -120,6 +120,8 @@ pub struct InstanceProgress {
     order: RequestOrder,
     numbering: PollNumbering,
     has_lost_unfinished_records: bool,
+    /// Whether a client has tried to create an instance of the same name since records were last finished.
+    has_name_conflict: bool,
 }
 
 impl InstanceProgress {
@@ -251,10 +253,26 @@ impl InstanceProgress {
     /// revoked partitions be released. Also clears `has_lost_unfinished_records`.
     pub fn finish_records(&mut self) {
         self.has_lost_unfinished_records = false;
+        self.has_name_conflict = false;
         for progress in self.partitions.values_mut() {
             if progress.unacknowledged_from.is_none() && progress.replay_from.is_none() {
                 progress.unfinished_end = None;
             }
+        }
+    }
+
+    /// Records that a client has tried to create an instance of the same name, as a restarted worker does.
+    pub const fn record_name_conflict(&mut self) {
+        self.has_name_conflict = true;
+    }
+
+    /// Finishes the delivered records because the client deletes the instance or unsubscribes. After a name
+    /// conflict, that client may never have seen them, so only the parameter `received` can vouch for them.
+    ///
+    /// Polls have no such exception: a client that tries to create its instance before every poll must advance.
+    pub fn finish_records_before_leaving(&mut self) {
+        if !self.has_name_conflict || self.numbering.is_active() {
+            self.finish_records();
         }
     }
 

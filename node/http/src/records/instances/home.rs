@@ -28,6 +28,8 @@ pub(super) struct InstanceEntry {
     pub(super) reserved_at: Instant,
     /// False while the name is only reserved.
     is_active: bool,
+    /// Whether a creation under this name was refused since the last request was queued.
+    has_name_conflict: bool,
 }
 
 /// A request of an instance's owner.
@@ -38,6 +40,8 @@ pub(super) struct Request {
     pub(super) query: QueryParameters,
     pub(super) accept: Option<String>,
     pub(super) body: Bytes,
+    /// Whether a creation under the instance's name was refused between the previous request and this one.
+    pub(super) follows_name_conflict: bool,
 }
 
 /// An instance task's handle to its [`InstanceEntry`]. Dropping the handle frees the name.
@@ -53,14 +57,21 @@ impl Registration {
     /// Reserves a name. Returns `None` if the name is in use on this node.
     pub(super) fn reserve(gateway: &Arc<Gateway>, id: InstanceId) -> Option<Self> {
         let mut entries = gateway.instances.entries.lock();
-        if entries.contains_key(&id) {
+        if let Some(entry) = entries.get_mut(&id) {
+            entry.has_name_conflict = true;
             return None;
         }
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
         let incarnation = InstanceIncarnation::from_uuid(gateway.node.uuid());
         entries.insert(
             id.clone(),
-            InstanceEntry { queue, incarnation, reserved_at: Instant::now(), is_active: false },
+            InstanceEntry {
+                queue,
+                incarnation,
+                reserved_at: Instant::now(),
+                is_active: false,
+                has_name_conflict: false,
+            },
         );
         Some(Self { gateway: gateway.clone(), id, incarnation, requests, share: None })
     }
@@ -123,7 +134,9 @@ fn handle(gateway: &Gateway, peer_request: &Bytes, reply: CallResponder) {
     }
     let is_owner = ownership::is_confirmed(gateway);
     let mut entries = gateway.instances.entries.lock();
-    let Some(entry) = entries.get(&id) else { return PeerReply::Absent.send_detached(reply, Bytes::new()) };
+    let Some(entry) = entries.get_mut(&id) else {
+        return PeerReply::Absent.send_detached(reply, Bytes::new());
+    };
     let should_yield =
         matches!(peer_request, PeerRequest::Claim) && !entry.is_active && reply.caller() < gateway.node.id();
     let peer_reply = match (peer_request, entry.is_active) {
@@ -131,13 +144,25 @@ fn handle(gateway: &Gateway, peer_request: &Bytes, reply: CallResponder) {
             entries.remove(&id);
             PeerReply::Absent
         }
-        (PeerRequest::Claim, _) | (PeerRequest::Find, true) => PeerReply::Present,
+        (PeerRequest::Claim, _) => {
+            entry.has_name_conflict = true;
+            PeerReply::Present
+        }
+        (PeerRequest::Find, true) => PeerReply::Present,
         (PeerRequest::Request { host, method, target, accept }, true) => {
             let (path, query) = target.split_once('?').unwrap_or((&target, ""));
             match parse_route(&method, path) {
                 Ok((incarnation, action)) if entry.incarnation.accepts(incarnation) => {
                     let query = QueryParameters::parse(query);
-                    let request = Request { host, received_at: Instant::now(), action, query, accept, body };
+                    let request = Request {
+                        host,
+                        received_at: Instant::now(),
+                        action,
+                        query,
+                        accept,
+                        body,
+                        follows_name_conflict: entry.has_name_conflict,
+                    };
                     return entry.enqueue(request, reply);
                 }
                 Ok(_) if is_owner => PeerReply::Absent,
@@ -164,12 +189,14 @@ fn parse_route(
 }
 
 impl InstanceEntry {
-    fn enqueue(&self, request: Request, reply: CallResponder) {
+    fn enqueue(&mut self, request: Request, reply: CallResponder) {
         if let Err(TrySendError::Full((_, reply))) = self.queue.try_send((request, reply)) {
             let message =
                 format!("{QUEUE_MAX} requests already wait for this consumer instance. Send one at a time.");
             PeerReply::from(RestApiError::new(RestErrorCode::TooManyRequests, message))
                 .send_detached(reply, Bytes::new());
+        } else {
+            self.has_name_conflict = false;
         }
     }
 }

@@ -102,6 +102,9 @@ impl Instance {
             };
             self.await_delivery().await;
             self.progress.start_request();
+            if request.follows_name_conflict {
+                self.progress.record_name_conflict();
+            }
             match self.registration.require_ownership().await.and_then(|()| self.admit(&request)) {
                 // The forwarding node then searches for a successor.
                 Err(_) if self.registration.is_lost() => PeerReply::Absent.send_detached(reply, Bytes::new()),
@@ -186,13 +189,13 @@ impl Instance {
     async fn attempt(&mut self, command: &InstanceCommand) -> Result<String, RestApiError> {
         match command {
             InstanceCommand::Delete => {
-                self.progress.finish_records();
+                self.progress.finish_records_before_leaving();
                 self.commit_automatically().await?;
                 self.registration.require_ownership().await?;
                 self.leave_if_possible().await;
             }
             InstanceCommand::Unsubscribe => {
-                self.progress.finish_records();
+                self.progress.finish_records_before_leaving();
                 self.leave().await?;
                 self.source = Source::Nothing;
             }

@@ -100,7 +100,8 @@ async fn create(
         InstanceId { principal: caller.principal().to_string(), group: group.to_owned(), name: name.clone() };
     let exists = || {
         let message = "A consumer instance of this name already exists in the group. \
-                       Use it, delete it, or choose another name.";
+                       If you delete it now, the group receives its uncommitted records again. \
+                       A poll without a number instead treats them as processed. You can also choose another name.";
         RestApiError::new(RestErrorCode::InstanceExists, message)
     };
     // The instance outlives the token of this request. Each later request brings its own.

@@ -48,3 +48,27 @@ fn a_partition_is_reassigned_only_after_its_records_are_processed() {
     values.sort_unstable();
     assert_eq!(values, [10, 11]);
 }
+
+#[test]
+fn after_a_name_conflict_leaving_does_not_commit_the_last_poll() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 0..2);
+    let settings = json!({"name": "a", "max.poll.records": 1});
+    let create_again = || assert_eq!(http.post("/consumers/g", V2, settings.to_string()).status, 409);
+    for route in ["", "/subscription"] {
+        let crashed = Instance::subscriber(&http, &settings);
+        assert_eq!(crashed.read(1), [0]);
+        create_again();
+        assert_eq!(crashed.committed(0), Some(0));
+        assert_eq!(http.delete(&format!("{}{route}", crashed.path)).status, 204);
+        http.delete(&crashed.path);
+    }
+
+    let reader = Instance::subscriber(&http, &settings);
+    for value in 0..2 {
+        create_again();
+        assert_eq!(reader.read(1), [value]);
+    }
+    reader.delete();
+    assert_eq!(Instance::create(&http, &json!({})).committed(0), Some(2));
+}
