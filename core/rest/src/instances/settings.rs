@@ -66,8 +66,8 @@ impl InstanceSettings {
         }
         let message = format!(
             "Numbered polls deliver each record at least once, but with {RESET}=latest this instance can skip \
-             records. Create it with earliest or none. To skip the existing records once, POST to /positions/end \
-             and commit."
+             records. Create it with earliest or none. To skip the existing records once, run \
+             `highwater group reset-offsets --to-latest` before the group's workers start."
         );
         Err(RestApiError::new(RestErrorCode::BadRequest, message))
     }

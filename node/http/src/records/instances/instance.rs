@@ -202,10 +202,7 @@ impl Instance {
             InstanceCommand::Subscribe(topics) => self.set_source(Source::of(topics)).await?,
             InstanceCommand::Assign(named) => self.set_source(Source::Partitions(named.clone())).await?,
             InstanceCommand::Seek(targets) => self.seek(targets).await?,
-            InstanceCommand::SeekAll(target) => {
-                let targets = Vec::from_iter(self.assignment().into_iter().map(|named| (named, *target)));
-                self.seek(&targets).await?;
-            }
+            InstanceCommand::SeekAll(target) => self.seek_all(*target).await?,
             InstanceCommand::Commit(named) => {
                 return self.commit_by_request(named.as_deref()).await.map(|()| "[]".to_owned());
             }
@@ -249,7 +246,7 @@ impl Instance {
     }
 
     /// The partitions that the next poll reads.
-    fn assignment(&self) -> Vec<NamedPartition> {
+    pub(super) fn assignment(&self) -> Vec<NamedPartition> {
         let image = self.gateway.node.image();
         let retained = self.progress.partitions().iter().filter(|(_, cursor)| !cursor.is_revoked());
         retained.filter_map(|(at, _)| name_of(&image, *at)).collect()

@@ -103,6 +103,17 @@ impl Instance {
         Ok(())
     }
 
+    /// Seeks in all partitions that the instance reads. Fails if there are none.
+    pub(super) async fn seek_all(&mut self, target: SeekTarget) -> Result<(), RestApiError> {
+        let targets = Vec::from_iter(self.assignment().into_iter().map(|named| (named, target)));
+        if targets.is_empty() {
+            let message = "No position was changed, because this instance has no partitions. Subscribe or assign \
+                           partitions, and try again when GET /assignments lists them.";
+            return Err(RestApiError::new(RestErrorCode::IllegalState, message));
+        }
+        self.seek(&targets).await
+    }
+
     /// Seeks in all listed partitions, or in none if any lookup fails.
     pub(super) async fn seek(
         &mut self,

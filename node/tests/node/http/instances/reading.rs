@@ -148,6 +148,7 @@ fn invalid_requests_report_the_error_location_and_change_nothing() {
         check(http.post("/consumers/g", V2, body), code, part);
     }
     check(reader.get("records"), 40903, "/subscription");
+    check(reader.post("positions/end", &partitions(&[])), 40903, "has no partitions");
     check(reader.post("subscription", &json!({"topic_pattern": "("})), 422, "topic_pattern");
     reader.post_ok("assignments", &partitions(&[0]));
     for (route, body, code, part) in [
