@@ -20,14 +20,13 @@ pub(super) enum ResponseStatus {
 /// The state of an instance's numbered polls.
 #[derive(Debug, Default)]
 pub(super) struct PollNumbering {
+    /// The number of the most recent poll. Once a poll has had a number, all later polls need a higher one.
     highest: Option<i64>,
-    /// The number of the most recent poll, if it had one.
-    current: Option<i64>,
 }
 
 impl PollNumbering {
     pub(super) const fn is_active(&self) -> bool {
-        self.current.is_some()
+        self.highest.is_some()
     }
 
     /// Applies a request's parameters `poll` and `received`. A refused request changes nothing.
@@ -37,7 +36,7 @@ impl PollNumbering {
         query: &QueryParameters,
     ) -> Result<ResponseStatus, RestApiError> {
         let received = query.number("received")?;
-        let is_received = received == self.current;
+        let is_received = received == self.highest;
         if matches!(action, InstanceAction::Commit | InstanceAction::Delete | InstanceAction::Unsubscribe) {
             self.check_received(received.unwrap_or(0))?;
         }
@@ -46,6 +45,11 @@ impl PollNumbering {
         }
         let number = query.number("poll")?;
         match (number, received) {
+            (None, None) if self.is_active() => {
+                let message = "This instance's polls are numbered. Add the parameters poll and received, \
+                               or create a new instance.";
+                return Err(RestApiError::new(RestErrorCode::BadRequest, message));
+            }
             (None, None) => {}
             (Some(number), Some(received)) if received < number => self.advance(number)?,
             _ => {
@@ -54,7 +58,6 @@ impl PollNumbering {
                 return Err(RestApiError::new(RestErrorCode::BadRequest, message));
             }
         }
-        self.current = number;
         Ok(if is_received { ResponseStatus::Received } else { ResponseStatus::Lost })
     }
 

@@ -189,6 +189,13 @@ impl InstanceProgress {
         action: InstanceAction,
         query: &QueryParameters,
     ) -> Result<(), RestApiError> {
+        let has_unnumbered_records = !self.numbering.is_active()
+            && self.partitions.values().any(|progress| progress.unfinished_end.is_some());
+        if has_unnumbered_records && query.number("received")?.is_some() {
+            let message = "Nothing was changed, because received cannot refer to the last poll, which had no \
+                           number. Process its records and commit without received, or create a new instance.";
+            return Err(RestApiError::new(RestErrorCode::BadRequest, message));
+        }
         let status = self.numbering.admit(action, query)?;
         for progress in self.partitions.values_mut() {
             match status {

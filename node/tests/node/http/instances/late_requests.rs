@@ -101,3 +101,19 @@ fn an_implicit_commit_moves_behind_an_explicit_one_only_after_a_seek() {
     successor.post_ok("offsets", &json!({}));
     assert_eq!(successor.committed(0), Some(1));
 }
+
+#[test]
+fn poll_numbers_never_acknowledge_an_unnumbered_poll() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 0..3);
+    let reader = Instance::subscriber(&http, &json!({"max.poll.records": 1}));
+    assert_eq!(reader.read(1), [0]);
+    assert_eq!(reader.post("offsets?received=0", &json!({})).status, 400);
+    assert_eq!(reader.get("records?poll=1&received=0").status, 400);
+    reader.post_ok("offsets", &json!({}));
+
+    assert_eq!(reader.poll("timeout=20000&poll=1&received=0"), [1]);
+    assert_eq!(reader.get("records").status, 400);
+    reader.post("offsets?received=0", &json!({})).ok();
+    assert_eq!(reader.committed(0), Some(1));
+}
