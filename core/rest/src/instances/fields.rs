@@ -67,13 +67,15 @@ impl JsonFields {
         Err(RestApiError::new(RestErrorCode::Invalid, message))
     }
 
-    /// Accepts `alias` as another name for the field `name`. If both are present, `name` takes precedence.
-    pub(super) fn alias(mut self, alias: &str, name: &str) -> Self {
-        let aliased = self.take(alias);
-        if let Some(value) = self.take(name).or(aliased) {
-            self.remaining.insert(name.to_owned(), value);
+    /// Accepts `alias` as another name for the field `name`. Fails if the two have different values.
+    pub(super) fn alias(mut self, alias: &str, name: &str) -> Result<Self, RestApiError> {
+        let Some(aliased) = self.text(alias)? else { return Ok(self) };
+        if self.text(name)?.is_some_and(|value| value != aliased) {
+            let message = format!("{alias} is an alias of {name}, but their values differ. Send only one.");
+            return Err(RestApiError::new(self.code, message));
         }
-        self
+        self.remaining.insert(name.to_owned(), aliased.into());
+        Ok(self)
     }
 
     pub(super) fn invalid(&self, name: &str, expected: &str) -> RestApiError {

@@ -184,7 +184,7 @@ fn parse_commit(mut fields: JsonFields) -> Result<InstanceCommand, RestApiError>
 }
 
 fn parse_subscribe(fields: JsonFields) -> Result<InstanceCommand, RestApiError> {
-    let mut fields = fields.alias("topicPattern", "topic_pattern");
+    let mut fields = fields.alias("topicPattern", "topic_pattern")?;
     let pattern = fields.text("topic_pattern")?.filter(|pattern| !pattern.is_empty());
     let items = match (fields.list("topics")?, pattern) {
         (None, None) => return Err(fields.missing("topics or topic_pattern")),

@@ -10,6 +10,7 @@ const NAME_BYTES_MAX: usize = 1024;
 const POLL_WAIT_DEFAULT: Duration = Duration::from_secs(1);
 
 const NAME: &str = "name";
+const ID: &str = "id";
 const FORMAT: &str = "format";
 const KEY_FORMAT: &str = "key.format";
 const VALUE_FORMAT: &str = "value.format";
@@ -75,12 +76,12 @@ impl InstanceSettings {
     /// Parses the body of `POST /consumers/GROUP`, which may be empty.
     pub fn parse(body: &[u8]) -> Result<Self, RestApiError> {
         let mut fields = JsonFields::parse(body, RestErrorCode::InvalidConsumerConfig)?
-            .alias("id", NAME)
-            .alias("enable.auto.commit", AUTO_COMMIT)
-            .alias("responseMinBytes", BYTES_MIN)
-            .alias("requestWaitMs", POLL_WAIT)
+            .alias("enable.auto.commit", AUTO_COMMIT)?
+            .alias("responseMinBytes", BYTES_MIN)?
+            .alias("requestWaitMs", POLL_WAIT)?
             .deny_unknown(&[
                 NAME,
+                ID,
                 FORMAT,
                 KEY_FORMAT,
                 VALUE_FORMAT,
@@ -92,7 +93,7 @@ impl InstanceSettings {
                 RECORDS_MAX,
                 ISOLATION,
             ])?;
-        let name = fields.text(NAME)?.filter(|name| !name.is_empty());
+        let name = fields.text(NAME)?.or(fields.text(ID)?).filter(|name| !name.is_empty());
         if let Some(name) = &name {
             check_name("an instance", name)?;
         }

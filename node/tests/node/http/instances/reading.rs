@@ -142,6 +142,8 @@ fn invalid_requests_report_the_error_location_and_change_nothing() {
         (r#"{"name": ".."}"#, 42204, "name"),
         (r#"{"format": "xml"}"#, 42204, "format must be"),
         (r#"{"auto.commit": false}"#, 422, "auto.commit.enable"),
+        (r#"{"auto.commit.enable": false, "enable.auto.commit": true}"#, 42204, "values differ"),
+        (r#"{"id": "a", "auto.commit.enable": false, "enable.auto.commit": "false"}"#, 40902, "exists"),
         (r#"{"name": "#, 400, "column 9"),
         ("", 50003, "highwater.http.max.consumers"),
     ] {
