@@ -39,6 +39,8 @@ pub struct PartitionProgress {
     committed: Option<Offset>,
     /// The offset that the client last committed explicitly, unless a seek has followed.
     explicit_commit: Option<Offset>,
+    /// The target of the last seek, if it may be beyond the end of the log. It is not committed automatically.
+    pub unverified_offset: Option<Offset>,
     /// The offset at which the last response started, while the instance executes requests that arrived before
     /// that response was sent. Those requests neither commit nor finish the records from this offset on.
     unacknowledged_from: Option<Offset>,
@@ -97,6 +99,7 @@ impl PartitionProgress {
         self.unacknowledged_from = None;
         self.replay_from = None;
         self.explicit_commit = None;
+        self.unverified_offset = None;
         self.epochs = vec![position];
         self.staged = None;
         self.is_out_of_range = false;
@@ -415,12 +418,14 @@ impl InstanceProgress {
     }
 
     /// Returns the offsets for an automatic commit: the position of each partition in which the client has
-    /// finished all delivered records, unless that position is already committed.
+    /// finished all delivered records, unless that position is already committed or may not exist.
     pub fn done_and_uncommitted(&self) -> Vec<(TopicPartition, Offset)> {
         let mut offsets = self.delivered_offsets();
         offsets.retain(|(partition, offset)| {
             let progress = &self.partitions[partition];
-            progress.unfinished_end.is_none() && progress.committed != Some(*offset)
+            progress.unfinished_end.is_none()
+                && progress.committed != Some(*offset)
+                && progress.unverified_offset != Some(*offset)
         });
         offsets
     }

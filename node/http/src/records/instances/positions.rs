@@ -12,7 +12,11 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_rest::instances::{NamedPartition, OffsetReset, SeekTarget};
 use highwater_rest::{RestApiError, RestErrorCode};
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// How long a seek waits for the log ends against which it checks its offsets.
+const END_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Partitions, grouped by the timestamp for their ListOffsets request.
 type Lookups = SortedMap<Timestamp, Vec<TopicPartition>>;
@@ -130,6 +134,7 @@ impl Instance {
                 SeekTarget::End => lookups.entry(offsets::LATEST).or_default().push(at),
             }
         }
+        let unverified = self.unverified_offsets(&found).await;
         // A search by time may wait for an object store, so it shares no connection.
         let client = self.gateway.new_client(client_options());
         // LATEST is negative, so it comes after the times that may fall back to it.
@@ -146,10 +151,31 @@ impl Instance {
         for (at, position) in found {
             if let Some(cursor) = self.progress.partition_mut(at) {
                 cursor.seek(position);
+                cursor.unverified_offset = unverified.get(&at).copied();
             }
         }
         self.fetches = Fetches::default();
         Ok(())
+    }
+
+    /// Returns the targets that automatic commits must omit, because the log is not known to reach them. A failed
+    /// lookup does not fail the seek, which needs no leader.
+    async fn unverified_offsets(
+        &self,
+        targets: &[(TopicPartition, Position)],
+    ) -> SortedMap<TopicPartition, Offset> {
+        if !self.settings.auto_commit || targets.is_empty() {
+            return SortedMap::new();
+        }
+        let mut unverified: SortedMap<_, _> =
+            targets.iter().map(|(at, target)| (*at, target.offset)).collect();
+        let partitions = Vec::from_iter(unverified.keys().copied());
+        let lookup = self.list_offsets(&self.gateway.instances.client, &partitions, offsets::LATEST);
+        let wait_max = END_LOOKUP_TIMEOUT.min(self.gateway.settings.request_timeout / 2);
+        if let Ok(Ok(ends)) = timeout(wait_max, lookup).await {
+            unverified.retain(|at, offset| !matches!(ends.get(at), Some(Ok(end)) if *offset <= end.offset));
+        }
+        unverified
     }
 
     async fn require_assigned(&mut self, named: &NamedPartition) -> Result<TopicPartition, RestApiError> {

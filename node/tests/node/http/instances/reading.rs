@@ -169,3 +169,15 @@ fn invalid_requests_report_the_error_location_and_change_nothing() {
     check(reader.get("records"), 40403, "Create it again");
     Instance::create(&http, &json!({"name": "a"}));
 }
+
+#[test]
+fn a_seek_is_committed_automatically_only_within_the_log() {
+    let (_broker, http) = start(&serve());
+    write(&http, "t", 0, 0..3);
+    for target in [3, 4] {
+        let reader = Instance::subscriber(&http, &json!({}));
+        reader.post_ok("positions", &offset(0, target));
+        reader.delete();
+        assert_eq!(Instance::create(&http, &json!({})).committed(0), Some(3));
+    }
+}
