@@ -7,6 +7,8 @@ use highwater_core::replica::Isolation;
 use std::time::Duration;
 
 const NAME_BYTES_MAX: usize = 1024;
+/// The shortest idle timeout that a client can choose. It catches values that were meant as seconds.
+const IDLE_MS_MIN: i64 = 1000;
 const POLL_WAIT_DEFAULT: Duration = Duration::from_secs(1);
 
 const NAME: &str = "name";
@@ -21,6 +23,7 @@ const BYTES_MIN: &str = "fetch.min.bytes";
 const POLL_WAIT: &str = "consumer.request.timeout.ms";
 const RECORDS_MAX: &str = "max.poll.records";
 const ISOLATION: &str = "isolation.level";
+const IDLE_MAX: &str = "max.poll.interval.ms";
 
 /// The `auto.offset.reset` policy: where an instance starts if the committed offset is missing or out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +59,8 @@ pub struct InstanceSettings {
     pub poll_records_max: usize,
     /// `isolation.level`: whether polls return records of open and aborted transactions.
     pub isolation: Isolation,
+    /// `max.poll.interval.ms`: the time without a request after which the instance ends.
+    pub idle_max: Duration,
 }
 
 impl InstanceSettings {
@@ -73,8 +78,9 @@ impl InstanceSettings {
         Err(RestApiError::new(RestErrorCode::BadRequest, message))
     }
 
-    /// Parses the body of `POST /consumers/GROUP`, which may be empty.
-    pub fn parse(body: &[u8]) -> Result<Self, RestApiError> {
+    /// Parses the body of `POST /consumers/GROUP`, which may be empty. `node_idle_max` is both the default and the
+    /// maximum of the idle timeout.
+    pub fn parse(body: &[u8], node_idle_max: Duration) -> Result<Self, RestApiError> {
         let mut fields = JsonFields::parse(body, RestErrorCode::InvalidConsumerConfig)?
             .alias("enable.auto.commit", AUTO_COMMIT)?
             .alias("responseMinBytes", BYTES_MIN)?
@@ -92,6 +98,7 @@ impl InstanceSettings {
                 POLL_WAIT,
                 RECORDS_MAX,
                 ISOLATION,
+                IDLE_MAX,
             ])?;
         let name = fields.text(NAME)?.or(fields.text(ID)?).filter(|name| !name.is_empty());
         if let Some(name) = &name {
@@ -123,6 +130,7 @@ impl InstanceSettings {
             Some("read_uncommitted") => Isolation::ReadUncommitted,
             Some(_) => return Err(fields.invalid(ISOLATION, "read_committed or read_uncommitted")),
         };
+        let idle_max = parse_idle_max(&mut fields, node_idle_max)?;
         let mut number = |name| fields.number(name, -1..=i32::MAX.into()).map(positive);
         Ok(Self {
             poll_bytes_min: number(BYTES_MIN)?.unwrap_or(0),
@@ -134,8 +142,15 @@ impl InstanceSettings {
             reset,
             auto_commit,
             isolation,
+            idle_max,
         })
     }
+}
+
+fn parse_idle_max(fields: &mut JsonFields, node_idle_max: Duration) -> Result<Duration, RestApiError> {
+    let ms_max = node_idle_max.as_millis() as i64;
+    let requested = fields.number(IDLE_MAX, IDLE_MS_MIN.min(ms_max)..=ms_max)?;
+    Ok(requested.map_or(node_idle_max, |ms| Duration::from_millis(ms as u64)))
 }
 
 /// Returns `number` if it is positive, and otherwise `None`. Clients of Confluent's REST Proxy send 0 or -1 to

@@ -3,6 +3,7 @@
 //! The node's own clients have all permissions, so the brokers check nothing for this port. Handlers must check the
 //! [`Caller`]'s permissions before they look up whether a topic or a group exists.
 
+mod account;
 mod budget;
 mod contact;
 mod creation;

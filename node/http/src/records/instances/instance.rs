@@ -35,6 +35,8 @@ pub(super) struct Instance {
     pub(super) gateway: Arc<Gateway>,
     /// The owner, with the host of its last authorized request.
     pub(super) caller: Caller,
+    /// The sender of the request that created the instance. Its login may have expired since.
+    pub(super) creator: Caller,
     pub(super) settings: InstanceSettings,
     pub(super) registration: Registration,
     pub(super) source: Source,
@@ -55,6 +57,7 @@ impl Instance {
     pub(super) fn new(
         gateway: Arc<Gateway>,
         caller: Caller,
+        creator: Caller,
         settings: InstanceSettings,
         registration: Registration,
     ) -> Self {
@@ -70,6 +73,7 @@ impl Instance {
             has_warned: false,
             gateway,
             caller,
+            creator,
             settings,
             registration,
         }
@@ -78,6 +82,15 @@ impl Instance {
     pub(super) async fn run(mut self) {
         let mut used = Instant::now();
         while !self.registration.is_lost() {
+            if self.creator.check_user_exists(&self.gateway).is_err() {
+                let id = &self.registration.id;
+                tracing::info!(
+                    group = id.group,
+                    instance = id.name,
+                    "a removed user's consumer instance ends"
+                );
+                break;
+            }
             if let Err(error) = self.maintain_membership().await {
                 // The next poll gets the same error, and reports it to the client.
                 let id = &self.registration.id;
@@ -90,7 +103,7 @@ impl Instance {
                 if self.delivery.as_ref().is_some_and(JoinHandle::is_finished) {
                     self.await_delivery().await;
                 }
-                if used.elapsed() < self.gateway.settings.instance_idle_max {
+                if used.elapsed() < self.settings.idle_max {
                     continue;
                 }
                 tracing::info!(

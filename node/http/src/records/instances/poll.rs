@@ -205,6 +205,7 @@ impl Instance {
     }
 
     fn check_permissions(&self) -> Result<(), RestApiError> {
+        self.creator.check_user_exists(&self.gateway)?;
         check_group(&self.caller, &self.registration.id.group)?;
         self.source.check(&self.caller)
     }

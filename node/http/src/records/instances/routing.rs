@@ -48,7 +48,8 @@ pub(crate) async fn handle(
     }
     let ConsumerRoute::Instance { name, action, .. } = route else {
         check_group(&call.caller, &group)?;
-        return create(gateway, call, &group, InstanceSettings::parse(&body)?).await;
+        let settings = InstanceSettings::parse(&body, gateway.settings.instance_idle_max)?;
+        return create(gateway, call, &group, settings).await;
     };
     let id = InstanceId { principal: call.caller.principal().to_string(), group, name };
     let peer_request = PeerRequest::Request {
@@ -120,7 +121,7 @@ async fn create(
     let incarnation = is_cluster_upgraded(gateway).then_some(registration.incarnation);
     tokio::spawn(contain_task(
         "a consumer instance",
-        Instance::new(gateway.clone(), owner, settings, registration).run(),
+        Instance::new(gateway.clone(), owner, caller.clone(), settings, registration).run(),
     ));
     Ok(Response::json(media::V2, created_json(&call.base_url(), group, &name, incarnation)))
 }
@@ -149,7 +150,8 @@ async fn find_home(gateway: &Arc<Gateway>, id: &InstanceId) -> Result<BrokerId, 
 fn not_found(gateway: &Gateway) -> RestApiError {
     let message = format!(
         "Consumer instance not found. An instance belongs to the user who created it, and ends with its node or after {:?} \
-         without a request. Create it again with POST /consumers/GROUP, and use the new base_uri.",
+         (or its max.poll.interval.ms) without a request. Create it again with POST /consumers/GROUP, \
+         and use the new base_uri.",
         gateway.settings.instance_idle_max
     );
     RestApiError::new(RestErrorCode::InstanceNotFound, message)

@@ -72,3 +72,12 @@ fn after_a_name_conflict_leaving_does_not_commit_the_last_poll() {
     reader.delete();
     assert_eq!(Instance::create(&http, &json!({})).committed(0), Some(2));
 }
+
+#[test]
+fn an_instance_can_shorten_its_idle_timeout_but_not_extend_it() {
+    let (broker, http) = start(&serve());
+    assert_eq!(http.post("/consumers/g", V2, r#"{"max.poll.interval.ms": 300001}"#).refusal(), (422, 42204));
+    let reader = Instance::create(&http, &json!({"max.poll.interval.ms": 1000}));
+    broker.wait_for_log("an idle consumer instance ends");
+    until("the end of the instance", || reader.get("assignments").status == 404);
+}

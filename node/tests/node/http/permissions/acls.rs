@@ -217,15 +217,7 @@ async fn streams_and_instances_end_with_their_permission_or_their_user() {
     assert_eq!(ada.get(&format!("{path}/records")).status, 403);
     broker.wait_for_log("User:ada at 127.0.0.1 lacks the read permission");
 
-    let configs = vec![AlterableConfig {
-        name: USERS.to_owned(),
-        value: Some("M required user_root=root-pw;".to_owned()),
-    }];
-    let resources = vec![AlterConfigsResource { resource_type: 4, resource_name: "1".to_owned(), configs }];
-    accept(
-        send(&root, AlterConfigsRequest { resources, validate_only: false }).await.responses[0].error_code,
-    )
-    .unwrap();
+    set_users(&root, "user_root=root-pw").await;
     assert_eq!(next_value(&mut bob_events), Err(401));
     assert_eq!([bob.get("/topics").status, anonymous(&broker).get("/topics").status], [401, 401]);
 }
@@ -240,4 +232,28 @@ fn a_topic_is_auto_created_as_its_writer_and_internal_topics_reject_writes() {
     assert_eq!(["__consumer_offsets", "__transaction_state"].map(status), [403, 403]);
     assert_eq!(status("__cluster_metadata") / 100, 4);
     assert_eq!(root.get("/topics/__transaction_state").status, 404);
+}
+
+#[tokio::test]
+async fn an_instance_survives_a_password_change_and_ends_with_its_user() {
+    let broker = serve().start();
+    let root = connect(&broker, "root").await;
+    as_root(&broker, "acl allow --user ada --operation read --group g");
+    let path = instance(&http(&broker, "ada"), "g").unwrap_or_else(|reply| panic!("{}", reply.body));
+    set_users(&root, "user_root=root-pw user_ada=new").await;
+    // The instance checks its user between any two requests.
+    for _ in 0..2 {
+        anonymous(&broker).basic("ada", "new").get(&format!("{path}/assignments")).ok();
+    }
+    set_users(&root, "user_root=root-pw").await;
+    broker.wait_for_log("a removed user's consumer instance ends");
+}
+
+/// Replaces the PLAIN users with those in the JAAS `options`.
+async fn set_users(root: &Client, options: &str) {
+    let configs =
+        vec![AlterableConfig { name: USERS.to_owned(), value: Some(format!("M required {options};")) }];
+    let resources = vec![AlterConfigsResource { resource_type: 4, resource_name: "1".to_owned(), configs }];
+    accept(send(root, AlterConfigsRequest { resources, validate_only: false }).await.responses[0].error_code)
+        .unwrap();
 }
