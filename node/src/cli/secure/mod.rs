@@ -1,7 +1,9 @@
 //! `highwater secure init`: generates a certificate authority, certificates and settings for a secured cluster.
 
+mod addresses;
 pub(super) mod files;
 
+use addresses::{AltName, is_loopback, peer_address};
 use clap::{Args, Subcommand};
 use files::{Folder, Identity, lines};
 use highwater_broker::config::{CLIENT_PORT, HostPort};
@@ -23,8 +25,6 @@ const AUTHORITY_DAYS: u32 = 3650;
 /// The common name in all node certificates, by which nodes recognize each other.
 const NODE_NAME: &str = "highwater-node";
 const ADMIN: &str = "admin";
-/// A node's peer port is its client port plus this offset.
-const PEER_PORT_OFFSET: u16 = 100;
 
 /// What to set up.
 #[derive(Debug, Subcommand)]
@@ -40,6 +40,8 @@ pub(super) enum SecureCommand {
       for one broker on this machine, in ./highwater-secure
   highwater secure init --node kafka1.example.com,kafka2.example.com,kafka3.example.com
       for a cluster of three
+  highwater secure init --node kafka1,kafka2,kafka3 --alt-name 1=10.0.0.1,2=10.0.0.2,3=10.0.0.3
+      for nodes that connect to each other by IP address
   highwater secure init --client billing
       also a certificate for the principal User:CN=billing
   sudo highwater secure init /etc/highwater/secure --owner highwater
@@ -53,6 +55,9 @@ pub(super) struct InitArgs {
     /// Where clients reach node 1, 2 and so on
     #[arg(long = "node", value_name = "HOST[:PORT]", value_delimiter = ',', default_value = "localhost:9092", value_parser = parse_node)]
     nodes: Vec<HostPort>,
+    /// Add a host name or IP address to the certificate of the Nth node in --node; may be repeated
+    #[arg(long = "alt-name", value_name = "N=HOST", value_delimiter = ',')]
+    alt_names: Vec<String>,
     /// Make a certificate for this client; may be repeated
     #[arg(long = "client", value_name = "NAME", value_parser = parse_client)]
     clients: Vec<String>,
@@ -97,6 +102,10 @@ pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> 
             "--node names {twice} twice: nodes on one machine need ports of their own"
         )));
     }
+    // Existing settings may have been edited, and must not prevent the renewal of a certificate.
+    if (1..=args.nodes.len()).any(|id| !args.dir.join(format!("node-{id}.properties")).exists()) {
+        addresses::check_ports(&args.nodes)?;
+    }
     let owner = args.owner.as_deref().map(files::user_id).transpose()?;
     let mode = args.dry_run.mode();
     let mut folder = populate(args, ChangeMode::DryRun)?;
@@ -116,6 +125,8 @@ pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> 
 
 /// Reads the files that exist, and generates the others.
 fn populate(args: &InitArgs, mode: ChangeMode) -> Result<Folder, CliError> {
+    let alt_names = args.alt_names.iter().map(|text| AltName::parse(text, args.nodes.len()));
+    let alt_names = alt_names.collect::<Result<Vec<_>, _>>()?;
     let mut folder = Folder::open(&args.dir, mode)?;
     let authority = authority(&mut folder)?;
     let issue = |name: &str, hosts: &[String]| {
@@ -129,16 +140,15 @@ fn populate(args: &InitArgs, mode: ChangeMode) -> Result<Folder, CliError> {
         &format!("{}\n", random_text()),
     )?;
     for (id, at) in (1..).zip(&args.nodes) {
-        let hosts = if is_loopback(at) {
-            ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec()
-        } else {
-            vec![at.host.clone()]
-        };
-        folder.keep(
-            &format!("node-{id}.pem"),
-            &format!("key and certificate of node {id}"),
-            &issue(NODE_NAME, &hosts)?,
-        )?;
+        let file = format!("node-{id}.pem");
+        let mut hosts = addresses::client_hosts(at);
+        for alt_name in alt_names.iter().filter(|alt_name| alt_name.node == id) {
+            if folder.dir.join(&file).exists() {
+                alt_name.check_certificate(&folder.path(&file))?;
+            }
+            hosts.push(alt_name.host.clone());
+        }
+        folder.keep(&file, &format!("key and certificate of node {id}"), &issue(NODE_NAME, &hosts)?)?;
         let settings = node_settings(&folder, id, &args.nodes, password.trim());
         folder.keep(&format!("node-{id}.properties"), &format!("settings of node {id}"), &settings)?;
     }
@@ -182,15 +192,9 @@ fn authority(folder: &mut Folder) -> Result<CertificateAuthority, CliError> {
     })
 }
 
-fn is_loopback(at: &HostPort) -> bool {
-    matches!(at.host.as_str(), "localhost" | "127.0.0.1" | "::1")
-}
-
 fn node_settings(folder: &Folder, id: usize, nodes: &[HostPort], password: &str) -> String {
     let at = &nodes[id - 1];
     let bound = |at: &HostPort| if is_loopback(at) { at.to_string() } else { format!(":{}", at.port) };
-    let peer =
-        |at: &HostPort| HostPort { host: at.host.clone(), port: at.port.saturating_add(PEER_PORT_OFFSET) };
     let mut settings = lines(&[
         ("listeners", &format!("SASL_SSL://{}", bound(at))),
         ("advertised.listeners", &format!("SASL_SSL://{at}")),
@@ -209,10 +213,10 @@ fn node_settings(folder: &Folder, id: usize, nodes: &[HostPort], password: &str)
         ("highwater.admin.password", password),
     ]);
     if nodes.len() > 1 {
-        let voters = Vec::from_iter((1..).zip(nodes).map(|(id, at)| format!("{id}@{}", peer(at))));
+        let voters = Vec::from_iter((1..).zip(nodes).map(|(id, at)| format!("{id}@{}", peer_address(at))));
         settings += &lines(&[
             ("node.id", &id.to_string()),
-            ("highwater.peer.listener", &bound(&peer(at))),
+            ("highwater.peer.listener", &bound(&peer_address(at))),
             ("controller.quorum.voters", &voters.join(",")),
         ]);
     }

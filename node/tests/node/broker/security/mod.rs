@@ -1,6 +1,7 @@
 //! Brokers with TLS, SASL and ACLs.
 
 mod commands;
+mod init_addresses;
 mod logins;
 mod nodes;
 pub(crate) mod random_acls;
