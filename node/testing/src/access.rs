@@ -32,6 +32,8 @@ pub struct Access {
 pub struct Account {
     user: String,
     password: String,
+    /// Already hashed. Otherwise each new controller would block its only thread, and might lose the next election.
+    scram_entries: String,
 }
 
 /// A client's connection, with or without TLS.
@@ -64,12 +66,13 @@ impl Eq for TlsAcceptor {}
 impl Account {
     /// Fails if the brokers would reject the user name or the password.
     pub fn new(user: &str, password: &str) -> Result<Self, Error> {
-        let account = Self { user: user.to_owned(), password: password.to_owned() };
         if user.chars().chain(password.chars()).any(char::is_control) {
             return Err(Error::new("the user or the password has a control character, such as a line break"));
         }
-        first_users::parse(&account.scram_entries(), "").map_err(Error::new)?;
-        Ok(account)
+        let plain_entries = Hash::ALL.map(|hash| first_users::format_entry(hash, user, password)).join(";");
+        let users = first_users::parse(&plain_entries, "").map_err(Error::new)?;
+        let scram_entries = Vec::from_iter(users.iter().map(first_users::FirstUser::to_entry)).join(";");
+        Ok(Self { user: user.to_owned(), password: password.to_owned(), scram_entries })
     }
 
     /// The user's name.
@@ -80,10 +83,6 @@ impl Account {
     /// The password.
     pub fn password(&self) -> &str {
         &self.password
-    }
-
-    fn scram_entries(&self) -> String {
-        Hash::ALL.map(|hash| first_users::format_entry(hash, &self.user, &self.password)).join(";")
     }
 }
 
@@ -122,7 +121,7 @@ impl Access {
             ("listener.security.protocol.map", protocols),
             ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512".to_owned()),
             ("sasl.jaas.config", plain),
-            (first_users::SETTING, account.scram_entries()),
+            (first_users::SETTING, account.scram_entries.clone()),
             ("super.users", super_users),
         ];
         settings.extend(added.map(|(name, value)| (name.to_owned(), value)));
