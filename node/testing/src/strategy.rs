@@ -12,9 +12,11 @@ const FAULTS_MAX: usize = 6;
 /// Panics if seeds draw nothing for any of these requests: for `Heartbeat` and `LeaveGroup`.
 pub fn faults(requests: &[Request], nth_max: u32) -> impl Strategy<Value = Vec<Trouble>> + use<> {
     let of = |request| {
-        // A real cluster never duplicates a request.
-        let realistic = choices(request).iter().filter(|(effect, _)| *effect != Effect::Duplicate);
-        realistic.map(move |&(effect, ms)| Trouble { ms, ..Trouble::new(request, effect) })
+        choices(request).iter().map(move |&(effect, ms)| {
+            // A real cluster never duplicates a request. Saved regression seeds depend on the entries' positions.
+            let effect = if effect == Effect::Duplicate { Effect::LoseAnswer } else { effect };
+            Trouble { ms, ..Trouble::new(request, effect) }
+        })
     };
     let kinds: Vec<_> = requests.iter().copied().flat_map(of).collect();
     let one = (select(kinds), 1..=nth_max).prop_map(|(kind, nth)| Trouble { nth, ..kind });
