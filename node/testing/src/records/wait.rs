@@ -62,6 +62,9 @@ impl World {
             let read = timeout(READ_TIMEOUT, reader.catch_up()).await.unwrap_or(Err(ReadError::TimedOut));
             reader.progress.records.sort_by_key(|record| (record.partition, record.offset));
             let comparison = expectation.condition.compare(&reader.progress.records);
+            // Without any record, only a complete read shows that the topic exists.
+            let is_conclusive =
+                read.is_ok() || (unlisted == UnlistedRecords::Allow && !reader.progress.records.is_empty());
             let headline = if unlisted == UnlistedRecords::Reject && !comparison.unexpected.is_empty() {
                 format!(
                     "{topic} has unexpected records: {}",
@@ -69,7 +72,7 @@ impl World {
                 )
             } else if matches!(read, Err(ReadError::TooLarge)) {
                 format!("{topic} is too large to check")
-            } else if comparison.is_complete && (read.is_ok() || unlisted == UnlistedRecords::Allow) {
+            } else if comparison.is_complete && is_conclusive {
                 return Ok(reader.progress.records);
             } else if is_last_pass {
                 let shortfall = describe_shortfall(&expectation.condition, &reader.progress.records);
