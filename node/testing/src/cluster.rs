@@ -3,11 +3,12 @@
 use crate::faults::armed::Origin;
 use crate::nodes::host::Host;
 use crate::sweep::{Link, Report};
+use crate::world::TestResult;
 use crate::{Error, Expectation, Fault, Options, Record, RecordPosition, Setup, StoredRecord, World, http};
 use highwater_core::sync::Mutex;
 use std::io::Write;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io, thread};
 
@@ -21,7 +22,8 @@ pub struct Cluster {
     rest_proxy: String,
     runner: Option<Link>,
     failed_test: Mutex<Option<String>>,
-    replay_path: Option<PathBuf>,
+    /// If a test returns this error early, the panic for its unfinished replay would otherwise hide it.
+    last_error: Mutex<Option<Error>>,
     owner: ClusterOwner,
 }
 
@@ -56,14 +58,13 @@ impl Cluster {
     pub fn start_from(mut setup: Setup) -> Result<Self, Error> {
         let runner = Link::open(&mut setup)?;
         let proxies = Host::start("hw-proxies".to_owned())?;
-        let replay_path = setup.replay_path.0.clone();
         let access = setup.access.clone();
         let world = proxies.block_on(World::start(setup, Ipv4Addr::LOCALHOST.into()))?;
         let schema_registry = proxies.block_on(http::open_registry(world.clone(), access.clone()))?;
         let rest_proxy = proxies.block_on(http::open_records(world.clone(), access))?;
         if let Some(test) = test_of_thread() {
             world.begin_test(&test);
-            world.shared.plan.lock().implicit_test = Some(test);
+            world.shared.plan.lock().usage.implicit_test = Some(test);
         }
         Ok(Self {
             world,
@@ -72,7 +73,7 @@ impl Cluster {
             rest_proxy,
             runner,
             failed_test: Mutex::default(),
-            replay_path,
+            last_error: Mutex::default(),
             owner: ClusterOwner::RustTest,
         })
     }
@@ -102,43 +103,40 @@ impl Cluster {
     /// Returns a failure message if the test started this cluster from a replay file, and no fault has fired so far.
     #[doc(hidden)]
     pub fn replay_error(&self) -> Option<String> {
-        let path = self.replay_path.as_ref()?.display();
-        let plan = self.shared.plan.lock();
-        if self.owner == ClusterOwner::Runner || !plan.fired.is_empty() {
-            return None;
-        }
-        let unfired = plan.unfired(|origin| !origin.is_test());
-        let unfired: String = unfired.iter().map(|fault| format!("  {fault}\n")).collect();
-        Some(format!(
-            "no fault of {path} fired, so the replay has tested nothing\n{unfired}\
-             Update the names in the file, or record a new one with `highwater test --seeds`."
-        ))
+        if self.owner == ClusterOwner::Runner { None } else { self.shared.plan.lock().replay_error() }
+    }
+
+    fn block_on<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.proxies.block_on(work).inspect_err(|error| *self.last_error.lock() = Some(error.clone()))
     }
 
     /// See [`World::send`].
     pub fn send(&self, record: Record) -> Result<RecordPosition, Error> {
         let world = self.world.clone();
-        self.proxies.block_on(async move { world.send(record).await })
+        self.block_on(async move { world.send(record).await })
     }
 
     /// See [`World::wait_for`]. In an asynchronous test, await that method instead, so that other tasks keep running.
     pub fn wait_for(&self, expectation: Expectation) -> Result<Vec<StoredRecord>, Error> {
         let world = self.world.clone();
         let expectation = self.for_calling_test(expectation);
-        self.proxies.block_on(async move { world.wait_for(expectation).await })
+        self.block_on(async move { world.wait_for(expectation).await })
     }
 
     /// See [`World::assert_at_least_once`]. It blocks like [`Cluster::wait_for`].
     pub fn assert_at_least_once(&self, expectation: Expectation) -> Result<Vec<StoredRecord>, Error> {
         let world = self.world.clone();
         let expectation = self.for_calling_test(expectation);
-        self.proxies.block_on(async move { world.assert_at_least_once(expectation).await })
+        self.block_on(async move { world.assert_at_least_once(expectation).await })
     }
 
     /// Attributes an expectation to the test of this thread, unless that only encloses explicitly marked tests.
     fn for_calling_test(&self, mut expectation: Expectation) -> Expectation {
         let test = test_of_thread();
-        if test != self.shared.plan.lock().implicit_test {
+        if test != self.shared.plan.lock().usage.implicit_test {
             expectation.test = expectation.test.or(test);
         }
         expectation
@@ -147,14 +145,14 @@ impl Cluster {
     /// See [`World::end_faults`].
     pub fn end_faults(&self) -> Result<(), Error> {
         let world = self.world.clone();
-        self.proxies.block_on(async move { world.end_faults().await })
+        self.block_on(async move { world.end_faults().await })
     }
 
     /// See [`World::end_test`]. Also restores the nodes that the test killed or isolated, and waits for them.
     pub fn end_test(&self, test: &str, has_failed: bool) -> Vec<Fault> {
         let world = self.world.clone();
         let unfired = world.end_test(test, has_failed);
-        if let Err(error) = self.proxies.block_on(async move { world.recover().await }) {
+        if let Err(error) = self.block_on(async move { world.recover().await }) {
             warn(&format!("the cluster has not recovered from {test}: {error}"));
         }
         unfired
@@ -172,26 +170,26 @@ impl Cluster {
         partitions: i32,
         settings: &[(&str, &str)],
     ) -> Result<(), Error> {
-        self.proxies.block_on(self.world.create_topic_with(name, partitions, settings))
+        self.block_on(self.world.create_topic_with(name, partitions, settings))
     }
 
     /// See [`World::leader`].
     pub fn leader(&self, topic: &str, partition: i32) -> Result<i32, Error> {
         let world = self.world.clone();
         let topic = topic.to_owned();
-        self.proxies.block_on(async move { world.leader(&topic, partition).await })
+        self.block_on(async move { world.leader(&topic, partition).await })
     }
 
     /// See [`World::restart`].
     pub fn restart(&self, node: i32) -> Result<(), Error> {
         let world = self.world.clone();
-        self.proxies.block_on(async move { world.restart(node).await })
+        self.block_on(async move { world.restart(node).await })
     }
 
     /// See [`World::heal`].
     pub fn heal(&self, node: i32) -> Result<(), Error> {
         let world = self.world.clone();
-        self.proxies.block_on(async move { world.heal(node).await })
+        self.block_on(async move { world.heal(node).await })
     }
 
     /// See [`World::expire_member`].
@@ -199,19 +197,20 @@ impl Cluster {
         let world = self.world.clone();
         let group = group.to_owned();
         let member = member.to_owned();
-        self.proxies.block_on(async move { world.expire_member(&group, &member).await })
+        self.block_on(async move { world.expire_member(&group, &member).await })
     }
 
     /// See [`World::advance`].
     pub fn advance(&self, by: Duration) -> Result<(), Error> {
         let world = self.world.clone();
-        self.proxies.block_on(async move { world.advance(by).await })
+        self.block_on(async move { world.advance(by).await })
     }
 
     /// Saves a failed test's timeline, and returns the text to print. Under `highwater test`, the runner does both.
     pub fn report_failure(&self, test: &str) -> String {
         *self.failed_test.lock() = Some(test.to_owned());
-        self.shared.tests.lock().failed.insert(test.to_owned());
+        self.shared.tests.lock().results.insert(test.to_owned(), TestResult::Failed);
+        self.shared.journal.lock().mark_failed(test);
         if self.runner.is_some() || self.owner == ClusterOwner::Runner {
             String::new()
         } else {
@@ -238,18 +237,23 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         let test = thread::current().name().unwrap_or("test").to_owned();
         let should_check_replay = self.owner == ClusterOwner::RustTest && !thread::panicking();
-        let replay_error = if should_check_replay { self.replay_error() } else { None };
-        if let Some(error) = &replay_error {
+        let mut replay_error = if should_check_replay { self.replay_error() } else { None };
+        if let Some(error) = &mut replay_error {
+            if let Some(last_error) = self.last_error.lock().take() {
+                *error =
+                    format!("{error}\nThe last error that the cluster returned to the test: {last_error}");
+            }
             self.record_error(&test, error);
         }
         if thread::panicking() || replay_error.is_some() {
             eprintln!("{}", self.report_failure(&test));
         }
         if let Some(runner) = self.runner.take() {
+            runner.announce_report();
             let mut report = Report::of(self);
             report.timeline.failed_test = self.failed_test.lock().take();
             // The implicit test has not hung, but its result is unknown: it may still return an error.
-            let implicit_test = self.shared.plan.lock().implicit_test.clone();
+            let implicit_test = self.shared.plan.lock().usage.implicit_test.clone();
             report.running_tests.retain(|test| Some(test) != implicit_test.as_ref());
             runner.send(&report);
         } else if self.owner != ClusterOwner::Runner && replay_error.is_none() {

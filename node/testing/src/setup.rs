@@ -2,6 +2,7 @@
 
 use crate::access::Access;
 use crate::faults::fault::MORE_PARTITIONS;
+use crate::faults::selector::FaultFilter;
 use crate::{Error, Fault, FaultEffect, Options, Selector};
 use highwater_broker::config::{ConfigLoader, text};
 use highwater_core::config::ConfigMap;
@@ -90,13 +91,18 @@ pub struct Setup {
     #[serde(skip)]
     pub access: Access,
     #[serde(skip)]
-    #[cfg_attr(madsim, allow(dead_code, reason = "only `Cluster` checks replays"))]
     pub(crate) replay_path: ReplayPath,
+    /// Whether the seed duplicates only idempotent writes, whose producers always retry. False for a seed that may
+    /// come from a replay file, because that must keep its meaning.
+    #[serde(skip)]
+    pub(crate) is_duplication_limited: bool,
+    /// The runner's selectors, if the faults are the test's own. They then limit only the requests that a sweep learns.
+    #[serde(skip)]
+    pub(crate) survey_filter: FaultFilter,
 }
 
 /// The replay file that a setup's faults came from, if any. It does not affect the equality of setups.
 #[derive(Clone, Debug, Default, Eq)]
-#[cfg_attr(madsim, allow(dead_code, reason = "only `Cluster` checks replays"))]
 pub(crate) struct ReplayPath(pub(crate) Option<PathBuf>);
 
 impl PartialEq for ReplayPath {
@@ -125,6 +131,8 @@ impl From<Options> for Setup {
             topics: BTreeMap::new(),
             access: Access::default(),
             replay_path: ReplayPath::default(),
+            is_duplication_limited: false,
+            survey_filter: FaultFilter::default(),
             troubles: troubles.into_iter().map(Fault::from).collect(),
         }
     }
@@ -137,12 +145,29 @@ impl Setup {
         let invalid = |reason: &dyn std::fmt::Display| Error(format!("{}: {reason}", path.display()));
         let text = text::read_file(path, FILE_BYTES_MAX, text::EncodingFallback::Reject)
             .map_err(|reason| invalid(&reason))?;
-        let setup: Self = toml::from_str(&text).map_err(|reason| invalid(&reason))?;
-        if setup.troubles.is_empty() && setup.seed.is_none() {
+        let setup = Self::parse(&text).map_err(|reason| invalid(&reason))?;
+        if !setup.has_faults() {
             return Err(invalid(&"it has no [[fault]] and no seed, so there is nothing to replay"));
         }
         setup.check().map_err(|reason| invalid(&reason))?;
         Ok(Self { replay_path: ReplayPath(Some(path.to_owned())), ..setup })
+    }
+
+    /// Accepts `[[trouble]]` and `[[fault]]` in one file, which serde's alias alone would reject.
+    fn parse(text: &str) -> Result<Self, toml::de::Error> {
+        let mut table: toml::Table = toml::from_str(text)?;
+        match (table.remove("fault"), table.get_mut("trouble")) {
+            (Some(toml::Value::Array(added)), Some(toml::Value::Array(faults))) => {
+                faults.extend(added);
+                table.try_into()
+            }
+            // Errors have line numbers only if they come from the text.
+            _ => toml::from_str(text),
+        }
+    }
+
+    pub(crate) const fn has_faults(&self) -> bool {
+        self.seed.is_some() || !self.troubles.is_empty()
     }
 
     /// Formats the setup as a replay file.

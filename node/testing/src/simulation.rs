@@ -18,7 +18,8 @@ pub fn simulate<F>(seed: u64, test: impl FnOnce(World) -> F) -> F::Output
 where
     F: Future<Output: Send> + Send + 'static,
 {
-    simulate_with(seed, Options { nodes: 3, seed: Some(seed), ..Options::default() }, test)
+    let setup = Setup { nodes: 3, seed: Some(seed), is_duplication_limited: true, ..Setup::default() };
+    simulate_from(seed, setup, test)
 }
 
 /// As [`simulate`], with the faults of the options. `seed` decides time and network.
@@ -29,7 +30,7 @@ where
     simulate_from(seed, options.into(), test)
 }
 
-/// Like [`simulate_with`], with a full [`Setup`].
+/// Like [`simulate_with`], with a full [`Setup`]. Also panics if that is a replay file of which no fault fires.
 pub fn simulate_from<F>(seed: u64, setup: Setup, test: impl FnOnce(World) -> F) -> F::Output
 where
     F: Future<Output: Send> + Send + 'static,
@@ -46,9 +47,16 @@ where
             outcome
         })
     }));
-    outcome.unwrap_or_else(|panic| {
-        let report = world.save_failure(std::thread::current().name().unwrap_or("test"));
+    let output = outcome.unwrap_or_else(|panic| {
+        let name = std::thread::current().name().unwrap_or("test").to_owned();
+        world.shared.journal.lock().mark_failed(&name);
+        let report = world.save_failure(&name);
         eprintln!("Seed {seed} fails.\n{report}");
         resume_unwind(panic)
-    })
+    });
+    let replay_error = world.shared.plan.lock().replay_error();
+    if let Some(error) = replay_error {
+        panic!("{error}");
+    }
+    output
 }

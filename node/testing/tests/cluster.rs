@@ -1,4 +1,5 @@
 //! Test clusters on real threads and ports.
+#![cfg(not(madsim))]
 
 #[path = "../samples/rust/checkout.rs"]
 mod checkout;

@@ -79,6 +79,12 @@ enum Command {
         test: String,
     },
     EndTest(EndTest),
+    BeginSharedSetup {
+        test: String,
+    },
+    EndSharedSetup {
+        test: String,
+    },
     Service {},
     ServiceWait {
         id: u64,
@@ -232,6 +238,8 @@ async fn execute(control: &Control, command: Command) -> Result<Response, Error>
         }
         Command::BeginTest { test } => world.begin_test(&test),
         Command::EndTest(request) => return reply(json!(cluster.finish_test(request).await)),
+        Command::BeginSharedSetup { test } => cluster.begin_shared_setup(&test),
+        Command::EndSharedSetup { test } => cluster.end_shared_setup(&test),
         Command::Service {} => return reply(control.add_service()),
         Command::ServiceWait { id } => {
             let service = control.service(id)?;

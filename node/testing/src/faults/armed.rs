@@ -2,9 +2,10 @@
 
 use super::RequestInfo;
 use super::fault::{Fault, FaultEffect};
-use super::names::{matches, pattern};
+use super::names::{matches, passes_filter};
 use super::owners::Owners;
 use super::usage::Usage;
+use crate::nodes::ClientRole;
 use crate::timeline::{Fact, PartitionName};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -52,6 +53,8 @@ pub(super) struct ArmedFault {
     /// The number of selected requests that have succeeded, for `nth`.
     pub(super) succeeded: u32,
     hits: u32,
+    /// The tests that were running at the latest hit.
+    hit_tests: Owners,
     first_hit_at: Option<Instant>,
     name_search: NameSearch,
     /// Has no permits, and closes when the fault is ended. Each [`Injection`] shares it.
@@ -66,11 +69,6 @@ struct NameSearch {
     name: Option<String>,
 }
 
-/// Whether `name` equals the filter, apart from the parts that look random. Without a filter, any name passes.
-fn passes_filter(filter: Option<&String>, name: &str) -> bool {
-    filter.is_none_or(|filter| filter == name || (filter.contains('*') && *filter == pattern(name)))
-}
-
 impl ArmedFault {
     pub(super) fn new(fault: Fault, origin: Origin) -> Self {
         Self {
@@ -78,6 +76,7 @@ impl ArmedFault {
             origin,
             succeeded: 0,
             hits: 0,
+            hit_tests: Owners::default(),
             first_hit_at: None,
             name_search: NameSearch::default(),
             end_signal: Arc::new(Semaphore::new(0)),
@@ -88,8 +87,17 @@ impl ArmedFault {
         self.hits > 0
     }
 
-    pub(super) fn is_limited_to(&self, test: &str) -> bool {
-        self.fault.test.is_some() && passes_filter(self.fault.test.as_ref(), test)
+    /// Ends a fired fault that is limited to `test`, or whose last hit was in `test`. A fault without a `test` keeps
+    /// its remaining `times` for later tests, and one that test code has set lasts as long as its owners.
+    pub(super) fn release_hit_test(&mut self, test: &str) {
+        let should_end = if self.fault.test.is_some() {
+            self.has_fired() && self.fault.may_hit_test(test)
+        } else {
+            !self.origin.is_test() && self.hit_tests.release(test) && self.hits >= self.fault.times
+        };
+        if should_end {
+            self.end();
+        }
     }
 
     pub(super) fn is_ended(&self) -> bool {
@@ -118,7 +126,8 @@ impl ArmedFault {
             && self.selects(info, usage)
     }
 
-    pub(super) fn fire(&mut self, info: RequestInfo<'_>) -> Injection {
+    pub(super) fn fire(&mut self, info: RequestInfo<'_>, usage: &Usage) -> Injection {
+        self.hit_tests = Owners::innermost(usage);
         let is_first = !self.has_fired();
         self.hits = self.hits.saturating_add(1);
         self.first_hit_at.get_or_insert_with(Instant::now);
@@ -128,6 +137,11 @@ impl ArmedFault {
             is_first,
             end_signal: self.end_signal.clone(),
         }
+    }
+
+    /// The topic or group that [`Fault::which`] has selected.
+    pub(super) fn resolved_name(&self) -> Option<String> {
+        self.name_search.name.clone()
     }
 
     /// Continues the search for the name that `which` selects, among the names that are new since the last call.
@@ -151,7 +165,7 @@ impl ArmedFault {
 
     pub(super) fn selects(&self, info: RequestInfo<'_>, usage: &Usage) -> bool {
         let fault = &self.fault;
-        if fault.request != info.request || !passes_filter(fault.test.as_ref(), usage.current_test()) {
+        if fault.request != info.request || !fault.may_hit_test(usage.current_test()) {
             return false;
         }
         let is_selected_group = match (&fault.group, fault.which) {
@@ -160,7 +174,7 @@ impl ArmedFault {
         };
         let has_partition_filter = fault.topic.is_some() || fault.partition.is_some();
         let is_effect_applicable = match fault.effect {
-            FaultEffect::KillService | FaultEffect::KillServiceAfter => info.is_service,
+            FaultEffect::KillService | FaultEffect::KillServiceAfter => info.role == ClientRole::Service,
             FaultEffect::MorePartitions => {
                 self.selected_partitions(info).any(|partition| usage.has_default_partitions(&partition.topic))
             }

@@ -1,5 +1,6 @@
 //! The definition, validation and description of a fault.
 
+use super::names::passes_filter;
 use super::{Effect, Request, Trouble, is_one, one};
 use crate::Error;
 use crate::timeline::printable;
@@ -14,8 +15,7 @@ pub(crate) const MORE_PARTITIONS: i32 = 3;
 /// The `test` of a fault that hits only requests outside all tests.
 pub(crate) const BETWEEN_TESTS: &str = "(between tests)";
 /// The kind of a refusal that clients do not retry.
-#[cfg_attr(madsim, expect(unreachable_pub, reason = "only the sweep module exports it"))]
-pub const REFUSE_NON_RETRIABLE: &str = "refuse-for-good";
+pub(crate) const REFUSE_NON_RETRIABLE: &str = "refuse-for-good";
 
 /// The effect of a [`Fault`] on a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -323,7 +323,7 @@ impl Fault {
                 "is followed by a rebalance that drops the member".to_owned()
             }
             FaultEffect::Rebalance => "comes just after a rebalance that drops the member".to_owned(),
-            FaultEffect::Hold => format!("gets these records {seconds} s late"),
+            FaultEffect::Hold => format!("has records withheld for {seconds} s"),
             FaultEffect::MorePartitions => format!("goes to a topic with {MORE_PARTITIONS} partitions"),
             FaultEffect::KillService => "is not sent: the service dies just before it".to_owned(),
             FaultEffect::KillServiceAfter => {
@@ -332,10 +332,16 @@ impl Fault {
         }
     }
 
+    /// False if the fault is limited to another test.
+    #[doc(hidden)]
+    pub fn may_hit_test(&self, test: &str) -> bool {
+        passes_filter(self.test.as_ref(), test)
+    }
+
     /// The warning for a fault that never fired.
     #[doc(hidden)]
     pub fn unfired_warning(&self) -> String {
-        format!("no client sent the request for this fault: {self}")
+        format!("this fault never fired: {self}")
     }
 
     /// The selected group, or else the selected topic, such as `orders-* #3`.

@@ -56,6 +56,16 @@ impl Libraries {
 }
 
 impl Library {
+    #[cfg(not(madsim))]
+    pub(crate) const fn name(self) -> Option<&'static str> {
+        match self {
+            Self::FranzGo => Some("franz-go"),
+            Self::Sarama => Some("Sarama"),
+            Self::KafkaJs => Some("KafkaJS"),
+            Self::Unnamed | Self::Other => None,
+        }
+    }
+
     /// The `client.id` and the library, if this is an ApiVersions request (KIP-511).
     ///
     /// Parses only the prefix that all versions share, because franz-go sends a single version that our codec does

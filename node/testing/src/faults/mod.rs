@@ -11,6 +11,7 @@ pub(crate) mod seeded;
 pub(crate) mod selector;
 pub(crate) mod usage;
 
+use crate::nodes::ClientRole;
 use crate::timeline::Fact;
 use fault::Fault;
 use library::Library;
@@ -117,10 +118,7 @@ pub(crate) struct RequestInfo<'a> {
     pub(crate) facts: &'a [Fact],
     /// The connection's id, unique within the cluster.
     pub(crate) connection: u64,
-    /// Whether the request arrived at the address of the registered services.
-    pub(crate) is_service: bool,
-    /// Whether the request arrived at the fault-free address.
-    pub(crate) is_fault_free: bool,
+    pub(crate) role: ClientRole,
     pub(crate) library: Library,
     /// Whether the connection has had a response to a request other than ApiVersions.
     pub(crate) is_established: bool,

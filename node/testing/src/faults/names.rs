@@ -19,6 +19,11 @@ pub(crate) fn pattern(name: &str) -> String {
     pattern
 }
 
+/// Whether `name` equals the filter, apart from the parts that look random. Without a filter, any name passes.
+pub(super) fn passes_filter(filter: Option<&String>, name: &str) -> bool {
+    filter.is_none_or(|filter| filter == name || (filter.contains('*') && *filter == pattern(name)))
+}
+
 /// Whether `name` matches `glob`, in which `*` matches any text.
 pub(crate) fn matches(glob: &str, name: &str) -> bool {
     let mut segments = glob.split('*');
@@ -59,6 +64,7 @@ mod tests {
         assert_eq!(names.map(pattern), ["orders-1", "orders-*.dlq", "test_*", "a-b"]);
     }
 
+    #[cfg(not(madsim))]
     #[test]
     fn a_glob_matches_both_names_from_which_it_was_made() {
         for (one, other, glob) in [

@@ -1,5 +1,7 @@
 //! Ties the lifetime of a fault to the test that set it.
 
+use super::usage::Usage;
+
 /// The tests that may have set a fault. A control request does not name its test, so with concurrent tests there
 /// are several, and the fault lasts until the last one ends. A fault without owners belongs to the whole run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -10,15 +12,8 @@ impl Owners {
         Self(vec![test.to_owned()])
     }
 
-    /// Returns the running tests that enclose no other running test. `outermost` encloses all others, and `A`
-    /// encloses `A/b`, which is how Go names subtests.
-    pub(super) fn innermost(running: &[String], outermost: Option<&str>) -> Self {
-        let encloses = |outer: &str, inner: &str| {
-            let is_parent = inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'));
-            is_parent || (outermost == Some(outer) && inner != outer)
-        };
-        let innermost = running.iter().filter(|test| !running.iter().any(|other| encloses(test, other)));
-        Self(innermost.cloned().collect())
+    pub(super) fn innermost(usage: &Usage) -> Self {
+        Self(usage.innermost_tests().cloned().collect())
     }
 
     pub(super) const fn is_empty(&self) -> bool {

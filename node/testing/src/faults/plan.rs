@@ -9,9 +9,11 @@ use super::selector::FaultFilter;
 use super::usage::{SenderInfo, Usage};
 use super::{Effect, Request, RequestInfo, Trouble};
 use crate::Setup;
+use crate::nodes::ClientRole;
 use crate::timeline::{Fact, PartitionName};
 use highwater_core::sorted::SortedSet;
 use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 
 /// The maximum number of topics and groups for which a seed generates faults.
 const SUBJECTS_MAX: usize = 10_000;
@@ -26,6 +28,18 @@ pub struct FaultHit {
     pub test: Option<String>,
     /// False for the faults of a seed or a replay file.
     pub is_set_by_test: bool,
+    /// The topic or group that [`Fault::which`] selected.
+    pub resolved_name: Option<String>,
+}
+
+#[cfg(not(madsim))]
+impl FaultHit {
+    /// A sentence that ties the fault's pattern to the name that it matched.
+    pub fn describe_name(&self) -> Option<String> {
+        let name = crate::timeline::printable(self.resolved_name.as_ref()?);
+        let kind = if self.fault.group.is_some() { "group" } else { "topic" };
+        Some(format!("In this run, {kind} {} was {name}.", self.fault.subject()?))
+    }
 }
 
 #[derive(Debug)]
@@ -35,8 +49,13 @@ pub(crate) struct FaultPlan {
     armed: Vec<ArmedFault>,
     /// Set by [`Self::end_all`]. Until these tests end, the faults of the setup and the seed do not apply.
     suspended_by: Option<Owners>,
-    /// The test that a Rust cluster derives from its thread's name. It encloses any explicitly marked test.
-    pub(crate) implicit_test: Option<String>,
+    /// The running tests that are setting up a fixture for several tests. Meanwhile new faults get no owner.
+    pub(crate) tests_in_shared_setup: SortedSet<String>,
+    replay_path: Option<PathBuf>,
+    /// See [`Setup::is_duplication_limited`].
+    is_duplication_limited: bool,
+    /// See [`Setup::survey_filter`].
+    survey_filter: FaultFilter,
     pub(crate) filter: FaultFilter,
     pub(crate) usage: Usage,
     /// The faults of the setup and the seed, in the order in which they fired. A replay needs only these, because
@@ -72,7 +91,10 @@ impl FaultPlan {
                 .map(|fault| ArmedFault::new(fault.clone(), Origin::Setup))
                 .collect(),
             suspended_by: None,
-            implicit_test: None,
+            tests_in_shared_setup: SortedSet::new(), // The test may have removed the faults that it read from the file.
+            replay_path: if setup.has_faults() { setup.replay_path.0.clone() } else { None },
+            is_duplication_limited: setup.is_duplication_limited,
+            survey_filter: setup.survey_filter.clone(),
             filter: FaultFilter { spare: setup.spare.clone(), only: setup.only.clone() },
             usage: Usage::default(),
             fired: Vec::new(),
@@ -87,7 +109,7 @@ impl FaultPlan {
     }
 
     pub(crate) fn current_owners(&self) -> Owners {
-        Owners::innermost(self.usage.running_tests(), self.implicit_test.as_deref())
+        if self.tests_in_shared_setup.is_empty() { Owners::innermost(&self.usage) } else { Owners::default() }
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
@@ -103,17 +125,29 @@ impl FaultPlan {
         self.observe(info);
         self.armed.retain(|armed| !armed.has_fired() || !armed.is_exhausted() || armed.is_in_progress());
         let exposure = self.exposure(info);
+        let can_duplicate = !self.is_duplication_limited
+            || info.facts.iter().any(|fact| matches!(fact, Fact::Wrote(write) if write.is_idempotent));
         let armed = self.armed.iter_mut().find(|armed| {
-            exposure.includes(armed) && is_applicable(armed.fault.effect) && armed.is_due(info, &self.usage)
+            let is_seeded_duplicate =
+                armed.origin == Origin::Seed && armed.fault.effect == FaultEffect::Duplicate;
+            exposure.includes(armed)
+                && (can_duplicate || !is_seeded_duplicate)
+                && is_applicable(armed.fault.effect)
+                && armed.is_due(info, &self.usage)
         })?;
-        let injection = armed.fire(info);
+        let injection = armed.fire(info, &self.usage);
         let is_set_by_test = armed.origin.is_test();
         if injection.is_first && !is_set_by_test {
             self.fired.push(injection.fault.clone());
         }
         let running = self.usage.running_tests();
         for test in running.iter().cloned().map(Some).chain(running.is_empty().then_some(None)) {
-            let hit = FaultHit { fault: injection.fault.clone(), test, is_set_by_test };
+            let hit = FaultHit {
+                fault: injection.fault.clone(),
+                test,
+                is_set_by_test,
+                resolved_name: armed.resolved_name(),
+            };
             if !self.hits.contains(&hit) {
                 self.hits.push(hit);
             }
@@ -126,7 +160,8 @@ impl FaultPlan {
         self.observe(info);
         let exposure = self.exposure(info);
         self.filter.record_matches(info, &mut self.usage.matched);
-        if exposure == Exposure::AllFaults {
+        self.survey_filter.record_matches(info, &mut self.usage.matched);
+        if exposure == Exposure::AllFaults && self.survey_filter.allows(info) {
             self.usage.count(info, sender);
         }
         for armed in &mut self.armed {
@@ -138,12 +173,16 @@ impl FaultPlan {
 
     pub(crate) fn begin_test(&mut self, test: &str) {
         self.usage.begin_test(test);
-        self.suspended_by.take_if(|owners| owners.is_empty());
+        // A call between marked tests belongs to the implicit test, which outlasts them all.
+        let implicit_test = self.usage.implicit_test.as_deref();
+        self.suspended_by
+            .take_if(|owners| owners.is_empty() || implicit_test.is_some_and(|test| owners.release(test)));
     }
 
     /// Ends the faults that belong to `test`. Returns those that it set and that never fired.
     pub(crate) fn end_test(&mut self, test: &str) -> Vec<Fault> {
         self.usage.end_test(test);
+        self.tests_in_shared_setup.remove(test);
         self.suspended_by.take_if(|owners| owners.release(test));
         let mut unfired = Vec::new();
         for armed in &mut self.armed {
@@ -155,8 +194,8 @@ impl FaultPlan {
                 if !armed.has_fired() {
                     unfired.push(armed.fault.clone());
                 }
-            } else if armed.has_fired() && armed.is_limited_to(test) {
-                armed.end();
+            } else {
+                armed.release_hit_test(test);
             }
         }
         unfired
@@ -183,8 +222,35 @@ impl FaultPlan {
         unfired.map(|armed| armed.fault.clone()).collect()
     }
 
+    /// Whether one of the `planned` faults has affected the code under test. `more-partitions` also fires on the
+    /// test's own writes, so it counts only if no other fault is planned and the code under test has sent a request.
+    pub(crate) fn is_exercised(planned: &[Fault], fired: &[Fault], usage: &Usage) -> bool {
+        let hits_request = |fault: &Fault| fault.effect != FaultEffect::MorePartitions;
+        fired.iter().any(hits_request)
+            || (!fired.is_empty() && !planned.iter().any(hits_request) && usage.has_requests())
+    }
+
+    /// Returns a failure message if the faults came from a replay file, and have not been exercised so far.
+    pub(crate) fn replay_error(&self) -> Option<String> {
+        let path = self.replay_path.as_ref()?.display();
+        let unfired = self.unfired(|origin| !origin.is_test());
+        if Self::is_exercised(&unfired, &self.fired, &self.usage) {
+            return None;
+        }
+        let outcome = if self.fired.is_empty() {
+            "fired, so the replay has tested nothing"
+        } else {
+            "hit a request of the code under test; only more-partitions took effect"
+        };
+        let unfired: String = unfired.iter().map(|fault| format!("  {fault}\n")).collect();
+        Some(format!(
+            "no fault of {path} {outcome}\n{unfired}\
+             Unless the test ended early, update the names in the file, or record a new one with `highwater test --seeds`."
+        ))
+    }
+
     fn exposure(&self, info: RequestInfo<'_>) -> Exposure {
-        if info.is_fault_free {
+        if info.role == ClientRole::FaultFree {
             Exposure::NoFaults
         } else if self.suspended_by.is_none() && self.filter.allows(info) {
             Exposure::AllFaults
@@ -194,7 +260,7 @@ impl FaultPlan {
     }
 
     fn observe(&mut self, info: RequestInfo<'_>) {
-        if info.is_fault_free {
+        if info.role == ClientRole::FaultFree {
             return;
         }
         self.usage.observe(info);

@@ -4,6 +4,7 @@ use super::Request;
 use super::RequestInfo;
 use super::names::matches;
 use crate::Error;
+use crate::nodes::ClientRole;
 use crate::timeline::Fact;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -25,17 +26,13 @@ enum Condition {
     Service,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FaultFilter {
     pub(crate) spare: Vec<Selector>,
     pub(crate) only: Vec<Selector>,
 }
 
 impl FaultFilter {
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.spare.is_empty() && self.only.is_empty()
-    }
-
     /// Adds the selectors that match this request.
     pub(super) fn record_matches(&self, info: RequestInfo<'_>, matched: &mut Vec<Selector>) {
         for selector in self.spare.iter().chain(&self.only) {
@@ -87,7 +84,7 @@ impl Condition {
             }
             Self::Group(glob) => info.group.is_some_and(|group| matches(glob, group)),
             Self::Request(request) => *request == info.request,
-            Self::Service => info.is_service,
+            Self::Service => info.role == ClientRole::Service,
         }
     }
 }

@@ -5,6 +5,7 @@ use super::RequestInfo;
 use super::fault::BETWEEN_TESTS;
 use super::library::Library;
 use crate::Selector;
+use crate::nodes::ClientRole;
 use crate::timeline::Fact;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,8 @@ use serde::{Deserialize, Serialize};
 /// The limit on topics, on groups, and on the writers of a topic, in one test or in the whole run.
 const NAMES_MAX: usize = 10_000;
 const TESTS_MAX: usize = 100_000;
+/// Go names a subtest `parent/child`, and Node.js `parent > child`.
+const SUBTEST_SEPARATORS: [&str; 2] = ["/", " > "];
 
 /// The request statistics of one cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -27,6 +30,9 @@ pub(crate) struct Usage {
     /// Whether some client does not survive the death of a node, whichever request causes it.
     #[serde(default)]
     pub(crate) needs_all_nodes: bool,
+    /// The libraries that have sent a request for which they have a known limit.
+    #[serde(default)]
+    pub(crate) limited_libraries: SortedSet<Library>,
     /// The selectors that have matched a request. Others may be misspelt.
     #[serde(default)]
     pub(crate) matched: Vec<Selector>,
@@ -36,6 +42,9 @@ pub(crate) struct Usage {
     /// The tests that have begun and not ended, the oldest first.
     #[serde(skip)]
     running: Vec<String>,
+    /// The test that a Rust cluster derives from its thread's name. It encloses any explicitly marked test.
+    #[serde(skip)]
+    pub(crate) implicit_test: Option<String>,
     #[serde(skip)]
     topics_with_explicit_partitions: SortedSet<String>,
 }
@@ -86,7 +95,7 @@ pub(crate) struct SenderInfo {
     pub(crate) is_member: bool,
     /// Whether the request is a write with `acks=0` or `acks=1`.
     pub(crate) has_weak_acks: bool,
-    /// Whether the request is a write by an application that has consumed another topic in a group.
+    /// Whether the request is a write that follows a group's fetch from another topic, through the same address.
     pub(crate) writes_output: bool,
 }
 
@@ -99,13 +108,36 @@ impl Usage {
             self.is_incomplete = true;
             return;
         }
-        self.have_tests_overlapped |= !self.running.is_empty();
+        self.have_tests_overlapped |= self.running.iter().any(|other| !self.encloses(other, test));
         self.running.push(test.to_owned());
         self.tests.entry(test.to_owned()).or_default();
     }
 
     pub(crate) fn end_test(&mut self, test: &str) {
         self.running.retain(|running| running != test);
+    }
+
+    /// Whether `inner` is a subtest of `outer`, at any depth. This is the only definition of nesting.
+    fn encloses(&self, outer: &str, inner: &str) -> bool {
+        let starts_subtest =
+            |rest: &str| SUBTEST_SEPARATORS.iter().any(|separator| rest.starts_with(separator));
+        inner.strip_prefix(outer).is_some_and(starts_subtest)
+            || (self.implicit_test.as_deref() == Some(outer) && inner != outer)
+    }
+
+    /// The newest running test that encloses `test`.
+    pub(crate) fn parent_of(&self, test: &str) -> Option<&str> {
+        self.running.iter().map(String::as_str).rfind(|outer| self.encloses(outer, test))
+    }
+
+    /// The running tests that enclose no other running test.
+    pub(super) fn innermost_tests(&self) -> impl Iterator<Item = &String> {
+        self.running.iter().filter(|test| !self.running.iter().any(|other| self.encloses(test, other)))
+    }
+
+    /// Whether a client outside the fault-free address has used a topic or a group.
+    pub(crate) const fn has_requests(&self) -> bool {
+        !self.run.topics.order.is_empty() || !self.run.groups.order.is_empty()
     }
 
     /// The newest test that has not ended, or [`BETWEEN_TESTS`].
@@ -145,11 +177,17 @@ impl Usage {
         if matches!(info.request, Request::Heartbeat | Request::LeaveGroup) {
             return;
         }
-        self.needs_all_nodes |= matches!(
-            (info.library, info.request),
-            (Library::FranzGo, _) | (Library::Sarama, Request::Produce)
-        );
-        self.needs_some_node |= info.library == Library::KafkaJs && info.request == Request::JoinGroup;
+        match (info.library, info.request) {
+            (Library::FranzGo, _) | (Library::Sarama, Request::Produce) => {
+                self.needs_all_nodes = true;
+                self.limited_libraries.insert(info.library);
+            }
+            (Library::KafkaJs, Request::JoinGroup) => {
+                self.needs_some_node = true;
+                self.limited_libraries.insert(info.library);
+            }
+            _ => {}
+        }
         let mut has_capacity = true;
         for scope in self.scopes() {
             if let Some(group) = info.group {
@@ -216,9 +254,14 @@ impl NamedRequests {
 }
 
 impl RequestCounts {
+    #[cfg(not(madsim))]
+    pub(crate) fn has_output_writes(&self) -> bool {
+        self.output_writes.values().flatten().any(|count| *count > 0)
+    }
+
     fn add(&mut self, info: RequestInfo<'_>, sender: SenderInfo) {
         self.all = self.all.saturating_add(1);
-        self.from_services = self.from_services.saturating_add(u32::from(info.is_service));
+        self.from_services = self.from_services.saturating_add(u32::from(info.role == ClientRole::Service));
         self.libraries.insert(info.library);
         self.has_weak_acks |= sender.has_weak_acks;
         self.has_member |= sender.is_member;
@@ -232,7 +275,7 @@ impl RequestCounts {
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
-    use super::{Library, Request, RequestInfo, Usage};
+    use super::{ClientRole, Library, Request, RequestInfo, Usage};
 
     #[test]
     fn a_kafkajs_member_needs_one_running_node() {
@@ -243,8 +286,7 @@ mod tests {
             group: Some("billing"),
             facts: &[],
             connection: 1,
-            is_service: true,
-            is_fault_free: false,
+            role: ClientRole::Service,
             library: Library::KafkaJs,
             is_established: true,
         });

@@ -46,8 +46,9 @@ pub(crate) type LogEnds = SortedMap<TopicPartition, Offset>;
 
 /// The role that a client declares by its bootstrap address. Each role has its own listener and proxy at every node,
 /// so that metadata responses keep a client on the addresses of its role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ClientRole {
+    #[default]
     Default,
     /// A registered [`Service`](crate::Service), which faults can kill.
     Service,

@@ -2,8 +2,8 @@
 
 use crate::Request;
 use crate::faults::RequestInfo;
-use crate::faults::selector::FaultFilter;
 use crate::faults::usage::SenderInfo;
+use crate::nodes::ClientRole;
 use crate::timeline::{Fact, PartitionName};
 use highwater_core::sorted::SortedMap;
 use std::time::Duration;
@@ -19,14 +19,12 @@ pub(crate) type MemberKey = (String, String);
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerTracker {
     members: SortedMap<MemberKey, Member>,
-    /// Whether the current test has written through the fault-free address.
-    has_fault_free_writer: bool,
 }
 
 #[derive(Debug)]
 struct Member {
     client: String,
-    is_service: bool,
+    role: ClientRole,
     /// The connection of the member's last group request, while it is open.
     connection: Option<u64>,
     partitions: Vec<PartitionName>,
@@ -39,7 +37,7 @@ impl Member {
     fn has_sent(&self, fetch: RequestInfo<'_>) -> bool {
         let mut partitions = fetch.facts.iter().filter_map(Fact::partition);
         self.client == fetch.client
-            && self.is_service == fetch.is_service
+            && self.role == fetch.role
             && partitions.any(|partition| self.partitions.contains(partition))
     }
 
@@ -47,7 +45,7 @@ impl Member {
     fn has_input_for(&self, write: RequestInfo<'_>) -> bool {
         let mut written = write.facts.iter().filter_map(Fact::partition);
         self.has_fetched
-            && self.is_service == write.is_service
+            && self.role == write.role
             && !written
                 .any(|partition| self.partitions.iter().any(|assigned| assigned.topic == partition.topic))
     }
@@ -55,15 +53,9 @@ impl Member {
 
 impl ConsumerTracker {
     /// Records a successful request. `member` is the member id in the request, if any.
-    pub(super) fn observe(
-        &mut self,
-        info: RequestInfo<'_>,
-        member: Option<&str>,
-        filter: &FaultFilter,
-    ) -> SenderInfo {
-        if info.is_fault_free {
+    pub(super) fn observe(&mut self, info: RequestInfo<'_>, member: Option<&str>) -> SenderInfo {
+        if info.role == ClientRole::FaultFree {
             // Its members stay untracked, so that a rebalance fault never mistakes one for the sender of a fetch.
-            self.has_fault_free_writer |= info.request == Request::Produce;
             return SenderInfo::default();
         }
         self.members.retain(|_, member| member.last_request_at.elapsed() < MEMBER_TIMEOUT);
@@ -79,12 +71,7 @@ impl ConsumerTracker {
                 }
             }
             Request::Produce => {
-                // Once the test has declared its own clients, all others belong to the application. Until then, only a
-                // common `client.id` links a producer to a consumer.
-                let has_declared_roles = info.is_service || self.has_fault_free_writer || !filter.is_empty();
-                sender.writes_output = self.members.values().any(|member| {
-                    member.has_input_for(info) && (has_declared_roles || member.client == info.client)
-                });
+                sender.writes_output = self.members.values().any(|member| member.has_input_for(info));
             }
             _ => {}
         }
@@ -98,12 +85,18 @@ impl ConsumerTracker {
 
     /// Forgets the members of the services, and returns them.
     pub(super) fn take_services(&mut self) -> Vec<MemberKey> {
-        self.members.take_if(|_, member| member.is_service).into_iter().map(|(key, _)| key).collect()
+        self.members
+            .take_if(|_, member| member.role == ClientRole::Service)
+            .into_iter()
+            .map(|(key, _)| key)
+            .collect()
     }
 
     /// Removes and returns the services' members whose connection has closed.
     pub(super) fn take_disconnected_services(&mut self) -> Vec<MemberKey> {
-        let taken = self.members.take_if(|_, member| member.is_service && member.connection.is_none());
+        let taken = self
+            .members
+            .take_if(|_, member| member.role == ClientRole::Service && member.connection.is_none());
         taken.into_iter().map(|(key, _)| key).collect()
     }
 
@@ -120,7 +113,7 @@ impl ConsumerTracker {
         }
         let member = self.members.entry(key).or_insert_with(|| Member {
             client: info.client.to_owned(),
-            is_service: info.is_service,
+            role: info.role,
             connection: None,
             partitions: Vec::new(),
             last_request_at: Instant::now(),
@@ -137,7 +130,6 @@ impl ConsumerTracker {
 
     /// Called when a test begins, because earlier fetches are not the input of its writes.
     pub(crate) fn begin_test(&mut self) {
-        self.has_fault_free_writer = false;
         self.members.values_mut().for_each(|member| member.has_fetched = false);
     }
 

@@ -1,11 +1,12 @@
 //! Forwards one request and its response, and applies the fault that is due.
 
+use super::upstream::is_long_poll;
 use super::watched::{AnyRequest, ResponseSummary};
 use super::{Connection, Proxy, hold};
 use crate::faults::RequestInfo;
 use crate::faults::armed::Injection;
 use crate::faults::usage::SenderInfo;
-use crate::nodes::{ClientRole, RunningNode};
+use crate::nodes::RunningNode;
 use crate::timeline::{Disruption, Fact, Failure, Rejoin};
 use crate::{FaultEffect as Effect, Request};
 use bytes::Bytes;
@@ -53,8 +54,7 @@ impl Exchange<'_> {
     }
 
     fn is_response_delivered(&self) -> bool {
-        use Effect::{Delay, Duplicate, Hold, MorePartitions, Rebalance};
-        matches!(self.effect(), None | Some(Delay | Duplicate | Rebalance | Hold | MorePartitions))
+        !self.effect().is_some_and(Effect::withholds_response)
     }
 
     /// The injection that the timeline shows at this request. A `hold` appears only at its first request.
@@ -101,8 +101,7 @@ impl Connection {
             group: None,
             facts: &[],
             connection: self.id,
-            is_service: self.proxy.role == ClientRole::Service,
-            is_fault_free: self.proxy.role == ClientRole::FaultFree,
+            role: self.proxy.role,
             library: self.library.unwrap_or_default(),
             is_established: self.is_established,
         }
@@ -126,14 +125,16 @@ impl Connection {
             let rejoin = if exchange.member().is_some() { Rejoin::SameMember } else { Rejoin::NewMember };
             self.proxy.shared.journal.lock().join_started(info, rejoin);
         }
+        self.kill_state.lock().has_unrecorded_request = !is_long_poll(header.key);
         self.inject_before_execution(&mut exchange).await;
         if exchange.is_response_delivered() {
             self.execute(&mut exchange).await?;
         }
-        if exchange.is_counted() && exchange.injection.is_none() {
+        let is_alive = !self.kill_state.lock().is_service_killed;
+        if is_alive && exchange.is_counted() && exchange.injection.is_none() {
             self.inject_after_execution(&mut exchange);
         }
-        if exchange.is_counted() && exchange.is_response_delivered() {
+        if is_alive && exchange.is_counted() && exchange.is_response_delivered() {
             self.count_success(&exchange);
         }
         let dropped = match exchange.effect() {
@@ -143,6 +144,11 @@ impl Connection {
             _ => Vec::new(),
         };
         Self::record(&self.proxy, &self.context.running, &mut exchange).await;
+        self.kill_state.lock().has_unrecorded_request = false;
+        if self.kill_state.lock().is_service_killed {
+            self.proxy.shared.services.wait_until_killed().await;
+            return None;
+        }
         self.proxy.shared.expire(dropped).await;
         self.respond(exchange).await
     }
@@ -150,7 +156,7 @@ impl Connection {
     fn count_success(&self, exchange: &Exchange<'_>) {
         let info = exchange.request_info();
         let mut plan = self.proxy.shared.plan.lock();
-        let sender = self.proxy.shared.consumers.lock().observe(info, exchange.member(), &plan.filter);
+        let sender = self.proxy.shared.consumers.lock().observe(info, exchange.member());
         plan.count_success(info, SenderInfo { has_weak_acks: exchange.request.has_weak_acks(), ..sender });
     }
 
@@ -255,6 +261,7 @@ impl Connection {
         let Some(injection) = exchange.injection.clone() else {
             return self.client.send(&exchange.response?).await;
         };
+        self.proxy.shared.journal.lock().fault_applied();
         match injection.fault.effect {
             Effect::Refuse | Effect::RefuseLate | Effect::TimeOut => {
                 if injection.fault.effect == Effect::RefuseLate {
@@ -264,8 +271,11 @@ impl Connection {
                 if !exchange.request.expects_response() {
                     return None;
                 }
-                exchange.response =
-                    exchange.request.refusal_frame(exchange.header, injection.fault.error_code());
+                let code = injection.fault.error_code();
+                exchange.response = match exchange.info.request {
+                    Request::Fetch => Some(hold::refused(code, exchange.header, &exchange.response?)),
+                    _ => exchange.request.refusal_frame(exchange.header, code),
+                };
             }
             Effect::LoseRequest | Effect::LoseResponse => return None,
             Effect::Delay => injection.sleep().await,
@@ -286,6 +296,8 @@ impl Connection {
             }
             Effect::Rebalance | Effect::MorePartitions => {}
         }
+        // The effect has lasted until now.
+        self.proxy.shared.journal.lock().fault_applied();
         self.client.send(&exchange.response?).await
     }
 }

@@ -24,6 +24,7 @@ use crate::timeline::Lane;
 use bytes::Bytes;
 use frames::{Frames, LENGTH_BYTES};
 use highwater_core::sorted::SortedMap;
+use highwater_core::sync::Mutex;
 use highwater_net_tcp::ACCEPT_BACKOFF;
 use highwater_protocol::{ApiKey, Message, Reader, RequestHeader, messages as wire};
 use std::sync::Arc;
@@ -49,6 +50,14 @@ struct Connection {
     library: Option<Library>,
     /// See [`RequestInfo::is_established`](crate::faults::RequestInfo::is_established).
     is_established: bool,
+    kill_state: Arc<Mutex<KillState>>,
+}
+
+/// Lets a killed service's last write or commit reach the journal, because the broker executes it regardless.
+#[derive(Default)]
+struct KillState {
+    has_unrecorded_request: bool,
+    is_service_killed: bool,
 }
 
 impl Proxy {
@@ -98,18 +107,30 @@ impl Proxy {
         let shared = self.shared.clone();
         let is_service = self.role == ClientRole::Service;
         let id = shared.next_connection();
-        let mut relay = Box::pin(self.relay(client, id));
+        let kill_state = Arc::<Mutex<KillState>>::default();
+        let mut relay = Box::pin(self.relay(client, id, kill_state.clone()));
         tokio::select! {
             biased;
             // The connection stays open and silent, so that the service cannot react to a disconnect before it dies.
-            () = shared.services.wait_for_kill_request(), if is_service => { shared.services.wait_until_killed().await; }
+            () = shared.services.wait_for_kill_request(), if is_service => {
+                kill_state.lock().is_service_killed = true;
+                if kill_state.lock().has_unrecorded_request {
+                    relay.as_mut().await;
+                }
+                shared.services.wait_until_killed().await;
+            }
             _ = &mut relay => {}
         }
         shared.journal.lock().connection_closed(id);
         shared.consumers.lock().connection_closed(id);
     }
 
-    async fn relay(self, client: Box<dyn ClientStream>, id: u64) -> Option<()> {
+    async fn relay(
+        self,
+        client: Box<dyn ClientStream>,
+        id: u64,
+        kill_state: Arc<Mutex<KillState>>,
+    ) -> Option<()> {
         let broker = Upstream::connect(self.clone()).await?;
         let context = ConnectionContext { running: broker.running.clone(), positions: SortedMap::new() };
         let mut connection = Connection {
@@ -120,6 +141,7 @@ impl Proxy {
             context,
             library: None,
             is_established: false,
+            kill_state,
         };
         loop {
             let frame = tokio::select! {

@@ -96,6 +96,10 @@ impl Proxy {
         self.shared.journal.lock().node_died(self.machine.id, "dies");
         drop(killed);
         injection.sleep().await;
+        self.shared.journal.lock().fault_applied();
+        if self.shared.tests.lock().has_killed(self.machine.id) {
+            return;
+        }
         match self.machine.start().await {
             Ok(true) => self.note("restarts"),
             Ok(false) => {}

@@ -62,15 +62,14 @@ impl ObservedRequest for wire::ProduceRequest {
                 };
                 let partition = context.partition_name(&topic.name, topic.topic_id, it.index);
                 let batch = batches.remove(&partition).and_then(Option::as_ref);
-                summary
-                    .add(it.error_code, batch.and_then(|batch| write(partition, stored, batch, self.acks)));
+                summary.add(it.error_code, batch.and_then(|batch| write(partition, stored, batch)));
             }
         }
         summary
     }
 }
 
-fn write(partition: PartitionName, stored: Stored, batch: &Bytes, acks: i16) -> Option<Fact> {
+fn write(partition: PartitionName, stored: Stored, batch: &Bytes) -> Option<Fact> {
     let records = records(batch).ok()?;
     let header = records.batch();
     let is_idempotent = header.has_producer_id();
@@ -81,8 +80,6 @@ fn write(partition: PartitionName, stored: Stored, batch: &Bytes, acks: i16) -> 
         is_transactional: header.attributes.is_transactional(),
         is_first_of_producer: is_idempotent && header.base_sequence.0 == 0,
         producer_id: header.producer_id.0,
-
-        expects_response: acks != 0,
         records: records.map_while(Result::ok).take(RECORDS_MAX + 1).map(|it| Excerpt::of(&it)).collect(),
     }))
 }
@@ -91,13 +88,6 @@ impl ObservedRequest for wire::FetchRequest {
     const KIND: Request = Request::Fetch;
 
     fn refusal(&self, error_code: ErrorCode) -> Self::Response {
-        if self.session_epoch > 0 {
-            // The client names all its partitions in the next fetch.
-            return wire::FetchResponse {
-                error_code: ErrorCode::FetchSessionIdNotFound,
-                ..Default::default()
-            };
-        }
         let partition = |it: &wire::FetchPartition| wire::PartitionData {
             partition_index: it.partition,
             error_code,

@@ -19,7 +19,7 @@ pub(super) struct Upstream {
 
 /// Whether the broker may delay the response for long. An outage cannot wait for such a request, but the proxy can
 /// repeat it, because it writes no record.
-const fn is_long_poll(key: ApiKey) -> bool {
+pub(super) const fn is_long_poll(key: ApiKey) -> bool {
     matches!(key, ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
 }
 

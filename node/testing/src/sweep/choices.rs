@@ -188,9 +188,7 @@ impl FaultChoice {
         match self.effect {
             _ if self.exceeds_limits(target) => false,
             // Only an application that can consume its input again is able to recover from such an error.
-            _ if self.is_non_retriable => {
-                counts.output_writes.values().any(|output_writes| output_writes.is_some_and(|it| it > 0))
-            }
+            _ if self.is_non_retriable => counts.has_output_writes(),
             KillService | KillServiceAfter => counts.from_services > 0,
             // A broker waits for its followers only with `acks=all`.
             TimeOut if counts.has_weak_acks => false,

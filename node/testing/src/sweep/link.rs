@@ -2,11 +2,13 @@
 //! sends its report when it stops.
 
 use crate::faults::armed::Origin;
-use crate::faults::plan::FaultHit;
+use crate::faults::plan::{FaultHit, FaultPlan};
+use crate::faults::selector::FaultFilter;
 use crate::faults::usage::Usage;
 use crate::runner::{ReportListener, RunnerConnection};
 use crate::setup::ReplayPath;
 use crate::timeline::Details;
+use crate::world::TestResult;
 use crate::{Error, Fault, Options, Runner, Selector, Setup, Timeline, World};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,11 +33,14 @@ pub struct Report {
     /// Every fault that fired, once for each test that was running.
     #[serde(default)]
     pub hits: Vec<FaultHit>,
-    /// The tests that reported a failure.
+    /// The tests whose last attempt failed.
     pub failed_tests: Vec<String>,
-    /// The tests that ended without ever reporting a failure.
+    /// The tests whose last attempt passed.
     #[serde(default)]
     pub passed_tests: Vec<String>,
+    /// The tests that were skipped, or failed as expected.
+    #[serde(default)]
+    pub skipped_tests: Vec<String>,
     /// The tests that have begun and not ended.
     #[serde(default)]
     pub running_tests: Vec<String>,
@@ -48,18 +53,22 @@ pub struct Report {
 impl Report {
     /// Takes a snapshot of the cluster's results so far.
     pub fn of(world: &World) -> Self {
-        let timeline = world.timeline();
-        let details = world.shared.journal.lock().details();
+        let (timeline, details) = world.snapshot();
         let plan = world.shared.plan.lock();
         let tests = world.shared.tests.lock();
+        let tests_with = |expected: TestResult| {
+            let matching = tests.results.iter().filter(|(_, result)| **result == expected);
+            matching.map(|(test, _)| test.clone()).collect()
+        };
         Self {
             timeline,
             details,
             fired: plan.fired.clone(),
             unfired: plan.unfired(Origin::is_test),
             hits: plan.hits.clone(),
-            failed_tests: tests.failed.iter().cloned().collect(),
-            passed_tests: tests.passed.difference(&tests.failed).cloned().collect(),
+            failed_tests: tests_with(TestResult::Failed),
+            passed_tests: tests_with(TestResult::Passed),
+            skipped_tests: tests_with(TestResult::Skipped),
             running_tests: plan.usage.running_tests().to_vec(),
             errors: tests.errors.clone().into_iter().collect(),
             usage: plan.usage.with_nodes(world.shared.machines.len()),
@@ -91,6 +100,11 @@ impl Report {
             ..Self::default()
         }
     }
+}
+
+/// Whether one of a run's `planned` faults has affected the code under test, in any of its clusters.
+pub fn has_exercised_faults(planned: &[Fault], reports: &[Report]) -> bool {
+    reports.iter().any(|report| FaultPlan::is_exercised(planned, &report.fired, &report.usage))
 }
 
 /// Distributes one run's setup to its clusters, and collects their reports.
@@ -135,18 +149,29 @@ impl Link {
         } else {
             return Ok(None);
         };
+        let has_run_faults = run.has_faults();
         run.settings.append(&mut own.settings);
         own.nodes = own.nodes.max(run.nodes);
         own.settings = run.settings;
         own.first_node_id = own.first_node_id.or(run.first_node_id);
-        own.spare.append(&mut run.spare);
-        own.only.append(&mut run.only);
-        if run.seed.is_some() || !run.troubles.is_empty() {
+        if own.has_faults() && !has_run_faults {
+            own.survey_filter = FaultFilter { spare: run.spare, only: run.only };
+        } else {
+            own.spare.append(&mut run.spare);
+            own.only.append(&mut run.only);
+        }
+        if has_run_faults {
             own.seed = run.seed;
             own.troubles = run.troubles;
             own.replay_path = ReplayPath::default();
         }
         Ok(Some(link))
+    }
+
+    /// See [`RunnerConnection::announce_report`].
+    pub(crate) fn announce_report(&self) {
+        let (Self::Collector(connection) | Self::Runner(connection)) = self;
+        connection.announce_report();
     }
 
     pub(crate) fn send(self, report: &Report) {

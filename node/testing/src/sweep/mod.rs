@@ -7,10 +7,9 @@ mod link;
 mod spread;
 mod survey;
 
-pub use crate::faults::fault::REFUSE_NON_RETRIABLE;
 pub use crate::faults::plan::FaultHit;
 pub use choices::{kinds, parse_kind};
-pub use link::{Collector, Report};
+pub use link::{Collector, Report, has_exercised_faults};
 pub use survey::{Subject, Survey};
 
 pub(crate) use link::Link;

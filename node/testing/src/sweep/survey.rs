@@ -5,7 +5,10 @@ use crate::faults::fault::BETWEEN_TESTS;
 use crate::faults::names::{glob_of, matches, pattern};
 use crate::faults::usage::{CountsByRequest, NamedRequests, RequestCounts, ScopeUsage, Usage};
 use crate::{Fault, FaultEffect, Request};
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
+
+const NO_NON_RETRIABLE_REFUSALS: &str = "seeds omit non-retriable refusals, because no targeted producer starts writing \
+    after a group's fetch from another topic; to try one, --replay a refusal with error = \"UNKNOWN_SERVER_ERROR\"";
 
 /// The requests that faults can hit.
 #[derive(Debug, Default)]
@@ -20,6 +23,8 @@ pub struct Survey {
     pub is_incomplete: bool,
     /// See [`Usage::needs_all_nodes`].
     pub(super) needs_all_nodes: bool,
+    /// The names of [`Usage::limited_libraries`].
+    limited_libraries: SortedSet<&'static str>,
 }
 
 /// A topic or a group, as a fault names it.
@@ -88,15 +93,38 @@ impl Survey {
                 survey.tests.insert(test.map(str::to_owned), targets.collect());
             }
         }
-        survey.have_tests_overlapped = first.iter().any(|it| it.usage.have_tests_overlapped);
+        survey.have_tests_overlapped =
+            first.iter().any(|it| it.usage.have_tests_overlapped && it.usage.has_requests());
         survey.is_incomplete = first.iter().any(|it| it.usage.is_incomplete);
         survey.needs_all_nodes = first.iter().any(|it| it.usage.needs_all_nodes);
+        let libraries = first.iter().flat_map(|report| report.usage.limited_libraries.iter());
+        survey.limited_libraries = libraries.filter_map(|library| library.name()).collect();
         survey.forget_name_of_only_test();
         survey
     }
 
+    /// Describes each kind of fault that seeds omit for this command, and how to get it.
+    pub fn omissions(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.has_client_limits() {
+            let names = Vec::from_iter(self.limited_libraries.iter().copied()).join(" and ");
+            // Clusters of release 0.1.5 do not report the names.
+            let evidence =
+                if names.is_empty() { names } else { format!(" (requests look like those of {names})") };
+            notes.push(format!(
+                "seeds omit faults that a client library of this run does not survive{evidence}; \
+                 --beyond-client-limits adds them"
+            ));
+        }
+        let has_writes = self.targets().any(|target| target.request() == Request::Produce);
+        if has_writes && !self.targets().any(|target| target.counts.has_output_writes()) {
+            notes.push(NO_NON_RETRIABLE_REFUSALS.to_owned());
+        }
+        notes
+    }
+
     /// Whether seeds leave out faults that some client does not survive.
-    pub fn has_client_limits(&self) -> bool {
+    fn has_client_limits(&self) -> bool {
         let is_limited =
             |target: &Target| super::choices::of(target.request()).iter().any(|it| it.exceeds_limits(target));
         self.needs_all_nodes || self.targets().any(is_limited)

@@ -3,9 +3,9 @@
 use super::{World, wait_until};
 use crate::faults::owners::Owners;
 use crate::nodes::LogEnds;
-use crate::timeline::{Lane, TestOutcome};
+use crate::timeline::TestOutcome;
 use crate::{Error, Fault};
-use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::sorted::SortedMap;
 use std::sync::Arc;
 
 const ERROR_CHARS_MAX: usize = 4000;
@@ -13,8 +13,8 @@ const ERROR_CHARS_MAX: usize = 4000;
 /// The per-test state of a cluster, apart from its faults.
 #[derive(Default)]
 pub(crate) struct TestRegistry {
-    pub(crate) failed: SortedSet<String>,
-    pub(crate) passed: SortedSet<String>,
+    /// The result of each test's last attempt.
+    pub(crate) results: SortedMap<String, TestResult>,
     /// The first error that each test has reported.
     pub(crate) errors: SortedMap<String, String>,
     /// The log end offsets at the start of each running test.
@@ -23,6 +23,21 @@ pub(crate) struct TestRegistry {
     pub(super) node_failures: SortedMap<NodeFailure, Owners>,
     /// The failures whose tests have ended. [`World::recover`] repairs them.
     pending_repairs: Vec<NodeFailure>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TestResult {
+    Passed,
+    Failed,
+    #[cfg(not(madsim))]
+    Skipped,
+}
+
+impl TestRegistry {
+    /// Whether a test has killed this node, and has not restarted it.
+    pub(crate) fn has_killed(&self, node: i32) -> bool {
+        self.node_failures.contains_key(&NodeFailure::Killed(node))
+    }
 }
 
 /// A failure that a test causes directly, with the id of the node.
@@ -42,9 +57,11 @@ impl World {
             *highest = end.max(*highest);
         }
         self.shared.tests.lock().start_offsets.entry(test.to_owned()).or_insert(Arc::new(log_ends));
+        self.shared.tests.lock().results.remove(test);
+        let parent = self.shared.plan.lock().usage.parent_of(test).map(str::to_owned);
         self.shared.plan.lock().begin_test(test);
         self.shared.consumers.lock().begin_test();
-        self.shared.journal.lock().begin_test(test);
+        self.shared.journal.lock().begin_test(test, parent.as_deref());
     }
 
     /// Marks the end of a test, and ends its faults. Returns the faults that it set and that never fired.
@@ -52,14 +69,22 @@ impl World {
     /// This method does not wait, so it leaves the nodes that the test killed or isolated to [`World::end_faults`].
     /// `Cluster::end_test` restores them itself.
     pub fn end_test(&self, test: &str, has_failed: bool) -> Vec<Fault> {
+        self.end_test_as(test, if has_failed { TestResult::Failed } else { TestResult::Passed })
+    }
+
+    pub(crate) fn end_test_as(&self, test: &str, result: TestResult) -> Vec<Fault> {
         let unfired = self.shared.plan.lock().end_test(test);
+        // A cluster can close, and end its test, before the test runner knows of a failure that was reported here.
+        let has_failed = result == TestResult::Failed
+            || self.shared.tests.lock().results.get(test) == Some(&TestResult::Failed);
         let outcome = if has_failed { TestOutcome::Failed } else { TestOutcome::Passed };
         self.shared.journal.lock().end_test(test, outcome);
         let mut tests = self.shared.tests.lock();
         if has_failed {
-            tests.failed.insert(test.to_owned());
+            tests.results.insert(test.to_owned(), TestResult::Failed);
         } else {
-            tests.passed.insert(test.to_owned());
+            tests.results.insert(test.to_owned(), result);
+            tests.errors.remove(test);
         }
         tests.start_offsets.remove(test);
         let TestRegistry { node_failures, pending_repairs, .. } = &mut *tests;
@@ -85,7 +110,7 @@ impl World {
     /// begins. Faults that the test sets afterwards still fire.
     pub async fn end_faults(&self) -> Result<(), Error> {
         self.shared.plan.lock().end_all();
-        self.shared.note(Lane::Test, "ends the faults");
+        self.shared.journal.lock().faults_ended();
         let failures = self.shared.tests.lock().node_failures.keys().copied().collect();
         self.shared.tests.lock().pending_repairs = failures;
         self.recover().await

@@ -5,16 +5,19 @@ mod lifecycle;
 mod nodes;
 
 pub(crate) use lifecycle::TestRegistry;
+#[cfg(not(madsim))]
+pub(crate) use lifecycle::TestResult;
 
 use crate::faults::armed::Origin;
 use crate::nodes::network::Network;
 use crate::nodes::{ClientRole, Machine, direct};
 use crate::proxy::{self, Proxy};
 use crate::records::sender::{self, SendCommand};
-use crate::timeline::Lane;
+use crate::timeline::{Details, Lane};
 use crate::{Error, Fault, FaultEffect, Request, Selector, Service, Setup, Timeline};
 use highwater_client::{Cluster as Client, ClusterOptions, TcpDial};
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -189,13 +192,18 @@ impl World {
         if topic.num_partitions > 0 {
             self.shared.plan.lock().usage.record_explicit_partitions(&name);
         }
+        // After a controller change, the client's retry finds the topic that its first attempt has created.
+        let nodes = self.shared.reachable();
+        let is_new = !nodes.is_empty() && nodes.into_iter().all(|running| running.leader(&name, 0).is_none());
+        let is_refusal =
+            |code: ErrorCode| code.is_error() && !(is_new && code == ErrorCode::TopicAlreadyExists);
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, validate_only: false };
         let response = self
             .fault_free_client(INTERNAL_CLIENT_ID)
             .send(&request)
             .await
             .map_err(|error| failed(&error))?;
-        if let Some(refused) = response.topics.into_iter().find(|topic| topic.error_code.is_error()) {
+        if let Some(refused) = response.topics.into_iter().find(|topic| is_refusal(topic.error_code)) {
             return Err(failed(&refused.error_message.as_deref().unwrap_or(refused.error_code.name())));
         }
         wait_until("all nodes know the topic", || {
@@ -296,8 +304,13 @@ impl World {
 
     /// Returns the events so far.
     pub fn timeline(&self) -> Timeline {
+        self.snapshot().0
+    }
+
+    pub(crate) fn snapshot(&self) -> (Timeline, Details) {
         let troubles = self.fired_faults().iter().filter_map(Fault::nearest_trouble).collect();
-        Timeline { troubles, ..self.shared.journal.lock().timeline() }
+        let (timeline, details) = self.shared.journal.lock().snapshot();
+        (Timeline { troubles, ..timeline }, details)
     }
 
     /// Returns the faults of the seed or the setup that have fired. Unlike [`Timeline::troubles`], it includes all
@@ -315,8 +328,8 @@ impl World {
     pub(crate) fn save_failure(&self, test: &str) -> String {
         let error = self.shared.tests.lock().errors.get(test).cloned();
         let faults: Vec<_> = self.fired_faults().iter().map(Fault::to_string).collect();
-        let details = self.shared.journal.lock().details();
-        self.timeline().report(test, error.as_deref(), &details, &faults)
+        let (timeline, details) = self.snapshot();
+        timeline.report(test, error.as_deref(), &details, &faults)
     }
 
     async fn watch_elections(self) {

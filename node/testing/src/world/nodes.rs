@@ -10,8 +10,10 @@ use crate::timeline::Lane;
 impl World {
     /// Kills a node as `kill -9` does. It keeps its data and its ports.
     pub fn kill(&self, node: i32) -> Result<(), Error> {
-        if self.machine(node)?.kill() {
-            self.register_failure(NodeFailure::Killed(node));
+        let machine = self.machine(node)?;
+        // If a fault has already killed the node, this keeps it from restarting.
+        self.register_failure(NodeFailure::Killed(node));
+        if machine.kill() {
             self.shared.journal.lock().node_died(node, "is killed by the test");
         }
         Ok(())

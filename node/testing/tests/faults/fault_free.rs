@@ -90,7 +90,7 @@ async fn a_connection_survives_a_killed_node_with_its_authentication() {
 }
 
 #[tokio::test]
-async fn another_client_id_counts_as_the_application_only_once_roles_are_declared() {
+async fn every_client_outside_the_fault_free_address_is_the_application() {
     for has_declared_roles in [false, true] {
         let kafka = start("");
         let feeder =
@@ -101,6 +101,7 @@ async fn another_client_id_counts_as_the_application_only_once_roles_are_declare
         write(&writer(kafka.client("producer-1")).await, "invoices", 0).await;
         let survey = Survey::of(&[Report::of(&kafka)], &[]);
         let mut faults = (0..60).flat_map(|seed| survey.draw(seed, &[]));
-        assert_eq!(faults.any(|fault| fault.kind() == "refuse-for-good"), has_declared_roles);
+        assert!(faults.any(|fault| fault.kind() == "refuse-for-good"));
+        assert!(survey.omissions().is_empty());
     }
 }

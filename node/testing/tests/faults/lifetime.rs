@@ -2,7 +2,7 @@
 
 use super::{start, write, writer};
 use highwater_test::sweep::Report;
-use highwater_test::{Cluster, Expectation, Fault, FaultEffect, Record, Request, World};
+use highwater_test::{Cluster, Expectation, Fault, FaultEffect, Record, Request, Setup, World};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -19,7 +19,9 @@ async fn is_write_duplicated(kafka: &Cluster) -> bool {
 
 #[tokio::test]
 async fn a_fault_ends_with_the_last_test_that_may_have_set_it() {
-    for (outer, inner, outlives_inner) in [("a", "b", true), ("a", "a/subtest", false)] {
+    for (outer, inner, outlives_inner) in
+        [("a", "b", true), ("a", "a/subtest", false), ("a", "a > subtest", false)]
+    {
         let kafka = Cluster::start().unwrap();
         kafka.begin_test(outer);
         kafka.begin_test(inner);
@@ -43,10 +45,10 @@ async fn a_fault_that_is_set_outside_tests_stays_armed() {
 
 #[tokio::test]
 async fn hour_long_effects_end_with_their_test() {
-    for effect in ["refuse", "refuse-late", "delay", "kill-node"] {
-        let kafka = start(&format!(
-            "fault = [{{test = 'first', request = 'Produce', effect = '{effect}', ms = 3600000}}]"
-        ));
+    let effects = ["refuse", "refuse-late", "delay", "kill-node"];
+    for (effect, test) in effects.into_iter().flat_map(|effect| [(effect, "test = 'first',"), (effect, "")]) {
+        let kafka =
+            start(&format!("fault = [{{{test} request = 'Produce', effect = '{effect}', ms = 3600000}}]"));
         kafka.begin_test("first");
         let shop = writer(kafka.client("shop")).await;
         let end_test = async {
@@ -107,4 +109,60 @@ async fn a_replay_fails_unless_a_fault_fires() {
             (topic != "orders").then_some(true)
         );
     }
+}
+
+fn read_replay(name: &str, text: &str) -> Setup {
+    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    std::fs::write(&path, text).unwrap();
+    Setup::read(path).unwrap()
+}
+
+#[tokio::test]
+async fn more_partitions_does_not_make_a_stale_replay_pass() {
+    let partitions = "[[trouble]]\nrequest = 'Produce'\neffect = 'more-partitions'\n";
+    for hold in ["", "[[fault]]\nrequest = 'Fetch'\neffect = 'hold'"] {
+        let mut kafka =
+            Cluster::start_from(read_replay("stale.toml", &format!("{partitions}{hold}"))).unwrap();
+        kafka.leave_replay_check_to_fixture();
+        kafka.send(Record::new("orders", "paid")).unwrap();
+        assert!(kafka.replay_error().is_some());
+        write(&writer(kafka.client("shop")).await, "orders", 0).await;
+        assert_eq!(kafka.replay_error().is_none(), hold.is_empty());
+    }
+}
+
+#[test]
+fn the_replay_check_shows_the_last_error_and_ignores_cleared_faults() {
+    let mut setup = read_replay("cleared.toml", "fault = [{request = 'Fetch', effect = 'hold'}]");
+    let kafka = Cluster::start_from(setup.clone()).unwrap();
+    kafka.wait_for(Expectation::count("odrers", 0).timeout(Duration::ZERO)).unwrap_err();
+    let panic = catch_unwind(AssertUnwindSafe(|| drop(kafka))).unwrap_err();
+    assert!(panic.downcast::<String>().unwrap().contains("it does not exist"));
+    setup.troubles.clear();
+    assert_eq!(Cluster::start_from(setup).unwrap().replay_error(), None);
+}
+
+#[tokio::test]
+async fn replayed_faults_reach_the_tests_after_end_faults_and_keep_their_remaining_times() {
+    let setup = super::setup("fault = [{request = 'Produce', effect = 'duplicate', times = 2}]");
+    let kafka = Cluster::start_from(setup).unwrap();
+    kafka.end_faults().unwrap();
+    for test in ["first", "second"] {
+        kafka.begin_test(test);
+        assert!(is_write_duplicated(&kafka).await);
+        kafka.end_test(test, false);
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_a_test_kills_during_an_outage_stays_down() {
+    let kafka = start("fault = [{request = 'Produce', effect = 'kill-node', ms = 500}]");
+    let shop = writer(kafka.client("shop")).await;
+    let _delivery = shop.send("orders", None, Default::default()).await.unwrap();
+    while kafka.timeline().steps.iter().all(|step| step.text != "dies") {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    kafka.kill(1).unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(kafka.leader("orders", 0).is_err());
 }

@@ -1,7 +1,9 @@
 //! Fault injection, the seeds that draw faults, and the helpers that faults do not affect.
+#![cfg(not(madsim))]
 
 mod fault_free;
 mod lifetime;
+mod marks;
 mod records;
 
 use highwater_client::{
@@ -10,7 +12,7 @@ use highwater_client::{
 };
 use highwater_protocol::messages::ApiVersionsRequest;
 use highwater_test::sweep::{Report, Survey, parse_kind};
-use highwater_test::{Cluster, Fault, FaultEffect, Options, Request, Setup};
+use highwater_test::{Cluster, Fault, FaultEffect, Options, Record, Request, Setup};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -72,6 +74,7 @@ async fn a_fault_finds_its_topic_by_test_and_order() {
         kafka.end_test(test, false);
     }
     assert_eq!(offsets, [0, 0, 0, 0, 0, 1]);
+    assert_eq!(Report::of(&kafka).hits[0].describe_name().unwrap(), "In this run, topic t-* #2 was t-y.");
     assert!(
         kafka.fired_faults()[0].to_string().starts_with("In second, the 1st write to t-* #2 arrives twice")
     );
@@ -299,6 +302,9 @@ async fn seeds_stay_within_the_limits_of_a_library_that_names_itself() {
         };
         let exceeds = |survey: &Survey| (0..40).flat_map(|seed| survey.draw(seed, &[])).any(is_too_much);
         assert!(!exceeds(&survey), "{software}");
+        let notes = survey.omissions();
+        assert!(notes[0].contains(if software == "kgo" { "franz-go" } else { "Sarama" }), "{notes:?}");
+        assert!(notes[1].contains("non-retriable"), "{notes:?}");
         survey.forget_client_limits();
         assert!(exceeds(&survey), "{software}");
     }
@@ -339,4 +345,54 @@ fn new_names_are_aliases_and_output_keeps_the_released_ones() {
     assert!(text.contains("[[trouble]]") && text.contains("\"lose-answer\""), "{text}");
     let kinds = ["timeout", "time-out", "duplicate", "typo"].map(parse_kind);
     assert_eq!(kinds, [Some("time-out"), Some("time-out"), Some("duplicate"), None]);
+}
+
+#[tokio::test]
+async fn a_killed_services_write_in_flight_reaches_the_timeline() {
+    let kafka = start("nodes = 3\ntopics = {orders = 1}");
+    let service = kafka.service();
+    let client = || Client::new(TcpDial::default(), service.bootstrap(), ClusterOptions::default()).unwrap();
+    let producers = [writer(client()).await, writer(client()).await];
+    for producer in &producers {
+        write(producer, "orders", 0).await;
+    }
+    // Without this follower, the next write waits at the leader.
+    let follower = kafka.leader("orders", 0).unwrap() % 3 + 1;
+    kafka.isolate(follower).unwrap();
+    let trigger = async {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        kafka.fault(Fault::new(Request::Produce, FaultEffect::KillService)).unwrap();
+        write(&producers[1], "orders", 0).await
+    };
+    tokio::select! {
+        biased;
+        () = service.kill_requested() => {}
+        _ = async { tokio::join!(write(&producers[0], "orders", 0), trigger) } => panic!("the service has written"),
+    }
+    // The producers share this thread, which no longer yields, so they cannot retry.
+    service.report_exit();
+    kafka.heal(follower).unwrap();
+    let stored = kafka.send(Record::new("orders", "marker")).unwrap().offset + 1;
+    let writes =
+        || kafka.timeline().steps.iter().filter(|step| step.request == Some(Request::Produce)).count();
+    let started_at = Instant::now();
+    // The write that triggered the fault is a step as well.
+    while writes() <= stored as usize {
+        assert!(started_at.elapsed() < Duration::from_secs(30), "a stored write has no step");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[tokio::test]
+async fn a_refused_fetch_carries_the_named_error_also_in_a_session() {
+    let kafka = start(
+        "fault = [{request = 'Fetch', effect = 'refuse', nth = 2, error = 'TOPIC_AUTHORIZATION_FAILED'}]",
+    );
+    kafka.send(Record::new("orders", "first")).unwrap();
+    let mut billing = member(kafka.client("billing"), "orders");
+    next_partitions(&mut billing).await;
+    kafka.send(Record::new("orders", "second")).unwrap();
+    while let Ok(records) = billing.poll().await {
+        assert!(records.is_empty(), "the consumer has seen no error");
+    }
 }
