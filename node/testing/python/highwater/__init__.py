@@ -66,12 +66,8 @@ class Cluster:
 
     bootstrap: str
     """The `bootstrap.servers` of the code under test. Faults hit its requests."""
-    fault_free_bootstrap: str
-    """The `bootstrap.servers` of the test's own clients. No fault hits their requests."""
     client_settings: dict[str, str]
     """For librdkafka: `bootstrap.servers`, and what TLS and authentication need."""
-    fault_free_client_settings: dict[str, str]
-    """`client_settings` with the fault-free address."""
     variables: dict[str, str]
     """The addresses and client settings as environment variables, for a process that the test starts."""
     schema_registry: str
@@ -132,13 +128,24 @@ class Cluster:
         self._should_check_replay = False
         self.bootstrap = description["bootstrap"]
         # Older releases lack the remaining fields.
-        self.fault_free_bootstrap = description.get("fault_free_bootstrap", "")
+        self._fault_free_bootstrap: str | None = description.get("fault_free_bootstrap")
         self.web_ui = self.page = description.get("page")
         self.schema_registry = description.get("schema_registry", "")
         self.rest_proxy = description.get("rest_proxy", "")
         self.client_settings = {"bootstrap.servers": self.bootstrap, **description.get("librdkafka", {})}
-        self.fault_free_client_settings = {**self.client_settings, "bootstrap.servers": self.fault_free_bootstrap}
         self.variables = {**dict.fromkeys(BOOTSTRAP_VARIABLES, self.bootstrap), **description.get("variables", {})}
+
+    @property
+    def fault_free_bootstrap(self) -> str:
+        """The `bootstrap.servers` of the test's own clients. No fault hits their requests."""
+        if self._fault_free_bootstrap is None:
+            raise HighwaterError("this cluster has no fault-free address: use highwater 0.2.0 or later")
+        return self._fault_free_bootstrap
+
+    @property
+    def fault_free_client_settings(self) -> dict[str, str]:
+        """`client_settings` with the fault-free address."""
+        return {**self.client_settings, "bootstrap.servers": self.fault_free_bootstrap}
 
     def send(
         self,
@@ -302,6 +309,9 @@ class Cluster:
         """Stops the services and checks the replay, but leaves the cluster running."""
         for service in self._services:
             service.stop()
+        self._check_replay()
+
+    def _check_replay(self) -> None:
         if not self._should_check_replay:
             return
         self._should_check_replay = False

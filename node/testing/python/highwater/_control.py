@@ -8,6 +8,9 @@ import json
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
+# Makes pytest show a failure at the test's line, not in this module.
+__tracebackhide__ = True
+
 TIMEOUT_SECONDS = 90
 _ERROR_CHARS_MAX = 4000
 
@@ -42,10 +45,12 @@ def call(url: str, command: str, fields: Mapping[str, object] | None, timeout: f
 
 
 def call_with_error(url: str, command: str, fields: Mapping[str, object], error: str | None) -> str:
-    """Adds a test's error to the request. Releases up to 0.1.5 reject that field, and get the request without it."""
+    """Adds a test's error to the request. Releases up to 0.1.5 get it without the fields that they reject."""
     if error:
         # The cluster's JSON parser rejects unpaired surrogates.
-        text = error[:_ERROR_CHARS_MAX].encode(errors="replace").decode()
+        fields = {**fields, "error": error[:_ERROR_CHARS_MAX].encode(errors="replace").decode()}
+    older_fields = {name: value for name, value in fields.items() if name not in ("error", "skipped")}
+    if older_fields != fields:
         with contextlib.suppress(RefusedError):
-            return call(url, command, {**fields, "error": text})
-    return call(url, command, fields)
+            return call(url, command, fields)
+    return call(url, command, older_fields)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from highwater._control import HighwaterError, RefusedError, call_with_error
@@ -23,6 +25,8 @@ class Marks:
     def __init__(self) -> None:
         self._urls: list[str] = []
         self._test: Test | None = None
+        self.has_run_tests = False
+        self._is_in_shared_setup = False
 
     @property
     def test(self) -> Test | None:
@@ -31,6 +35,8 @@ class Marks:
     def add(self, url: str) -> None:
         self._urls.append(url)
         self._notify(url, "begin-test")
+        if self._is_in_shared_setup:
+            self._notify(url, "begin-shared-setup")
 
     def remove(self, url: str) -> None:
         """Ends the running test on a cluster that is about to close, to collect the faults that never fired."""
@@ -43,8 +49,22 @@ class Marks:
 
     def begin(self, test: Test) -> None:
         self._test = test
-        for url in list(self._urls):
-            self._notify(url, "begin-test")
+        self.has_run_tests = True
+        self._notify_all("begin-test")
+
+    @contextlib.contextmanager
+    def shared_setup(self) -> Iterator[None]:
+        """Faults that are set in this block outlast the running test."""
+        if self._is_in_shared_setup:
+            yield
+            return
+        self._is_in_shared_setup = True
+        self._notify_all("begin-shared-setup")
+        try:
+            yield
+        finally:
+            self._is_in_shared_setup = False
+            self._notify_all("end-shared-setup")
 
     def report_error(self, url: str) -> None:
         """Sends the running test's error before its teardown, which may hang until the run is killed."""
@@ -59,10 +79,17 @@ class Marks:
     def _end_at(self, url: str) -> None:
         if (test := self._test) is None:
             return
-        response = json.loads(self._notify(url, "end-test", test.error, failed=test.error is not None) or "{}")
+        result = {"failed": test.error is not None}
+        if test.is_skipped:
+            result["skipped"] = True
+        response = json.loads(self._notify(url, "end-test", test.error, **result) or "{}")
         test.warnings += [f"This fault never fired: {fault}" for fault in response.get("unmet", [])]
         if recovery_error := response.get("recovery_error"):
             test.warnings.append(recovery_error)
+
+    def _notify_all(self, command: str) -> None:
+        for url in list(self._urls):
+            self._notify(url, command)
 
     def _notify(self, url: str, command: str, test_error: str | None = None, **fields: object) -> str | None:
         if (test := self._test) is None:
@@ -70,8 +97,9 @@ class Marks:
         try:
             return call_with_error(url, command, {"test": test.name, **fields}, test_error)
         except RefusedError:
-            # Older releases do not support marks.
-            self.forget(url)
+            # Older releases do not support marks, or only some of them.
+            if command == "begin-test":
+                self.forget(url)
         except HighwaterError as error:
             self.forget(url)
             test.warnings.append(f"A cluster no longer receives test marks: {error}")

@@ -15,6 +15,9 @@ from typing import Any
 
 from highwater._control import HighwaterError
 
+# Makes pytest show a failure at the test's line, not in this module.
+__tracebackhide__ = True
+
 
 class ClusterProcess:
     """The process exits when its standard input closes, so it cannot outlive the tests."""

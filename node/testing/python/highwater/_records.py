@@ -9,6 +9,9 @@ from typing import Any
 
 from highwater._control import HighwaterError
 
+# Makes pytest show a failure at the test's line, not in this module.
+__tracebackhide__ = True
+
 
 class ExpectationError(HighwaterError, AssertionError):
     """A topic does not have the records that the test expects."""

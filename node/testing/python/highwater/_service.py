@@ -14,6 +14,9 @@ from collections.abc import Mapping, Sequence
 
 from highwater._control import HighwaterError, call
 
+# Makes pytest show a failure at the test's line, not in this module.
+__tracebackhide__ = True
+
 BOOTSTRAP_VARIABLES = (
     "HIGHWATER_BOOTSTRAP",
     "KAFKA_BOOTSTRAP_SERVERS",

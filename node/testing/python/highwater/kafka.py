@@ -9,6 +9,9 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from highwater import Cluster, HighwaterError
 
+# Makes pytest show a failure at the test's line, not in this module.
+__tracebackhide__ = True
+
 if TYPE_CHECKING:
     from typing import Self
 

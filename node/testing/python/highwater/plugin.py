@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import contextlib
+import linecache
 import os
+import sys
+import traceback
 import warnings
 from collections.abc import Callable, Generator, Iterator
 from typing import Any
 
 import pytest
 
-from highwater import _OPEN_CLUSTERS, Cluster, HighwaterWarning
+from highwater import _OPEN_CLUSTERS, Cluster, HighwaterError, HighwaterWarning
 from highwater._marks import MARKS, Test
 from highwater._service import RUNNING
 from highwater.kafka import KafkaContainer
 
+_LEADING_LINES_MAX = 4
 _FIXTURE_CLUSTERS: list[Cluster] = []
 """The clusters of the `kafka` fixture that close after the running test's teardown."""
 
@@ -24,6 +29,20 @@ def pytest_configure(config: pytest.Config) -> None:
     if url := os.environ.get("HIGHWATER_TEST_URL"):
         MARKS.add(url)
         config.add_cleanup(lambda: MARKS.forget(url))
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """Checks the replays of the clusters that are still open, such as a singleton."""
+    # No test runs in this process with `--collect-only`, or if it is the controller of pytest-xdist.
+    if session.exitstatus != pytest.ExitCode.OK or not MARKS.has_run_tests:
+        return
+    for cluster in _OPEN_CLUSTERS:
+        try:
+            cluster._check_replay()
+        except HighwaterError as error:
+            print(f"\nhighwater: {error}", file=sys.stderr)
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
 @pytest.fixture
@@ -59,7 +78,9 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, None]:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, None]:
-    yield from _adopt_new_services(request.addfinalizer)
+    # pytest sets up a fixture with a wider scope during the first test that uses it.
+    with contextlib.nullcontext() if request.scope == "function" else MARKS.shared_setup():
+        yield from _adopt_new_services(request.addfinalizer)
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -79,13 +100,13 @@ def _adopt_new_services(add_finalizer: Callable[[Callable[[], None]], None]) -> 
 
 # `tryfirst` makes this the outermost wrapper, which sees the outcome after pytest has applied `xfail`.
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
     """Reports a test's first error to its clusters, whether it comes from setup, the test itself or teardown."""
     report = (yield).get_result()
     if (test := MARKS.test) is not None:
         test.is_skipped |= report.skipped
         if report.failed and test.error is None:
-            test.error = _describe_error(report)
+            test.error = _describe_error(item, call, report)
             if url := os.environ.get("HIGHWATER_TEST_URL"):
                 MARKS.report_error(url)
             for cluster in _clusters_used_by(item):
@@ -95,12 +116,20 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
         _FIXTURE_CLUSTERS.pop().close()
 
 
-def _describe_error(report: pytest.TestReport) -> str:
+def _describe_error(item: pytest.Item, call: pytest.CallInfo[None], report: pytest.TestReport) -> str:
+    """Returns the message, the failing statement in the test's file, and the one that raised the error."""
     crash = getattr(report.longrepr, "reprcrash", None)
     if crash is None:
         return report.longreprtext
+    frames = traceback.extract_tb(call.excinfo.tb if call.excinfo else None)
+    in_test = [(frame.filename, frame.lineno or 0) for frame in frames if frame.filename == str(item.path)]
     phase = "" if report.when == "call" else f", during {report.when}"
-    return f"{crash.message}\nat {os.path.basename(crash.path)}:{crash.lineno}{phase}"
+    locations = []
+    for path, line in dict.fromkeys([*in_test[-1:], (crash.path, crash.lineno)]):
+        locations += [f"at {os.path.basename(path)}:{line}{phase}", f"  {linecache.getline(path, line).strip()}"]
+    # Reports truncate long errors, so the locations precede the rest of a long message.
+    message = crash.message.splitlines()
+    return "\n".join(message[:_LEADING_LINES_MAX] + locations + message[_LEADING_LINES_MAX:])
 
 
 def _clusters_used_by(item: pytest.Item) -> list[Cluster]:

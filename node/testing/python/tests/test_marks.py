@@ -1,11 +1,13 @@
 """The test marks that the plugin sends, and the warnings that it reports."""
 
 import json
+import sys
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
+from highwater._process import _find_binary
 
 SUITE = """
 import pytest
@@ -149,3 +151,67 @@ def test_a_replay_fails_if_no_fault_fires_before_its_cluster_closes(pytester: py
     result = pytester.runpytest_subprocess()
     result.assert_outcomes(passed=3, skipped=1, errors=1)
     result.stdout.fnmatch_lines(["*ERROR at teardown of test_unfired*", "E *orders*"])
+
+
+def test_a_fault_of_a_wider_fixture_outlasts_the_first_test(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        import pytest
+        from confluent_kafka import Producer
+        from highwater import Cluster
+
+        @pytest.fixture(scope="session")
+        def shared():
+            with Cluster() as cluster:
+                cluster.fault("Produce", "duplicate", topic="session")
+                yield cluster
+
+        @pytest.fixture(scope="module", autouse=True)
+        def module_fault(shared): shared.fault("Produce", "duplicate", topic="module")
+
+        def test_first(shared): shared.fault("Produce", "duplicate", topic="test")
+
+        @pytest.mark.parametrize("topic, copies", [("session", 2), ("module", 2), ("test", 1)])
+        def test_later(shared, topic, copies):
+            shared.create_topic(topic)
+            producer = Producer(shared.client_settings)
+            producer.produce(topic, "pizza")
+            producer.flush()
+            assert len(shared.wait_for(topic)) == copies
+        """
+    )
+    pytester.runpytest_subprocess().assert_outcomes(passed=4, warnings=1)
+
+
+def test_the_replay_of_a_cluster_that_stays_open_is_checked(pytester: pytest.Pytester) -> None:
+    pytester.makefile(".toml", faults="fault = [{request = 'Produce', effect = 'refuse'}]")
+    pytester.makepyfile("import highwater\nKAFKA = highwater.Cluster(replay='faults.toml')\ndef test_idle(): pass")
+    result = pytester.runpytest_subprocess()
+    assert result.ret == pytest.ExitCode.TESTS_FAILED
+    result.stderr.fnmatch_lines(["*no fault of faults.toml fired*"])
+
+
+def test_the_runs_selectors_do_not_suppress_a_tests_own_replay(pytester: pytest.Pytester) -> None:
+    pytester.makefile(".toml", faults="fault = [{request = 'Produce', effect = 'delay', ms = 1}]")
+    pytester.makepyfile(
+        """
+        import pytest
+        from confluent_kafka import Producer
+
+        @pytest.mark.highwater(replay="faults.toml")
+        def test_pinned(kafka):
+            kafka.create_topic("orders")
+            producer = Producer(kafka.client_settings)
+            producer.produce("orders", "pizza")
+            producer.flush()
+        """
+    )
+    result = pytester.run(_find_binary(), "test", "--seeds=0..1", "--only=topic=tips", "--", sys.executable, "-mpytest")
+    # The sweep gets this far only if the test passes with its own fault.
+    result.stderr.fnmatch_lines(["*--only*no request*"])
+
+
+def test_an_error_has_the_statements_of_the_test_and_the_library(pytester: pytest.Pytester, runner: Runner) -> None:
+    pytester.makepyfile(library="def check(n):\n assert n", test_a="import library\ndef test_a():\n library.check(0)")
+    pytester.runpytest_subprocess().assert_outcomes(failed=1)
+    assert runner.errors == ["AssertionError\nat test_a.py:3\n  library.check(0)\nat library.py:2\n  assert n"]
