@@ -51,7 +51,7 @@ func TestTheRunReportsMarkedTests(t *testing.T) {
 	}
 	assertEqual(t, json.Unmarshal([]byte(output), &report), nil)
 	slices.Sort(report.FailedTests)
-	assertEqual(t, report.FailedTests, []string{"TestFailing/run-cleanup", "TestFailing/run-loss"})
+	assertEqual(t, report.FailedTests, []string{"highwater.TestFailing/run-cleanup", "highwater.TestFailing/run-loss"})
 }
 
 func TestASharedReplayFailsOnCloseIfNoFaultFired(t *testing.T) {

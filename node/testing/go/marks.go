@@ -3,6 +3,7 @@ package highwater
 import (
 	"bytes"
 	"runtime/debug"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -24,6 +25,16 @@ type testMark struct {
 	firstError atomic.Pointer[string]
 }
 
+// testName qualifies a test's name with its import path, because several packages may have the same test.
+func testName(t testing.TB) string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		if path, ok := strings.CutSuffix(info.Path, ".test"); ok {
+			return path + "." + t.Name()
+		}
+	}
+	return t.Name()
+}
+
 // beginTest marks the start of a test, and registers a cleanup that marks its end. Marks never fail a test.
 func beginTest(t testing.TB, control controlClient) *testMark {
 	t.Helper()
@@ -31,7 +42,7 @@ func beginTest(t testing.TB, control controlClient) *testMark {
 	if existing, ok := runningTests.LoadOrStore(mark.markKey, mark); ok {
 		return existing.(*testMark)
 	}
-	if err := control.call("begin-test", Fields{"test": t.Name()}, nil); err != nil {
+	if err := control.call("begin-test", Fields{"test": testName(t)}, nil); err != nil {
 		mark.warn(err.Error())
 	}
 	t.Cleanup(mark.end)
@@ -49,7 +60,7 @@ func (m *testMark) end() {
 	m.t.Helper()
 	runningTests.Delete(m.markKey)
 	hasFailed := m.t.Failed() || isPanicking()
-	fields := Fields{"test": m.t.Name(), "error": m.firstError.Load()}
+	fields := Fields{"test": testName(m.t), "error": m.firstError.Load()}
 	if hasFailed {
 		if report, err := m.control.post("failed", fields, requestTimeout); err != nil {
 			m.warn("There is no timeline: " + err.Error())
@@ -62,6 +73,9 @@ func (m *testMark) end() {
 		RecoveryError string   `json:"recovery_error"`
 	}
 	fields["failed"] = hasFailed
+	if m.t.Skipped() {
+		fields["skipped"] = true
+	}
 	if err := m.control.call("end-test", fields, &response); err != nil {
 		m.warn(err.Error())
 	}

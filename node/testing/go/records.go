@@ -125,7 +125,7 @@ func (c *Cluster) expect(command, topic string, expected Expected) []StoredRecor
 	c.t.Helper()
 	fields := Fields{
 		"topic":          topic,
-		"test":           c.t.Name(),
+		"test":           testName(c.t),
 		"timeout_ms":     expected.timeout.Milliseconds(),
 		"from_beginning": expected.fromBeginning,
 	}

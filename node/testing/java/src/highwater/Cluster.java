@@ -21,6 +21,8 @@ public final class Cluster implements AutoCloseable {
     private static final List<String> ASSUMPTION_FAILURES =
             List.of("org.opentest4j.TestAbortedException", "org.junit.AssumptionViolatedException");
 
+    private static final List<Cluster> OPEN_CLUSTERS = new CopyOnWriteArrayList<>();
+
     /** Null for an attached cluster, as is {@link #marks}. */
     private final Process process;
     private final Marks marks;
@@ -53,6 +55,7 @@ public final class Cluster implements AutoCloseable {
             Map<String, Object> description = Json.read(line);
             Cluster cluster = new Cluster(new Control((String) description.get("url")), description, process);
             cluster.hasReplay = command.stream().anyMatch(flag -> flag.startsWith("--replay"));
+            OPEN_CLUSTERS.add(cluster);
             return cluster;
         } catch (IOException error) {
             throw new UncheckedIOException("Cannot run highwater; set HIGHWATER_BIN to its path", error);
@@ -77,6 +80,9 @@ public final class Cluster implements AutoCloseable {
 
     /** The {@code bootstrap.servers} of the test's own clients. No fault hits their requests. */
     public String faultFreeBootstrap() {
+        if (!description.containsKey("fault_free_bootstrap")) {
+            throw new IllegalStateException("This cluster has no fault-free address: use highwater 0.2.0 or later");
+        }
         return (String) description.get("fault_free_bootstrap");
     }
 
@@ -306,10 +312,22 @@ public final class Cluster implements AutoCloseable {
             return;
         }
         isClosed = true;
+        OPEN_CLUSTERS.remove(this);
         try {
             checkReplay();
         } finally {
             stop();
+        }
+    }
+
+    /** Checks the replays of the clusters that are still open. A JUnit listener cannot fail the run, so this only warns. */
+    static void warnOfUnfiredReplays() {
+        for (Cluster cluster : OPEN_CLUSTERS) {
+            try {
+                cluster.checkReplay();
+            } catch (AssertionError | UncheckedIOException error) {
+                System.err.println("highwater: warning: " + error.getMessage());
+            }
         }
     }
 

@@ -10,6 +10,7 @@ import java.net.Proxy;
 import java.net.URI;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Set;
 
 /**
  * A client of a cluster's control API. It throws IllegalStateException if the cluster rejects a request, and
@@ -40,16 +41,18 @@ final class Control {
 
     /** Adds a test's error to the request, unless it is null. */
     String postWithError(String command, Map<String, ?> fields, Throwable error) {
-        if (error == null) {
-            return post(command, fields);
+        Map<String, Object> all = new HashMap<>(fields);
+        if (error != null) {
+            all.put("error", describe(error));
         }
-        Map<String, Object> withError = new HashMap<>(fields);
-        withError.put("error", describe(error));
         try {
-            return post(command, withError);
+            return post(command, all);
         } catch (IllegalStateException refusal) {
-            // Releases up to 0.1.5 reject the field.
-            return post(command, fields);
+            // Releases up to 0.1.5 reject these fields.
+            if (!all.keySet().removeAll(Set.of("error", "skipped"))) {
+                throw refusal;
+            }
+            return post(command, all);
         }
     }
 

@@ -71,7 +71,8 @@ final class Marks {
         if (!runningTests.remove(test) && !isFailedClass) {
             return;
         }
-        Map<String, Object> response = send("end-test", test, Map.of("failed", test.hasFailed), test.error);
+        Map<String, Boolean> result = Map.of("failed", test.hasFailed, "skipped", test.isAborted);
+        Map<String, Object> response = send("end-test", test, result, test.error);
         for (Object fault : (List<?>) response.getOrDefault("unmet", List.of())) {
             warn(test, "This fault never fired: " + fault);
         }
