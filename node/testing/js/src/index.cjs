@@ -61,7 +61,7 @@ class Cluster {
   /** @param {ClusterOptions} options */
   static async start(options = {}) {
     const cluster = await Cluster.#spawn(options);
-    await tracker.addShared(cluster.#url);
+    await tracker.addShared(cluster.#url, () => cluster.#checkReplay());
     return cluster;
   }
 

@@ -20,12 +20,17 @@ class HighwaterEnvironment extends TestEnvironment {
     this.#file = parameters[1].testPath;
   }
 
-  /** @param {Circus.Event} event */
-  async handleTestEvent(event) {
+  /**
+   * @param {Circus.Event} event
+   * @param {Circus.State} state
+   */
+  async handleTestEvent(event, state) {
     if (event.name === "test_started") {
       await this.#tracker.begin(event.test, new RunningTest(this.#file, titles(event.test), () => outcome(event.test)));
     } else if (event.name === "test_done") {
       await this.#tracker.end(event.test).catch((error) => event.test.errors.push(error));
+    } else if (event.name === "run_finish") {
+      await this.#tracker.checkReplays().catch((error) => state.unhandledErrors.push(error));
     } else if (event.name === "hook_failure" && !event.test) {
       const name = [...titles(event.hook.parent), event.hook.type];
       await this.#tracker.reportHook(new RunningTest(this.#file, name, () => ({ status: "failed", error: event.error })));

@@ -27,6 +27,14 @@ async function end(context) {
   await tracker.end(context);
 }
 
+/** Sets the exit code instead of throwing, which would skip the file's own `after` hooks. */
+async function checkReplays() {
+  await tracker.checkReplays().catch((error) => {
+    process.stderr.write(`highwater: ${error.message}\n`);
+    process.exitCode = 1;
+  });
+}
+
 /** Ends the tests whose last hook never ran, because an earlier `after` hook threw. */
 async function endAbandoned() {
   for (const context of running) {
@@ -58,4 +66,5 @@ const isForked = process.send !== undefined && !process.env.WATCH_REPORT_DEPENDE
 if (isMainThread && !isForked) {
   beforeEach((context) => begin(/** @type {Context} */ (context)));
   after(endAbandoned);
+  after(checkReplays);
 }

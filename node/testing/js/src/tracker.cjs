@@ -50,7 +50,7 @@ class RunningTest {
     try {
       const report = failed && (await callForText(url, "failed", fields));
       if (report) process.stderr.write(`${report}\n`);
-      const response = await call(url, "end-test", { ...fields, failed });
+      const response = await call(url, "end-test", { ...fields, failed, skipped: outcome.status === "skipped" });
       for (const fault of response.unmet) this.#warn(`This fault never fired: ${fault}`);
       if (response.recovery_error) this.#warn(response.recovery_error);
     } catch (error) {
@@ -69,6 +69,8 @@ class Tracker {
   #tests = new Map();
   /** The control URLs of the clusters on which every test is marked. */
   #sharedUrls = new Set(process.env.HIGHWATER_TEST_URL ? [process.env.HIGHWATER_TEST_URL] : []);
+  /** @type {Map<string, () => Promise<void>>} The replay checks of the open shared clusters, by control URL. */
+  #replayChecks = new Map();
 
   /**
    * Returns the tracker of a global scope, and creates it on first use.
@@ -122,8 +124,17 @@ class Tracker {
     return all.filter((test) => !all.some((other) => other.name.startsWith(test.name + NAME_SEPARATOR)));
   }
 
-  /** @param {string} url */
-  async addShared(url) {
+  /** Runs after a file's last test. Rejects if a cluster that is still open replays a file whose faults never fired. */
+  async checkReplays() {
+    for (const check of this.#replayChecks.values()) await check();
+  }
+
+  /**
+   * @param {string} url
+   * @param {() => Promise<void>} checkReplay
+   */
+  async addShared(url, checkReplay) {
+    this.#replayChecks.set(url, checkReplay);
     this.#sharedUrls.add(url);
     await Promise.all([...this.#tests.values()].map((test) => test.beginOn(url)));
   }
@@ -131,6 +142,7 @@ class Tracker {
   /** @param {string} url */
   async removeShared(url) {
     this.#sharedUrls.delete(url);
+    this.#replayChecks.delete(url);
     for (const test of this.#tests.values()) await test.endOn(url);
   }
 }

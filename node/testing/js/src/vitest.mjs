@@ -1,5 +1,5 @@
 // Marks Vitest's tests: `setupFiles: ["highwater-test/vitest"]`.
-import { beforeEach } from "vitest";
+import { afterAll, beforeEach } from "vitest";
 import { RunningTest, Tracker } from "./tracker.cjs";
 
 /** Ending a test waits for its cluster to recover, which can exceed Vitest's default timeout for hooks. */
@@ -13,6 +13,8 @@ beforeEach(async ({ task, onTestFinished }) => {
   onTestFinished(() => tracker.end(task.context), HOOK_TIMEOUT_MS);
   await tracker.begin(task.context, new RunningTest(task.file.filepath, titles(task), () => outcome(task)));
 }, HOOK_TIMEOUT_MS);
+
+afterAll(() => tracker.checkReplays(), HOOK_TIMEOUT_MS);
 
 /**
  * @param {Readonly<import("vitest").RunnerTask>} task

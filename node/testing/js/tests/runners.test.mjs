@@ -32,4 +32,11 @@ for (const { file, command, summary } of RUNNERS) {
     assert.deepEqual(Object.keys(errors).sort(), Object.keys(ERRORS).map((name) => `${file} > ${name}`));
     for (const [name, pattern] of Object.entries(ERRORS)) assert.match(errors[`${file} > ${name}`], pattern);
   });
+
+  test(`${command} checks the replay of a cluster that stays open`, () => {
+    const env = { ...process.env, NODE_TEST_CONTEXT: undefined, LEAVE_CLUSTER_OPEN: "1" };
+    const run = spawnSync(command, { cwd: SUITES, env, encoding: "utf8", shell: true });
+    assert.equal(run.status, 1, run.stdout);
+    assert.match(run.stdout + run.stderr, /tested nothing/);
+  });
 }

@@ -3,6 +3,11 @@ const { Cluster } = require("highwater-test");
 
 /** @param {Record<"describe" | "test" | "beforeAll" | "afterAll" | "beforeEach" | "afterEach", Function>} runner */
 module.exports = function defineSuite({ describe, test, beforeAll, afterAll, beforeEach, afterEach }) {
+  if (process.env.LEAVE_CLUSTER_OPEN) {
+    test("never closes its cluster", () => Cluster.start({ replay: `${__dirname}/unfired.toml` }));
+    return;
+  }
+
   describe("shared", () => {
     /** @type {Cluster[]} */
     const clusters = [];
