@@ -73,8 +73,11 @@ impl Display for HtmlPage<'_> {
         self.write_title(f)?;
         writeln!(f, "<div class=cards><div class=card>")?;
         let failures = self.failures();
+        if let Some(error) = &self.heading.error {
+            writeln!(f, "<h2>Error of the run</h2><p>{}</p>", Escaped(error))?;
+        }
         write_errors(f, &failures)?;
-        self.write_troubles(f)?;
+        self.write_faults(f)?;
         writeln!(f, "</div><div class=card>")?;
         self.write_observations(f, &failures)?;
         writeln!(f, "</div></div>")?;
@@ -124,6 +127,7 @@ impl HtmlPage<'_> {
                 unfinished
                     .map_or("The command fails".to_owned(), |test| format!("{} has not ended", test.name))
             }
+            [] if self.heading.error.is_some() => "The run fails".to_owned(),
             [] if self.heading.end.is_some() => "The command passes".to_owned(),
             [] if self.heading.command.is_empty() => "Timeline".to_owned(),
             [] => self.heading.command.clone(),
@@ -182,7 +186,7 @@ impl HtmlPage<'_> {
         tests.filter(|test| (test.first..test.end).contains(&step)).min_by_key(|test| test.outcome)
     }
 
-    fn write_troubles(&self, f: &mut Formatter<'_>) -> fmt::Result {
+    fn write_faults(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let faults = self.faults();
         writeln!(f, "<h2>Faults</h2>")?;
         if faults.is_empty() {
@@ -197,7 +201,11 @@ impl HtmlPage<'_> {
             }
             writeln!(f, "</ul>")
         })?;
-        Ok(())
+        write_folded(f, &self.heading.unfired_faults, FAULTS_DISPLAYED, |f, faults| {
+            faults
+                .iter()
+                .try_for_each(|it| writeln!(f, "<p class=quiet>Not seen to fire: {}</p>", Escaped(it)))
+        })
     }
 
     fn write_replay_command(&self, f: &mut Formatter<'_>) -> fmt::Result {
