@@ -4,34 +4,16 @@ use super::journal::Entry;
 use super::{Lane, printable};
 use crate::Request;
 use crate::faults::RequestInfo;
+use crate::nodes::ClientRole;
 use highwater_core::sorted::SortedMap;
 
 const SESSIONS_MAX: usize = 10_000;
-
-/// The address through which a client connected.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Listener {
-    #[default]
-    Default,
-    Service,
-    FaultFree,
-}
-
-impl Listener {
-    pub(super) const fn of(info: RequestInfo<'_>) -> Self {
-        match info {
-            RequestInfo { is_fault_free: true, .. } => Self::FaultFree,
-            RequestInfo { is_service: true, .. } => Self::Service,
-            _ => Self::Default,
-        }
-    }
-}
 
 /// The requests of one kind that one `client.id` sends through one listener.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Session {
     pub(super) client: Lane,
-    pub(super) listener: Listener,
+    pub(super) role: ClientRole,
     pub(super) kind: SessionKind,
 }
 
@@ -57,7 +39,7 @@ impl Entry {
     /// `None` if the step is not a request.
     pub(super) fn session(&self) -> Option<Session> {
         let kind = SessionKind::of(self.step.request?, self.group.clone());
-        Some(Session { client: self.step.lane.clone(), listener: self.listener, kind })
+        Some(Session { client: self.step.lane.clone(), role: self.role, kind })
     }
 }
 
@@ -68,30 +50,43 @@ pub(super) struct LastRequest {
 }
 
 #[derive(Default)]
-pub(super) struct LastRequests(SortedMap<Session, LastRequest>);
+pub(super) struct LastRequests {
+    sessions: SortedMap<Session, LastRequest>,
+    pub(super) last_fault_ms: Option<u64>,
+    /// The faults of steps with a lower serial may have been ended early.
+    pub(super) fault_reset_serial: u64,
+}
 
 /// A snapshot of the clients' last requests, taken at the end of a test or run.
 pub(super) struct Activity {
     pub(super) end_ms: u64,
+    pub(super) last_fault_ms: Option<u64>,
+    /// The faults of steps with a lower serial may have been ended early.
+    pub(super) fault_reset_serial: u64,
     pub(super) last_requests: SortedMap<Session, LastRequest>,
 }
 
 impl LastRequests {
     pub(super) fn insert(&mut self, info: RequestInfo<'_>, ms: u64) {
         // Reports omit the last request of a forgotten session. Active sessions return with their next request.
-        if self.0.len() >= SESSIONS_MAX {
-            self.0.clear();
+        if self.sessions.len() >= SESSIONS_MAX {
+            self.sessions.clear();
         }
         let session = Session {
             client: Lane::Client(printable(info.client)),
-            listener: Listener::of(info),
+            role: info.role,
             kind: SessionKind::of(info.request, info.group.map(printable)),
         };
-        self.0.insert(session, LastRequest { request: info.request, ms });
+        self.sessions.insert(session, LastRequest { request: info.request, ms });
     }
 
     pub(super) fn between(&self, start_ms: u64, end_ms: u64) -> Activity {
-        let active = self.0.iter().filter(|(_, last)| last.ms >= start_ms);
-        Activity { end_ms, last_requests: active.map(|(session, last)| (session.clone(), *last)).collect() }
+        let active = self.sessions.iter().filter(|(_, last)| last.ms >= start_ms);
+        Activity {
+            end_ms,
+            last_fault_ms: self.last_fault_ms.filter(|ms| *ms >= start_ms),
+            fault_reset_serial: self.fault_reset_serial,
+            last_requests: active.map(|(session, last)| (session.clone(), *last)).collect(),
+        }
     }
 }

@@ -3,11 +3,11 @@
 //! A producer id or member id identifies a client, and other requests are matched by their connection. A fetch
 //! carries neither id, so its connection is attributed to the member that owns the partition.
 
-use super::activity::Listener;
 use super::details::ClientDetails;
 use super::journal::{Connections, Entry, Event};
 use super::{Fact, Identity, Lane, PartitionName};
 use crate::Request;
+use crate::nodes::ClientRole;
 use highwater_core::sorted::SortedMap;
 
 /// How many recent clients with the same `client.id` are considered as the owner of a new connection.
@@ -45,7 +45,7 @@ type ConnectionSlot = (Option<i32>, ConnectionPurpose);
 #[derive(Default)]
 struct Client {
     name: String,
-    listener: Listener,
+    role: ClientRole,
     is_producer: bool,
     is_consumer: bool,
     has_identity: bool,
@@ -145,7 +145,7 @@ impl<'a> ClientResolver<'a> {
         let index = known.or_else(|| self.owner_of_new_connection(entry, slot, identity.is_some()));
         let index = index.unwrap_or_else(|| {
             self.by_id.entry(lane).or_default().push(self.all.len());
-            self.all.push(Client { listener: entry.listener, ..Client::default() });
+            self.all.push(Client { role: entry.role, ..Client::default() });
             self.all.len() - 1
         });
         let client = &mut self.all[index];
@@ -165,7 +165,7 @@ impl<'a> ClientResolver<'a> {
 
     fn observe_event(&mut self, entry: &Entry) {
         if entry.event == Some(Event::ServiceDied) {
-            for client in self.all.iter_mut().filter(|client| client.listener == Listener::Service) {
+            for client in self.all.iter_mut().filter(|client| client.role == ClientRole::Service) {
                 client.is_gone = true;
             }
         } else if let Some(Event::NodeDied(node)) = entry.event {
@@ -226,12 +226,7 @@ impl<'a> ClientResolver<'a> {
             || client.connections.values().any(|it| state(it) != ConnectionState::ClosedByClient);
         let is_slot_free =
             client.connections.get(&slot).is_none_or(|it| state(it) == ConnectionState::Broken);
-        has_role
-            && is_same_group
-            && is_alive
-            && is_slot_free
-            && !client.is_gone
-            && client.listener == entry.listener
+        has_role && is_same_group && is_alive && is_slot_free && !client.is_gone && client.role == entry.role
     }
 
     /// The connection's state just before the step with this serial.

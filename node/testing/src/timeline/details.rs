@@ -16,6 +16,10 @@ pub struct Heading {
     pub failed_tests: Vec<String>,
     /// A description of each fault that fired.
     pub faults: Vec<String>,
+    /// A description of each fault that did not fire.
+    pub unfired_faults: Vec<String>,
+    /// An error of the run itself, such as a replay in which no fault fired.
+    pub error: Option<String>,
     /// The command that repeats the run.
     pub replay_command: Option<String>,
     /// If this is empty, the page shows the observations of `failed_tests` without a comparison.
@@ -48,10 +52,15 @@ pub struct Details {
     /// Ordered by start time.
     pub(super) tests: Vec<TestDetails>,
     /// Covers the whole run.
-    pub(super) observed: Observed,
+    pub(super) observed: Option<Observed>,
 }
 
 impl Details {
+    /// False for the report of a cluster of release 0.1.5 or earlier.
+    pub const fn has_observations(&self) -> bool {
+        self.observed.is_some()
+    }
+
     /// Describes each fault that hit a request while this test ran. `None` if the cluster has no such test.
     pub fn faults_during(&self, test: &str) -> Option<Vec<String>> {
         let test = self.test(test)?;
@@ -83,6 +92,9 @@ pub(super) struct ClientDetails {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct TestDetails {
     pub(super) name: String,
+    /// The index of the enclosing test.
+    #[serde(skip)]
+    pub(super) parent: Option<usize>,
     pub(super) outcome: TestOutcome,
     /// The number of its first step.
     pub(super) first: usize,

@@ -40,6 +40,13 @@ impl Disruption {
     }
 }
 
+impl FaultEffect {
+    /// Whether the client receives an injected error or nothing, instead of the broker's response.
+    pub(crate) const fn withholds_response(self) -> bool {
+        !matches!(self, Self::Delay | Self::Duplicate | Self::Hold | Self::MorePartitions | Self::Rebalance)
+    }
+}
+
 impl Entry {
     /// The injected fault that hit the request.
     pub(super) fn fault(&self) -> Option<&Fault> {
@@ -48,9 +55,7 @@ impl Entry {
 
     /// Whether an injected fault withheld the broker's response, or replaced it with an error.
     pub(super) fn is_response_withheld(&self) -> bool {
-        use FaultEffect::{Delay, Duplicate, Hold, MorePartitions, Rebalance};
-        self.fault()
-            .is_some_and(|it| !matches!(it.effect, Delay | Duplicate | Hold | MorePartitions | Rebalance))
+        self.fault().is_some_and(|fault| fault.effect.withholds_response())
     }
 
     /// Whether the client received an error or no response.

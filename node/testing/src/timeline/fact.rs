@@ -23,14 +23,14 @@ pub(crate) struct PartitionName {
 pub(crate) struct Excerpt {
     pub(super) key: Option<String>,
     pub(super) value: Option<String>,
-    /// The hash of the full key and value.
+    /// The hash of the full key and value. Without a value, the headers are the content and take its place.
     pub(super) hash: u64,
     /// `None` if the key is null or empty.
     pub(super) key_hash: Option<u64>,
     /// `None` if the value is null or empty.
     pub(super) value_hash: Option<u64>,
-    /// Most client libraries keep the timestamp when they retry a write.
-    pub(super) timestamp_ms: i64,
+    /// The hash of the timestamp and headers, which most client libraries keep when they retry a write.
+    pub(super) fingerprint: u64,
     /// The parts that name a schema, until they are decoded.
     pub(super) encoded: Vec<EncodedPart>,
 }
@@ -67,8 +67,6 @@ pub(crate) struct Write {
     pub(crate) is_first_of_producer: bool,
     /// Valid only if the write is idempotent.
     pub(crate) producer_id: i64,
-    /// False with `acks=0`.
-    pub(crate) expects_response: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -118,13 +116,15 @@ pub(crate) enum Fact {
 impl Excerpt {
     pub(crate) fn of(record: &Record) -> Self {
         let part_hash = |part: &Option<Bytes>| part.as_ref().filter(|bytes| !bytes.is_empty()).map(hash);
+        let headers: Vec<_> = record.headers.iter().map(|header| (&header.key, &header.value)).collect();
+        let value_hash = part_hash(&record.value);
         Self {
             key: record.key.as_deref().map(preview),
             value: record.value.as_deref().map(preview),
-            hash: hash(&(&record.key, &record.value)),
+            hash: hash(&(&record.key, &record.value, value_hash.is_none().then_some(&headers))),
             key_hash: part_hash(&record.key),
-            value_hash: part_hash(&record.value),
-            timestamp_ms: record.timestamp.0,
+            value_hash,
+            fingerprint: hash(&(record.timestamp.0, &headers)),
             encoded: EncodedPart::of(record),
         }
     }
@@ -160,6 +160,11 @@ impl Fact {
             | Self::Committed { partition, .. } => Some(partition),
             _ => None,
         }
+    }
+
+    /// Whether this acknowledgement may complete its records. A batch of mixed types counts as completing all.
+    pub(super) fn is_final_acknowledgement(&self) -> bool {
+        matches!(self, Self::Acknowledged { verb: "accepts" | "rejects" | "acknowledges", .. })
     }
 
     pub(super) fn identity(&self) -> Option<Identity> {
@@ -240,10 +245,11 @@ impl fmt::Display for PartitionName {
 
 impl fmt::Display for Excerpt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let value = self.value.as_deref().unwrap_or("null");
-        match &self.key {
-            Some(key) => write!(f, "“{key}: {value}”"),
-            None => write!(f, "“{value}”"),
+        match (&self.key, &self.value) {
+            (Some(key), Some(value)) => write!(f, "“{key}: {value}”"),
+            (None, Some(value)) => write!(f, "“{value}”"),
+            (Some(key), None) => write!(f, "“{key}” without a value"),
+            (None, None) => f.write_str("a null value"),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Collects the steps of a running cluster, in bounded memory.
 
-use super::activity::{LastRequests, Listener};
+use super::activity::LastRequests;
 use super::clients::Clients;
 use super::details::TestOutcome;
 use super::observations::{self, Evidence};
@@ -10,6 +10,7 @@ use super::{
 };
 use crate::faults::RequestInfo;
 use crate::faults::library::Library;
+use crate::nodes::ClientRole;
 use highwater_broker::node::Node;
 use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
@@ -31,7 +32,7 @@ pub(super) struct Entry {
     pub(super) group: Option<String>,
     pub(super) facts: Vec<Fact>,
     pub(super) connection: Option<u64>,
-    pub(super) listener: Listener,
+    pub(super) role: ClientRole,
     pub(super) library: Library,
     /// See [`RequestInfo::is_established`].
     pub(super) is_established: bool,
@@ -57,6 +58,11 @@ pub(super) enum Event {
 }
 
 impl Entry {
+    /// Whether the journal has every step from `earlier` to this one.
+    pub(super) const fn is_contiguous_with(&self, earlier: &Self) -> bool {
+        self.serial - earlier.serial == (self.step.number - earlier.step.number) as u64
+    }
+
     fn weight(&self) -> usize {
         self.facts.iter().map(Fact::weight).sum()
     }
@@ -74,6 +80,9 @@ impl Entry {
 /// For each recorded connection that has closed, the serial of the first step after the close.
 pub(super) type Connections = SortedMap<u64, Option<u64>>;
 
+/// The partition counts of each topic, by the serial from which they apply.
+pub(super) type PartitionCounts = SortedMap<Arc<str>, SortedMap<u64, usize>>;
+
 pub(crate) struct Journal {
     started: Instant,
     /// Overrides the clock.
@@ -89,6 +98,7 @@ pub(crate) struct Journal {
     connections: Connections,
     /// The offset after the last record that is known to be stored.
     log_ends: SortedMap<PartitionName, i64>,
+    partition_counts: PartitionCounts,
     image: Arc<MetadataImage>,
     /// The nodes that last reported being the active controller. An isolated node may still do so wrongly.
     controllers: SortedSet<BrokerId>,
@@ -110,6 +120,7 @@ impl Journal {
             last_requests: LastRequests::default(),
             connections: Connections::new(),
             log_ends: SortedMap::new(),
+            partition_counts: PartitionCounts::new(),
             image: Arc::default(),
             controllers: SortedSet::new(),
             rebalances: SortedMap::new(),
@@ -137,7 +148,7 @@ impl Journal {
             group: info.group.map(printable),
             facts,
             connection: Some(info.connection),
-            listener: Listener::of(info),
+            role: info.role,
             library: info.library,
             is_established: info.is_established,
             disruption,
@@ -145,12 +156,18 @@ impl Journal {
         };
         if entry.fault().is_some() {
             self.spans.record_fault();
+            self.fault_applied();
         }
         let test_start = self.spans.last_change();
         match self.entries.last_mut() {
             Some(last) if last.serial >= test_start && entry.is_repeat_of(last) => last.step.times += 1,
             _ => self.push(entry),
         }
+    }
+
+    /// Records that a fault has an effect now. The steps show only when a lasting fault began.
+    pub(crate) fn fault_applied(&mut self) {
+        self.last_requests.last_fault_ms = Some(self.now_ms());
     }
 
     /// The proxy calls this for every request, including those that never become a step.
@@ -181,6 +198,7 @@ impl Journal {
         let mut elected = SortedMap::<BrokerId, Vec<String>>::new();
         let mut created = Vec::new();
         for topic in image.topics() {
+            self.record_partition_count(topic.name.clone(), topic.partitions.iter().count());
             if self.image.topic_by_id(topic.id).is_none() {
                 created.push(topic.name.clone());
             }
@@ -229,36 +247,36 @@ impl Journal {
         }
     }
 
-    pub(crate) fn timeline(&self) -> Timeline {
+    pub(super) fn details(&self) -> Details {
+        self.snapshot().1
+    }
+
+    /// Returns both views from a single analysis.
+    pub(crate) fn snapshot(&self) -> (Timeline, Details) {
         let clients = Clients::of(&self.entries, &self.connections);
         let traces = traces::of(&self.entries, &clients);
-        Timeline {
-            findings: observations::findings(&self.analyze(&clients, &traces)),
+        let analysis = self.analyze(&clients, &traces);
+        let timeline = Timeline {
+            findings: observations::findings(&analysis),
             steps: self.entries.iter().map(|entry| entry.step.clone()).collect(),
             records: traces.into_records(),
             steps_left_out: self.next_serial - self.entries.len() as u64,
             ..Timeline::default()
-        }
-    }
-
-    pub(crate) fn details(&self) -> Details {
-        let clients = Clients::of(&self.entries, &self.connections);
-        let traces = traces::of(&self.entries, &clients);
-        let analysis = self.analyze(&clients, &traces);
+        };
         let (clients, client_of_step) = clients.into_details();
         let faults = self.entries.iter().filter_map(|it| Some((it.step.number, it.fault()?.to_string())));
-        Details { clients, client_of_step, faults: faults.collect(), ..analysis }
+        (timeline, Details { clients, client_of_step, faults: faults.collect(), ..analysis })
     }
 
     /// Computes the observations of the whole run and of each test.
     fn analyze(&self, clients: &Clients, traces: &traces::Traces<'_>) -> Details {
-        let evidence = Evidence::new(&self.entries, clients, traces);
+        let evidence = Evidence::new(&self.entries, clients, traces, &self.partition_counts);
         let now = self.last_requests.between(0, self.now_ms());
         let mut tests = self.spans.details(&self.entries, self.next_serial);
         let ends: Vec<_> = self.spans.ends().map(|end| end.unwrap_or(&now)).collect();
         evidence.observe_tests(&mut tests, &ends);
         let observed = evidence.observe_run(&now, self.next_serial - self.entries.len() as u64);
-        Details { tests, observed, ..Details::default() }
+        Details { tests, observed: Some(observed), ..Details::default() }
     }
 
     fn now_ms(&self) -> u64 {
@@ -283,7 +301,7 @@ impl Journal {
             group: None,
             facts: Vec::new(),
             connection: None,
-            listener: Listener::Default,
+            role: ClientRole::Default,
             library: Library::Other,
             is_established: false,
             rejoin: None,
@@ -369,6 +387,7 @@ impl Journal {
     /// Frees capacity for tests that may still fail.
     fn drop_passed_tests(&mut self, retention: Retention) {
         let Some(dropped) = self.spans.evict(retention) else { return };
+        self.spans.retain_observations(self.details().tests);
         let is_needed = |entry: &Entry| matches!(entry.event, Some(Event::TopicRecreated(_)));
         self.entries.retain(|entry| is_needed(entry) || !dropped.contains(entry.serial));
         for (number, entry) in (1..).zip(&mut self.entries) {
@@ -380,12 +399,30 @@ impl Journal {
     }
 
     /// Tests may overlap, and a test may never end.
-    pub(crate) fn begin_test(&mut self, name: &str) {
-        self.spans.begin(printable(name), self.next_serial, self.now_ms());
+    pub(crate) fn begin_test(&mut self, name: &str, parent: Option<&str>) {
+        self.spans.begin(printable(name), parent.map(printable).as_deref(), self.next_serial, self.now_ms());
+    }
+
+    /// Marks the newest test of this name as failed, whether or not it has ended.
+    pub(crate) fn mark_failed(&mut self, name: &str) {
+        self.spans.mark_failed(&printable(name));
     }
 
     pub(crate) fn end_test(&mut self, name: &str, outcome: TestOutcome) {
         self.spans.end(&printable(name), outcome, self.next_serial, self.now_ms(), &self.last_requests);
+        self.last_requests.fault_reset_serial = self.next_serial;
+    }
+
+    pub(crate) fn faults_ended(&mut self) {
+        self.note(Lane::Test, "ends the faults");
+        self.last_requests.fault_reset_serial = self.next_serial;
+    }
+
+    pub(super) fn record_partition_count(&mut self, topic: Arc<str>, count: usize) {
+        let counts = self.partition_counts.entry(topic).or_default();
+        if counts.values().last() != Some(&count) {
+            counts.insert(self.next_serial, count);
+        }
     }
 
     pub(crate) fn connection_closed(&mut self, connection: u64) {

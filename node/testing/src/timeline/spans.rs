@@ -12,6 +12,7 @@ const TESTS_MAX: usize = 100_000;
 /// A test, with the serials of the steps that were taken while it ran.
 struct TestSpan {
     name: String,
+    parent: Option<usize>,
     /// The range ends at `u64::MAX` while the test runs.
     serials: Range<u64>,
     start_ms: u64,
@@ -19,6 +20,8 @@ struct TestSpan {
     outcome: TestOutcome,
     has_fault: bool,
     is_evicted: bool,
+    /// The analysis from just before the eviction, which failed runs need for their comparison.
+    observed: Option<Observed>,
 }
 
 #[derive(Default)]
@@ -39,7 +42,7 @@ pub(super) enum Retention {
     /// Only tests that passed without a fault are evicted.
     FaultedOrNotPassed,
     NotPassed,
-    /// A test that never ends overlaps all later ones, and would retention their steps for ever.
+    /// A test that never ends overlaps all later ones, and would retain their steps for ever.
     Failed,
 }
 
@@ -51,20 +54,23 @@ pub(super) struct Eviction {
 }
 
 impl TestSpans {
-    pub(super) fn begin(&mut self, name: String, serial: u64, start_ms: u64) {
+    pub(super) fn begin(&mut self, name: String, parent: Option<&str>, serial: u64, start_ms: u64) {
         if self.all.len() == TESTS_MAX {
             return;
         }
         self.last_change = serial;
+        let parent = self.running.iter().copied().rfind(|index| Some(&*self.all[*index].name) == parent);
         self.running.push(self.all.len());
         self.all.push(TestSpan {
             name,
+            parent,
             serials: serial..u64::MAX,
             start_ms,
             end: None,
             outcome: TestOutcome::Unfinished,
             has_fault: false,
             is_evicted: false,
+            observed: None,
         });
     }
 
@@ -83,11 +89,27 @@ impl TestSpans {
         let span = &mut self.all[index];
         span.serials.end = serial;
         span.end = Some(requests.between(span.start_ms, ms));
-        span.outcome = outcome;
-        if outcome == TestOutcome::Passed {
+        if span.outcome != TestOutcome::Failed {
+            span.outcome = outcome;
+        }
+        if span.outcome == TestOutcome::Passed {
             self.passed.push(index);
         }
         self.last_change = serial;
+    }
+
+    pub(super) fn mark_failed(&mut self, name: &str) {
+        if let Some(index) = self.all.iter().rposition(|span| span.name == name) {
+            self.all[index].outcome = TestOutcome::Failed;
+            self.passed.retain(|passed| *passed != index);
+        }
+    }
+
+    /// `tests` is the analysed result of [`Self::details`].
+    pub(super) fn retain_observations(&mut self, tests: Vec<TestDetails>) {
+        for (span, test) in self.all.iter_mut().zip(tests).filter(|(span, _)| span.is_evicted) {
+            span.observed.get_or_insert_with(|| test.observed.without_steps());
+        }
     }
 
     pub(super) fn record_fault(&mut self) {
@@ -138,12 +160,13 @@ impl TestSpans {
             let taken = span.serials.end.min(next_serial) - span.serials.start;
             TestDetails {
                 name: span.name.clone(),
+                parent: span.parent,
                 outcome: span.outcome,
                 first,
                 end,
                 has_fault: span.has_fault,
                 steps_left_out: taken - (end - first) as u64,
-                observed: Observed::default(),
+                observed: span.observed.clone().unwrap_or_default(),
             }
         });
         details.collect()

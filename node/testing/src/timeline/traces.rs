@@ -31,6 +31,15 @@ pub(super) struct Trace<'a> {
     pub(super) offset: i64,
     pub(super) record: &'a Excerpt,
     pub(super) transaction: Transaction,
+    /// The step at which the broker assigned this offset to a different record.
+    pub(super) replaced_at: Option<usize>,
+}
+
+impl Trace<'_> {
+    /// False if the record was replaced, or its transaction did not commit.
+    pub(super) const fn is_stored(&self) -> bool {
+        !self.history.is_uncommitted && self.replaced_at.is_none()
+    }
 }
 
 /// One record in one fetch response.
@@ -79,6 +88,7 @@ struct OpenTransaction<'a> {
 }
 
 struct Tracer<'a, 'c> {
+    entries: &'a [Entry],
     clients: &'c Clients,
     traces: Traces<'a>,
     /// The traces of the topics that exist now.
@@ -91,6 +101,7 @@ struct Tracer<'a, 'c> {
 
 pub(super) fn of<'a>(entries: &'a [Entry], clients: &Clients) -> Traces<'a> {
     let mut tracer = Tracer {
+        entries,
         clients,
         traces: Traces::default(),
         current: SortedMap::new(),
@@ -163,9 +174,17 @@ impl<'a> Tracer<'a, '_> {
         let partition = &write.partition;
         let first_new = self.traces.all.len();
         for (offset, record) in (first..).zip(&write.records) {
-            if !self.current.contains_key(&(partition, offset)) {
-                self.add_trace(entry, write, offset, record);
+            if let Some(index) = self.current.get(&(partition, offset)) {
+                let known = &mut self.traces.all[*index];
+                if known.record.hash == record.hash {
+                    continue;
+                }
+                // A missing step may have recreated the topic.
+                if entry.is_contiguous_with(&self.entries[known.history.written.step - 1]) {
+                    known.replaced_at = Some(entry.step.number);
+                }
             }
+            self.add_trace(entry, write, offset, record);
         }
         if write.is_transactional {
             self.open.entry(write.producer_id).or_default().traces.push(first_new..self.traces.all.len());
@@ -186,7 +205,15 @@ impl<'a> Tracer<'a, '_> {
         };
         let transaction = if write.is_transactional { Transaction::Open } else { Transaction::None };
         let incarnation = self.incarnations.get(&*partition.topic).copied().unwrap_or(0);
-        self.traces.all.push(Trace { history, partition, incarnation, offset, record, transaction });
+        self.traces.all.push(Trace {
+            history,
+            partition,
+            incarnation,
+            offset,
+            record,
+            transaction,
+            replaced_at: None,
+        });
         self.current.insert((partition, offset), index);
     }
 

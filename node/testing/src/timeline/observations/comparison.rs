@@ -3,15 +3,34 @@
 use super::row::{Example, Row, RowKind};
 use super::{Observations, Observed, TopicTotals};
 use highwater_core::sorted::{SortedMap, SortedSet};
+use std::ops::RangeInclusive;
 
 /// How far apart, in order of first use, two random names may be and still be paired.
 const PAIRING_DISTANCE_MAX: usize = 32;
 
+type Renames<'a> = SortedMap<&'a str, &'a str>;
+type Totals<'a> = SortedMap<&'a str, &'a TopicTotals>;
+
+/// Which of a topic's records are counted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Measure {
+    All,
+    Distinct,
+}
+
 /// A passing run, addressed by the names of the failed run.
 struct Baseline<'a> {
-    run: &'a Observed,
-    topics: SortedMap<&'a str, &'a str>,
-    actors: SortedMap<&'a str, &'a str>,
+    topics: Renames<'a>,
+    actors: Renames<'a>,
+    totals: Totals<'a>,
+    counts: SortedMap<(RowKind, Option<&'a str>, Option<String>), usize>,
+}
+
+struct Comparison<'a> {
+    totals: Totals<'a>,
+    baselines: Vec<Baseline<'a>>,
+    /// False if steps are missing, or if a run's totals include the records of other tests.
+    has_exact_totals: bool,
 }
 
 impl Observations {
@@ -25,25 +44,23 @@ impl Observations {
             return self;
         }
         let mut rows = std::mem::take(&mut self.observed.rows);
-        let failed = &self.observed;
-        let topics = pair_names(failed, &runs, |run| run.topics.iter().map(|it| &*it.name).collect());
-        let actors = pair_names(failed, &runs, |run| run.actors.iter().map(String::as_str).collect());
-        let baselines = runs.iter().zip(topics).zip(actors).map(|((run, topics), actors)| Baseline {
-            run,
-            topics,
-            actors,
-        });
-        let comparison = Comparison { failed, baselines: baselines.collect() };
+        let comparison = Comparison::new(&self.observed, &runs);
         rows.retain_mut(|row| {
             row.passing_count = comparison.baselines.iter().map(|baseline| baseline.count(row)).max();
             let is_usual = comparison.is_usual(row);
             self.has_usual_losses |= is_usual && row.kind.is_loss();
-            comparison.reclassify(row);
             !is_usual
         });
-        if failed.is_complete && !failed.has_concurrent_tests {
+        if comparison.has_exact_totals {
+            let undiverted: Vec<_> =
+                rows.iter_mut().filter_map(|row| comparison.split_undiverted(row)).collect();
+            rows.extend(undiverted);
+            comparison.verify_retries(&mut rows);
+            rows.iter_mut().for_each(|row| comparison.reclassify(row));
             rows.extend(comparison.total_rows(&rows));
         }
+        rows.extend(self.observed.topics.iter().filter_map(|topic| comparison.partition_row(topic)));
+        drop(comparison);
         rows.sort_by_key(|row| row.kind);
         self.observed.rows = rows;
         self.passing_runs = runs.len();
@@ -51,113 +68,198 @@ impl Observations {
     }
 }
 
-struct Comparison<'a> {
-    failed: &'a Observed,
-    baselines: Vec<Baseline<'a>>,
-}
+impl<'a> Comparison<'a> {
+    fn new(failed: &'a Observed, runs: &[&'a Observed]) -> Self {
+        let topics = pair_names(failed, runs, |run| run.topics.iter().map(|it| &*it.name).collect());
+        let actors = pair_names(failed, runs, |run| run.actors.iter().map(String::as_str).collect());
+        let renamed = runs.iter().zip(topics).zip(actors);
+        Self {
+            totals: totals_by_name(failed),
+            baselines: renamed.map(|((run, topics), actors)| Baseline::new(run, topics, actors)).collect(),
+            has_exact_totals: runs
+                .iter()
+                .chain([&failed])
+                .all(|it| it.is_complete && !it.has_concurrent_tests),
+        }
+    }
 
-impl Comparison<'_> {
-    fn passing_totals(&self, topic: &str) -> impl Iterator<Item = TopicTotals> {
-        self.baselines.iter().map(move |it| it.run.totals(it.topics.get(topic).copied().unwrap_or(topic)))
+    fn total(&self, topic: &str, measure: Measure) -> usize {
+        measure.count(&self.totals, topic)
+    }
+
+    /// The lowest and the highest total of the passing runs.
+    fn passing_totals(&self, topic: &str, measure: Measure) -> RangeInclusive<usize> {
+        let totals = self.baselines.iter().map(|it| measure.count(&it.totals, rename(&it.topics, topic)));
+        totals.clone().min().unwrap_or(0)..=totals.max().unwrap_or(0)
     }
 
     /// How many more records the failed run stored than any passing run.
-    fn surplus(&self, topic: &str) -> usize {
-        let most = self.passing_totals(topic).map(|it| it.stored).max().unwrap_or(0);
-        self.failed.totals(topic).stored.saturating_sub(most)
+    fn surplus(&self, topic: &str, measure: Measure) -> usize {
+        self.total(topic, measure).saturating_sub(*self.passing_totals(topic, measure).end())
     }
 
     fn is_usual(&self, row: &Row) -> bool {
-        let usual = row.passing_count.unwrap_or(0);
+        // If passing runs leave a topic unread or uncommitted, its surplus records are no further difference.
+        let has_usual_backlog = row.kind.is_backlog() && (row.passing_count > Some(0) || row.actor.is_none());
         match &row.topic {
-            // If passing runs leave a topic unread or uncommitted, its surplus records are no further difference.
-            Some(topic) if row.kind.is_backlog() && (usual > 0 || row.actor.is_none()) => {
-                row.count <= usual + self.surplus(topic)
+            Some(topic) if has_usual_backlog && self.has_exact_totals => {
+                row.excess() <= self.surplus(topic, Measure::All)
             }
-            // A consumer that stops after its usual number of records leaves one behind for each duplicate.
-            Some(topic) if row.kind == RowKind::Undelivered => {
-                row.count <= self.surplus(topic).min(self.failed.totals(topic).duplicates)
-            }
-            _ => row.count <= usual,
+            _ => row.excess() == 0,
         }
     }
 
+    /// A service may always write each key to two topics, so only additional records there count as diverted.
+    /// Returns a row for the remainder if only some records were diverted.
+    fn split_undiverted(&self, row: &mut Row) -> Option<Row> {
+        if row.kind != RowKind::StoredElsewhere {
+            return None;
+        }
+        let diverted: usize = row.other_topics.iter().map(|it| self.surplus(it, Measure::Distinct)).sum();
+        if diverted == 0 {
+            row.kind = RowKind::NeverStored;
+            row.example.text +=
+                " Apart from duplicates, a passing run stores at least as many records there.";
+            return None;
+        }
+        let remainder = row.excess().checked_sub(diverted).filter(|count| *count > 0)?;
+        let text = format!(
+            "Other topics store the keys of {} failed records, but gain only {diverted} over the passing runs.",
+            row.count
+        );
+        row.count -= remainder;
+        Some(Row::new(
+            RowKind::NeverStored,
+            row.topic.as_deref(),
+            remainder,
+            Example { text, ..Example::default() },
+        ))
+    }
+
+    /// If a topic lacks records, its assumed retries may be new records, which then prove no reordering either.
+    fn verify_retries(&self, rows: &mut Vec<Row>) {
+        let has_deficit =
+            |topic: &str| self.total(topic, Measure::All) < *self.passing_totals(topic, Measure::All).start();
+        let mut doubtful = SortedSet::new();
+        for row in rows.iter_mut() {
+            if row.kind == RowKind::AssumedRetry && row.topic.as_deref().is_some_and(has_deficit) {
+                row.kind = RowKind::Unconfirmed;
+                doubtful.insert(row.topic.clone());
+            }
+        }
+        rows.retain(|row| match row.kind {
+            RowKind::AssumedRetry => false,
+            RowKind::StoredOutOfOrder => !doubtful.contains(&row.topic),
+            _ => true,
+        });
+    }
+
+    /// A retry is unrecognisable if its value has a new id or time.
     fn reclassify(&self, row: &mut Row) {
         let Some(topic) = &row.topic else { return };
-        // A service that always writes each key to two topics has not diverted the record.
-        if row.kind == RowKind::StoredElsewhere
-            && row.example.other_topics.iter().all(|it| self.surplus(it) == 0)
-        {
-            row.kind = RowKind::NeverStored;
-            row.example.text += " Passing runs store at least as many records there.";
-        }
-        // A retry is unrecognisable if it carries a new id or time, or if the topic has many equal records.
-        let totals = self.failed.totals(topic);
-        let has_usual_records = self.passing_totals(topic).all(|it| {
-            (1..=totals.stored).contains(&it.stored)
-                && it.stored - it.duplicates <= totals.stored - totals.duplicates
+        let has_usual_records = [Measure::All, Measure::Distinct].into_iter().all(|measure| {
+            let passing = self.passing_totals(topic, measure);
+            *passing.start() > 0 && *passing.end() <= self.total(topic, measure)
         });
-        let is_ambiguous = row.kind == RowKind::Unconfirmed && totals.duplicates > 0;
-        if has_usual_records && (is_ambiguous || matches!(row.kind, RowKind::NeverStored | RowKind::Aborted))
+        if has_usual_records
+            && row.keys_missing == 0
+            && matches!(row.kind, RowKind::NeverStored | RowKind::Aborted)
         {
             row.kind = RowKind::FailedWrite;
             row.example.text += &format!(" Still, {topic} has no fewer records than in passing runs.");
         }
     }
 
-    /// Rows for the topics whose totals differ by another amount than `rows` account for.
+    /// Rows for the topics whose totals differ by more than `rows` account for.
     fn total_rows(&self, rows: &[Row]) -> Vec<Row> {
+        use RowKind::{FewerStored, MoreStored, NeverStored, OffsetReused, StoredLate, StoredTwice};
+        let mut explained = SortedMap::<_, usize>::new();
+        for row in rows {
+            let kind = match row.kind {
+                NeverStored | OffsetReused | StoredLate => FewerStored,
+                StoredTwice => MoreStored,
+                _ => continue,
+            };
+            *explained.entry((kind, row.topic.clone())).or_default() += row.excess();
+        }
+        let is_unexplained = |row: &Row| {
+            let difference = row.count.abs_diff(row.passing_count.unwrap_or(0));
+            difference > explained.get(&(row.kind, row.topic.clone())).copied().unwrap_or(0)
+        };
         let first = &self.baselines[0];
         let paired: SortedSet<_> = first.topics.values().copied().collect();
-        let unpaired = first.run.topics.iter().filter(|it| !paired.contains(&*it.name));
-        let names: SortedSet<_> = self.failed.topics.iter().chain(unpaired).map(|it| &it.name).collect();
-        let row = |topic: &String| {
-            let totals = self.failed.totals(topic);
-            let counts: SortedSet<_> = self.passing_totals(topic).map(|it| it.stored).collect();
-            let usual = totals.stored.clamp(*counts.first()?, *counts.last()?);
-            let (kind, explanation) = if totals.stored < usual {
-                (RowKind::FewerStored, RowKind::NeverStored)
-            } else {
-                (RowKind::MoreStored, RowKind::StoredTwice)
-            };
-            let explained = rows.iter().find(|it| it.kind == explanation && it.topic.as_ref() == Some(topic));
-            let explained = explained.map_or(0, |it| it.count - it.passing_count.unwrap_or(0));
-            let text = match first.topics.get(&**topic) {
-                Some(other) => format!("Topic names differ between runs; this one is compared with {other}."),
-                None if usual == 0 => "Passing runs store none in a topic of this name.".to_owned(),
-                None => String::new(),
-            };
-            (totals.untraced == 0 && totals.stored.abs_diff(usual) > explained).then(|| Row {
-                kind,
-                topic: Some(topic.clone()),
-                actor: None,
-                count: totals.stored,
-                passing_count: Some(usual),
-                example: Example { text, ..Example::default() },
-            })
+        let unpaired = first.totals.keys().filter(|name| !paired.contains(*name));
+        let names: SortedSet<_> = self.totals.keys().chain(unpaired).copied().collect();
+        let row = |topic| {
+            // Duplicates can make up for missing records in the plain total.
+            let distinct = Some(self.total_row(topic, Measure::Distinct)).filter(|it| it.kind == FewerStored);
+            distinct.into_iter().chain([self.total_row(topic, Measure::All)]).find(is_unexplained)
         };
-        names.into_iter().filter_map(row).collect()
+        let is_traced = |topic: &&str| self.totals.get(*topic).is_none_or(|it| it.untraced == 0);
+        names.into_iter().filter(is_traced).filter_map(row).collect()
+    }
+
+    fn partition_row(&self, topic: &TopicTotals) -> Option<Row> {
+        let count = topic.partitions?;
+        let mut passing =
+            self.baselines.iter().map(|it| it.totals.get(rename(&it.topics, &topic.name))?.partitions);
+        let usual = passing.next()??;
+        (usual != count && passing.all(|it| it == Some(usual))).then(|| Row {
+            passing_count: Some(usual),
+            ..Row::new(RowKind::PartitionCount, Some(&topic.name), count, Example::default())
+        })
+    }
+
+    fn total_row(&self, topic: &str, measure: Measure) -> Row {
+        let count = self.total(topic, measure);
+        let passing = self.passing_totals(topic, measure);
+        let usual = count.clamp(*passing.start(), *passing.end());
+        let kind = if count < usual { RowKind::FewerStored } else { RowKind::MoreStored };
+        let text = match self.baselines[0].topics.get(topic) {
+            Some(other) => format!("Topic names differ between runs; this one is compared with {other}."),
+            None if usual == 0 => "Passing runs store none in a topic of this name.".to_owned(),
+            None => String::new(),
+        };
+        Row {
+            passing_count: Some(usual),
+            is_distinct: count < self.total(topic, Measure::All),
+            ..Row::new(kind, Some(topic), count, Example { text, ..Example::default() })
+        }
     }
 }
 
-impl Baseline<'_> {
+impl<'a> Baseline<'a> {
+    fn new(run: &'a Observed, topics: Renames<'a>, actors: Renames<'a>) -> Self {
+        let key =
+            |row: &'a Row| (row.kind, row.topic.as_deref(), row.actor.as_ref().map(ToString::to_string));
+        let counts = run.rows.iter().map(|row| (key(row), row.count)).collect();
+        Self { topics, actors, totals: totals_by_name(run), counts }
+    }
+
     fn count(&self, row: &Row) -> usize {
-        let topic = row.topic.as_deref().map(|name| self.topics.get(name).copied().unwrap_or(name));
-        let actor = row.actor.as_ref().map(ToString::to_string);
-        let actor = actor.as_deref().map(|name| self.actors.get(name).copied().unwrap_or(name));
-        // Whether an automatic commit follows a skip depends only on how long the test runs.
-        let is_same_kind =
-            |kind| kind == row.kind || (row.kind, kind) == (RowKind::CommittedUndelivered, RowKind::Skipped);
-        let similar = self.run.rows.iter().filter(|it| is_same_kind(it.kind) && it.topic.as_deref() == topic);
-        let same = similar.filter(|it| it.actor.as_ref().map(ToString::to_string).as_deref() == actor);
-        same.map(|it| it.count).max().unwrap_or(0)
+        let topic = row.topic.as_deref().map(|name| rename(&self.topics, name));
+        let actor = row.actor.as_ref().map(|actor| rename(&self.actors, &actor.to_string()).to_owned());
+        let count = |kind| self.counts.get(&(kind, topic, actor.clone())).copied().unwrap_or(0);
+        match row.kind {
+            // Whether an automatic commit follows a skip depends only on how long the test runs.
+            RowKind::CommittedUndelivered => count(row.kind).max(count(RowKind::Skipped)),
+            kind => count(kind),
+        }
     }
 }
 
-impl Observed {
-    fn totals(&self, topic: &str) -> TopicTotals {
-        self.topics.iter().find(|it| it.name == topic).cloned().unwrap_or_default()
+impl Measure {
+    fn count(self, totals: &Totals<'_>, topic: &str) -> usize {
+        totals.get(topic).map_or(0, |it| if self == Self::Distinct { it.distinct() } else { it.stored })
     }
+}
+
+fn totals_by_name(run: &Observed) -> Totals<'_> {
+    run.topics.iter().map(|topic| (&*topic.name, topic)).collect()
+}
+
+fn rename<'a>(renames: &Renames<'a>, name: &'a str) -> &'a str {
+    renames.get(name).copied().unwrap_or(name)
 }
 
 /// For each passing run, maps the failed run's random names to that run's. A name is random if only one run uses it.
@@ -166,7 +268,7 @@ fn pair_names<'a>(
     failed: &'a Observed,
     passing: &[&'a Observed],
     names: impl Fn(&'a Observed) -> Vec<&'a str>,
-) -> Vec<SortedMap<&'a str, &'a str>> {
+) -> Vec<Renames<'a>> {
     let mut uses = SortedMap::<&str, usize>::new();
     for name in passing.iter().chain([&failed]).flat_map(|run| SortedSet::from_iter(names(run))) {
         *uses.entry(name).or_default() += 1;

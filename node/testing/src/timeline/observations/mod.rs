@@ -5,6 +5,7 @@
 //! shows. It never infers what a client intended, or whether the client belongs to the test.
 
 mod comparison;
+mod nesting;
 mod progress;
 mod reads;
 mod row;
@@ -20,7 +21,7 @@ pub(super) use window::Evidence;
 
 use super::{Details, Diagnosis, Finding, TestOutcome};
 use crate::faults::names::pattern;
-use row::Row;
+use row::{Example, Row};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -38,13 +39,16 @@ pub(super) struct Observed {
     /// Whether every step was recorded. Only then can a row say that something never happened.
     is_complete: bool,
     has_concurrent_tests: bool,
-    /// The time from the last request that a fault hit to the end.
+    /// Whether only a fetch of an unknown group prevented a row about a loss.
+    has_ambiguous_deliveries: bool,
+    /// The time from the last effect of a fault to the end.
     since_fault_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct TopicTotals {
     name: String,
+    partitions: Option<usize>,
     /// Excludes the records of transactions that did not commit.
     stored: usize,
     /// How many of the stored records repeat the key and value of another.
@@ -68,12 +72,17 @@ pub struct Observations {
 impl Observations {
     /// Collects a test's observations from all clusters. Covers the whole run if no cluster has marked the test.
     pub fn of<'a>(clusters: impl IntoIterator<Item = &'a Details>, test: Option<&str>) -> Self {
+        let unknown = Observed::default();
         let clusters: Vec<_> = clusters.into_iter().enumerate().collect();
         let marked = clusters.iter().filter_map(|(index, it)| Some((*index, &it.test(test?)?.observed)));
         let mut parts: Vec<_> = marked.collect();
         let is_whole_run = parts.is_empty();
         if is_whole_run {
-            parts.extend(clusters.iter().map(|(index, details)| (*index, &details.observed)));
+            parts.extend(
+                clusters
+                    .iter()
+                    .map(|(index, details)| (*index, details.observed.as_ref().unwrap_or(&unknown))),
+            );
         }
         let mut observed = Observed { is_complete: !parts.is_empty(), ..Observed::default() };
         for (cluster, part) in parts {
@@ -82,6 +91,29 @@ impl Observations {
         // Within a kind, earlier rows come first, because later ones are often their consequence.
         observed.rows.sort_by_key(|row| (row.kind, row.example.steps.first().copied()));
         Self { observed, is_whole_run, ..Self::default() }
+    }
+
+    /// Records that a cluster's report is missing. Call this before a comparison.
+    pub const fn mark_incomplete(&mut self) {
+        self.observed.is_complete = false;
+    }
+
+    /// Whether the rows cover the whole run, because no cluster has marked the test.
+    pub const fn is_whole_run(&self) -> bool {
+        self.is_whole_run
+    }
+
+    /// Whether the rows are differences from at least one passing run.
+    pub const fn is_compared(&self) -> bool {
+        self.passing_runs > 0
+    }
+
+    /// The distinct kinds of the rows that show or may hide a loss, gravest first.
+    pub fn possible_losses(&self) -> Vec<RowKind> {
+        let mut kinds: Vec<_> =
+            self.rows().map(|row| row.kind).filter(|kind| kind.is_possible_loss()).collect();
+        kinds.dedup();
+        kinds
     }
 
     /// The kind of the first row.
@@ -99,15 +131,23 @@ impl Observations {
         })
     }
 
-    /// Whether the only rows are duplicates, which at-least-once delivery permits.
+    /// Whether the gravest row is a duplicate, and repeated work can account for all other rows about records.
     pub fn has_only_duplicates(&self) -> bool {
-        use RowKind::{DeliveredTwice, MoreStored, Refetched, StoredTwice};
+        use RowKind::{
+            DeliveredTwice, FaultActive, MoreStored, PartitionCount, Refetched, StoredTwice, Undelivered,
+        };
+        let topics = &self.observed.topics;
         let is_duplicate = |row: &Row| match row.kind {
-            StoredTwice | DeliveredTwice | Refetched => true,
+            StoredTwice | DeliveredTwice | Refetched | FaultActive | PartitionCount => true,
             MoreStored => row.passing_count > Some(0),
+            // A consumer that stops after its usual number of records leaves one behind for each duplicate.
+            Undelivered => {
+                topics.iter().any(|it| row.topic.as_ref() == Some(&it.name) && row.count <= it.duplicates)
+            }
             _ => false,
         };
         self.observed.is_complete
+            && topics.iter().all(|topic| topic.untraced == 0)
             && matches!(self.gravest(), Some(StoredTwice | DeliveredTwice))
             && self.rows().all(is_duplicate)
     }
@@ -124,7 +164,7 @@ impl Observations {
     /// A topic without any consumer is worth a row only if passing runs have one.
     fn rows(&self) -> impl Iterator<Item = &Row> {
         let rows = self.observed.rows.iter();
-        rows.filter(|row| row.kind != RowKind::Undelivered || row.actor.is_some() || self.passing_runs > 0)
+        rows.filter(|row| row.kind != RowKind::Undelivered || row.actor.is_some() || self.is_compared())
     }
 
     pub(super) fn title(&self) -> String {
@@ -138,20 +178,22 @@ impl Observations {
 
     /// The line about losses. `None` if the first row already reports one.
     pub(super) fn loss_summary(&self) -> Option<&'static str> {
-        use RowKind::{FailedWrite, FewerStored, StoredElsewhere, Unconfirmed};
+        use RowKind::{AssumedRetry, FailedWrite, FewerStored, StoredElsewhere, Unconfirmed};
         let has = |kind| self.rows().any(|row| row.kind == kind);
         Some(if self.gravest().is_some_and(RowKind::is_loss) {
             return None;
         } else if !self.observed.is_complete {
             "Lost: unknown, because the timeline is incomplete."
-        } else if has(Unconfirmed) || has(FailedWrite) {
+        } else if has(Unconfirmed) || has(FailedWrite) || has(AssumedRetry) {
             "Lost: unknown. The brokers cannot tell whether every record below was stored in some form."
         } else if self.observed.topics.iter().any(|topic| topic.untraced > 0) {
             "Lost: unknown. Some writes were never acknowledged, as with acks=0, and cannot be traced."
+        } else if self.observed.has_ambiguous_deliveries {
+            "Lost: unknown. Some fetches cannot be attributed to a group, as when consumers share a client.id."
+        } else if has(FewerStored) && !has(StoredElsewhere) {
+            "Lost: unknown. Passing runs store more, and brokers cannot see a record that was never sent."
         } else if self.has_usual_losses {
             "Lost in Kafka: no more than in passing runs. Brokers cannot see a service's database."
-        } else if has(FewerStored) && !has(StoredElsewhere) {
-            "Lost: none seen in Kafka, but fewer records were written. Brokers cannot see a service's database."
         } else {
             "Lost: none seen in Kafka. Brokers cannot see a loss inside a service or its database."
         })
@@ -163,7 +205,7 @@ impl Observations {
             notes.push("No other row applies.".to_owned());
         }
         if let Some(ms) = self.observed.since_fault_ms {
-            notes.push(format!("The last recorded fault hit {} before the end.", seconds(ms)));
+            notes.push(format!("The last recorded effect of a fault came {} before the end.", seconds(ms)));
         }
         if self.observed.has_concurrent_tests {
             notes.push("Other tests ran at the same time, and the rows include their requests.".to_owned());
@@ -189,14 +231,30 @@ impl fmt::Display for Observations {
     }
 }
 
+impl TopicTotals {
+    const fn distinct(&self) -> usize {
+        self.stored.saturating_sub(self.duplicates)
+    }
+}
+
 impl Observed {
+    /// Removes the examples, whose step numbers an eviction invalidates.
+    pub(super) fn without_steps(mut self) -> Self {
+        self.rows.iter_mut().for_each(|row| row.example = Example::default());
+        self
+    }
+
     fn merge(&mut self, cluster: usize, other: &Self) {
         let known_rows = self.rows.len();
         for mut row in other.rows.iter().cloned() {
             row.example.cluster = cluster;
             let mut known = self.rows[..known_rows].iter_mut();
             match known.find(|it| it.kind == row.kind && it.topic == row.topic && it.actor == row.actor) {
-                Some(known) => known.count += row.count,
+                Some(known) => {
+                    known.count += row.count;
+                    known.keys_missing += row.keys_missing;
+                    known.other_topics.extend(row.other_topics);
+                }
                 None => self.rows.push(row),
             }
         }
@@ -213,7 +271,8 @@ impl Observed {
         self.actors.extend_from_slice(&other.actors);
         self.is_complete &= other.is_complete;
         self.has_concurrent_tests |= other.has_concurrent_tests;
-        self.since_fault_ms = other.since_fault_ms.or(self.since_fault_ms);
+        self.has_ambiguous_deliveries |= other.has_ambiguous_deliveries;
+        self.since_fault_ms = other.since_fault_ms.into_iter().chain(self.since_fault_ms).min();
     }
 }
 
@@ -223,12 +282,13 @@ pub(super) fn findings(details: &Details) -> Vec<Finding> {
         details.tests.iter().filter(|it| it.has_fault || it.outcome != TestOutcome::Passed).collect();
     tests.sort_by_key(|test| test.outcome);
     let is_in_test = |step: &usize| details.tests.iter().any(|test| (test.first..test.end).contains(step));
-    let outside_tests = details.observed.rows.iter().filter(|row| !row.example.steps.iter().any(is_in_test));
+    let whole_run = details.observed.iter().flat_map(|observed| &observed.rows);
+    let outside_tests = whole_run.filter(|row| !row.example.steps.iter().any(is_in_test));
     let rows = tests
         .iter()
         .flat_map(|test| &test.observed.rows)
         .chain(outside_tests)
-        .filter(|row| !row.kind.is_backlog());
+        .filter(|row| !row.kind.is_backlog() && row.kind != RowKind::AssumedRetry);
     rows.take(FINDINGS_MAX).map(Row::finding).collect()
 }
 

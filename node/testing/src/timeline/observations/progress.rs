@@ -2,14 +2,14 @@
 
 use super::row::{Actor, RowKind};
 use super::seconds;
-use super::window::Window;
+use super::window::{Window, is_fault_active};
 use crate::FaultEffect::{KillNode, LoseAnswer, LoseRequest, Rebalance, Refuse};
 use crate::Request;
 use crate::faults::library::{Library, SARAMA_RETRY_MS};
 use crate::timeline::activity::{LastRequest, Session, SessionKind};
 use crate::timeline::journal::Entry;
-use crate::timeline::{Fact, Rejoin, Stored, Write};
-use highwater_core::sorted::SortedMap;
+use crate::timeline::{Fact, Rejoin, Stored};
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// Idle consumers send a heartbeat or a fetch more often than this by default.
 const SILENCE_MS_MIN: u64 = 6000;
@@ -19,15 +19,20 @@ pub(super) fn observe(window: &mut Window<'_>) {
         return;
     }
     count_kafkajs_restarts(window);
-    for (session, failures) in unrecovered_failures(window) {
+    count_active_faults(window);
+    let retried = retried_writes(window);
+    for (session, mut failures) in unrecovered_failures(window) {
+        failures.retain(|entry| !retried.contains(&entry.step.number));
         let last = window.activity.last_requests.get(&session);
         let is_silent = last.is_some_and(|last| last.ms + SILENCE_MS_MIN <= window.activity.end_ms);
         // A consumer can recover from a failed heartbeat or an empty fetch without any further step.
-        let is_conclusive = |entry: &&&Entry| match entry.fault() {
+        let is_conclusive = |entry: &&Entry| match entry.fault() {
             Some(fault) => is_silent || fault.request != Request::Heartbeat || fault.effect == Rebalance,
             None => is_silent && session.kind != SessionKind::Produce,
         };
-        if let Some(failed) = failures.iter().find(is_conclusive) {
+        if let Some(failed) = failures.last()
+            && failures.iter().any(is_conclusive)
+        {
             count_stopped(window, &session, failed.step.number);
         }
         failures
@@ -36,27 +41,55 @@ pub(super) fn observe(window: &mut Window<'_>) {
             .for_each(|it| count_limit(window, it));
     }
     // A producer may abandon one write and continue with the next.
-    for (entry, fact) in window.facts().filter(|(entry, _)| entry.is_response_withheld()) {
-        if let Fact::Wrote(write) = fact
-            && known_limit(entry).is_some()
-            && !window.facts().any(|(later, fact)| {
-                later.step.number > entry.step.number && !later.has_failed() && is_retry(fact, write)
-            })
-        {
+    for entry in window.entries.iter().filter(|it| it.step.request == Some(Request::Produce)) {
+        if entry.is_response_withheld() && !retried.contains(&entry.step.number) {
             count_limit(window, entry);
         }
     }
 }
 
-fn is_retry(fact: &Fact, failed: &Write) -> bool {
-    let Fact::Wrote(write) = fact else { return false };
-    let first = failed.records.first().map(|record| record.hash);
-    write.partition.topic == failed.partition.topic && write.records.iter().any(|it| Some(it.hash) == first)
+fn count_active_faults(window: &mut Window<'_>) {
+    let activity = window.activity;
+    for entry in window.entries.iter().filter(|entry| is_fault_active(entry, activity)) {
+        let step = entry.step.number;
+        window.count(
+            RowKind::FaultActive,
+            None,
+            Some(Actor::Client(entry.step.lane.to_string())),
+            |window| {
+                let elapsed_ms = activity.end_ms.saturating_sub(entry.step.ms);
+                window.example(
+                    format!("{} The end comes after only {elapsed_ms} ms.", window.describe(step)),
+                    &[step],
+                )
+            },
+        );
+    }
+}
+
+/// The steps of the failed writes whose records were all acknowledged later through the same address. The retry
+/// may come from a new producer with another `client.id`.
+fn retried_writes(window: &Window<'_>) -> SortedSet<usize> {
+    let mut acknowledged = SortedSet::new();
+    let mut retried = SortedSet::new();
+    for entry in window.entries.iter().rev().filter(|it| it.step.request == Some(Request::Produce)) {
+        let mut records = Vec::new();
+        for fact in &entry.facts {
+            let Fact::Wrote(write) = fact else { continue };
+            records.extend(write.records.iter().map(|it| (entry.role, &write.partition.topic, it.hash)));
+        }
+        if !entry.has_failed() {
+            acknowledged.extend(records);
+        } else if !records.is_empty() && records.iter().all(|record| acknowledged.contains(record)) {
+            retried.insert(entry.step.number);
+        }
+    }
+    retried
 }
 
 /// The failed requests of each session since its last progress.
 fn unrecovered_failures<'a>(window: &Window<'a>) -> SortedMap<Session, Vec<&'a Entry>> {
-    let mut failures = SortedMap::<Session, Vec<_>>::new();
+    let mut failures = SortedMap::<Session, Vec<&Entry>>::new();
     for entry in window.entries {
         let Some(session) = entry.session() else { continue };
         if !entry.is_response_withheld() && entry.facts.iter().any(|fact| is_progress(entry, fact)) {
@@ -68,6 +101,8 @@ fn unrecovered_failures<'a>(window: &Window<'a>) -> SortedMap<Session, Vec<&'a E
             }
         } else if entry.has_failed() && !entry.facts.contains(&Fact::Left) {
             failures.entry(session).or_default().push(entry);
+        } else if entry.step.request == Some(Request::InitProducerId) {
+            failures.entry(session).or_default().retain(|failed| failed.step.request != entry.step.request);
         }
     }
     failures
@@ -94,7 +129,12 @@ fn count_stopped(window: &mut Window<'_>, session: &Session, step: usize) {
     };
     window.count(RowKind::Stopped, None, Some(actor), |window| {
         let last = window.activity.last_requests.get(session);
-        let last = last.map(|last| format!(" Its last request {role} is {}.", describe_last(window, last)));
+        let last = last.map(|last| {
+            format!(
+                " The last request {role} from any client with this id is {}.",
+                describe_last(window, last)
+            )
+        });
         window.example(format!("{} {missing}.{}", window.describe(step), last.unwrap_or_default()), &[step])
     });
 }

@@ -2,6 +2,7 @@
 
 use crate::timeline::{Cause, Finding};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// What a row counts, ordered from the gravest kind to the mildest.
@@ -12,6 +13,8 @@ pub enum RowKind {
     NeverStored,
     /// A record exists only in aborted transactions.
     Aborted,
+    /// Two different records were acknowledged at one offset.
+    OffsetReused,
     /// A group committed past a record that it never received.
     CommittedUndelivered,
     /// A consumer jumped to the latest offset, past uncommitted records.
@@ -26,54 +29,96 @@ pub enum RowKind {
     StoredElsewhere,
     /// A later record overtook one whose first write failed.
     StoredOutOfOrder,
+    /// The retry of a failed write succeeded only after the test had ended.
+    StoredLate,
     /// A client made no progress after a failed request.
     Stopped,
     /// The journal does not show whether a record was stored.
     Unconfirmed,
-    /// A record repeats the key and value of another in its topic.
-    StoredTwice,
     /// A failed write has no recognisable retry, yet its topic has as many records as in passing runs.
     FailedWrite,
+    /// A topic received fewer records than in any passing run.
+    FewerStored,
+    /// A record repeats the key and value of another in its topic.
+    StoredTwice,
     /// A consumer received the same offset again.
     DeliveredTwice,
+    /// A delay, hold or outage outlasted the test.
+    FaultActive,
     /// A consumer of the topic had not received a record by the end.
     Undelivered,
     /// A consumer received a record after a newer one from another partition.
     DeliveredOutOfOrder,
     /// A group had not committed a delivered record by the end.
     Uncommitted,
-    /// A topic received fewer records than in any passing run.
-    FewerStored,
     /// A topic received more records than in any passing run.
     MoreStored,
+    /// A topic has another number of partitions than in passing runs.
+    PartitionCount,
     /// A restarted service fetched records again that it had never tried to commit.
     Refetched,
+    /// A failed write is followed by an equal record with another timestamp.
+    AssumedRetry,
 }
 
 impl RowKind {
+    /// Every kind, gravest first.
+    pub const ALL: [Self; 25] = [
+        Self::NeverStored,
+        Self::Aborted,
+        Self::OffsetReused,
+        Self::CommittedUndelivered,
+        Self::Skipped,
+        Self::ClientLimit,
+        Self::UnreadPartition,
+        Self::AbortedRead,
+        Self::StoredElsewhere,
+        Self::StoredOutOfOrder,
+        Self::StoredLate,
+        Self::Stopped,
+        Self::Unconfirmed,
+        Self::FailedWrite,
+        Self::FewerStored,
+        Self::StoredTwice,
+        Self::DeliveredTwice,
+        Self::FaultActive,
+        Self::Undelivered,
+        Self::DeliveredOutOfOrder,
+        Self::Uncommitted,
+        Self::MoreStored,
+        Self::PartitionCount,
+        Self::Refetched,
+        Self::AssumedRetry,
+    ];
+
     /// The row's title, which is also its heading in the manual.
     pub const fn label(self) -> &'static str {
         match self {
             Self::NeverStored => "never stored",
             Self::Aborted => "aborted and never committed",
             Self::CommittedUndelivered => "committed but never delivered",
+            Self::OffsetReused => "offset reused",
             Self::Skipped => "skipped",
             Self::ClientLimit => "known client limit",
             Self::UnreadPartition => "partition not read",
             Self::AbortedRead => "aborted but delivered",
             Self::StoredElsewhere => "stored in another topic",
             Self::StoredOutOfOrder => "stored out of order",
+            Self::StoredLate => "stored after the test",
             Self::Stopped => "no progress after an error",
             Self::Unconfirmed => "outcome unknown",
             Self::StoredTwice => "stored twice",
             Self::FailedWrite => "failed write",
             Self::DeliveredTwice => "delivered twice",
+            Self::FaultActive => "ended during a fault",
             Self::Undelivered => "not delivered",
             Self::DeliveredOutOfOrder => "delivered out of order",
             Self::Uncommitted => "left uncommitted",
             Self::FewerStored => "fewer records",
             Self::MoreStored => "more records",
+            Self::PartitionCount => "different partition count",
             Self::Refetched => "fetched again after a restart",
+            Self::AssumedRetry => "assumed retry",
         }
     }
 
@@ -85,7 +130,7 @@ impl RowKind {
     /// The value of `verdict.cause`. Kinds that no released value describes map to [`Cause::NoFinding`].
     pub const fn cause(self) -> Cause {
         match self {
-            Self::NeverStored | Self::Aborted => Cause::Lost,
+            Self::NeverStored | Self::Aborted | Self::OffsetReused => Cause::Lost,
             Self::CommittedUndelivered | Self::Skipped | Self::UnreadPartition => Cause::Skipped,
             Self::ClientLimit => Cause::ClientLimit,
             Self::AbortedRead => Cause::AbortedRead,
@@ -100,9 +145,15 @@ impl RowKind {
         self <= Self::Skipped
     }
 
+    pub(super) fn is_possible_loss(self) -> bool {
+        use RowKind::{FailedWrite, FewerStored, Unconfirmed, Undelivered, UnreadPartition};
+        self.is_loss()
+            || matches!(self, UnreadPartition | Unconfirmed | FailedWrite | FewerStored | Undelivered)
+    }
+
     /// Whether the row counts pending work, which many passing tests leave behind too.
     pub(super) const fn is_backlog(self) -> bool {
-        matches!(self, Self::Undelivered | Self::Uncommitted | Self::UnreadPartition)
+        matches!(self, Self::Undelivered | Self::Uncommitted | Self::UnreadPartition | Self::FaultActive)
     }
 }
 
@@ -132,6 +183,12 @@ pub(super) struct Row {
     pub(super) count: usize,
     /// The closest count among the passing runs, if the row was compared.
     pub(super) passing_count: Option<usize>,
+    /// Whether the counts exclude duplicates.
+    pub(super) is_distinct: bool,
+    /// How many failed records have a key that their topic did not store afterwards.
+    pub(super) keys_missing: usize,
+    /// The topics that stored the records' keys after their writes had failed.
+    pub(super) other_topics: BTreeSet<String>,
     pub(super) example: Example,
 }
 
@@ -144,24 +201,53 @@ pub(super) struct Example {
     /// The index of the cluster to which `steps` refer.
     pub(super) cluster: usize,
     pub(super) steps: Vec<usize>,
-    /// The topics that stored the record's key after its write had failed.
-    pub(super) other_topics: Vec<String>,
 }
 
 impl Row {
+    pub(super) fn new(kind: RowKind, topic: Option<&str>, count: usize, example: Example) -> Self {
+        let topic = topic.map(str::to_owned);
+        Self {
+            kind,
+            topic,
+            actor: None,
+            count,
+            passing_count: None,
+            is_distinct: false,
+            keys_missing: 0,
+            other_topics: BTreeSet::new(),
+            example,
+        }
+    }
+
+    /// How far the count exceeds that of passing runs.
+    pub(super) fn excess(&self) -> usize {
+        self.count.saturating_sub(self.passing_count.unwrap_or(0))
+    }
+
     pub(super) fn summary(&self) -> String {
         let (initial, rest) = self.kind.label().split_at(1);
-        let noun = if self.count == 1 { "record" } else { "records" };
-        let is_total = matches!(self.kind, RowKind::FewerStored | RowKind::MoreStored);
-        let relation = if is_total { "in total for" } else { "of" };
-        let records = self.topic.iter().map(|topic| format!("{} {noun} {relation} {topic}", self.count));
+        let plural = if self.count == 1 { "" } else { "s" };
+        let unit = match self.kind {
+            RowKind::FewerStored if self.is_distinct => format!("distinct record{plural} in total for"),
+            RowKind::FewerStored | RowKind::MoreStored => format!("record{plural} in total for"),
+            RowKind::PartitionCount => format!("partition{plural} in"),
+            RowKind::StoredTwice if self.count > 1 => "extra copies in".to_owned(),
+            _ => format!("record{plural} of"),
+        };
+        let records = self.topic.iter().map(|topic| format!("{} {unit} {topic}", self.count));
         let subject: Vec<_> = records.chain(self.actor.iter().map(Actor::to_string)).collect();
         let comparison = match self.passing_count {
             None | Some(0) => String::new(),
+            Some(count) if self.kind == RowKind::PartitionCount => format!(" (passing runs: {count})"),
             Some(count) if count > self.count => format!(" (passing runs: at least {count})"),
-            Some(count) => format!(" (passing runs: at most {count})"),
+            Some(count) => format!(" ({} above the maximum of passing runs)", self.count - count),
         };
-        format!("{}{rest}: {}{comparison}.", initial.to_uppercase(), subject.join(", "))
+        let keys = if self.kind.is_loss() && (1..self.count).contains(&self.keys_missing) {
+            format!(" Of these, {} may have been retried with another value.", self.count - self.keys_missing)
+        } else {
+            String::new()
+        };
+        format!("{}{rest}: {}{comparison}.{keys}", initial.to_uppercase(), subject.join(", "))
     }
 
     pub(super) fn finding(&self) -> Finding {

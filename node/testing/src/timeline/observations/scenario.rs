@@ -1,12 +1,13 @@
-//! Feeds scripted requests to a journal, without a cluster. Every `client.id` is `rdkafka`.
+//! Feeds scripted requests to a journal, without a cluster.
 
 use crate::faults::RequestInfo;
 use crate::faults::library::Library;
+use crate::nodes::ClientRole;
 use crate::timeline::{
-    Disruption, Excerpt, Fact, Identity, Journal, Observations, PartitionName, Rejoin, Stored, Write,
+    Disruption, Excerpt, Fact, Failure, Identity, Journal, Observations, PartitionName, Rejoin, Stored, Write,
 };
 use crate::{Fault, FaultEffect, Request};
-use highwater_core::batch::Record;
+use highwater_core::batch::{Header, Record};
 use highwater_core::ids::Offset;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
@@ -22,6 +23,7 @@ pub(super) const OK: Injection = None;
 pub(super) const REFUSED: Injection = Some((FaultEffect::Refuse, Some(ErrorCode::NotEnoughReplicas)));
 pub(super) const DENIED: Injection = Some((FaultEffect::Refuse, Some(ErrorCode::TopicAuthorizationFailed)));
 pub(super) const RESPONSE_LOST: Injection = Some((FaultEffect::LoseAnswer, None));
+pub(super) const DELAYED: Injection = Some((FaultEffect::Delay, None));
 pub(super) const HELD: Injection = Some((FaultEffect::Hold, None));
 
 /// The number is both the connection and the producer id.
@@ -34,17 +36,19 @@ pub(super) enum Producer {
 
 pub(super) struct Scenario {
     pub(super) journal: Journal,
-    pub(super) is_service: bool,
+    pub(super) role: ClientRole,
+    pub(super) client: &'static str,
+    /// How many equal records each write holds.
+    pub(super) copies: usize,
     pub(super) library: Library,
     pub(super) includes_aborted: bool,
-    pub(super) expects_response: bool,
     pub(super) group: &'static str,
     ms: u64,
     log_ends: SortedMap<PartitionName, i64>,
 }
 
 /// `orders` is partition 0, and `orders/2` is partition 2.
-fn parse_partition(name: &str) -> PartitionName {
+pub(super) fn parse_partition(name: &str) -> PartitionName {
     let (topic, partition) = name.split_once('/').unwrap_or((name, "0"));
     PartitionName { topic: topic.into(), index: partition.parse().unwrap() }
 }
@@ -55,10 +59,11 @@ impl Scenario {
         journal.fixed_ms = Some(0);
         Self {
             journal,
-            is_service: false,
+            role: ClientRole::Default,
+            client: "rdkafka",
+            copies: 1,
             library: Library::Other,
             includes_aborted: false,
-            expects_response: true,
             group: "billing",
             ms: 0,
             log_ends: SortedMap::new(),
@@ -70,15 +75,16 @@ impl Scenario {
         self.journal.fixed_ms = Some(self.ms);
     }
 
-    /// Parses `key=value` into a record with the current timestamp.
+    /// Parses `key=value` or `key=value#header` into a record with the current timestamp.
     pub(super) fn record(&self, text: &str) -> Excerpt {
         let (key, value) = text.split_once('=').unwrap();
+        let (value, header) = value.split_once('#').unwrap_or((value, ""));
         Excerpt::of(&Record {
             offset: Offset(0),
             timestamp: Timestamp(START_OF_CLOCK_MS + self.ms as i64),
             key: Some(key.to_owned().into()),
             value: Some(value.to_owned().into()),
-            headers: Vec::new(),
+            headers: vec![Header { key: header.to_owned().into(), value: None }],
         })
     }
 
@@ -105,7 +111,7 @@ impl Scenario {
         let mut stored = Stored::No;
         if is_executed(injection) {
             stored = Stored::At(*end);
-            *end += 1;
+            *end += self.copies as i64;
         }
         self.send_as(producer, partition, record, stored, injection);
     }
@@ -124,12 +130,11 @@ impl Scenario {
         let write = Write {
             partition: parse_partition(partition),
             stored,
-            records: vec![record.clone()],
+            records: vec![record.clone(); self.copies],
             is_idempotent: !matches!(producer, Producer::Plain(_)),
             is_transactional: matches!(producer, Producer::Transactional(_)),
             is_first_of_producer: false,
             producer_id: connection as i64,
-            expects_response: self.expects_response,
         };
         self.request(connection, Request::Produce, vec![Fact::Wrote(write)], injection);
     }
@@ -195,22 +200,30 @@ impl Scenario {
     }
 
     fn request_info(&self, connection: u64, request: Request) -> RequestInfo<'static> {
-        let group = matches!(request, Request::JoinGroup | Request::SyncGroup | Request::OffsetCommit)
-            .then_some(self.group);
+        let group = matches!(
+            request,
+            Request::JoinGroup | Request::SyncGroup | Request::OffsetCommit | Request::ShareFetch
+        )
+        .then_some(self.group);
         RequestInfo {
             request,
-            client: "rdkafka",
+            client: self.client,
             group,
             facts: &[],
             connection,
-            is_service: self.is_service,
+            role: self.role,
             library: self.library,
             is_established: false,
-            is_fault_free: false,
         }
     }
 
-    fn request(&mut self, connection: u64, request: Request, facts: Vec<Fact>, injection: Injection) {
+    pub(super) fn request(
+        &mut self,
+        connection: u64,
+        request: Request,
+        facts: Vec<Fact>,
+        injection: Injection,
+    ) {
         let info = self.request_info(connection, request);
         self.journal.request_received(info);
         let fault = injection.map(|(effect, error)| {
@@ -219,7 +232,8 @@ impl Scenario {
         });
         let partitions = facts.iter().filter_map(Fact::partition).cloned().collect();
         let facts = if injection == HELD { Vec::new() } else { facts };
-        self.journal.request(info, 1, facts, Disruption { fault, partitions, failure: None });
+        let failure = injection.and_then(|(_, error)| error).map(Failure::Error);
+        self.journal.request(info, 1, facts, Disruption { fault, partitions, failure });
         self.wait(1);
     }
 

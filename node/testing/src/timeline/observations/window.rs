@@ -1,13 +1,16 @@
 //! Selects the steps of one test, and collects the rows that the other modules derive from them.
 
+use super::nesting::Nesting;
 use super::row::{Actor, Example, Row, RowKind};
 use super::{Observed, TopicTotals, progress, reads, seconds, writes};
+use crate::FaultEffect;
+use crate::nodes::ClientRole;
 use crate::timeline::activity::Activity;
 use crate::timeline::clients::Clients;
 use crate::timeline::details::TestDetails;
-use crate::timeline::journal::Entry;
+use crate::timeline::journal::{Entry, Event, PartitionCounts};
 use crate::timeline::traces::{Delivery, Trace, Traces};
-use crate::timeline::{Fact, Failure, PartitionName};
+use crate::timeline::{Fact, Failure, Lane, PartitionName};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use std::ops::Range;
 
@@ -19,10 +22,21 @@ pub(in crate::timeline) struct Evidence<'a> {
     entries: &'a [Entry],
     pub(super) clients: &'a Clients,
     pub(super) traces: &'a Traces<'a>,
+    partition_counts: &'a PartitionCounts,
     /// The stored records by topic and content hash, in the order of their writes.
-    pub(super) by_content: SortedMap<(&'a str, u64), Vec<&'a Trace<'a>>>,
-    /// The groups that were ever assigned a partition of each topic, with their members' `client.id`s.
-    pub(super) members: SortedMap<&'a str, SortedMap<&'a str, SortedSet<String>>>,
+    by_content: SortedMap<(&'a str, u64), Vec<&'a Trace<'a>>>,
+    /// The groups that were ever assigned a partition of each topic.
+    pub(super) members: SortedMap<&'a str, SortedMap<&'a str, Members<'a>>>,
+    /// The steps at which each topic was recreated.
+    recreations: SortedMap<&'a str, Vec<usize>>,
+}
+
+/// The past and present members of a group.
+#[derive(Default)]
+pub(super) struct Members<'a> {
+    pub(super) ids: SortedSet<(&'a Lane, ClientRole)>,
+    /// See [`Clients::at`].
+    pub(super) instances: SortedSet<Option<usize>>,
 }
 
 /// The part of the journal that one test covers.
@@ -31,10 +45,14 @@ pub(super) struct Window<'a> {
     pub(super) steps: Range<usize>,
     pub(super) entries: &'a [Entry],
     pub(super) written: &'a [Trace<'a>],
-    pub(super) deliveries: &'a [Delivery],
+    /// The records that were stored before the test, but not by an unrelated test.
+    pub(super) setup: Vec<&'a Trace<'a>>,
+    /// Excludes the responses that a fault still delays at the end.
+    pub(super) deliveries: Vec<&'a Delivery>,
     pub(super) activity: &'a Activity,
     pub(super) is_complete: bool,
     pub(super) has_concurrent_tests: bool,
+    pub(super) has_ambiguous_deliveries: bool,
     rows: SortedMap<(RowKind, Option<&'a str>, Option<Actor>), Row>,
     topics: Vec<TopicTotals>,
     topic_indexes: SortedMap<&'a str, usize>,
@@ -45,17 +63,30 @@ impl<'a> Evidence<'a> {
         entries: &'a [Entry],
         clients: &'a Clients,
         traces: &'a Traces<'a>,
+        partition_counts: &'a PartitionCounts,
     ) -> Self {
-        let mut evidence =
-            Self { entries, clients, traces, by_content: SortedMap::new(), members: SortedMap::new() };
-        for trace in traces.all.iter().filter(|trace| !trace.history.is_uncommitted) {
+        let mut evidence = Self {
+            entries,
+            clients,
+            traces,
+            partition_counts,
+            by_content: SortedMap::new(),
+            members: SortedMap::new(),
+            recreations: SortedMap::new(),
+        };
+        for trace in traces.all.iter().filter(|trace| trace.is_stored()) {
             evidence.by_content.entry((&trace.partition.topic, trace.record.hash)).or_default().push(trace);
         }
         for entry in entries {
+            if let Some(Event::TopicRecreated(topic)) = &entry.event {
+                evidence.recreations.entry(topic).or_default().push(entry.step.number);
+            }
             let Some(group) = &entry.group else { continue };
             for partition in entry.facts.iter().flat_map(assigned) {
                 let groups = evidence.members.entry(&partition.topic).or_default();
-                groups.entry(group).or_default().insert(entry.step.lane.to_string());
+                let members = groups.entry(group).or_default();
+                members.ids.insert((&entry.step.lane, entry.role));
+                members.instances.insert(clients.at(entry.step.number));
             }
         }
         evidence
@@ -67,20 +98,46 @@ impl<'a> Evidence<'a> {
 
     /// Fills in `observed` for each test, failed tests first. `ends` is parallel to `tests`.
     pub(in crate::timeline) fn observe_tests(&self, tests: &mut [TestDetails], ends: &[&Activity]) {
-        let mut order: Vec<_> = (0..tests.len()).collect();
+        let nesting = Nesting::new(tests, &self.traces.all);
+        // Evicted tests have kept their earlier analysis.
+        let mut order: Vec<_> =
+            (0..tests.len()).filter(|index| !tests[*index].observed.is_complete).collect();
         order.sort_by_key(|index| tests[*index].outcome);
         let mut cost = 0;
         for index in order {
             let test = &tests[index];
             let mut window = self.window(test.first..test.end, ends[index], test.steps_left_out);
-            cost += window.entries.len() + window.written.len() + window.deliveries.len();
+            if let Some(first) = window.entries.first() {
+                // A missing step may have delivered or committed the record.
+                let is_traced =
+                    |it: &Trace<'_>| first.is_contiguous_with(&self.entries[it.history.written.step - 1]);
+                window.setup.extend(
+                    nesting.setup_before(index, test.first).filter(|it| it.is_stored() && is_traced(it)),
+                );
+            }
+            cost +=
+                window.entries.len() + window.written.len() + window.deliveries.len() + window.setup.len();
             if cost > ANALYSIS_COST_MAX {
                 return;
             }
-            window.has_concurrent_tests =
-                !window.entries.is_empty() && tests.iter().any(|it| is_concurrent(test, it));
+            window.has_concurrent_tests = nesting.concurrent.contains(&index);
             tests[index].observed = window.observe();
         }
+    }
+
+    pub(super) fn stored_with(
+        &'a self,
+        topic: &'a str,
+        hash: u64,
+        steps: &Range<usize>,
+    ) -> &'a [&'a Trace<'a>] {
+        let all = self.by_content.get(&(topic, hash)).map_or(&[][..], Vec::as_slice);
+        within(all, steps, |trace| trace.history.written.step)
+    }
+
+    /// See [`Trace::incarnation`].
+    pub(super) fn incarnation_at(&self, topic: &str, step: usize) -> usize {
+        self.recreations.get(topic).map_or(0, |steps| steps.partition_point(|it| *it < step))
     }
 
     fn window(&'a self, steps: Range<usize>, activity: &'a Activity, steps_left_out: u64) -> Window<'a> {
@@ -88,11 +145,16 @@ impl<'a> Evidence<'a> {
             evidence: self,
             entries: within(self.entries, &steps, |entry| entry.step.number),
             written: within(&self.traces.all, &steps, |trace| trace.history.written.step),
-            deliveries: within(&self.traces.deliveries, &steps, |delivery| delivery.step),
+            deliveries: within(&self.traces.deliveries, &steps, |delivery| delivery.step)
+                .iter()
+                .filter(|delivery| !is_response_pending(&self.entries[delivery.step - 1], activity))
+                .collect(),
             steps,
             activity,
             is_complete: steps_left_out == 0,
+            setup: Vec::new(),
             has_concurrent_tests: false,
+            has_ambiguous_deliveries: false,
             rows: SortedMap::new(),
             topics: Vec::new(),
             topic_indexes: SortedMap::new(),
@@ -122,14 +184,14 @@ impl<'a> Window<'a> {
         }
         let mut known = SortedSet::new();
         actors.retain(|actor| known.insert(actor.clone()));
-        let last_fault = self.entries.iter().rfind(|entry| entry.fault().is_some());
         Observed {
             rows: self.rows.into_values().collect(),
             topics: self.topics,
             actors,
             is_complete: self.is_complete,
             has_concurrent_tests: self.has_concurrent_tests,
-            since_fault_ms: last_fault.map(|entry| self.activity.end_ms.saturating_sub(entry.step.ms)),
+            has_ambiguous_deliveries: self.has_ambiguous_deliveries,
+            since_fault_ms: self.activity.last_fault_ms.map(|ms| self.activity.end_ms.saturating_sub(ms)),
         }
     }
 
@@ -140,17 +202,12 @@ impl<'a> Window<'a> {
         topic: Option<&'a str>,
         actor: Option<Actor>,
         example: impl FnOnce(&Self) -> Example,
-    ) {
+    ) -> &mut Row {
         let key = (kind, topic, actor.clone());
-        if let Some(row) = self.rows.get_mut(&key) {
-            row.count += 1;
-        } else {
-            let topic = topic.map(str::to_owned);
-            self.rows.insert(
-                key,
-                Row { kind, topic, actor, count: 1, passing_count: None, example: example(self) },
-            );
-        }
+        let example = if self.rows.contains_key(&key) { Example::default() } else { example(self) };
+        let row = self.rows.entry(key).or_insert_with(|| Row { actor, ..Row::new(kind, topic, 0, example) });
+        row.count += 1;
+        row
     }
 
     pub(super) fn example(&self, text: String, steps: &[usize]) -> Example {
@@ -160,7 +217,10 @@ impl<'a> Window<'a> {
 
     pub(super) fn totals(&mut self, topic: &'a str) -> &mut TopicTotals {
         let index = *self.topic_indexes.entry(topic).or_insert_with(|| {
-            self.topics.push(TopicTotals { name: topic.to_owned(), ..TopicTotals::default() });
+            let end = self.entries.last().map_or(0, |entry| entry.serial);
+            let counts = self.evidence.partition_counts.get(topic);
+            let partitions = counts.and_then(|it| it.range(0..=end).last()).map(|(_, count)| *count);
+            self.topics.push(TopicTotals { name: topic.to_owned(), partitions, ..TopicTotals::default() });
             self.topics.len() - 1
         });
         &mut self.topics[index]
@@ -170,15 +230,14 @@ impl<'a> Window<'a> {
         self.entries.iter().flat_map(|entry| entry.facts.iter().map(move |fact| (entry, fact)))
     }
 
-    /// The records that the window stored, without those of uncommitted transactions.
+    /// The records that the window stored. See [`Trace::is_stored`].
     pub(super) fn stored(&self) -> impl Iterator<Item = &'a Trace<'a>> + use<'a> {
-        self.written.iter().filter(|trace| !trace.history.is_uncommitted)
+        self.written.iter().filter(|trace| trace.is_stored())
     }
 
-    /// The records with this content that were stored since the window's start, even after its end.
+    /// The records with this content that the window stored.
     pub(super) fn stored_with(&self, topic: &'a str, hash: u64) -> &'a [&'a Trace<'a>] {
-        let all = self.evidence.by_content.get(&(topic, hash)).map_or(&[][..], Vec::as_slice);
-        within(all, &(self.steps.start..usize::MAX), |trace| trace.history.written.step)
+        self.evidence.stored_with(topic, hash, &self.steps)
     }
 
     pub(super) const fn entry(&self, step: usize) -> &'a Entry {
@@ -209,6 +268,20 @@ impl<'a> Window<'a> {
     }
 }
 
+/// Whether the delay, hold or outage that began at this step is certain to last until the end.
+pub(super) fn is_fault_active(entry: &Entry, end: &Activity) -> bool {
+    use FaultEffect::{Delay, Hold, KillNode, RefuseLate};
+    entry.fault().is_some_and(|fault| {
+        matches!(fault.effect, Delay | Hold | KillNode | RefuseLate)
+            && entry.serial >= end.fault_reset_serial
+            && entry.step.ms + fault.duration().as_millis() as u64 > end.end_ms
+    })
+}
+
+pub(super) fn is_response_pending(entry: &Entry, end: &Activity) -> bool {
+    is_fault_active(entry, end) && entry.fault().is_some_and(|fault| fault.effect == FaultEffect::Delay)
+}
+
 pub(super) fn assigned(fact: &Fact) -> &[PartitionName] {
     if let Fact::Assigned(partitions) = fact { partitions } else { &[] }
 }
@@ -217,12 +290,4 @@ pub(super) fn assigned(fact: &Fact) -> &[PartitionName] {
 pub(super) fn within<'a, T>(items: &'a [T], steps: &Range<usize>, step: impl Fn(&T) -> usize) -> &'a [T] {
     &items
         [items.partition_point(|it| step(it) < steps.start)..items.partition_point(|it| step(it) < steps.end)]
-}
-
-/// A test is not concurrent with itself or with its subtests, which Go names `parent/child`.
-fn is_concurrent(test: &TestDetails, other: &TestDetails) -> bool {
-    let contains = |parent: &TestDetails, child: &TestDetails| {
-        child.name.strip_prefix(&parent.name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
-    test.first.max(other.first) < test.end.min(other.end) && !contains(test, other) && !contains(other, test)
 }

@@ -2,6 +2,7 @@
 
 use super::row::{Example, RowKind};
 use super::window::{Window, within};
+use crate::timeline::journal::Entry;
 use crate::timeline::traces::{Trace, Transaction};
 use crate::timeline::{Excerpt, Fact, Stored};
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -13,6 +14,8 @@ struct FailedRecord<'a> {
     first_step: usize,
     last_step: usize,
     outcome: WriteOutcome,
+    /// The fingerprints of the equal records in each request, by step.
+    fingerprints: SortedMap<usize, Vec<u64>>,
 }
 
 /// Of several outcomes for one record, the greatest counts.
@@ -20,6 +23,7 @@ struct FailedRecord<'a> {
 enum WriteOutcome {
     Refused,
     Aborted { step: usize },
+    Replaced { step: usize },
     TransactionUnresolved,
     Unacknowledged,
 }
@@ -38,11 +42,19 @@ pub(super) fn observe(window: &mut Window<'_>) {
 fn failed_records<'a>(window: &mut Window<'a>) -> FailedRecords<'a> {
     let mut failed = FailedRecords::new();
     let mut add = |topic: &'a str, record: &'a Excerpt, step: usize, outcome: WriteOutcome| {
-        let new = FailedRecord { topic, record, first_step: step, last_step: step, outcome };
+        let new = FailedRecord {
+            topic,
+            record,
+            first_step: step,
+            last_step: step,
+            outcome,
+            fingerprints: SortedMap::new(),
+        };
         let known = failed.entry((topic, record.hash)).or_insert(new);
         known.first_step = known.first_step.min(step);
         known.last_step = known.last_step.max(step);
         known.outcome = known.outcome.max(outcome);
+        known.fingerprints.entry(step).or_default().push(record.fingerprint);
     };
     let mut sent_without_acks = Vec::new();
     for (entry, fact) in window.facts() {
@@ -62,9 +74,10 @@ fn failed_records<'a>(window: &mut Window<'a>) -> FailedRecords<'a> {
             }
         }
     }
-    for trace in window.written.iter().filter(|trace| trace.history.is_uncommitted) {
-        let outcome = match trace.transaction {
-            Transaction::Aborted { step } => WriteOutcome::Aborted { step },
+    for trace in window.written.iter().filter(|trace| !trace.is_stored()) {
+        let outcome = match (trace.transaction, trace.replaced_at) {
+            (Transaction::Aborted { step }, _) => WriteOutcome::Aborted { step },
+            (_, Some(step)) => WriteOutcome::Replaced { step },
             _ => WriteOutcome::TransactionUnresolved,
         };
         add(&trace.partition.topic, trace.record, trace.history.written.step, outcome);
@@ -84,12 +97,25 @@ fn count_missing<'a>(window: &mut Window<'a>, failed: FailedRecords<'a>) {
         by_key.entry(key).or_default().insert(&trace.partition.topic, trace);
     }
     let mut failed: Vec<_> = failed.into_values().collect();
-    failed.sort_by_key(|it| it.first_step);
+    let is_key_missing = |failed: &FailedRecord<'_>| {
+        failed.record.key_hash.is_some_and(|key| {
+            let last = by_key.get(&key).and_then(|topics| topics.get(failed.topic));
+            last.is_none_or(|it| {
+                it.history.written.step < failed.last_step && it.record.hash != failed.record.hash
+            })
+        })
+    };
+    // Such a record cannot have been retried with another value, so it is the better example.
+    failed.sort_by_key(|it| (!is_key_missing(it), it.first_step));
     for failed in failed {
         let equal = window.stored_with(failed.topic, failed.record.hash);
-        let is_retried = equal.iter().any(|it| it.record.timestamp_ms == failed.record.timestamp_ms)
-            || matches!(equal, [only] if only.history.written.step > failed.first_step);
-        if is_retried {
+        if failed.is_retried_by(window, equal) {
+            continue;
+        }
+        let afterwards = failed.stored_afterwards(window);
+        let is_late = failed.is_retried_by(window, afterwards);
+        // The write may belong to a test that is still running.
+        if is_late && window.has_concurrent_tests {
             continue;
         }
         let same_key =
@@ -97,14 +123,72 @@ fn count_missing<'a>(window: &mut Window<'a>, failed: FailedRecords<'a>) {
         let elsewhere = same_key.copied().filter(|it| *it.partition.topic != *failed.topic);
         let later: Vec<_> = elsewhere.filter(|it| it.history.written.step > failed.last_step).collect();
         let kind = match failed.outcome {
+            _ if failed.is_resent_as(window, equal) => RowKind::AssumedRetry,
             WriteOutcome::TransactionUnresolved | WriteOutcome::Unacknowledged => RowKind::Unconfirmed,
-            _ if !equal.is_empty() => RowKind::Unconfirmed,
+            _ if is_late => RowKind::StoredLate,
+            _ if failed.may_be_stored(window) || (window.has_concurrent_tests && !afterwards.is_empty()) => {
+                RowKind::Unconfirmed
+            }
+            WriteOutcome::Replaced { .. } => RowKind::OffsetReused,
             _ if !later.is_empty() => RowKind::StoredElsewhere,
             WriteOutcome::Aborted { .. } => RowKind::Aborted,
             WriteOutcome::Refused => RowKind::NeverStored,
         };
-        window.count(kind, Some(failed.topic), None, |window| describe_missing(window, &failed, &later));
+        let row =
+            window.count(kind, Some(failed.topic), None, |window| describe_missing(window, &failed, &later));
+        row.count += failed.copies() - 1;
+        if is_key_missing(&failed) {
+            row.keys_missing += failed.copies();
+        }
+        row.other_topics.extend(later.iter().map(|it| it.partition.topic.to_string()));
     }
+}
+
+impl<'a> FailedRecord<'a> {
+    /// A lower bound: equal records in separate requests may be retries, but those in one request are not.
+    fn copies(&self) -> usize {
+        self.fingerprints.values().map(Vec::len).max().unwrap_or(1)
+    }
+
+    /// False if every equal record had been acknowledged before this one was first sent.
+    fn may_be_stored(&self, window: &Window<'a>) -> bool {
+        let mut steps =
+            window.stored_with(self.topic, self.record.hash).iter().map(|it| it.history.written.step);
+        steps.any(|step| step >= self.first_step || window.entry(step).has_failed())
+    }
+
+    fn stored_afterwards(&self, window: &Window<'a>) -> &'a [&'a Trace<'a>] {
+        window.evidence.stored_with(self.topic, self.record.hash, &(window.steps.end..usize::MAX))
+    }
+
+    /// Whether each failed copy was stored with its fingerprint, as after a retry by the client library.
+    fn is_retried_by(&self, window: &Window<'_>, stored: &[&Trace<'_>]) -> bool {
+        let attempts = stored.iter().filter(|it| may_be_attempt(window, it, self.first_step));
+        let available = histogram(attempts.map(|it| it.record.fingerprint));
+        let mut needed = self.fingerprints.values().flat_map(|it| histogram(it.iter().copied()));
+        needed.all(|(fingerprint, count)| available.get(&fingerprint) >= Some(&count))
+    }
+
+    /// Whether the topic has an equal record for each failed copy, as after a retry with a new timestamp.
+    fn is_resent_as(&self, window: &Window<'_>, stored: &[&Trace<'_>]) -> bool {
+        let incarnation = window.evidence.incarnation_at(self.topic, self.last_step);
+        let attempts = stored.iter().filter(|it| may_be_attempt(window, it, self.last_step));
+        attempts.filter(|it| it.incarnation == incarnation).nth(self.copies() - 1).is_some()
+    }
+}
+
+/// Whether `stored` can be another attempt of the write that failed at `step`. An earlier write can be one only if
+/// its client saw it fail too.
+fn may_be_attempt(window: &Window<'_>, stored: &Trace<'_>, step: usize) -> bool {
+    let write = window.entry(stored.history.written.step);
+    write.role == window.entry(step).role
+        && (write.step.number > step || (write.step.number < step && write.has_failed()))
+}
+
+fn histogram(fingerprints: impl Iterator<Item = u64>) -> SortedMap<u64, usize> {
+    let mut counts = SortedMap::new();
+    fingerprints.for_each(|fingerprint| *counts.entry(fingerprint).or_default() += 1);
+    counts
 }
 
 /// `later` holds the records with the same key that other topics stored afterwards.
@@ -112,46 +196,77 @@ fn describe_missing<'a>(window: &Window<'a>, failed: &FailedRecord<'a>, later: &
     let FailedRecord { topic, record, last_step: step, .. } = *failed;
     let mut example = window.example(format!("{record}: {}", window.describe(step)), &[step]);
     example.text += &match (failed.outcome, window.entry(step).error()) {
-        _ if !window.stored_with(topic, record.hash).is_empty() => {
+        _ if failed.may_be_stored(window) => {
             " Records with the same key and value are stored, and may or may not include a retry.".to_owned()
         }
+        _ if !window.stored_with(topic, record.hash).is_empty() => {
+            " An earlier write stored the same key and value.".to_owned()
+        }
         (WriteOutcome::Aborted { step }, _) => format!(" A transaction with it is aborted at step {step}."),
+        (WriteOutcome::Replaced { step }, _) => {
+            format!(" A different record gets the same offset at step {step}.")
+        }
         (WriteOutcome::TransactionUnresolved, _) => " No end of its transaction is confirmed.".to_owned(),
         (_, Some(code)) if code.is_retriable() => " The error is retriable.".to_owned(),
         _ => String::new(),
     };
+    if let Some(equal) = failed.stored_afterwards(window).first() {
+        let step = equal.history.written.step;
+        example.text += &format!(" The same key and value are stored after this test, at step {step}.");
+    }
     let part = if record.key_hash.is_some() { "key" } else { "value" };
-    let is_related = |it: &&Trace<'_>| {
-        *it.partition.topic != *topic
-            && it.record.key_hash == record.key_hash
-            && it.record.link() == record.link()
-    };
-    let earlier = window.stored().filter(|it| it.history.delivered.iter().any(|event| event.step < step));
-    if let [related] = earlier.filter(is_related).collect::<Vec<_>>()[..]
-        && record.link().is_some()
+    if let Some(input) = only_input(window, failed)
+        && let Some(status) = describe_commit(window, input, step, &mut example.steps)
     {
-        let commit = related.history.committed.first();
-        let status = commit.map_or("no commit of it is recorded".to_owned(), |commit| {
-            let order = if commit.step < step { "before" } else { "after" };
-            let covered = window.stored().filter(|it| it.history.committed.contains(commit));
-            let others = match covered
-                .filter(|it| it.partition == related.partition && it.offset > related.offset)
-                .count()
-            {
-                0 => String::new(),
-                count => format!(" and the next {count}"),
-            };
-            format!("{} commits it{others} at step {}, {order} that write", commit.client, commit.step)
-        });
-        example.text += &format!(" {} has the same {part}, and {status}.", related.history.name);
-        example.steps.extend(commit.map(|commit| commit.step));
+        example.text += &format!(" {} has the same {part}, and {status}.", input.history.name);
     }
     if !later.is_empty() {
         let names: Vec<_> = later.iter().map(|it| &*it.history.name).collect();
         example.text += &format!(" Its {part} is then stored in {}.", names.join(", "));
-        example.other_topics = later.iter().map(|it| it.partition.topic.to_string()).collect();
     }
     example
+}
+
+/// The record with the same key in another topic that was fetched through the writer's address, if there is just one.
+fn only_input<'a>(window: &Window<'a>, failed: &FailedRecord<'_>) -> Option<&'a Trace<'a>> {
+    let link = failed.record.link()?;
+    let role = window.entry(failed.last_step).role;
+    let mut inputs = window.stored().filter(|it| {
+        *it.partition.topic != *failed.topic
+            && it.record.key_hash == failed.record.key_hash
+            && it.record.link() == Some(link)
+            && it
+                .history
+                .delivered
+                .iter()
+                .any(|it| it.step < failed.last_step && window.entry(it.step).role == role)
+    });
+    let first = inputs.next()?;
+    inputs.next().is_none().then_some(first)
+}
+
+/// Relates the commit of `input` to the write at `step`, and adds it to `cited`. `None` if the group is ambiguous.
+fn describe_commit(
+    window: &Window<'_>,
+    input: &Trace<'_>,
+    step: usize,
+    cited: &mut Vec<usize>,
+) -> Option<String> {
+    let all = &input.history.committed;
+    if all.is_empty() {
+        return Some("no commit of it is recorded".to_owned());
+    }
+    let mut commits = all.iter().filter(|it| window.entry(it.step).role == window.entry(step).role);
+    let commit = commits.next().filter(|first| commits.all(|it| it.group == first.group))?;
+    let order = if commit.step < step { "before" } else { "after" };
+    let covered = window.stored().filter(|it| it.history.committed.contains(commit));
+    let others =
+        match covered.filter(|it| it.partition == input.partition && it.offset > input.offset).count() {
+            0 => String::new(),
+            count => format!(" and the next {count}"),
+        };
+    cited.push(commit.step);
+    Some(format!("{} commits it{others} at step {}, {order} that write", commit.client, commit.step))
 }
 
 fn count_duplicates(window: &mut Window<'_>) {
@@ -171,7 +286,13 @@ fn count_duplicates(window: &mut Window<'_>) {
             let mut text =
                 format!("{} and {} both hold {}.", first.history.name, second.history.name, first.record);
             let between = within(window.entries, &(steps[0]..steps[1]), |entry| entry.step.number);
-            if let Some(disrupted) = between.iter().find(|entry| entry.step.mishap.is_some()) {
+            let writer = window.entry(steps[0]);
+            let is_related = |entry: &Entry| {
+                entry.role == writer.role && (entry.step.lane == writer.step.lane || entry.group.is_some())
+            };
+            if let Some(disrupted) =
+                between.iter().find(|entry| entry.step.mishap.is_some() && is_related(entry))
+            {
                 text += &format!(" {}", window.describe(disrupted.step.number));
             }
             window.example(format!("{text} The second is written at step {}.", steps[1]), &steps)
@@ -192,8 +313,10 @@ fn count_overtaken<'a>(window: &mut Window<'a>, failed: &FailedRecords<'a>) {
             newest.insert((trace.partition, &written.client), (sent, trace));
         } else if other.offset < trace.offset {
             window.count(RowKind::StoredOutOfOrder, Some(&trace.partition.topic), None, |window| {
+                let is_assumed = failure.is_some_and(|it| it.record.fingerprint != trace.record.fingerprint);
+                let condition = if is_assumed { "If it is a retry and not a new record, " } else { "" };
                 let text = format!(
-                    "{trace} is first sent before {other}, but stored after it. {}",
+                    "{condition}{trace} is first sent before {other}, but stored after it. {}",
                     window.describe(sent)
                 );
                 window.example(text, &[sent, other.history.written.step, written.step])
