@@ -93,14 +93,32 @@ impl TestError {
         })
     }
 
-    /// The headline without values, to recognise the same assertion in another run.
+    /// The file name and line of the first stack frame, such as `shop_test.go:12`.
+    pub(crate) fn location(&self) -> Option<&str> {
+        if self.source == Source::OutputEnd {
+            return None;
+        }
+        let frames = self.text.lines().filter_map(|line| line.trim_start().strip_prefix("at "));
+        frames.flat_map(|frame| frame.split([' ', '/', '(', ')', ','])).find(|word| {
+            word.rsplit_once(':')
+                .is_some_and(|(file, line)| file.contains('.') && line.parse::<u32>().is_ok())
+        })
+    }
+
+    /// The headline with the location, for the summary.
+    pub(crate) fn summary(&self) -> String {
+        self.location()
+            .map_or_else(|| self.headline.clone(), |location| format!("{} ({location})", self.headline))
+    }
+
+    /// The location, and the headline without values, to recognise the same assertion in another run.
     pub(crate) fn pattern(&self) -> String {
         if self.source == Source::OutputEnd {
             return String::new();
         }
         let message = self.headline.rsplit(" panicked at ").next().unwrap_or_default();
         let before_values = message.split(['[', '{', '"', '\'', '<']).next().unwrap_or_default();
-        before_values.split(' ').filter(|word| digit_count(word) == 0).collect()
+        before_values.split(' ').filter(|word| digit_count(word) == 0).chain(self.location()).collect()
     }
 
     /// The headline with its counts, but without ids, ports and timestamps.

@@ -8,11 +8,13 @@ mod go;
 pub(super) mod xml;
 
 pub(super) use error::{Source, TestError};
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TestResults {
     pub(super) failed: Vec<FailedTest>,
+    /// The index in `failed` of each test that has a name.
+    indexes: SortedMap<String, usize>,
     /// The tests that are known to have passed. Most console formats list only failures.
     pub(super) passed: SortedSet<String>,
 }
@@ -27,14 +29,20 @@ pub(crate) struct FailedTest {
 impl TestResults {
     /// Records a failure. A test that is reported twice keeps its first error.
     pub(super) fn add_failure(&mut self, name: &str, error: Option<TestError>) {
-        match self.failed.iter_mut().find(|test| test.name.as_deref() == Some(name)) {
-            Some(known) => known.error = known.error.take().or(error),
-            None => self.failed.push(FailedTest { name: Some(name.to_owned()), error }),
+        self.insert(FailedTest { name: Some(name.to_owned()), error });
+    }
+
+    fn insert(&mut self, test: FailedTest) {
+        let end = self.failed.len();
+        let index = test.name.clone().map_or(end, |name| *self.indexes.entry(name).or_insert(end));
+        match self.failed.get_mut(index) {
+            Some(known) => known.error = known.error.take().or(test.error),
+            None => self.failed.push(test),
         }
     }
 
     pub(super) fn failure_of(&self, name: &str) -> Option<&FailedTest> {
-        self.failed.iter().find(|test| test.name.as_deref() == Some(name))
+        self.indexes.get(name).map(|index| &self.failed[*index])
     }
 
     /// Completes the fixtures' results for a failed run. Afterwards there is at least one failure.
@@ -57,18 +65,18 @@ impl TestResults {
 
     /// Takes missing errors from a less preferred source, and the failed tests that only this source knows.
     fn merge(&mut self, other: Self) {
-        let known_count = self.failed.len();
         // Sources spell names differently, so an unmatched name alone does not prove another failure.
-        let has_more = other.failed.len() > known_count;
+        let has_more = other.failed.len() > self.indexes.len();
+        let mut unmatched = SortedMap::<String, Vec<String>>::new();
+        for name in self.indexes.keys().filter(|name| !other.indexes.contains_key(*name)) {
+            unmatched.entry(short_name(name).to_owned()).or_default().push(name.clone());
+        }
         for test in other.failed {
-            let known = &self.failed[..known_count];
-            let similar: Vec<_> = match known.iter().position(|known| known.name == test.name) {
-                Some(index) => vec![index],
-                None => (0..known_count).filter(|index| known[*index].has_short_name_of(&test)).collect(),
-            };
-            match similar[..] {
-                [] if has_more => self.failed.push(test),
-                [index] if self.failed[index].error.is_none() => self.failed[index].error = test.error,
+            let name = test.name.as_deref();
+            match name.and_then(|name| unmatched.get(short_name(name))).map(Vec::as_slice) {
+                _ if name.is_some_and(|name| self.indexes.contains_key(name)) => self.insert(test),
+                Some([similar]) => self.add_failure(similar, test.error),
+                None if has_more => self.insert(test),
                 _ => {}
             }
         }
@@ -78,22 +86,20 @@ impl TestResults {
     /// Go fails `TestA` whenever `TestA/case` fails. Without an error of its own, the parent adds nothing.
     fn remove_parents(&mut self) {
         let names = self.failed.iter().filter_map(|test| test.name.as_deref());
-        let parents: SortedSet<_> =
-            names.flat_map(|name| name.match_indices('/').map(|(end, _)| name[..end].to_owned())).collect();
-        self.failed.retain(|test| {
-            test.error.is_some() || test.name.as_ref().is_none_or(|name| !parents.contains(name))
-        });
+        let parents = names.flat_map(|name| name.match_indices('/').map(|(end, _)| &name[..end]));
+        // The fixture's names have a package, but a test binary that runs without `go test` prints none.
+        let parents: SortedSet<_> = parents.flat_map(|it| [it, short_name(it)]).map(str::to_owned).collect();
+        self.indexes.clear();
+        for test in std::mem::take(&mut self.failed) {
+            if test.error.is_some() || test.name.as_ref().is_none_or(|name| !parents.contains(name)) {
+                self.insert(test);
+            }
+        }
     }
 }
 
-impl FailedTest {
-    /// Compares the names without their files, classes and suites.
-    fn has_short_name_of(&self, other: &Self) -> bool {
-        self.short_name() == other.short_name()
-    }
-
-    fn short_name(&self) -> Option<&str> {
-        let without_arguments = self.name.as_deref()?.split('(').next()?;
-        without_arguments.rsplit([':', '.', '#', '>', '›']).next().map(str::trim)
-    }
+/// A test's name without its file, package, class or suite.
+fn short_name(name: &str) -> &str {
+    let without_arguments = name.split('(').next().unwrap_or(name);
+    without_arguments.rsplit([':', '.', '#', '>', '›']).next().unwrap_or(name).trim()
 }

@@ -81,9 +81,9 @@ pub(super) fn parse(input: impl BufRead, path: &str, results: &mut TestResults) 
                 b"testcase" => case = case_name(&tag),
                 b"skipped" => case = None,
                 b"failure" | b"error" => {
-                    let text = error_text(&attribute(&tag, "message"), &read_text(&mut reader));
+                    let error = error_of(&attribute(&tag, "message"), &read_text(&mut reader), path);
                     if let Some(name) = case.take() {
-                        results.add_failure(&name, TestError::new(&text, Source::JunitXml(path.to_owned())));
+                        results.add_failure(&name, error);
                     }
                 }
                 _ => {}
@@ -106,14 +106,21 @@ fn case_name(tag: &BytesStart<'_>) -> Option<String> {
     }
 }
 
+fn error_of(message: &str, body: &str, path: &str) -> Option<TestError> {
+    let source = Source::JunitXml(path.to_owned());
+    if body.starts_with("=== RUN")
+        && let Some(test) = super::go::parse(&body.lines().collect::<Vec<_>>()).failed.pop()
+        && let Some(error) = test.error
+    {
+        return Some(TestError { source, ..error });
+    }
+    TestError::new(&error_text(message, body), source)
+}
+
 /// A stack trace starts with the message and adds its type and location. pytest's body starts with source code.
 fn error_text(message: &str, body: &str) -> String {
     let first_word = message.split_whitespace().next().unwrap_or_default();
-    if body.starts_with("=== RUN") {
-        // The `go test` parser extracts the error from such a log.
-        let failure = super::go::parse(&body.lines().collect::<Vec<_>>()).failed.pop();
-        failure.and_then(|test| test.error).map_or_else(|| body.to_owned(), |error| error.text)
-    } else if !message.is_empty() && body.lines().any(|line| line.starts_with("E   ")) {
+    if !message.is_empty() && body.lines().any(|line| line.starts_with("E   ")) {
         message.to_owned()
     } else if body.trim_start().lines().take(2).any(|line| line.contains(first_word)) {
         body.to_owned()
