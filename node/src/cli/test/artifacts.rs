@@ -1,6 +1,6 @@
 //! The files that a run leaves in `--out`: its output, its timeline and its replay file.
 
-use super::trial::Trial;
+use super::trial::{Trial, deduplicate};
 use super::verdict::Verdict;
 use super::{CliError, TestArgs};
 use highwater_command_support::output::note;
@@ -18,7 +18,7 @@ pub(super) struct TimelineData(TempPath);
 impl Verdict {
     /// Saves the output and the timeline of a failed run. With `--timeline`, any run gets a timeline.
     pub(super) fn save_run(&mut self, args: &TestArgs, trial: &Trial) -> Result<(), CliError> {
-        self.output = trial.failed_output().map(|text| self.save(args, "log", text)).transpose()?;
+        self.output = trial.failed_output().map(|text| self.save(args, "log", &text)).transpose()?;
         if self.passed && !args.timeline {
             return Ok(());
         }
@@ -60,12 +60,15 @@ impl Verdict {
 
     fn save_timeline(&mut self, args: &TestArgs, clusters: &[(&Timeline, &Details)]) -> Result<(), CliError> {
         let current_replay = args.replay.as_ref().map(|path| replay_command(args, &path.to_string_lossy()));
+        let unfired = self.stable_failures().flat_map(|it| it.unfired_faults()).chain(&self.unfired_faults);
         let heading = Heading {
             command: command_line(args),
             seed: self.seed,
             end: self.end.clone(),
             failed_tests: self.failed_tests.clone(),
             faults: self.faults.iter().map(Fault::to_string).collect(),
+            unfired_faults: deduplicate(unfired).iter().map(Fault::to_string).collect(),
+            error: self.replay_error.map(str::to_owned),
             replay_command: self.replay_command.clone().or(current_replay),
             failures: self.failures.iter().map(|failure| failure.for_timeline()).collect(),
         };

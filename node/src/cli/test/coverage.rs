@@ -43,7 +43,7 @@ impl Coverage {
             return if self.all == 0 { Ok(()) } else { writeln!(f, "  They targeted {all}.") };
         }
         let listed: Vec<_> = missed.iter().take(NAMES_LISTED_MAX).map(|name| plain(name)).collect();
-        write!(f, "  Not targeted, {} of {all}: {}", missed.len(), listed.join(", "))?;
+        write!(f, "  No fired fault targeted {} of {all}: {}", missed.len(), listed.join(", "))?;
         match missed.len() - listed.len() {
             0 => writeln!(f, "."),
             more => writeln!(f, " and {more} more (--json lists all)."),

@@ -4,6 +4,7 @@ use super::CliError;
 use super::results::{TestError, TestResults};
 use super::trial::{Runner, Trial};
 use super::verdict::Verdict;
+use highwater_core::sorted::SortedSet;
 use highwater_operations::words::count;
 use highwater_test::Setup;
 use highwater_test::timeline::{Details, Observations};
@@ -11,14 +12,21 @@ use serde::Serialize;
 
 /// The number of runs on each side of the experiment.
 pub(super) const REPETITIONS: u32 = 3;
+const NOT_REPEATED: &str = "It failed once with these faults, and was not repeated.";
 
 /// How often one test failed.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Experiment {
     pub(super) with_faults: Counts,
     pub(super) without_faults: Counts,
-    /// Runs that had the faults, but fired none of them. Neither side counts them.
-    runs_without_fired_fault: u32,
+    /// Runs that had the faults, of which none hit the test. Neither side counts them.
+    pub(super) runs_without_fired_fault: u32,
+    /// If false, `with_faults` has only the run that was selected because it failed.
+    #[serde(rename = "repeated")]
+    pub(super) is_repeated: bool,
+    /// Whether the test's fixture replayed its own file in a control run. Such runs are not counted.
+    #[serde(rename = "own_replay")]
+    has_own_replay: bool,
     /// The test's error in the first control run that it failed.
     pub(super) control_error: Option<TestError>,
 }
@@ -44,13 +52,16 @@ pub(super) struct Controls {
     /// The passing runs before a sweep. They are compared with, but not counted: they cannot show what broke later.
     baseline: Vec<ControlRun>,
     runs: Vec<ControlRun>,
+    /// See [`Runner::expected_failures`].
+    pub(super) expected_failures: SortedSet<String>,
 }
 
 struct ControlRun {
     results: TestResults,
+    /// Empty if the run is not used for comparisons.
     clusters: Vec<Details>,
     /// The tests whose fixtures replayed a file of their own, so that they did not run without faults.
-    tests_with_faults: Vec<String>,
+    tests_with_faults: SortedSet<String>,
 }
 
 impl Experiment {
@@ -70,16 +81,25 @@ impl Experiment {
             return Some(format!("It fails {} without faults, so it is flaky or broken.", times(without)));
         }
         let mut sentences = match (with.runs, without.runs) {
-            (_, 0) if without.inconclusive == 0 => return None,
+            (_, 0) if without.inconclusive == 0 && !self.has_own_replay => return None,
             (0, 0) => Vec::new(),
             (0, _) => vec![format!("It fails {} without faults.", times(without))],
+            (_, 0) if !self.is_repeated => vec![NOT_REPEATED.to_owned()],
+            _ if !self.is_repeated => {
+                vec![NOT_REPEATED.to_owned(), format!("It fails {} without faults.", times(without))]
+            }
             (_, 0) => vec![format!("It fails {} with these faults.", times(with))],
             (_, runs) => vec![format!("It fails {} with these faults, 0 of {runs} without.", times(with))],
         };
+        if self.has_own_replay {
+            sentences.push(
+                "The test replays its own file, so its runs without a seed have faults too.".to_owned(),
+            );
+        }
         let uncounted = [
-            (self.runs_without_fired_fault, "in which none of the faults fired"),
+            (self.runs_without_fired_fault, "in which no fault hit it"),
             (with.inconclusive, "with faults that failed with no result for this test"),
-            (without.inconclusive, "without these faults that failed with no usable result for this test"),
+            (without.inconclusive, "without faults that failed with no result for this test"),
         ];
         for (runs, reason) in uncounted.into_iter().filter(|(runs, _)| *runs > 0) {
             sentences.push(format!("Not counted: {} {reason}.", count(runs.into(), "run", "runs")));
@@ -116,7 +136,9 @@ impl<'a> Outcome<'a> {
 
 impl Controls {
     pub(super) fn with_baseline(baseline: &[Trial]) -> Self {
-        Self { baseline: baseline.iter().map(ControlRun::new).collect(), runs: Vec::new() }
+        let mut controls = Self::default();
+        baseline.iter().for_each(|trial| controls.add(trial));
+        Self { baseline: std::mem::take(&mut controls.runs), ..controls }
     }
 
     /// Runs the command `times` times with `setup`, but without its faults.
@@ -133,17 +155,33 @@ impl Controls {
     }
 
     pub(super) fn add(&mut self, trial: &Trial) {
+        if trial.has_passed() {
+            self.expected_failures
+                .extend(trial.reports.iter().flat_map(|report| &report.failed_tests).cloned());
+        }
+        let mut run = ControlRun::new(trial);
+        if trial.reports_lost == 0 {
+            run.clusters
+                .extend(trial.reports.iter().filter(|it| it.has_requests()).map(|it| it.details.clone()));
+        }
+        self.runs.push(run);
+    }
+
+    /// Counts a seed that had no effect. Any number of seeds can be idle, so their observations are not retained.
+    pub(super) fn add_idle_seed(&mut self, trial: &Trial) {
         self.runs.push(ControlRun::new(trial));
     }
 
     /// Counts the control runs for each failed test, and compares the test with those that it passed.
     pub(super) fn apply_to(&self, verdict: &mut Verdict) {
-        verdict.fails_without_faults = self.runs.iter().any(|run| !run.results.failed.is_empty());
+        verdict.fails_without_faults = self.runs.iter().any(ControlRun::has_failed_without_faults);
         for failure in &mut verdict.failures {
             let test = failure.test.as_deref();
             let experiment = &mut failure.experiment;
             experiment.without_faults = Counts::default();
-            for outcome in self.runs.iter().map(|run| run.outcome(test)) {
+            experiment.has_own_replay = self.runs.iter().any(|run| run.has_faults_in(test));
+            for run in self.runs.iter().filter(|run| !run.has_faults_in(test)) {
+                let outcome = Outcome::of(&run.results, test);
                 experiment.without_faults.record(outcome);
                 if let Outcome::Failed(Some(error)) = outcome {
                     experiment.control_error.get_or_insert_with(|| error.clone());
@@ -153,7 +191,7 @@ impl Controls {
                 .baseline
                 .iter()
                 .chain(&self.runs)
-                .filter(|run| matches!(run.outcome(test), Outcome::Passed));
+                .filter(|run| matches!(Outcome::of(&run.results, test), Outcome::Passed));
             let passing: Vec<_> = passing.map(|run| Observations::of(&run.clusters, test)).collect();
             failure.compare_with(&passing);
         }
@@ -163,28 +201,18 @@ impl Controls {
 
 impl ControlRun {
     fn new(trial: &Trial) -> Self {
-        let hits = trial.reports.iter().flat_map(|report| &report.hits);
         Self {
             results: trial.results.clone(),
-            clusters: trial
-                .reports
-                .iter()
-                .filter(|it| it.has_requests())
-                .map(|it| it.details.clone())
-                .collect(),
-            tests_with_faults: hits
-                .filter(|hit| !hit.is_set_by_test)
-                .filter_map(|hit| hit.test.clone())
-                .collect(),
+            clusters: Vec::new(),
+            tests_with_faults: trial.injected_hits().filter_map(|hit| hit.test.clone()).collect(),
         }
     }
 
-    fn outcome(&self, test: Option<&str>) -> Outcome<'_> {
-        match Outcome::of(&self.results, test) {
-            Outcome::Failed(_) if self.tests_with_faults.iter().any(|it| Some(it.as_str()) == test) => {
-                Outcome::Unknown
-            }
-            outcome => outcome,
-        }
+    fn has_faults_in(&self, test: Option<&str>) -> bool {
+        test.is_some_and(|test| self.tests_with_faults.contains(test))
+    }
+
+    fn has_failed_without_faults(&self) -> bool {
+        self.results.failed.iter().any(|test| !self.has_faults_in(test.name.as_deref()))
     }
 }

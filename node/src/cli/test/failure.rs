@@ -3,8 +3,10 @@
 use super::experiment::Experiment;
 use super::results::{FailedTest, TestError};
 use super::trial::Trial;
+use highwater_core::sorted::SortedSet;
 use highwater_operations::words::{count, plain};
-use highwater_test::timeline::{Cause, FailureSummary, Observations, RowKind};
+use highwater_test::sweep::Report;
+use highwater_test::timeline::{FailureSummary, Observations, RowKind};
 use highwater_test::{Fault, FaultEffect};
 use serde::Serialize;
 use std::fmt;
@@ -21,11 +23,12 @@ pub(super) struct TestFailure {
     pub(super) error: Option<TestError>,
     faults: TestFaults,
     pub(super) experiment: Experiment,
-    /// `None` if the test also fails without faults, or if there are no requests to show or compare.
+    /// `None` if the test also fails without faults, if its cluster is of an older release, or if there are no
+    /// requests to show or compare.
     #[serde(rename = "differences")]
     pub(super) observations: Option<Observations>,
     #[serde(skip)]
-    uncompared: Observations,
+    uncompared: Option<Observations>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -41,12 +44,20 @@ struct TestFaults {
     /// Control runs have these faults too.
     set_by_tests: Vec<Fault>,
     not_fired: Vec<Fault>,
+    /// Sentences that give the real names behind the patterns in the fired faults.
+    #[serde(skip)]
+    real_names: SortedSet<String>,
 }
 
 impl TestFailure {
-    pub(super) fn new(trial: &Trial, test: &FailedTest) -> Self {
+    pub(super) fn new(trial: &Trial, reports: &[&Report], test: &FailedTest) -> Self {
         let name = test.name.as_deref();
-        let observations = Observations::of(trial.relevant_reports().into_iter().map(|it| &it.details), name);
+        let mut observations = Observations::of(reports.iter().map(|it| &it.details), name);
+        if trial.reports_lost > 0 {
+            observations.mark_incomplete();
+        }
+        let has_observations = reports.iter().any(|it| it.details.has_observations());
+        let is_marked = has_observations && !observations.is_whole_run();
         let mut experiment = Experiment::default();
         experiment.record_faulty_run(trial, name);
         Self {
@@ -56,10 +67,10 @@ impl TestFailure {
                 .as_ref()
                 .is_some_and(|name| trial.reports[0].running_tests.contains(name)),
             error: test.error.clone(),
-            faults: TestFaults::new(trial, test.name.as_ref()),
+            faults: TestFaults::new(trial, if is_marked { name } else { None }),
             experiment,
-            observations: (!trial.relevant_reports().is_empty()).then(|| observations.clone()),
-            uncompared: observations,
+            observations: has_observations.then(|| observations.clone()),
+            uncompared: (has_observations || reports.is_empty()).then_some(observations),
         }
     }
 
@@ -86,24 +97,52 @@ impl TestFailure {
 
     /// Call this after the control runs have been counted.
     pub(super) fn compare_with(&mut self, passing: &[Observations]) {
-        self.observations = (!self.is_flaky()).then(|| self.uncompared.clone().compared_with(passing));
+        let uncompared = if self.is_flaky() { None } else { self.uncompared.clone() };
+        self.observations = uncompared.map(|it| it.compared_with(passing));
+    }
+
+    /// Replaces the experiment's counts by those of `replays`.
+    pub(super) fn count_replays(&mut self, replays: &[Trial]) {
+        self.experiment = Experiment::default();
+        self.experiment.is_repeated = true;
+        // Otherwise the report lists the faults of the whole run, and any of them counts.
+        let needs_own_hit = self.faults.is_per_test && !self.faults.fired.is_empty();
+        for trial in replays {
+            if needs_own_hit
+                && trial.reports_lost == 0
+                && trial.injected_hits().all(|hit| hit.test != self.test)
+            {
+                self.experiment.runs_without_fired_fault += 1;
+            } else {
+                self.experiment.record_faulty_run(trial, self.test.as_deref());
+            }
+        }
     }
 
     /// Whether a run with fewer faults shows this failure, and not another one of the same test.
     ///
     /// The gravest row may change, since an unneeded fault can cause duplicates that the test tolerates. The
-    /// error must then match in its counts too. A loss must always remain.
+    /// error must then match in its location or its counts too. Every possible loss must remain.
     pub(super) fn is_reproduced_by(&self, other: &Self) -> bool {
         if self.test != other.test || self.is_unfinished != other.is_unfinished {
             return false;
         }
+        let remaining = other.possible_losses();
+        let has_same_losses = self.possible_losses().iter().all(|kind| remaining.contains(kind));
+        if !has_same_losses || (other.has_only_duplicates() && !self.has_only_duplicates()) {
+            return false;
+        }
         let has_equal =
             |key: fn(&TestError) -> String| self.error.as_ref().map(key) == other.error.as_ref().map(key);
-        if self.gravest() == other.gravest() {
+        if self.gravest() == other.gravest() || self.error.as_ref().is_some_and(|it| it.location().is_some())
+        {
             return has_equal(TestError::pattern);
         }
-        let is_loss = self.gravest().is_some_and(|row| matches!(row.cause(), Cause::Lost | Cause::Skipped));
-        !is_loss && has_equal(TestError::stable_headline)
+        has_equal(TestError::stable_headline)
+    }
+
+    fn possible_losses(&self) -> Vec<RowKind> {
+        self.observations.as_ref().map(Observations::possible_losses).unwrap_or_default()
     }
 
     /// For a flaky test this is the error of a control run, because the faults cannot have caused that one.
@@ -114,16 +153,26 @@ impl TestFailure {
     pub(super) fn for_timeline(&self) -> FailureSummary {
         FailureSummary {
             test: self.test.clone(),
-            error: self.error.as_ref().map(|error| format!("{}:\n{}", error.source, error.text)),
+            error: self
+                .displayed_error()
+                .map(|error| format!("{}:\n{}", self.error_heading(error), error.text)),
             experiment: self.experiment.describe(),
             observations: self.observations.clone(),
         }
     }
 
+    pub(super) fn unfired_faults(&self) -> &[Fault] {
+        if self.faults.is_complete { &self.faults.not_fired } else { &[] }
+    }
+
+    fn error_heading(&self, error: &TestError) -> String {
+        let run = if self.is_flaky() { ", in a run without faults" } else { "" };
+        format!("{}{run}", error.source)
+    }
+
     fn write_error(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(error) = self.displayed_error() else { return Ok(()) };
-        let run = if self.is_flaky() { ", in a run without faults" } else { "" };
-        writeln!(f, "{}{run}:", plain(&error.source.to_string()))?;
+        writeln!(f, "{}:", plain(&self.error_heading(error)))?;
         error.text.lines().try_for_each(|line| writeln!(f, "  | {}", plain(line)))
     }
 }
@@ -146,18 +195,17 @@ impl fmt::Display for TestFailure {
 }
 
 impl TestFaults {
-    fn new(trial: &Trial, test: Option<&String>) -> Self {
-        let marked = test.filter(|test| {
-            trial.relevant_reports().iter().any(|report| report.details.faults_during(test).is_some())
-        });
+    /// Covers the whole run, unless a cluster knows when the test `marked` ran.
+    fn new(trial: &Trial, marked: Option<&str>) -> Self {
         let hits = trial.reports.iter().flat_map(|report| &report.hits);
-        let hits: Vec<_> = hits.filter(|hit| marked.is_none() || hit.test.as_ref() == marked).collect();
+        let hits: Vec<_> = hits.filter(|hit| marked.is_none() || hit.test.as_deref() == marked).collect();
         let (fired, fired_outside) = trial
-            .all_fired_faults()
-            .into_iter()
+            .fired_faults
+            .iter()
+            .cloned()
             .partition(|fault| marked.is_none() || hits.iter().any(|hit| hit.fault == *fault));
-        let mut not_fired = trial.unfired_faults();
-        not_fired.retain(|fault| marked.is_none() || test.is_some_and(|test| may_target(fault, test)));
+        let mut not_fired = trial.unfired_faults.clone();
+        not_fired.retain(|fault| marked.is_none_or(|test| fault.may_hit_test(test)));
         Self {
             is_per_test: marked.is_some(),
             is_complete: trial.reports_lost == 0,
@@ -165,6 +213,7 @@ impl TestFaults {
             fired_outside,
             set_by_tests: hits.iter().filter(|hit| hit.is_set_by_test).map(|hit| hit.fault.clone()).collect(),
             not_fired,
+            real_names: hits.iter().filter_map(|hit| hit.describe_name()).collect(),
         }
     }
 }
@@ -174,13 +223,21 @@ impl fmt::Display for TestFaults {
         let scope = if self.is_per_test { "during this test" } else { "in this run" };
         write_faults(f, &format!("Faults that fired {scope}"), &self.fired)?;
         write_faults(f, &format!("Faults that test code set, and that fired {scope}"), &self.set_by_tests)?;
-        // Additional partitions affect every later test.
-        let has_lasting_effect = self.fired_outside.iter().any(|it| it.effect == FaultEffect::MorePartitions);
-        if self.fired.is_empty() || has_lasting_effect {
-            write_faults(f, "Faults that fired outside this test", &self.fired_outside)?;
-        } else if !self.fired_outside.is_empty() {
-            let others = count(self.fired_outside.len() as u64, "other fault", "other faults");
-            writeln!(f, "{others} fired outside this test.")?;
+        self.real_names
+            .iter()
+            .take(FAULTS_LISTED_MAX)
+            .try_for_each(|name| writeln!(f, "  {}", plain(name)))?;
+        let (run_wide, outside): (Vec<_>, Vec<_>) =
+            self.fired_outside.iter().cloned().partition(|it| it.effect == FaultEffect::MorePartitions);
+        write_faults(f, "Faults that apply to the whole run", &run_wide)?;
+        if self.fired.is_empty() {
+            write_faults(f, "Faults that fired outside this test", &outside)?;
+        } else if !outside.is_empty() {
+            writeln!(
+                f,
+                "{} fired outside this test.",
+                count(outside.len() as u64, "other fault", "other faults")
+            )?;
         }
         let heading = if self.is_complete {
             "Faults that did not fire"
@@ -189,14 +246,6 @@ impl fmt::Display for TestFaults {
         };
         write_faults(f, heading, &self.not_fired)
     }
-}
-
-/// False if the fault is restricted to another test. A `*` in its test name stands for a random part.
-pub(super) fn may_target(fault: &Fault, test: &str) -> bool {
-    fault
-        .test
-        .as_ref()
-        .is_none_or(|name| name.split_once('*').map_or(name == test, |(start, _)| test.starts_with(start)))
 }
 
 fn write_faults(f: &mut fmt::Formatter<'_>, heading: &str, faults: &[Fault]) -> fmt::Result {

@@ -1,4 +1,4 @@
-//! Ctrl-C or SIGTERM during a sweep, which then ends its runs and prints what it has.
+//! Ctrl-C or SIGTERM during repeated runs. The runner then ends them, and prints the results so far.
 
 use highwater_broker::runtime::os;
 use std::future::pending;

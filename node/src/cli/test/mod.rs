@@ -26,6 +26,7 @@ mod web_ui;
 use artifacts::shell_quote;
 use clap::Args;
 use highwater_command_support::Output;
+use highwater_core::sorted::SortedSet;
 use highwater_operations::CliError;
 use highwater_test::access::Account;
 use highwater_test::{Selector, Setup, Timeline};
@@ -145,7 +146,7 @@ pub(super) struct TestArgs {
     /// The command and its arguments
     #[arg(value_name = "COMMAND", last = true, required_unless_present = "serve")]
     command: Vec<OsString>,
-    /// The explicit flags that a replay needs and that its file does not hold, shell_quote for a shell.
+    /// The explicit flags that a replay needs and that its file does not hold, quoted for a shell.
     #[arg(skip)]
     replay_flags: Vec<String>,
 }
@@ -219,6 +220,7 @@ pub(super) fn run(explicit: &TestArgs, output: Output) -> Result<ExitCode, CliEr
         timeout,
         interruption: interruption.as_ref(),
         should_capture_output: args.seeds.is_some() || output.is_json(),
+        expected_failures: &SortedSet::new(),
     };
     let (verdict, code, web_ui) = match args.seeds.clone() {
         Some(seeds) => {

@@ -4,14 +4,13 @@ use super::CliError;
 use super::coverage::FaultCoverage;
 use super::experiment::{Controls, REPETITIONS};
 use super::junit::Case;
-use super::results::TestError;
 use super::shrink::Shrinker;
 use super::summary::{GroupKey, Summary};
-use super::trial::{Runner, Trial};
+use super::trial::{Runner, Trial, deduplicate};
 use super::values::Timeout;
 use super::verdict::Verdict;
 use highwater_command_support::output::note;
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_operations::words::count;
 use highwater_test::sweep::Survey;
@@ -48,10 +47,13 @@ pub(super) fn run(runner: Runner<'_>, base: &Setup, seeds: Range<u64>) -> Result
     if args.beyond_client_limits {
         survey.forget_client_limits();
     }
-    let unfired_faults = baseline[0].unfired_faults();
-    check_and_warn(runner, &baseline[0], &survey)?;
+    let unfired_faults = baseline[0].unfired_faults.clone();
+    check_survey(runner, &baseline[0], &survey)?;
+    warn_about_gaps(runner, &baseline[0], &survey);
     let duration = baseline[0].duration.max(baseline[1].duration);
     let controls = Mutex::new(Controls::with_baseline(&baseline));
+    let expected_failures = &controls.lock().expected_failures.clone();
+    let usually_skipped = baseline.iter().flat_map(Trial::skipped_tests).collect();
     drop(baseline);
     note(format!(
         "it passes in {:.1} s; trying {}",
@@ -60,12 +62,12 @@ pub(super) fn run(runner: Runner<'_>, base: &Setup, seeds: Range<u64>) -> Result
     ));
     let default_timeout =
         Timeout::After(TIMEOUT_BASE + Duration::from_secs((duration * TIMEOUT_FACTOR).as_secs()));
-    let runner = Runner { timeout: args.timeout.unwrap_or(default_timeout), ..runner };
+    let runner = Runner { timeout: args.timeout.unwrap_or(default_timeout), expected_failures, ..runner };
     let mut without = args.without.clone();
     if base.sets_default_partitions() {
         without.push(FaultEffect::MorePartitions.name().to_owned());
     }
-    let sweep = Sweep { runner, base, survey: &survey, without: &without, controls };
+    let sweep = Sweep { runner, base, survey: &survey, without: &without, usually_skipped, controls };
     let verdict = sweep.conclude(sweep.search(seeds)?);
     Ok(Verdict { unfired_faults, ..verdict })
 }
@@ -82,29 +84,49 @@ fn report_failed_baseline(runner: Runner<'_>, baseline: &[Trial]) -> Result<Verd
     Ok(verdict)
 }
 
-/// Reports conditions under which the sweep would test less than its user expects.
-fn check_and_warn(runner: Runner<'_>, baseline: &Trial, survey: &Survey) -> Result<(), CliError> {
-    if baseline.relevant_reports().is_empty() {
-        return Err(CliError::new(
-            "the cluster received no write, read or group request, so seeds would test nothing\n  \
-             its clients must take their address from KAFKA_BOOTSTRAP_SERVERS, or from a variable that --env names, \
+/// Fails if the baseline has no request that a seed can hit.
+fn check_survey(runner: Runner<'_>, baseline: &Trial, survey: &Survey) -> Result<(), CliError> {
+    if !survey.is_empty() {
+        return Ok(());
+    }
+    let reports = baseline.relevant_reports();
+    let (problem, advice) = if baseline.reports_lost > 0 {
+        (
+            "a cluster ended without reporting its requests",
+            "close each cluster before the tests exit; Rust never drops a cluster in a static",
+        )
+    } else if reports.is_empty() {
+        (
+            "the cluster received no write, read or group request",
+            "its clients must take their address from KAFKA_BOOTSTRAP_SERVERS, or from a variable that --env names, \
              or use --port;\n  \
              a test runner must not cache results",
-        ));
-    }
-    let has_selectors = !runner.args.spare.is_empty() || !runner.args.only.is_empty();
-    if has_selectors && survey.is_empty() {
-        return Err(CliError::new(
-            "--spare and --only leave no request, so seeds would test nothing\n  \
-             a run with --timeline shows the names of the clients, topics and groups",
-        ));
-    }
+        )
+    } else if !runner.args.spare.is_empty() || !runner.args.only.is_empty() {
+        (
+            "--spare and --only leave no request",
+            "a run with --timeline shows the names of the clients, topics and groups",
+        )
+    } else if reports.iter().any(|report| !report.details.has_observations()) {
+        // Clusters of release 547a25a contribute nothing to the survey, and draw their own faults.
+        return Ok(());
+    } else {
+        (
+            "the command sent no request that a fault may hit",
+            "the code under test must not use the fault-free address, be spared, or run only after end_faults",
+        )
+    };
+    Err(CliError::new(format!("{problem}, so seeds would test nothing\n  {advice}")))
+}
+
+/// Reports conditions under which the sweep tests less than its user expects.
+fn warn_about_gaps(runner: Runner<'_>, baseline: &Trial, survey: &Survey) {
     for selector in runner.args.spare.iter().chain(&runner.args.only) {
         if !baseline.reports.iter().any(|report| report.has_match(selector)) {
             note(format!("{selector} matches no request; a run with --timeline shows the names"));
         }
     }
-    for fault in baseline.unfired_faults() {
+    for fault in &baseline.unfired_faults {
         note(fault.unfired_warning());
     }
     if runner.args.should_target_services() && !survey.has_service() {
@@ -118,11 +140,7 @@ fn check_and_warn(runner: Runner<'_>, baseline: &Trial, survey: &Survey) -> Resu
              if commits are automatic, lower auto.commit.interval.ms",
         );
     }
-    if survey.has_client_limits() {
-        note(
-            "seeds omit faults that a client library of this run does not survive; --beyond-client-limits adds them",
-        );
-    }
+    survey.omissions().into_iter().for_each(note);
     if survey.have_tests_overlapped {
         note(
             "tests share the cluster at the same time, so faults are spread over the run and not over its tests",
@@ -133,7 +151,6 @@ fn check_and_warn(runner: Runner<'_>, baseline: &Trial, survey: &Survey) -> Resu
             "the run has more tests, topics or groups than a cluster counts, so the last ones get no faults",
         );
     }
-    Ok(())
 }
 
 struct Sweep<'a> {
@@ -141,6 +158,7 @@ struct Sweep<'a> {
     base: &'a Setup,
     survey: &'a Survey,
     without: &'a [String],
+    usually_skipped: SortedSet<String>,
     controls: Mutex<Controls>,
 }
 
@@ -149,6 +167,8 @@ struct SeedResult {
     seed: u64,
     duration: Duration,
     fired: Vec<Fault>,
+    /// The tests that this seed skipped, and the baseline did not.
+    skipped: Vec<String>,
     verdict: Verdict,
 }
 
@@ -243,13 +263,14 @@ impl Sweep<'_> {
         let mut setup = self.base.clone();
         setup.troubles = self.survey.draw(seed, self.without);
         let legacy_options = Options { seed: Some(seed), ..self.base.nearest_options() };
-        let mut trial = self.runner.run_with(&setup, &legacy_options)?;
-        let has_missed = trial.has_passed() && trial.all_fired_faults().is_empty();
+        let mut trial = self.run_seed(&setup, &legacy_options)?;
+        let has_missed = trial.has_passed() && !trial.has_exercised_faults();
         if has_missed && setup.troubles.iter().any(|fault| fault.nth > 1) {
             // This run batched its records into fewer requests than the baseline. Target the first, which always
             // exists.
             setup.troubles.iter_mut().for_each(|fault| fault.nth = 1);
-            trial = self.runner.run_with(&setup, &legacy_options)?;
+            setup.troubles = deduplicate(setup.troubles.iter());
+            trial = self.run_seed(&setup, &legacy_options)?;
         }
         trial.log(&format!("seed {seed}"));
         let verdict = if trial.has_passed() {
@@ -257,20 +278,24 @@ impl Sweep<'_> {
             verdict.save_run(self.runner.args, &trial)?;
             verdict
         } else {
-            let mut controls = self.controls.lock();
-            if !trial.may_have_fired_fault()
-                && !setup.troubles.iter().any(|it| it.effect == FaultEffect::MorePartitions)
-            {
-                // Nothing distinguishes this run from a control run.
-                controls.add(&trial);
-            }
             // Save immediately, so that Ctrl-C loses nothing.
-            self.shrinker(seed, &controls).save(&trial)?
+            self.shrinker(seed, &self.controls.lock()).save(&trial)?
         };
         if let Some(path) = verdict.replay.as_ref().or(verdict.timeline.as_ref()) {
             note(format!("it is saved as {path}"));
         }
-        Ok(SeedResult { seed, duration: trial.duration, fired: trial.all_fired_faults(), verdict })
+        let skipped = trial.skipped_tests().difference(&self.usually_skipped).cloned().collect();
+        Ok(SeedResult { seed, duration: trial.duration, fired: trial.fired_faults, skipped, verdict })
+    }
+
+    fn run_seed(&self, setup: &Setup, legacy_options: &Options) -> Result<Trial, CliError> {
+        let trial = self.runner.run_with(setup, legacy_options)?;
+        let has_more_partitions = setup.troubles.iter().any(|it| it.effect == FaultEffect::MorePartitions);
+        if !trial.may_have_fired_fault() && !has_more_partitions {
+            // Nothing distinguishes this run from a control run.
+            self.controls.lock().add_idle_seed(&trial);
+        }
+        Ok(trial)
     }
 
     const fn shrinker<'a>(&'a self, seed: u64, controls: &'a Controls) -> Shrinker<'a> {
@@ -281,13 +306,19 @@ impl Sweep<'_> {
         let coverage = FaultCoverage::new(self.survey, results.iter().flat_map(|result| &result.fired));
         let mut seeds_passed = 0;
         let mut seeds_without_faults = Vec::new();
+        let mut seeds_with_skipped_tests = SortedMap::new();
         let mut failures = Vec::new();
         let mut cases = Vec::new();
-        for SeedResult { seed, duration, fired, verdict } in results {
+        for SeedResult { seed, duration, fired, skipped, verdict } in results {
             let name = format!("seed {seed}");
             if verdict.passed && fired.is_empty() {
                 seeds_without_faults.push(seed);
                 cases.push(Case::skipped(&name, "no fault fired", duration));
+                continue;
+            }
+            if verdict.passed && !skipped.is_empty() {
+                seeds_with_skipped_tests.insert(seed, skipped);
+                cases.push(Case::skipped(&name, "a test that runs without faults was skipped", duration));
                 continue;
             }
             cases.push(Case::new(&name, &verdict, duration));
@@ -302,6 +333,7 @@ impl Sweep<'_> {
         Verdict {
             seeds_passed,
             seeds_without_faults,
+            seeds_with_skipped_tests,
             coverage: Some(coverage),
             summary,
             more_failures,
@@ -311,10 +343,6 @@ impl Sweep<'_> {
     }
 }
 
-/// Identifies each failure by its group in the summary and the pattern of its error.
-fn distinct_failures(verdict: &Verdict) -> SortedSet<(GroupKey, Option<String>)> {
-    verdict
-        .stable_failures()
-        .map(|it| (GroupKey::new(it), it.error.as_ref().map(TestError::pattern)))
-        .collect()
+fn distinct_failures(verdict: &Verdict) -> SortedSet<GroupKey> {
+    verdict.stable_failures().map(GroupKey::new).collect()
 }

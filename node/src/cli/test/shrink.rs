@@ -2,14 +2,18 @@
 
 use super::CliError;
 use super::experiment::{Controls, REPETITIONS};
-use super::failure::{TestFailure, may_target};
+use super::failure::TestFailure;
 use super::trial::{Runner, Trial};
 use super::verdict::Verdict;
 use highwater_command_support::output::note;
 use highwater_test::{Fault, Setup};
+use std::time::{Duration, Instant};
 
 /// How many subsets of one seed's faults are tried. Each costs one or two runs.
 const CANDIDATES_MAX: u32 = 30;
+/// Shrinking may take this long, or as long as [`TIMEOUTS_MAX`] runs that hang, whichever is longer.
+const TIME_BUDGET_MIN: Duration = Duration::from_secs(600);
+const TIMEOUTS_MAX: u32 = 5;
 
 pub(super) struct Shrinker<'a> {
     pub(super) runner: Runner<'a>,
@@ -38,12 +42,15 @@ impl Shrinker<'_> {
         note(format!("removing the faults of seed {} that its failures do not need", self.seed));
         let (flaky, expected): (Vec<_>, Vec<_>) =
             verdict.failures.iter().cloned().partition(TestFailure::is_flaky);
+        let started_at = Instant::now();
         let mut candidates = 0;
+        let mut has_stopped = false;
         let mut still_fails = |subset: Vec<Fault>| {
-            candidates += 1;
-            if candidates > CANDIDATES_MAX {
+            has_stopped = is_budget_spent(candidates, started_at.elapsed(), self.runner.timeout.duration());
+            if has_stopped {
                 return Ok(None);
             }
+            candidates += 1;
             let Some(trial) = self.reproduce_twice(subset, &expected)? else { return Ok(None) };
             *verdict = self.save(&trial)?;
             // A flaky test may pass by chance, and must not vanish from the report.
@@ -57,14 +64,12 @@ impl Shrinker<'_> {
         // Faults of other tests are rarely needed, and a large suite has many.
         let mut targeted = all.clone();
         targeted.retain(|fault| {
-            expected.iter().any(|it| it.test.as_ref().is_none_or(|test| may_target(fault, test)))
+            expected.iter().any(|it| it.test.as_ref().is_none_or(|test| fault.may_hit_test(test)))
         });
         let smaller = if (1..all.len()).contains(&targeted.len()) { still_fails(targeted)? } else { None };
         minimize(smaller.unwrap_or(all), still_fails)?;
-        if candidates > CANDIDATES_MAX {
-            note(format!(
-                "stopped after {CANDIDATES_MAX} subsets; to remove more faults, run one test at a time"
-            ));
+        if has_stopped {
+            note(format!("stopped after subset {candidates}; to remove more faults, run one test at a time"));
         }
         Ok(())
     }
@@ -102,7 +107,7 @@ impl Shrinker<'_> {
         if trial.reports_lost > 0 {
             verdict.faults.clone_from(&trial.planned_faults);
         } else if verdict.faults.is_empty() {
-            verdict.faults = trial.all_fired_faults();
+            verdict.faults.clone_from(&trial.fired_faults);
         }
         self.controls.apply_to(&mut verdict);
         verdict
@@ -118,6 +123,11 @@ impl Shrinker<'_> {
             .map(|time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX) as u64);
         setup
     }
+}
+
+fn is_budget_spent(candidates: u32, elapsed: Duration, run_timeout: Option<Duration>) -> bool {
+    let time_budget = run_timeout.map(|timeout| timeout.saturating_mul(TIMEOUTS_MAX).max(TIME_BUDGET_MIN));
+    candidates >= CANDIDATES_MAX || time_budget.is_some_and(|budget| elapsed >= budget)
 }
 
 /// Removes halves, then quarters, and finally single elements, until none can be removed. `still_fails` returns the
@@ -148,7 +158,14 @@ fn minimize<T: Clone, E>(
 
 #[cfg(test)]
 mod tests {
-    use super::minimize;
+    use super::{Duration, is_budget_spent, minimize};
+
+    #[test]
+    fn runs_that_hang_use_up_the_budget_after_a_few_subsets() {
+        let timeout = Duration::from_secs(130);
+        assert!(!is_budget_spent(2, 4 * timeout, Some(timeout)));
+        assert!(is_budget_spent(3, 6 * timeout, Some(timeout)));
+    }
 
     fn shrunk(count: u32, fails: impl Fn(&[u32]) -> bool) -> Vec<u32> {
         minimize((0..count).collect(), |fewer| Ok::<_, ()>(fails(&fewer).then_some(fewer))).unwrap()

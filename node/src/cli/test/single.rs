@@ -3,6 +3,7 @@
 use super::CliError;
 use super::child::Termination;
 use super::experiment::{Controls, REPETITIONS};
+use super::interruption::Interruption;
 use super::junit::Case;
 use super::trial::{Runner, Trial};
 use super::verdict::Verdict;
@@ -14,6 +15,12 @@ const NO_FAULT_FIRED: &str = "The replay has tested nothing: none of its faults 
                               Correct the names in the file, or find a new one with --seeds.";
 const NO_FAULT_REPORTED: &str = "The replay may have tested nothing: no fault is known to have fired, \
                                  and a cluster ended without reporting. Close each cluster before the tests exit.";
+const FAILED_WITHOUT_FAULT: &str = "The command failed, although none of the replay's faults fired.";
+const ONLY_MORE_PARTITIONS: &str = "None of the replay's faults hit a request of the code under test. \
+                                    Check the names in the file, and the address that the service uses.";
+const ONLY_SKIPPED_TESTS: &str = "The replay has tested nothing: its faults hit only tests that were then skipped. \
+                                  Let those tests fail instead.";
+const INTERRUPTED: &str = "The repetitions were interrupted, so this report covers only the first run.";
 const TIMED_OUT: &str = "No control run was made, because the replay has used up its time limit. \
                          To make one, run the command without --replay.";
 const PORT_IN_USE: &str = "No control run was made, because --keep-open keeps the port of --port in use.";
@@ -22,19 +29,17 @@ const PORT_IN_USE: &str = "No control run was made, because --keep-open keeps th
 pub(super) fn run(runner: Runner<'_>, setup: &Setup) -> Result<(Verdict, u8, Option<WebUi>), CliError> {
     let mut trial = runner.run(setup)?;
     let web_ui = trial.web_ui.take().and_then(|web_ui| runner.args.keep_open.then_some(web_ui));
-    let exit_code = trial.end.code().max(1);
+    let mut exit_code = trial.end.code().max(1);
     let duration = trial.duration;
     let has_faults = setup.seed.is_some() || !setup.troubles.is_empty();
-    let mut verdict = Verdict { unfired_faults: trial.unfired_faults(), ..Verdict::new(&trial, None) };
-    let has_fired_nothing = has_faults && trial.all_fired_faults().is_empty();
-    if has_fired_nothing && trial.reports_lost == 0 {
-        verdict.replay_error = Some(NO_FAULT_FIRED);
-    } else if has_fired_nothing && trial.has_passed() {
-        verdict.replay_error = Some(NO_FAULT_REPORTED);
-    } else if trial.has_passed() {
-        verdict.unfired_faults.iter().for_each(|fault| note(fault.unfired_warning()));
+    let mut verdict = Verdict { unfired_faults: trial.unfired_faults.clone(), ..Verdict::new(&trial, None) };
+    if has_faults {
+        verdict.replay_error = replay_error(&trial);
     }
     verdict.passed &= verdict.replay_error.is_none();
+    if verdict.passed {
+        verdict.unfired_faults.iter().for_each(|fault| note(fault.unfired_warning()));
+    }
     // Save before the experiment, so that Ctrl-C loses nothing.
     verdict.save_run(runner.args, &trial)?;
     if has_faults && !verdict.passed && verdict.replay_error.is_none() {
@@ -43,20 +48,47 @@ pub(super) fn run(runner: Runner<'_>, setup: &Setup) -> Result<(Verdict, u8, Opt
         } else if web_ui.is_some() && setup.port.is_some_and(|port| port > 0) {
             verdict.notes.push(PORT_IN_USE.to_owned());
         } else {
-            verdict = run_experiment(Runner { should_capture_output: true, ..runner }, setup, trial)?;
+            // A signal handler cannot be removed, and Ctrl-C must still end `--keep-open`.
+            let interruption = web_ui.is_none().then(Interruption::listen).transpose()?;
+            let runner =
+                Runner { should_capture_output: true, interruption: interruption.as_ref(), ..runner };
+            match runner.unless_interrupted(run_experiment(runner, setup, trial).map(Some))? {
+                Some(complete) => verdict = complete,
+                None => verdict.notes.push(INTERRUPTED.to_owned()),
+            }
+            exit_code = runner.interruption.and_then(Interruption::exit_code).unwrap_or(exit_code);
         }
     }
     verdict.cases = vec![Case::new("the command", &verdict, duration)];
     Ok((verdict, exit_code, web_ui))
 }
 
-fn run_experiment(runner: Runner<'_>, setup: &Setup, first: Trial) -> Result<Verdict, CliError> {
+/// Explains why a replay says nothing about its faults.
+fn replay_error(trial: &Trial) -> Option<&'static str> {
+    if !trial.has_passed() {
+        return (!trial.may_have_fired_fault()).then_some(FAILED_WITHOUT_FAULT);
+    }
+    if trial.fired_faults.is_empty() {
+        return Some(if trial.reports_lost == 0 { NO_FAULT_FIRED } else { NO_FAULT_REPORTED });
+    }
+    if !trial.has_exercised_faults() {
+        return Some(ONLY_MORE_PARTITIONS);
+    }
+    let skipped = trial.skipped_tests();
+    let tests_hit: Vec<_> = trial.injected_hits().filter_map(|hit| hit.test.as_ref()).collect();
+    (!tests_hit.is_empty() && tests_hit.into_iter().all(|test| skipped.contains(test)))
+        .then_some(ONLY_SKIPPED_TESTS)
+}
+
+fn run_experiment(runner: Runner<'_>, setup: &Setup, mut first: Trial) -> Result<Verdict, CliError> {
     note(format!("the replay fails ({}); repeating it without and with its faults", first.end));
     let mut setup = setup.clone();
     setup.access.has_page = false;
     // The controls come first, so that the test runner's own report files end up describing a replay.
     let mut controls = Controls::default();
     controls.run(runner, &setup, REPETITIONS)?;
+    let runner = Runner { expected_failures: &controls.expected_failures, ..runner };
+    first.collect_results(runner.expected_failures);
     let mut replays = vec![first];
     // A run whose output went to the terminal may not name its failed tests, and cannot be counted for them.
     let uncounted = usize::from(replays[0].has_unknown_failures());
@@ -66,7 +98,7 @@ fn run_experiment(runner: Runner<'_>, setup: &Setup, first: Trial) -> Result<Ver
         replays.push(trial);
     }
     let trial = most_informative(&replays);
-    let mut verdict = Verdict { unfired_faults: trial.unfired_faults(), ..Verdict::new(trial, None) };
+    let mut verdict = Verdict { unfired_faults: trial.unfired_faults.clone(), ..Verdict::new(trial, None) };
     verdict.count_replays(&replays[uncounted..]);
     controls.apply_to(&mut verdict);
     verdict.save_run(runner.args, trial)?;

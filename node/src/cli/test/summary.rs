@@ -1,10 +1,11 @@
-//! The last lines of a sweep: its failures, grouped by test and by their gravest row.
+//! The last lines of a sweep: its failures, grouped by test, gravest row and error.
 
 use super::failure::TestFailure;
+use super::results::TestError;
 use super::verdict::Verdict;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::words::plain;
-use highwater_test::timeline::RowKind;
+use highwater_test::timeline::{Observations, RowKind};
 use serde::Serialize;
 use std::fmt;
 
@@ -20,7 +21,7 @@ struct Group {
     seeds: SortedSet<u64>,
     /// The seed with the most reliable replay.
     example_seed: u64,
-    /// The headline of that seed's error.
+    /// The headline and location of that seed's error.
     error: Option<String>,
 }
 
@@ -30,12 +31,18 @@ pub(super) struct GroupKey {
     category: Category,
     row: Option<RowKind>,
     test: Option<String>,
+    /// Whether no fixture marked the test, so that `row` may belong to another one.
+    #[serde(rename = "whole_run")]
+    is_whole_run: bool,
+    #[serde(skip)]
+    error_pattern: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Category {
     Difference,
+    NotCompared,
     NoDifference,
     OnlyDuplicates,
     Flaky,
@@ -49,7 +56,7 @@ impl Summary {
             let Some(seed) = verdict.seed else { continue };
             for failure in &verdict.failures {
                 let key = GroupKey::new(failure);
-                let error = failure.displayed_error().map(|error| error.headline.clone());
+                let error = failure.displayed_error().map(TestError::summary);
                 let group = Group { key: key.clone(), seeds: SortedSet::new(), example_seed: seed, error };
                 groups.entry(key).or_insert(group).seeds.insert(seed);
             }
@@ -62,11 +69,20 @@ impl GroupKey {
     pub(super) fn new(failure: &TestFailure) -> Self {
         let category = match failure.gravest() {
             _ if failure.is_flaky() => Category::Flaky,
+            _ if !failure.observations.as_ref().is_some_and(Observations::is_compared) => {
+                Category::NotCompared
+            }
             _ if failure.has_only_duplicates() => Category::OnlyDuplicates,
             Some(_) => Category::Difference,
             None => Category::NoDifference,
         };
-        Self { category, row: failure.gravest(), test: failure.test.clone() }
+        Self {
+            category,
+            row: failure.gravest(),
+            test: failure.test.clone(),
+            is_whole_run: failure.observations.as_ref().is_some_and(Observations::is_whole_run),
+            error_pattern: failure.displayed_error().map(TestError::pattern),
+        }
     }
 }
 
@@ -74,9 +90,10 @@ impl Category {
     const fn heading(self) -> &'static str {
         match self {
             Self::Difference => "Failures, by the gravest difference from the passing runs",
+            Self::NotCompared => "Failures that could not be compared with a passing run",
             Self::NoDifference => "Failures with no recorded difference from the passing runs",
             Self::OnlyDuplicates => {
-                "Failures whose only recorded difference is a duplicate, which at-least-once delivery permits"
+                "Failures with duplicates, which at-least-once delivery permits, and no recorded loss"
             }
             Self::Flaky => "Flaky or broken: these also fail without faults",
         }
@@ -97,7 +114,9 @@ impl fmt::Display for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "  {}", plain(self.key.test.as_deref().unwrap_or("the command")))?;
         if let Some(row) = self.key.row {
-            write!(f, ": {}", row.label())?;
+            let scope =
+                if self.key.is_whole_run && self.key.test.is_some() { ", in the whole run" } else { "" };
+            write!(f, ": {}{scope}", row.label())?;
         }
         let listed =
             self.seeds.iter().take(SEEDS_LISTED_MAX).map(u64::to_string).collect::<Vec<_>>().join(", ");

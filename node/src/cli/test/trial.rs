@@ -12,7 +12,7 @@ use futures_util::future::select_all;
 use highwater_command_support::output::note;
 use highwater_core::sorted::SortedSet;
 use highwater_operations::words::count;
-use highwater_test::sweep::{Collector, Report};
+use highwater_test::sweep::{Collector, FaultHit, Report, has_exercised_faults};
 use highwater_test::{Cluster, Fault, Options, Selector, Setup};
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -31,19 +31,32 @@ pub(super) struct Runner<'a> {
     pub(super) args: &'a TestArgs,
     pub(super) clients: &'a ClientSettings,
     pub(super) timeout: Timeout,
-    /// Only a sweep has one.
+    /// Only a sweep and the repetitions of a replay have one.
     pub(super) interruption: Option<&'a Interruption>,
     /// Whether to capture the command's output. Otherwise it inherits this process's standard streams.
     pub(super) should_capture_output: bool,
+    /// Tests that clusters report as failed even when the command passes, such as those with `#[should_panic]`.
+    pub(super) expected_failures: &'a SortedSet<String>,
+}
+
+/// Services write to a separate file, so that their errors are not parsed as test results.
+struct OutputFiles {
+    command: File,
+    services: File,
 }
 
 pub(super) struct Trial {
     pub(super) end: Termination,
     pub(super) duration: Duration,
     output: Option<String>,
+    service_output: String,
+    xml_results: TestResults,
     /// Lists no failure if the command passed, even if a test needed a retry.
     pub(super) results: TestResults,
     pub(super) planned_faults: Vec<Fault>,
+    pub(super) fired_faults: Vec<Fault>,
+    /// The faults of the run and of its tests that never fired.
+    pub(super) unfired_faults: Vec<Fault>,
     /// Sentences about each `--service` that exited or could not reach the tests.
     pub(super) service_notes: Vec<String>,
     /// The reports of the runner's cluster, and of the clusters that the command started itself.
@@ -65,7 +78,7 @@ impl Runner<'_> {
     }
 
     fn check_interruption(&self) -> Result<(), CliError> {
-        if self.is_interrupted() { Err(CliError::new("the sweep is interrupted")) } else { Ok(()) }
+        if self.is_interrupted() { Err(CliError::new("the run is interrupted")) } else { Ok(()) }
     }
 
     pub(super) fn run(&self, setup: &Setup) -> Result<Trial, CliError> {
@@ -90,7 +103,7 @@ impl Runner<'_> {
             for_fixtures.only.clear();
         }
         let collector = Collector::start(&for_fixtures, legacy_options).map_err(CliError::new)?;
-        let output = self.should_capture_output.then(tempfile::tempfile).transpose()?;
+        let output = self.should_capture_output.then(OutputFiles::create).transpose()?;
         let addresses = collector.variables().map(|(name, address)| (name.to_owned(), address.to_string()));
         let exits = vec![ServiceExits::default(); self.args.services.len()];
         let (end, (mut reports, reports_lost)) =
@@ -106,21 +119,24 @@ impl Runner<'_> {
         reports.insert(0, Report::of(&cluster));
         // Only this cluster outlives all tests.
         reports[0].fail_running_tests();
-        let output = output.as_ref().map(read_end).transpose()?;
+        let fired_faults = deduplicate(reports.iter().flat_map(|report| &report.fired));
+        let unfired = setup.troubles.iter().filter(|fault| !fired_faults.contains(fault));
         let mut trial = Trial {
             end,
             duration: started_at.elapsed(),
-            output,
+            output: output.as_ref().map(|files| read_end(&files.command)).transpose()?,
+            service_output: output.map(|files| read_end(&files.services)).transpose()?.unwrap_or_default(),
+            xml_results: self.read_xml_results(end, start_time),
             results: TestResults::default(),
             planned_faults: setup.troubles.clone(),
+            unfired_faults: deduplicate(unfired.chain(reports.iter().flat_map(|report| &report.unfired))),
+            fired_faults,
             service_notes: self.service_notes(&exits, &reports[1..]),
             reports,
             reports_lost,
             web_ui,
         };
-        if !trial.has_passed() {
-            trial.results = self.collect_results(&trial, start_time);
-        }
+        trial.collect_results(self.expected_failures);
         Ok(trial)
     }
 
@@ -134,25 +150,13 @@ impl Runner<'_> {
         notes
     }
 
-    fn collect_results(&self, trial: &Trial, start_time: SystemTime) -> TestResults {
-        let mut results = TestResults::default();
-        for report in &trial.reports {
-            results.passed.extend(report.passed_tests.iter().cloned());
-            for test in &report.failed_tests {
-                results.add_failure(
-                    test,
-                    report.errors.get(test).and_then(|text| TestError::new(text, Source::Fixture)),
-                );
-            }
-        }
+    fn read_xml_results(&self, end: Termination, start_time: SystemTime) -> TestResults {
         // While seeds run in parallel, a new file may belong to any of them.
         let is_parallel = self.args.seeds.is_some() && self.args.jobs() > 1;
-        let from_xml = if is_parallel {
-            TestResults::default()
-        } else {
-            xml::read_since(start_time, &self.args.command)
-        };
-        results.complete(from_xml, trial.output.as_deref().unwrap_or_default())
+        if is_parallel || end.code() == 0 {
+            return TestResults::default();
+        }
+        xml::read_since(start_time, &self.args.command)
     }
 
     async fn run_processes(
@@ -160,14 +164,14 @@ impl Runner<'_> {
         cluster: &Cluster,
         environment: &[(String, String)],
         exits: &[ServiceExits],
-        output: Option<&File>,
+        output: Option<&OutputFiles>,
     ) -> Result<(Termination, ProcessGroup), CliError> {
         let args = self.args;
         let mut command = Command::new(&args.command[0]);
         command.args(&args.command[1..]).envs(environment.iter().cloned());
         let fault_free_bootstrap = &cluster.fault_free_bootstrap();
         variables::set(&mut command, &args.variables, &cluster.bootstrap(), fault_free_bootstrap);
-        if let Some(file) = output {
+        if let Some(OutputFiles { command: file, .. }) = output {
             command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file.try_clone()?);
         }
         let supervise = |(command, exits)| {
@@ -180,7 +184,7 @@ impl Runner<'_> {
                     fault_free_bootstrap,
                     service: cluster.service(),
                     exits,
-                    output,
+                    output: output.map(|files| &files.services),
                 }
                 .run(),
             )
@@ -206,13 +210,56 @@ impl Runner<'_> {
     }
 }
 
+impl OutputFiles {
+    fn create() -> io::Result<Self> {
+        Ok(Self { command: tempfile::tempfile()?, services: tempfile::tempfile()? })
+    }
+}
+
 impl Trial {
     pub(super) fn has_passed(&self) -> bool {
         self.end.code() == 0
     }
 
-    pub(super) fn failed_output(&self) -> Option<&str> {
-        if self.has_passed() { None } else { self.output.as_deref() }
+    /// Sets `results` if the command failed. Only the test runner can fail one of the `expected_failures`.
+    pub(super) fn collect_results(&mut self, expected_failures: &SortedSet<String>) {
+        if self.has_passed() {
+            return;
+        }
+        // Only the runner's cluster learns a test's final result. Others may close at an expected exception.
+        let overruled: SortedSet<_> =
+            self.reports[0].passed_tests.iter().chain(&self.reports[0].skipped_tests).collect();
+        let mut results = TestResults::default();
+        for report in &self.reports {
+            results.passed.extend(report.passed_tests.iter().cloned());
+            for test in &report.failed_tests {
+                let is_overruled = overruled.contains(&test) && !self.reports[0].running_tests.contains(test);
+                if !is_overruled && !expected_failures.contains(test) {
+                    let error =
+                        report.errors.get(test).and_then(|text| TestError::new(text, Source::Fixture));
+                    results.add_failure(test, error);
+                }
+            }
+        }
+        self.results = results.complete(self.xml_results.clone(), self.output.as_deref().unwrap_or_default());
+    }
+
+    /// The captured output of a failed run: first that of the services, then that of the command.
+    pub(super) fn failed_output(&self) -> Option<String> {
+        let output = self.output.as_ref()?;
+        (!self.has_passed()).then(|| match self.service_output.trim_end() {
+            "" => output.clone(),
+            services => format!("[output of --service]\n{services}\n[output of the command]\n{output}"),
+        })
+    }
+
+    pub(super) fn skipped_tests(&self) -> SortedSet<String> {
+        self.reports.iter().flat_map(|report| &report.skipped_tests).cloned().collect()
+    }
+
+    /// The hits of the seed's or a replay file's faults.
+    pub(super) fn injected_hits(&self) -> impl Iterator<Item = &FaultHit> {
+        self.reports.iter().flat_map(|report| &report.hits).filter(|hit| !hit.is_set_by_test)
     }
 
     /// Whether the names of the failed tests can only be in output that was not captured.
@@ -223,45 +270,27 @@ impl Trial {
     /// The reports of the clusters that clients used, without those that only passing tests used.
     pub(super) fn relevant_reports(&self) -> Vec<&Report> {
         let used: Vec<_> = self.reports.iter().filter(|report| report.has_requests()).collect();
-        // A cluster that is closed within its test does not learn that the test fails.
-        let has_seen = |report: &Report, test: &Option<String>| {
-            let mut tests =
-                report.failed_tests.iter().chain(&report.passed_tests).chain(&report.running_tests);
-            tests.any(|name| Some(name) == test.as_ref())
-        };
-        let failed = &self.results.failed;
-        if failed.is_empty()
-            || !failed.iter().all(|test| used.iter().any(|report| has_seen(report, &test.name)))
-        {
+        let has_failed = |test: &&String| self.results.failure_of(test).is_some();
+        let covered: SortedSet<_> = used.iter().copied().flat_map(known_tests).filter(has_failed).collect();
+        if covered.is_empty() || covered.len() < self.results.failed.len() {
             return used;
         }
-        used.into_iter().filter(|report| failed.iter().any(|test| has_seen(report, &test.name))).collect()
+        used.into_iter().filter(|report| known_tests(report).any(|test| has_failed(&test))).collect()
     }
 
-    /// The faults that fired in the [relevant](Self::relevant_reports) clusters.
-    pub(super) fn relevant_faults(&self) -> Vec<Fault> {
-        deduplicate(self.relevant_reports().into_iter().flat_map(|report| &report.fired))
+    /// Stricter than `fired_faults`, because any write fires `more-partitions`.
+    pub(super) fn has_exercised_faults(&self) -> bool {
+        has_exercised_faults(&self.planned_faults, &self.reports)
     }
 
-    pub(super) fn all_fired_faults(&self) -> Vec<Fault> {
-        deduplicate(self.reports.iter().flat_map(|report| &report.fired))
-    }
-
-    pub(super) fn may_have_fired_fault(&self) -> bool {
-        self.reports_lost > 0 || self.reports.iter().any(|report| !report.fired.is_empty())
-    }
-
-    /// The faults of the run and of its tests that matched no request.
-    pub(super) fn unfired_faults(&self) -> Vec<Fault> {
-        let fired = self.all_fired_faults();
-        let planned = self.planned_faults.iter().filter(|fault| !fired.contains(fault));
-        deduplicate(planned.chain(self.reports.iter().flat_map(|report| &report.unfired)))
+    pub(super) const fn may_have_fired_fault(&self) -> bool {
+        self.reports_lost > 0 || !self.fired_faults.is_empty()
     }
 
     /// Prints a progress line about this run.
     pub(super) fn log(&self, subject: &str) {
         let outcome = if self.has_passed() { "passes" } else { "fails" };
-        let faults = match self.all_fired_faults().len() {
+        let faults = match self.fired_faults.len() {
             0 if self.planned_faults.is_empty() || self.reports_lost > 0 => String::new(),
             0 => ", and no fault fired".to_owned(),
             fired => format!(" with {}", count(fired as u64, "fault", "faults")),
@@ -270,7 +299,12 @@ impl Trial {
     }
 }
 
-fn deduplicate<'a>(faults: impl Iterator<Item = &'a Fault>) -> Vec<Fault> {
+/// Includes passed tests, because a cluster that is closed within its test does not learn that the test fails.
+fn known_tests(report: &Report) -> impl Iterator<Item = &String> {
+    report.failed_tests.iter().chain(&report.passed_tests).chain(&report.running_tests)
+}
+
+pub(super) fn deduplicate<'a>(faults: impl Iterator<Item = &'a Fault>) -> Vec<Fault> {
     let mut seen = SortedSet::new();
     faults.filter(|fault| seen.insert(*fault)).cloned().collect()
 }

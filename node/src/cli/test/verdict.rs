@@ -2,12 +2,12 @@
 
 use super::artifacts::TimelineData;
 use super::coverage::FaultCoverage;
-use super::experiment::Experiment;
 use super::failure::TestFailure;
 use super::junit::Case;
 use super::summary::Summary;
-use super::trial::Trial;
-use highwater_operations::words::{count, plain};
+use super::trial::{Trial, deduplicate};
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_operations::words::{abbreviated_list, count, plain};
 use highwater_test::Fault;
 use highwater_test::timeline::{Diagnosis, Finding, Observations};
 use serde::Serialize;
@@ -16,6 +16,8 @@ use std::fmt;
 const LAST_LINES: usize = 12;
 /// Further failed tests of a run are only named.
 const TESTS_DETAILED_MAX: usize = 20;
+const OLDER_CLUSTER: &str = "A test's cluster is of an older release, whose runs cannot be compared. \
+                             Update the highwater-test crate or the fixture's program.";
 
 /// Describes one run. The verdict of a sweep is that of one failed seed, extended by the totals.
 #[derive(Debug, Default, Serialize)]
@@ -27,6 +29,8 @@ pub(super) struct Verdict {
     pub(super) seeds_passed: u64,
     #[serde(rename = "seeds_without_trouble")]
     pub(super) seeds_without_faults: Vec<u64>,
+    /// Seeds that skipped tests which run without faults, with those tests. They do not count as passed.
+    pub(super) seeds_with_skipped_tests: SortedMap<u64, Vec<String>>,
     /// The first failing seed, or a later one whose replays fail more often.
     pub(super) seed: Option<u64>,
     pub(super) end: Option<String>,
@@ -38,10 +42,10 @@ pub(super) struct Verdict {
     pub(super) notes: Vec<String>,
     #[serde(rename = "troubles")]
     pub(super) faults: Vec<Fault>,
-    /// The faults of the replay file or of tests that matched no request.
+    /// The faults of the replay file or of tests that never fired.
     #[serde(rename = "unmet")]
     pub(super) unfired_faults: Vec<Fault>,
-    /// Set if a replay fails because none of its faults fired.
+    /// Set if a replay fails because it has not tested its faults.
     pub(super) replay_error: Option<&'static str>,
     pub(super) findings: Vec<Finding>,
     /// Names the gravest row of all failed tests.
@@ -59,6 +63,9 @@ pub(super) struct Verdict {
     pub(super) summary: Summary,
     /// The other seeds that fail.
     pub(super) more_failures: Vec<Verdict>,
+    /// The findings of clusters of older releases, which report no observations.
+    #[serde(skip)]
+    pub(super) legacy_findings: Vec<Finding>,
     #[serde(skip)]
     pub(super) cases: Vec<Case>,
     #[serde(skip)]
@@ -67,20 +74,36 @@ pub(super) struct Verdict {
 
 impl Verdict {
     pub(super) fn new(trial: &Trial, seed: Option<u64>) -> Self {
-        let lines: Vec<_> = trial.failed_output().unwrap_or_default().lines().collect();
+        let reports = trial.relevant_reports();
+        let older: Vec<_> = reports.iter().filter(|it| !it.details.has_observations()).collect();
+        let output = trial.failed_output().unwrap_or_default();
+        let lines: Vec<_> = output.lines().collect();
         let last_lines = &lines[lines.len().saturating_sub(LAST_LINES)..];
         let mut verdict = Self {
             passed: trial.has_passed(),
             seed,
             end: Some(trial.end.to_string()),
             failed_tests: trial.results.failed.iter().filter_map(|test| test.name.clone()).collect(),
-            failures: trial.results.failed.iter().map(|test| TestFailure::new(trial, test)).collect(),
+            failures: trial
+                .results
+                .failed
+                .iter()
+                .map(|test| TestFailure::new(trial, &reports, test))
+                .collect(),
             last_lines: last_lines.iter().map(|line| (*line).to_owned()).collect(),
             notes: trial.service_notes.clone(),
-            faults: trial.relevant_faults(),
-            findings: trial.relevant_reports().iter().flat_map(|it| it.timeline.findings.clone()).collect(),
+            faults: deduplicate(reports.iter().flat_map(|it| &it.fired)),
+            legacy_findings: older.iter().flat_map(|it| it.timeline.findings.clone()).collect(),
+            findings: reports.iter().flat_map(|it| it.timeline.findings.clone()).collect(),
             ..Self::default()
         };
+        if !older.is_empty() {
+            verdict.notes.push(OLDER_CLUSTER.to_owned());
+        }
+        if trial.reports_lost > 0 {
+            let clusters = count(trial.reports_lost as u64, "cluster", "clusters");
+            verdict.notes.push(format!("{clusters} ended without reporting, so the timeline is incomplete."));
+        }
         verdict.failed_tests.sort();
         verdict.update_diagnosis();
         verdict
@@ -91,10 +114,11 @@ impl Verdict {
         self.failures.sort_by_key(TestFailure::rank);
         let Some(gravest) = self.failures.first() else { return };
         self.diagnosis = Some(gravest.observations.as_ref().map(Observations::diagnosis).unwrap_or_default());
-        self.findings.clear();
+        self.findings.clone_from(&self.legacy_findings);
+        let mut seen = SortedSet::new();
         for finding in self.failures.iter().flat_map(|it| &it.observations).flat_map(Observations::findings) {
             // Tests that no fixture has marked share the rows of the whole run.
-            if !self.findings.contains(&finding) {
+            if seen.insert(finding.text.clone()) {
                 self.findings.push(finding);
             }
         }
@@ -109,10 +133,7 @@ impl Verdict {
     pub(super) fn count_replays(&mut self, replays: &[Trial]) {
         self.replays_failed = Some(replays.iter().map(|trial| u32::from(!trial.has_passed())).sum());
         for failure in &mut self.failures {
-            failure.experiment = Experiment::default();
-            for trial in replays {
-                failure.experiment.record_faulty_run(trial, failure.test.as_deref());
-            }
+            failure.count_replays(replays);
         }
     }
 
@@ -131,6 +152,10 @@ impl Verdict {
             write!(f, "{}, and ", count(failed, "seed fails", "seeds fail"))?;
         }
         writeln!(f, "{}.", count(self.seeds_passed, "seed passes", "seeds pass"))?;
+        for (seed, tests) in &self.seeds_with_skipped_tests {
+            let tests = abbreviated_list(tests);
+            writeln!(f, "Seed {seed} does not count as passed, because it skipped {}.", plain(&tests))?;
+        }
         match self.seeds_without_faults.len() as u64 {
             0 => Ok(()),
             idle => writeln!(
@@ -164,6 +189,9 @@ impl fmt::Display for FailedRun<'_> {
         }
         for failure in verdict.failures.iter().skip(TESTS_DETAILED_MAX) {
             writeln!(f, "Failed: {} (--json has the details)", plain(failure.name()))?;
+        }
+        for finding in &verdict.legacy_findings {
+            writeln!(f, "The older cluster reports: {}", plain(&finding.text))?;
         }
         verdict.write_paths(f)
     }

@@ -46,3 +46,37 @@ fn a_stale_report_is_ignored_and_the_end_of_the_output_is_bounded() {
     assert_eq!(found[0]["error"]["headline"], "KeyError: 7");
     assert!(found[0]["error"]["text"].to_string().len() < 1000);
 }
+
+#[test]
+fn the_output_of_a_service_does_not_replace_the_failed_test() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("highwater-test.toml"), "service = 'echo not ok 1 - health; touch started'")
+        .unwrap();
+    let found = failures(
+        dir.path(),
+        "until [ -e started ]; do sleep 0.05; done; echo 'panic: in a child of the test'; echo not ok 1 - bills",
+    );
+    assert!(found.len() == 1 && found[0]["test"] == "bills", "{found:?}");
+    assert!(fs::read_to_string(dir.path().join("highwater-test/timeline.log")).unwrap().contains("health"));
+}
+
+#[test]
+fn go_tests_of_different_packages_keep_their_own_errors() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = r#"for package in bank shop; do
+        echo '--- FAIL: TestConsumer (0s)'; echo "    a_test.go:1: $package is wrong"
+        echo '    a_test.go:2: highwater: warning: This fault never fired'; printf 'FAIL\t%s\t0s\n' $package
+    done"#;
+    let found = failures(dir.path(), script);
+    assert_eq!(found.len(), 2, "{found:?}");
+    assert_eq!(found[1]["test"], "shop.TestConsumer");
+    assert_eq!(found[1]["error"]["headline"], "a_test.go:1: shop is wrong");
+}
+
+#[test]
+fn a_go_panic_keeps_the_first_frame_of_the_test() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("recorded"), include_str!("runner_output/go.txt")).unwrap();
+    let found = failures(dir.path(), "cat recorded");
+    assert!(found[1]["error"]["text"].as_str().unwrap().ends_with("shop_test.go:5"), "{found:?}");
+}

@@ -1,6 +1,7 @@
 //! The report of `highwater test` on each failed test: the experiment, shrinking and the summary.
 
 use super::testing::{test, verdict};
+use highwater_test::timeline::RowKind;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -9,10 +10,15 @@ const ONLY_RETRIES: &str =
     "--without delay,hold,kill-node,more-partitions,refuse,refuse-late,lose-request --spare request=Fetch";
 const REPLAY: &str = "--topic orders --replay twice.toml";
 /// Shell functions that imitate `go test -v`. `stored_once` fails if its topic gets a duplicate.
+/// `begin NAME` and `end FAILED [SKIPPED]` mark a test, as fixtures do.
 const SUITE: &str = r#"
     check() { name=$1; shift; if "$@"; then echo "--- PASS: $name (0s)"; else
         printf -- '--- FAIL: %s (0s)\n    shop_test.go:1: %s is wrong\n' $name $name; code=1; fi; }
     stored_once() { echo pizza | $0 produce $1 --acks 1; [ $($0 consume $1 | wc -l) = 1 ]; }
+    control() { curl -sSf --noproxy '*' $HIGHWATER_TEST_URL/$1 -d "$2" >/dev/null; }
+    begin() { current=$1; control begin-test "{\"test\": \"$1\"}"; }
+    end() { control end-test "{\"test\": \"$current\", \"failed\": $1, \"skipped\": ${2:-false}}"; }
+    count_run() { echo >>runs; run=$(($(wc -l <runs))); }
 "#;
 
 fn suite(tests: &str) -> String {
@@ -94,6 +100,7 @@ fn no_shrink_runs_controls_and_lists_duplicates_apart() {
     let report = verdict(&test(dir.path(), &flags, &suite("check TestOrders stored_once orders")));
     let experiment = &report["failures"][0]["experiment"];
     assert_eq!(experiment["with_faults"], counts(1, 1), "{report}");
+    assert_eq!(experiment["repeated"], false);
     assert_eq!(experiment["without_faults"], counts(0, 3));
     assert_eq!(report["summary"][0]["category"], "only-duplicates");
     assert_eq!(report["summary"][0]["seeds"], json!([0, 1]));
@@ -113,4 +120,119 @@ fn shrinking_keeps_every_failed_test_and_its_error() {
     );
     let report = verdict(&test(dir.path(), &flags, &two_errors));
     assert_eq!(report["failures"][0]["error"]["text"], "orders+refunds", "{report}");
+}
+
+#[test]
+fn shrinking_does_not_replace_a_missing_record_with_a_duplicate() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = format!("--json --topic orders --topic refunds --topic mails --seeds 0 {ONLY_RETRIES}");
+    let script = suite(
+        "stored_once orders || code=1; stored_once refunds || code=$((code + 1))
+         [ $((code)) = 2 ] || echo sent | $0 produce mails -b $HIGHWATER_FAULT_FREE_BOOTSTRAP; echo wrong",
+    );
+    let report = verdict(&test(dir.path(), &flags, &script));
+    assert!(report["findings"].to_string().contains("Fewer records"), "{report}");
+}
+
+#[test]
+fn a_failure_that_passing_runs_also_report_is_ignored() {
+    let dir = directory_with_replay();
+    let script = suite("begin should_panic; end true; check TestOrders stored_once orders");
+    for flags in [REPLAY.to_owned(), format!("--topic orders --seeds 0 --no-shrink {ONLY_RETRIES}")] {
+        let report = verdict(&test(dir.path(), &format!("--json {flags}"), &script));
+        assert_eq!(report["failed_tests"], json!(["TestOrders"]), "{report}");
+    }
+}
+
+#[test]
+fn a_test_that_is_skipped_under_faults_does_not_pass() {
+    let dir = directory_with_replay();
+    let script = suite("begin orders; if stored_once orders; then end false; else end false true; fi");
+    for flags in [REPLAY.to_owned(), format!("--topic orders --seeds 0 {ONLY_RETRIES}")] {
+        let output = test(dir.path(), &flags, &script);
+        assert!(output.code == Some(1) && output.out.contains("skipped"), "{}{}", output.out, output.err);
+    }
+}
+
+#[test]
+fn a_replay_counts_only_for_the_test_that_its_fault_hits() {
+    let dir = directory_with_replay();
+    let script = suite(
+        "count_run; begin other; [ $run = 1 ] || stored_once orders; end false
+         begin orders; if [ $run = 1 ]; then stored_once orders; end true; code=1; else end false; fi",
+    );
+    let report = verdict(&test(dir.path(), &format!("--json {REPLAY}"), &script));
+    let experiment = &report["failures"][0]["experiment"];
+    assert_eq!(experiment["with_faults"], counts(1, 1), "{report}");
+    assert_eq!(experiment["runs_without_fired_fault"], 2);
+}
+
+#[test]
+fn a_lost_report_prevents_claims_about_losses_and_differences() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = suite("$0 test -- sh -c 'kill -9 $PPID'; check TestOrders stored_once orders");
+    let report =
+        test(dir.path(), &format!("--topic orders --seeds 0 --no-shrink {ONLY_RETRIES}"), &script).out;
+    assert!(report.contains("Lost: unknown") && report.contains("could not be compared"), "{report}");
+}
+
+#[test]
+fn more_partitions_does_not_keep_a_stale_replay_green() {
+    let dir = tempfile::tempdir().unwrap();
+    let faults = "trouble = [{request = 'Produce', effect = 'more-partitions'},
+                             {request = 'Produce', topic = 'renamed', effect = 'refuse'}]";
+    std::fs::write(dir.path().join("stale.toml"), faults).unwrap();
+    let output =
+        test(dir.path(), "--replay stale.toml", "$0 topic create orders; echo pizza | $0 produce orders");
+    assert_eq!(output.code, Some(1));
+    let timeline = std::fs::read_to_string(dir.path().join("highwater-test/timeline.html")).unwrap();
+    for report in [output.out, timeline] {
+        assert!(report.contains("the code under test") && report.contains("renamed"), "{report}");
+    }
+}
+
+#[test]
+fn a_sweep_is_refused_if_only_the_fault_free_address_is_used() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = "echo pizza | $0 produce orders -b $HIGHWATER_FAULT_FREE_BOOTSTRAP";
+    let error = test(dir.path(), "--topic orders --seeds 0", script).err;
+    assert!(error.contains("must not use the fault-free address"), "{error}");
+}
+
+#[test]
+fn a_replay_that_fails_before_its_faults_does_not_blame_the_file() {
+    let report = test(directory_with_replay().path(), REPLAY, "false").out;
+    assert!(report.contains("although none") && !report.contains("names in the file"), "{report}");
+}
+
+#[test]
+fn an_interrupted_replay_reports_its_first_run() {
+    let dir = directory_with_replay();
+    let script =
+        suite("count_run; [ $run = 2 ] && kill $PPID && sleep 600; check TestOrders stored_once orders");
+    let output = test(dir.path(), REPLAY, &script);
+    assert_eq!(output.code, Some(143));
+    assert!(output.out.contains("interrupted") && output.out.contains("Stored twice"), "{}", output.out);
+}
+
+#[test]
+fn the_manual_has_a_section_for_each_row() {
+    let manual = include_str!("../../../../docs/test-results.md").to_lowercase();
+    for kind in RowKind::ALL {
+        assert!(manual.contains(&format!("### {}\n", kind.label())), "{kind:?}");
+    }
+}
+
+#[test]
+fn the_summary_separates_assertions_and_states_the_scope_of_its_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = format!("--topic orders --seeds 0..2 --keep-going --no-shrink {ONLY_RETRIES}");
+    let script = suite(
+        r"count_run; stored_once orders && exit; echo '--- FAIL: TestShop (0s)'; code=1
+          printf '    Error Trace:\t/src/shop_test.go:%s\n    Error:      \tShould be true\n' $run",
+    );
+    let report = test(dir.path(), &flags, &script).out;
+    for part in ["in the whole run (seed 0)", "true (shop_test.go:3)", "true (shop_test.go:4)"] {
+        assert!(report.contains(part), "{report}");
+    }
 }

@@ -43,6 +43,7 @@ async fn a_timeline_opens_at_its_fault_and_shows_the_history_of_a_record() {
             observations: Some(Observations::of([&report.details], Some("test_billing"))),
         }],
         replay_command: Some(format!("highwater test --replay seed-7.toml -- {MARKUP}")),
+        ..Heading::default()
     };
     open(&mut browser, &dir.path().join("run.html"), &page(&heading, &[(&report.timeline, &report.details)]));
     for phrase in [
