@@ -61,7 +61,10 @@ fn the_web_ui_outlives_a_failed_command_until_enter() {
     let script = "echo pizza | $0 produce orders; exit 7";
     let mut run = test_command(dir.path(), "--nodes 3 --topic orders:1 --login ada:b --keep-open", script);
     let mut run = run.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut stderr = BufReader::new(run.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let mut stderr = BufReader::new(run.stderr.take().unwrap())
+        .lines()
+        .map(Result::unwrap)
+        .inspect(|line| eprintln!("{line}"));
     let stays =
         stderr.find(|line| line.contains("the cluster stays")).expect("the run prints the web UI's address");
     let address = stays.split_once("http://").unwrap().1.trim_end_matches('/');
