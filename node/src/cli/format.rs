@@ -65,13 +65,13 @@ pub(super) struct FormatArgs {
     /// Make this node the only voter of a new cluster
     #[arg(long)]
     standalone: bool,
-    /// The first voters of a new cluster, or the nodes of one that runs [default: controller.quorum.voters]
+    /// The initial voters of a new cluster, or the nodes of a running cluster [default: controller.quorum.voters]
     #[arg(long, value_name = "ID@HOST:PORT[:DIRECTORY-ID]", value_delimiter = ',')]
     initial_controllers: Vec<InitialController>,
-    /// For a node that joins later: name the cluster when you start `highwater serve`
+    /// Format a node that joins a cluster later; specify that cluster when you start `highwater serve`
     #[arg(long)]
     no_initial_controllers: bool,
-    /// A SCRAM user with which a new cluster begins; may be repeated. Give all controllers the same
+    /// Create this SCRAM user in a new cluster; may be repeated. Specify the same users on every controller
     #[arg(long, short = 'S', value_name = "SCRAM-SHA-512=[name=NAME,password=PASSWORD]")]
     add_scram: Vec<String>,
     /// Succeed and change nothing if the directory is formatted already

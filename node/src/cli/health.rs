@@ -52,7 +52,8 @@ pub(super) struct HealthArgs {
     /// Like --sync, but also fail on any risk or finding, or if they are unknown
     #[arg(long, conflicts_with = "live")]
     strict: bool,
-    /// For a pre-stop hook: wait up to this long while the node serves clients and another replica or voter is missing
+    /// For a pre-stop hook: if another replica or voter is missing, wait up to this long for it to return. The command
+    /// waits only while this node serves clients
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["live", "sync", "strict"])]
     before_stop: Option<u32>,
 }

@@ -59,7 +59,7 @@ pub(super) struct AddArgs {
     /// Replace the password and the files of a user that exists
     #[arg(long)]
     replace: bool,
-    /// How often the password is hashed, from 4096 to 16384
+    /// The number of hash iterations for the password, from 4096 to 16384
     #[arg(long, value_name = "N", default_value_t = *ITERATIONS.start(), value_parser = clap::value_parser!(u32).range(4096..=16384))]
     iterations: u32,
     #[command(flatten)]

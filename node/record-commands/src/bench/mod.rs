@@ -42,32 +42,32 @@ pub struct BenchArgs {
     /// Run only these workloads (rows of the report); may be repeated
     #[arg(long = "row", value_enum)]
     rows: Vec<Row>,
-    /// How long a row takes in each round
+    /// How long each workload runs in each round
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// How often each row is run; the report shows the medians
+    /// How many times each workload runs; the report shows the medians
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Bytes of a record's value
     #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..1 << 20))]
     record_bytes: u32,
-    /// Records of a large batch, or of a transaction
+    /// The number of records in a large batch or in a transaction
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..100_000))]
     batch_records: u32,
-    /// Partitions of the topic; the rows with single records use the first
+    /// The number of partitions in the topic; single-record workloads use only the first partition
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=100))]
     partitions: i32,
     /// Replicas of each partition
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: i16,
-    /// The rows batches and fetch get a connection for each partition, to its leader. Without this they use one connection, for
-    /// the partitions of one broker
+    /// In the `batches` and `fetch` workloads, open one connection per partition, to its leader. Without this flag,
+    /// these workloads use a single connection and only the partitions of one broker
     #[arg(long)]
     connection_per_partition: bool,
-    /// The rows batches and fetch end after this many MB, if that is before --seconds
+    /// End the `batches` and `fetch` workloads after this many MB or after --seconds, whichever comes first
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 30))]
     megabytes: Option<u64>,
-    /// How large batches are compressed
+    /// The compression codec for large batches
     #[arg(short = 'z', long, value_enum, default_value_t)]
     compression: CodecArg,
     /// The broker's process id, to report its CPU time; for a cluster, those of all nodes, separated by commas
@@ -76,17 +76,19 @@ pub struct BenchArgs {
     /// Another Kafka-compatible broker to compare with
     #[arg(long, value_name = "HOST:PORT")]
     against: Option<String>,
-    /// The other broker's process, or those of its cluster
+    /// The other broker's process id; for a cluster, the process ids of all its nodes
     #[arg(long, value_name = "PID", value_delimiter = ',', requires = "against")]
     against_pid: Vec<u32>,
     /// Also measure the floor, a baseline: a minimal program that appends the same bytes to files, and sends them
     /// from there. It uses TLS if the broker does
     #[arg(long)]
     floor: bool,
-    /// Where the floor writes. Choose a directory on the broker's disk; nothing stays there
+    /// The directory for the files of the floor (the baseline program). Choose one on the broker's disk; no files are
+    /// left behind
     #[arg(long, value_name = "DIR", default_value = ".")]
     floor_dir: PathBuf,
-    /// Measure nothing, and serve the floor on this port of 127.0.0.1 for another load generator
+    /// Only run the floor (the baseline program) on this port of 127.0.0.1, so that another load generator can measure
+    /// it
     #[arg(long, value_name = "PORT", conflicts_with_all = ["floor", "rows", "against", "pid"])]
     serve_floor: Option<u16>,
     /// The floor of --serve-floor speaks TLS, with the key and the certificate in this PEM file

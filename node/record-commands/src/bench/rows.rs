@@ -30,11 +30,11 @@ pub(super) enum Row {
     Produce32,
     /// Reading back large batches
     Fetch,
-    /// From the send of a record until a waiting fetch has it
+    /// The time from sending a record until a waiting fetch receives it
     Latency,
     /// Transactions of --batch-records records; the times are those of the commits
     Transactions,
-    /// Reading such transactions back, of which every tenth was aborted
+    /// Reading back transactions, one in ten of which was aborted
     ReadCommitted,
 }
 

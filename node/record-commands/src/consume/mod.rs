@@ -93,16 +93,17 @@ pub struct ConsumeArgs {
     /// With read_committed, skip aborted transactions and stop before open ones
     #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted", value_parser = ["read_uncommitted", "read_committed"])]
     isolation_level: String,
-    /// Skip records that a broker's disk has damaged or that are deleted during the reading, and name their offsets on standard error
+    /// Skip records that are damaged on a broker's disk or are deleted while the command runs. Print the skipped
+    /// offsets on standard error
     #[arg(long)]
     skip_lost: bool,
     /// Print each record in this format
     #[arg(long, value_name = "FORMAT", default_value = "%v\\n")]
     format: Format,
-    /// Print and filter keys and values as they are stored, also those that name a schema
+    /// Print and filter keys and values as they are stored, even if they are encoded with a schema
     #[arg(long, conflicts_with_all = ["decode", "schema_registry", "key_format", "value_format", "avro_json"])]
     raw: bool,
-    /// Print keys and values that name a schema as JSON, wherever the output goes
+    /// Decode schema-encoded keys and values to JSON, even if the output is not a terminal
     #[arg(long)]
     decode: bool,
     #[command(flatten)]

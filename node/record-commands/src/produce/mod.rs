@@ -64,10 +64,11 @@ pub struct ProduceArgs {
     /// Give every record this key
     #[arg(short, long, conflicts_with = "key_separator")]
     key: Option<String>,
-    /// Split each line here into key and value, such as at : or \t; a line without it has no key
+    /// Split each line into key and value at this separator, such as `:` or `\t`; a line without the separator has no
+    /// key
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = escapes::separator)]
     key_separator: Option<Separator>,
-    /// Split the input here into records, such as at ; or \x1e [default: the end of a line]
+    /// Split the input into records at this separator, such as `;` or `\x1e` [default: the end of a line]
     #[arg(short = 'D', long, value_name = "TEXT", value_parser = escapes::separator, conflicts_with = "raw")]
     delimiter: Option<Separator>,
     /// Add a header to every record; may be repeated

@@ -13,7 +13,7 @@ use serde::de::IgnoredAny;
 /// The flags of `highwater produce` that name schemas.
 #[derive(Debug, Args)]
 pub(super) struct SchemaArgs {
-    /// Take each value as JSON, and send it in the schema of this subject
+    /// Parse each value as JSON, and encode it with the schema of this subject
     #[arg(long, value_name = "SUBJECT")]
     schema: Option<String>,
     /// Use this version of that subject [default: the latest]
@@ -34,7 +34,8 @@ pub(super) struct SchemaArgs {
     /// With --from-json, encode key_decoded and value_decoded in the schema that each record had
     #[arg(long, requires = "from_json")]
     pub(super) keep_schemas: bool,
-    /// Write although the schema has rules, which Highwater does not run: nothing is validated or encrypted
+    /// Send records even if the schema has rules. Highwater does not run those rules, so they validate and encrypt
+    /// nothing
     #[arg(long)]
     pub(super) skip_rules: bool,
     #[command(flatten)]

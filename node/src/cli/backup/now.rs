@@ -38,7 +38,7 @@ pub(in crate::cli) struct NowArgs {
     /// Upload all local data again, even if the store appears to have it
     #[arg(long)]
     anew: bool,
-    /// Give up the tiered records of partitions whose manifest the store has lost
+    /// If the store has lost a partition's manifest (its list of objects), abandon that partition's tiered records
     #[arg(long)]
     force: bool,
     /// Succeed although the backup lacks records that the cluster had already lost

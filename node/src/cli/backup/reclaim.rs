@@ -25,7 +25,8 @@ pub(in crate::cli) struct ReclaimArgs {
     /// Take ownership of the store; without this flag the command only shows the owner
     #[arg(long)]
     execute: bool,
-    /// Take it although another cluster still renews its lease, or its newest backup has records that this cluster may lack
+    /// Take ownership even if another cluster still renews its lease on the store, or the newest backup has records
+    /// that this cluster might lack
     #[arg(long, requires = "execute")]
     force: bool,
     #[command(flatten)]

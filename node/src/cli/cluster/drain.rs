@@ -39,7 +39,7 @@ Wait for the replicas before you restart the next node, or writes may stop.")]
 pub(in crate::cli) struct DrainArgs {
     #[command(flatten)]
     node: NodeArg,
-    /// Give up if it still leads partitions after this many seconds
+    /// Give up if the broker still leads partitions after this many seconds
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value_t = 60)]
     wait: u64,
     #[command(flatten)]

@@ -68,7 +68,7 @@ pub(super) enum ClusterCommand {
     Replace(voters::ReplaceArgs),
     /// Begin a new quorum on one stopped node, after most voters are lost
     RecoverQuorum(recover_quorum::RecoverQuorumArgs),
-    /// List, adopt or delete the logs that brokers have set aside because the metadata lack them
+    /// List, adopt or delete logs that brokers have set aside as unknown to the cluster's metadata
     Strays(strays::StraysArgs),
     /// Promote an observer of the metadata quorum to a voter
     AddVoter(voters::AddVoterArgs),

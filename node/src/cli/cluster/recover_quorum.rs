@@ -45,13 +45,13 @@ pub(in crate::cli) struct RecoverQuorumArgs {
     /// Read the node's settings from this file, for TLS and authentication towards the other nodes
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Change one of those settings; may be repeated
+    /// Override one of the node's settings; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
     #[command(flatten)]
     execute: ExecuteArgs,
-    /// Continue even if a process responds at the address of another voter, or a running node has metadata that
-    /// would be lost or cannot be read
+    /// Continue even if a process responds at another voter's address. Also continue if a running node's metadata would
+    /// be lost or cannot be read
     #[arg(long, requires = "execute", conflicts_with = "dry_run")]
     force: bool,
 }

@@ -88,7 +88,7 @@ until all replicas of the node are in sync. It may be repeated at any time.")]
 pub(in crate::cli) struct ReplaceArgs {
     #[command(flatten)]
     node: NodeArg,
-    /// Give up if its replicas are not in sync after this many seconds
+    /// Give up if the node's replicas are not in sync after this many seconds
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value_t = 86_400)]
     wait: u64,
     #[command(flatten)]

@@ -50,12 +50,12 @@ struct WhoseArgs {
 
 SET FOR shows where a value comes from. `start` is the file, variable or flag that a broker was started with.")]
 pub(in crate::cli) struct GetArgs {
-    /// Show the setting of this name, or those with this text in their names
+    /// Show only settings whose names contain this text; a full name shows only that setting
     #[arg(value_name = "TEXT")]
     filter: Option<String>,
     #[command(flatten)]
     whose: WhoseArgs,
-    /// Show those with their default value, too
+    /// Also show settings that have their default value
     #[arg(long)]
     all: bool,
     #[command(flatten)]

@@ -29,7 +29,7 @@ pub(in crate::cli) struct ShowArgs {
     topic: String,
     #[command(flatten)]
     selection: Selection,
-    /// Do not decode keys and values that name a schema
+    /// Do not decode keys and values that are encoded with a schema
     #[arg(long, conflicts_with = "schema_registry")]
     raw: bool,
     #[command(flatten)]

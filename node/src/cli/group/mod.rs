@@ -29,7 +29,7 @@ pub(super) enum GroupCommand {
     Explain(explain::ExplainArgs),
     /// Change the settings of a group
     Alter(settings::AlterArgs),
-    /// Delete groups without members, and their offsets
+    /// Delete empty groups and their offsets
     #[command(alias = "rm")]
     Delete(delete::DeleteArgs),
     /// Delete a group's offsets of a topic that it no longer reads

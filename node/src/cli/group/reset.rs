@@ -40,7 +40,7 @@ pub(in crate::cli) struct ResetArgs {
     all_topics: bool,
     #[command(flatten)]
     target: TargetArgs,
-    /// Make it a share group, if there is no group of this name yet
+    /// If the group does not exist yet, create it as a share group
     #[arg(long)]
     share: bool,
     /// Only print the new offsets, as lines for --from-file

@@ -26,7 +26,7 @@ pub(super) struct TargetArgs {
     /// Move to the first record from this time on, such as 2026-11-22T19:30:00Z, '1h ago' or @1763840000
     #[arg(long, value_name = "TIME", group = "target", allow_hyphen_values = true, value_parser = datetime::parse)]
     to_datetime: Option<Timestamp>,
-    /// Move back by this time from now, such as 1h or P1DT2H
+    /// Move to the offsets of this long ago, such as 1h or P1DT2H
     #[arg(long, value_name = "DURATION", group = "target", value_parser = datetime::parse_ago)]
     by_duration: Option<Timestamp>,
     /// Move by N records; -N moves back

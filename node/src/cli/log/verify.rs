@@ -33,7 +33,7 @@ No broker can start on the directory during the check. Exit codes: 0 intact, 1 c
 pub(in crate::cli) struct VerifyArgs {
     /// A data directory, a partition's directory, or a segment file
     path: PathBuf,
-    /// Read every record, too, which decompresses them
+    /// Also decompress the batches and read every record
     #[arg(short, long)]
     records: bool,
     /// Verify even if a broker is using the directory; unflushed data is not checked

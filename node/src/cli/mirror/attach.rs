@@ -25,7 +25,8 @@ pub(in crate::cli) struct AttachArgs {
     /// The groups
     #[arg(value_name = "GROUP", required = true)]
     groups: Vec<String>,
-    /// Replace the offsets that they have committed here; without it the command only shows them
+    /// Replace the offsets that the groups have committed on this cluster; without this flag the command only shows the
+    /// offsets
     #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
     #[command(flatten)]

@@ -22,10 +22,10 @@ pub(in crate::cli) struct ForgetArgs {
     /// Cluster id of the source
     #[arg(allow_hyphen_values = true)]
     cluster_id: String,
-    /// Forget only the offsets that are saved for this group; the source may have mirrors
+    /// Forget only the offsets that are saved for this group; this works even while mirrors of the source exist
     #[arg(long)]
     group: Option<String>,
-    /// Forget it; without it the command only shows the effects
+    /// Forget what was copied from the source; without this flag the command only shows the effects
     #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
     #[command(flatten)]

@@ -81,7 +81,7 @@ pub(super) fn run(command: &MirrorCommand, output: Output) -> Result<(), CliErro
 struct ScopeArgs {
     /// Name of the mirror
     name: String,
-    /// Only these of its topics [default: all]
+    /// Show only these topics of the mirror
     #[arg(value_name = "TOPIC", value_delimiter = ',')]
     topics: Vec<String>,
 }

@@ -37,7 +37,7 @@ pub(in crate::cli) struct PauseArgs {
 pub(in crate::cli) struct ResumeArgs {
     #[command(flatten)]
     scope: ScopeArgs,
-    /// Let stopped partitions drop the records that keep them from following the source
+    /// In stopped partitions, delete the local records that prevent further copying from the source
     #[arg(long)]
     truncate: bool,
     /// Drop them; without it --truncate shows what would be dropped

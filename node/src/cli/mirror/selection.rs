@@ -25,7 +25,7 @@ pub(super) struct SelectionArgs {
     /// Exclude ACLs whose user or resource matches this pattern, written as for --topics
     #[arg(long, alias = "exclude-acl", value_name = "PATTERN")]
     exclude_acls: Vec<String>,
-    /// Do not copy these settings of topics or groups, or these quotas, so that they can be set here
+    /// Do not copy these topic settings, group settings or quotas, so that you can set them on this cluster
     #[arg(long, alias = "exclude-setting", value_name = "NAME", value_delimiter = ',')]
     exclude_settings: Vec<String>,
     /// Clear all earlier exclusions

@@ -26,7 +26,7 @@ LAG counts the source's offsets that the copy lacks. BEHIND is the time since th
 pub(in crate::cli) struct StatusArgs {
     /// Name of the mirror [default: all]
     name: Option<String>,
-    /// Only these of its topics
+    /// Show only these topics of the mirror
     #[arg(value_name = "TOPIC", value_delimiter = ',')]
     topics: Vec<String>,
     /// Show each partition, with its offsets here and at the source

@@ -72,22 +72,22 @@ pub(super) struct RestoreArgs {
     /// Bring back only this topic, into the running cluster
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// Choose this one of several topics that have had that name
+    /// Select the topic by its id, if several topics have had the name given in --topic
     #[arg(long, value_name = "ID", requires = "topic", value_parser = parse_topic_id, allow_hyphen_values = true)]
     topic_id: Option<TopicId>,
-    /// Restore that topic without its schemas
+    /// Restore the topic given in --topic without its schemas
     #[arg(long, requires = "topic")]
     skip_schemas: bool,
-    /// Also restore the deleted topic's deny ACLs that have since been removed
+    /// Also restore the deny ACLs that applied to the deleted topic and have since been removed
     #[arg(long, requires = "topic")]
     restore_removed_denials: bool,
-    /// Restore the deleted topic without those deny ACLs
+    /// Restore the deleted topic, but do not bring back its removed deny ACLs
     #[arg(long, requires = "topic", conflicts_with = "restore_removed_denials")]
     skip_removed_denials: bool,
-    /// Restore that topic under this name; the original topic may then still exist
+    /// Give the restored topic this new name, so that you can restore it even while the original topic exists
     #[arg(long = "as", value_name = "NEW", requires = "topic")]
     new_name: Option<String>,
-    /// Only read this store, and copy its records into the cluster's own
+    /// Treat the backup's store as read-only, and copy its records into the cluster's own store
     #[arg(long, conflicts_with = "dry_run")]
     read_only: bool,
     /// With --read-only: take the cluster's own store and its keys from this settings file of a node
@@ -96,7 +96,8 @@ pub(super) struct RestoreArgs {
     /// Give every restored topic this setting, such as retention.ms=-1; may be repeated
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
-    /// Continue although this cluster protects the records less than the original, or expires offsets sooner
+    /// Continue even if this cluster gives the records weaker protection than they originally had, or expires group
+    /// offsets sooner
     #[arg(long)]
     allow_weaker_settings: bool,
     /// Read and check every object, and change nothing
@@ -105,10 +106,11 @@ pub(super) struct RestoreArgs {
     /// Copy all records to the brokers' disks, not only those of compacted topics
     #[arg(long)]
     download: bool,
-    /// Restore without the records of damaged or missing objects, and download topics that have lost records
+    /// Skip damaged or missing objects, and the records in them. Also allow a topic to be downloaded when some of its
+    /// records are marked as lost
     #[arg(long)]
     skip_damaged: bool,
-    /// Continue even if the old cluster may still write, or nodes of the new cluster are down
+    /// Continue even if the old cluster might still be writing to the store, or if nodes of the new cluster are down
     #[arg(long, conflicts_with_all = ["dry_run", "topic"])]
     force: bool,
     #[command(flatten)]

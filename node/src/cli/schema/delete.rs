@@ -29,7 +29,8 @@ pub(in crate::cli) struct DeleteArgs {
     /// Number of the version [default: all]
     #[arg(value_name = "VERSION", value_parser = clap::value_parser!(i32).range(1..))]
     number: Option<i32>,
-    /// Delete permanently: records that carry its id become unreadable, unless another subject has the schema
+    /// Delete permanently: records that carry a deleted schema's id become unreadable, unless another subject has the
+    /// same schema
     #[arg(long)]
     permanent: bool,
     /// Succeed if there is nothing to delete

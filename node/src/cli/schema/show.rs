@@ -24,10 +24,10 @@ pub(in crate::cli) struct ShowArgs {
     /// Name of the subject
     #[arg(required_unless_present = "id")]
     subject: Option<String>,
-    /// Number of the version, also of a deleted one [default: latest]
+    /// The version number; deleted versions can be shown too [default: latest]
     #[arg(value_name = "VERSION", value_parser = parse_version)]
     number: Option<VersionArg>,
-    /// Show the schema that records name by this id or GUID
+    /// Show the schema with this id or GUID, as found in records
     #[arg(long, conflicts_with = "subject", value_parser = parse_id)]
     id: Option<SchemaId>,
     /// Show what has changed since this version, and whether it is compatible [default: the one before]

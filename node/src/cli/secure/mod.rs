@@ -52,7 +52,7 @@ pub(super) struct InitArgs {
     /// Write the files into this directory
     #[arg(value_name = "DIR", default_value = "highwater-secure")]
     dir: PathBuf,
-    /// Where clients reach node 1, 2 and so on
+    /// The addresses at which clients reach the nodes, in order, starting with node 1
     #[arg(long = "node", value_name = "HOST[:PORT]", value_delimiter = ',', default_value = "localhost:9092", value_parser = parse_node)]
     nodes: Vec<HostPort>,
     /// Add a host name or IP address to the certificate of the Nth node in --node; may be repeated
@@ -61,7 +61,7 @@ pub(super) struct InitArgs {
     /// Make a certificate for this client; may be repeated
     #[arg(long = "client", value_name = "NAME", value_parser = parse_client)]
     clients: Vec<String>,
-    /// Give the files that nodes read to this account, such as that of the systemd service; needs root
+    /// Make this account, such as the systemd service's user, the owner of the nodes' files; needs root
     #[arg(long, value_name = "USER")]
     owner: Option<String>,
     /// Days for which the certificates of nodes and clients are valid

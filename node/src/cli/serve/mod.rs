@@ -87,12 +87,12 @@ pub struct ServeArgs {
     config_file: Option<PathBuf>,
     #[command(flatten)]
     settings: SettingsArgs,
-    /// Remove all data when the broker exits. It also exits with the process that started it, unless it runs
-    /// in the background (&, nohup, setsid)
+    /// Remove all data when the broker exits. The broker also exits when its parent process does, unless the broker
+    /// runs in the background (&, nohup, setsid)
     #[arg(long, conflicts_with_all = ["data_dir", "default_data_dir"])]
     ephemeral: bool,
-    /// Controllers of the cluster. For a new cluster give every node the same list, for an existing one any of its
-    /// nodes [default: those that its directory was formatted with, or this node alone]
+    /// Controllers of the cluster. For a new cluster, give every node the same list. To join an existing cluster, list
+    /// any of its nodes [default: the controllers that the data directory was formatted with, or this node alone]
     #[arg(long, value_name = "ID@HOST:PORT", value_delimiter = ',')]
     initial_controllers: Vec<InitialController>,
     /// The web UI address that `highwater dev` prefers; used if none is configured and the port is free

@@ -115,10 +115,11 @@ pub(super) struct TestArgs {
     /// Continue with the remaining seeds after a failure
     #[arg(long, requires = "seeds")]
     keep_going: bool,
-    /// Save a failure with all its faults, and do not replay it; the control runs still happen
+    /// Save a failed run with all its faults, instead of replaying it to remove unneeded ones; the control runs
+    /// (without faults) still happen
     #[arg(long, requires = "seeds")]
     no_shrink: bool,
-    /// Inject the faults of this file, and repeat a failed run with and without them
+    /// Inject the faults saved in this file. If the run fails, repeat it with and without the faults
     #[arg(long, value_name = "FILE")]
     replay: Option<PathBuf>,
     /// Run this many seeds in parallel; the command must share no files or ports between its runs [default: 1]

@@ -31,7 +31,7 @@ pub(in crate::cli) struct DescribeArgs {
     /// Names of the topics
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Show all settings, not only those that the topic changes
+    /// Show all settings, not only those that the topic overrides
     #[arg(long)]
     all_configs: bool,
     #[command(flatten)]
