@@ -81,7 +81,7 @@ pub(super) fn run(command: &MirrorCommand, output: Output) -> Result<(), CliErro
 struct ScopeArgs {
     /// Name of the mirror
     name: String,
-    /// Show only these topics of the mirror
+    /// Apply the command only to these topics of the mirror [default: all]
     #[arg(value_name = "TOPIC", value_delimiter = ',')]
     topics: Vec<String>,
 }
