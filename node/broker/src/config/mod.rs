@@ -302,7 +302,7 @@ impl ConfigLoader {
                     definition.name
                 )),
                 (Ok(()), Some(warning)) if is_bound_users => {
-                    self.errors.push(format!("{origin}: {name}: {warning}"))
+                    self.errors.push(format!("{origin}: {name}: {warning}"));
                 }
                 _ if is_bound_users && has_partial_wildcard(&value) => self.errors.push(format!(
                     "{origin}: {name} does not support patterns; list each user, or use * alone for all users"

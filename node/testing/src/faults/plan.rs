@@ -67,17 +67,17 @@ pub(crate) struct FaultPlan {
 /// Which faults may hit and count a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Exposure {
-    AllFaults,
-    TestFaults,
-    NoFaults,
+    All,
+    SetByTests,
+    Exempt,
 }
 
 impl Exposure {
     fn includes(self, armed: &ArmedFault) -> bool {
         // This effect changes a topic for all clients, so it has fired as soon as any of them uses the topic.
         armed.fault.effect == FaultEffect::MorePartitions
-            || self == Self::AllFaults
-            || (self == Self::TestFaults && armed.origin.is_test())
+            || self == Self::All
+            || (self == Self::SetByTests && armed.origin.is_test())
     }
 }
 
@@ -161,7 +161,7 @@ impl FaultPlan {
         let exposure = self.exposure(info);
         self.filter.record_matches(info, &mut self.usage.matched);
         self.survey_filter.record_matches(info, &mut self.usage.matched);
-        if exposure == Exposure::AllFaults && self.survey_filter.allows(info) {
+        if exposure == Exposure::All && self.survey_filter.allows(info) {
             self.usage.count(info, sender);
         }
         for armed in &mut self.armed {
@@ -251,11 +251,11 @@ impl FaultPlan {
 
     fn exposure(&self, info: RequestInfo<'_>) -> Exposure {
         if info.role == ClientRole::FaultFree {
-            Exposure::NoFaults
+            Exposure::Exempt
         } else if self.suspended_by.is_none() && self.filter.allows(info) {
-            Exposure::AllFaults
+            Exposure::All
         } else {
-            Exposure::TestFaults
+            Exposure::SetByTests
         }
     }
 

@@ -138,7 +138,7 @@ impl<'a> Tracer<'a, '_> {
                 self.open.entry(*id).or_default().commits.push((entry, partition, *next));
             }
             Fact::Committed { partition, next, is_stored: true, .. } => {
-                self.commit(entry, partition, *next, step)
+                self.commit(entry, partition, *next, step);
             }
             Fact::TransactionEnded { producer_id, is_commit: true, is_stored: true } => {
                 self.end_transaction(*producer_id, Transaction::Committed);
