@@ -200,6 +200,11 @@ class Cluster {
    */
   async #expect(command, topic, expected) {
     checkOptions(expected, ["count", "values", "keys", "timeoutMs", "fromBeginning", "context"]);
+    for (const [name, value] of Object.entries(expected)) {
+      if (["count", "values", "keys"].includes(name) && (value === undefined || value === null)) {
+        throw new TypeError(`${name} is ${value}: pass a value, or omit the option`);
+      }
+    }
     // Among concurrent tests, the oldest one's records include those of the real caller.
     const test = this.#owner ?? tracker.callers(expected.context)[0];
     const fields = {

@@ -77,3 +77,8 @@ test("invalid arguments are reported", async () => {
 test("an open cluster does not keep its process alive", () => {
   execFileSync(process.execPath, ["--eval", "require('highwater-test').Cluster.start()"], { timeout: 60_000 });
 });
+
+test("an undefined expectation is refused", async () => {
+  const kafka = await Cluster.forTest();
+  await assert.rejects(kafka.waitFor("orders", { keys: undefined }), /keys is undefined/);
+});

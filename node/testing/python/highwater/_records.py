@@ -40,6 +40,8 @@ class StoredRecord(RecordPosition):
 def encode_list(name: str, items: Iterable[str | bytes] | None) -> dict[str, list[str | None]]:
     if isinstance(items, (str, bytes)):
         raise TypeError(f"{name} must be a list: write {name}=[{items!r}]")
+    if isinstance(items, Mapping):
+        raise TypeError(f"{name} must be a list, not a mapping: pass its .keys() or its .values()")
     return {} if items is None else {f"{name}_base64": [encode(item) for item in items]}
 
 

@@ -68,3 +68,8 @@ def test_attach_uses_the_cluster_of_the_run(pytester: pytest.Pytester) -> None:
     subprocess.run([binary, "test", "--", sys.executable, "-m", "pytest"], check=True)
     with pytest.raises(HighwaterError, match="no cluster to attach to"):
         Cluster.attach()
+
+
+def test_a_mapping_is_refused_because_its_values_would_go_unchecked(kafka: Cluster) -> None:
+    with pytest.raises(TypeError, match="not a mapping"):
+        kafka.wait_for("orders", keys={"ada": "pizza"})
