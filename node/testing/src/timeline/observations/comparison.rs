@@ -157,9 +157,11 @@ impl<'a> Comparison<'a> {
     /// A retry is unrecognisable if its value has a new id or time.
     fn reclassify(&self, row: &mut Row) {
         let Some(topic) = &row.topic else { return };
+        // A record that was stored and then rebuilt counts twice, and would make up for the loss of another.
+        let unacknowledged = self.totals.get(topic.as_str()).map_or(0, |it| it.unacknowledged);
         let has_usual_records = [Measure::All, Measure::Distinct].into_iter().all(|measure| {
             let passing = self.passing_totals(topic, measure);
-            *passing.start() > 0 && *passing.end() <= self.total(topic, measure)
+            *passing.start() > 0 && *passing.end() + unacknowledged <= self.total(topic, measure)
         });
         if has_usual_records
             && row.keys_missing == 0

@@ -55,6 +55,9 @@ struct TopicTotals {
     duplicates: usize,
     /// Records that may be stored at an unknown offset, as with `acks=0`.
     untraced: usize,
+    /// Distinct stored records that no client saw succeed. Each may have been written again with another value.
+    #[serde(default)]
+    unacknowledged: usize,
 }
 
 /// The observations of one test in one run.
@@ -264,6 +267,7 @@ impl Observed {
                     known.stored += topic.stored;
                     known.duplicates += topic.duplicates;
                     known.untraced += topic.untraced;
+                    known.unacknowledged += topic.unacknowledged;
                 }
                 None => self.topics.push(topic.clone()),
             }

@@ -539,3 +539,16 @@ fn headers_identify_records_without_a_value_across_several_retries() {
     });
     check(&observations, &[StoredTwice], "2 extra copies in events.");
 }
+
+#[test]
+fn a_stored_and_rebuilt_record_does_not_make_up_for_a_lost_one() {
+    let observations = compare(DENIED, |it, fault| {
+        if fault.is_some() {
+            it.write(Plain(5), "updates", "account=a1", RESPONSE_LOST);
+        }
+        it.write(Plain(5), "updates", "account=a2", OK);
+        it.write(Plain(5), "updates", "account=b", fault);
+        it.write(Plain(5), "updates", "account=c", OK);
+    });
+    check(&observations, &[NeverStored], "account");
+}

@@ -33,6 +33,7 @@ type FailedRecords<'a> = SortedMap<(&'a str, u64), FailedRecord<'a>>;
 pub(super) fn observe(window: &mut Window<'_>) {
     let failed = failed_records(window);
     count_duplicates(window);
+    count_unacknowledged(window);
     count_overtaken(window, &failed);
     if window.is_complete {
         count_missing(window, failed);
@@ -65,7 +66,7 @@ fn failed_records<'a>(window: &mut Window<'a>) -> FailedRecords<'a> {
                 Stored::At(_) => {}
                 Stored::No => add(topic, record, entry.step.number, WriteOutcome::Refused),
                 Stored::Unknown if entry.has_failed() => {
-                    add(topic, record, entry.step.number, WriteOutcome::Unacknowledged)
+                    add(topic, record, entry.step.number, WriteOutcome::Unacknowledged);
                 }
                 Stored::Unknown => sent_without_acks.push((topic, record.hash)),
             }
@@ -267,6 +268,24 @@ fn describe_commit(
         };
     cited.push(commit.step);
     Some(format!("{} commits it{others} at step {}, {order} that write", commit.client, commit.step))
+}
+
+fn count_unacknowledged(window: &mut Window<'_>) {
+    let failed = window.stored().filter(|it| window.entry(it.history.written.step).has_failed());
+    let mut records: SortedSet<_> = failed.map(|it| (&*it.partition.topic, it.record.hash)).collect();
+    for (entry, fact) in window.facts() {
+        if let Fact::Wrote(write) = fact
+            && write.stored != Stored::No
+            && !entry.has_failed()
+        {
+            for record in &write.records {
+                records.remove(&(&*write.partition.topic, record.hash));
+            }
+        }
+    }
+    for (topic, _) in records {
+        window.totals(topic).unacknowledged += 1;
+    }
 }
 
 fn count_duplicates(window: &mut Window<'_>) {
