@@ -81,7 +81,7 @@ impl Verdict {
         let stem = self.seed.map_or("timeline".to_owned(), |seed| format!("seed-{seed}"));
         let path = args.out().join(format!("{stem}.{extension}"));
         // Write atomically, so that Ctrl-C cannot replace a complete file with a partial one.
-        let partial = args.out().join(format!(".{stem}.{extension}.new"));
+        let partial = args.out().join(format!(".{stem}.{extension}.{}.new", std::process::id()));
         let written = fs::create_dir_all(args.out())
             .and_then(|()| fs::write(&partial, text))
             .and_then(|()| fs::rename(&partial, &path));
