@@ -143,11 +143,8 @@ impl Controls {
 
     /// Runs the command `times` times with `setup`, but without its faults.
     pub(super) fn run(&mut self, runner: Runner<'_>, setup: &Setup, times: u32) -> Result<(), CliError> {
-        let mut setup = setup.clone();
-        setup.troubles.clear();
-        setup.seed = None;
         for _ in 0..times {
-            let trial = runner.run(&setup)?;
+            let trial = runner.run_without_faults(setup)?;
             trial.log("a control run");
             self.add(&trial);
         }

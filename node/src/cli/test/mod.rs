@@ -9,6 +9,7 @@ mod experiment;
 mod failure;
 mod interruption;
 mod junit;
+mod marks;
 mod results;
 mod search;
 mod secured;

@@ -4,6 +4,7 @@ use super::CliError;
 use super::coverage::FaultCoverage;
 use super::experiment::{Controls, REPETITIONS};
 use super::junit::Case;
+use super::marks::{NOT_PASSED, UnpassedTests};
 use super::shrink::Shrinker;
 use super::summary::{GroupKey, Summary};
 use super::trial::{Runner, Trial, deduplicate};
@@ -12,7 +13,7 @@ use super::verdict::Verdict;
 use highwater_command_support::output::note;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
-use highwater_operations::words::count;
+use highwater_operations::words::{count, plain};
 use highwater_test::sweep::Survey;
 use highwater_test::{Fault, FaultEffect, Options, Setup};
 use std::ops::Range;
@@ -37,6 +38,7 @@ pub(super) fn run(runner: Runner<'_>, base: &Setup, seeds: Range<u64>) -> Result
         }
     }
     let mut survey = Survey::of(&baseline[0].reports, &baseline[1].reports);
+    check_baseline(&baseline, &survey)?;
     let misses_services = args.should_target_services() && !base.only.is_empty() && !survey.has_service();
     if misses_services {
         note("no request is known to come from a service, so faults hit all clients");
@@ -53,7 +55,7 @@ pub(super) fn run(runner: Runner<'_>, base: &Setup, seeds: Range<u64>) -> Result
     let duration = baseline[0].duration.max(baseline[1].duration);
     let controls = Mutex::new(Controls::with_baseline(&baseline));
     let expected_failures = &controls.lock().expected_failures.clone();
-    let usually_skipped = baseline.iter().flat_map(Trial::skipped_tests).collect();
+    let usually_unpassed = baseline.iter().flat_map(|trial| UnpassedTests::of(trial).names()).collect();
     drop(baseline);
     note(format!(
         "it passes in {:.1} s; trying {}",
@@ -67,7 +69,7 @@ pub(super) fn run(runner: Runner<'_>, base: &Setup, seeds: Range<u64>) -> Result
     if base.sets_default_partitions() {
         without.push(FaultEffect::MorePartitions.name().to_owned());
     }
-    let sweep = Sweep { runner, base, survey: &survey, without: &without, usually_skipped, controls };
+    let sweep = Sweep { runner, base, survey: &survey, without: &without, usually_unpassed, controls };
     let verdict = sweep.conclude(sweep.search(seeds)?);
     Ok(Verdict { unfired_faults, ..verdict })
 }
@@ -82,6 +84,22 @@ fn report_failed_baseline(runner: Runner<'_>, baseline: &[Trial]) -> Result<Verd
     verdict.save_run(runner.args, failed)?;
     verdict.cases = vec![Case::new("without faults", &verdict, failed.duration)];
     Ok(verdict)
+}
+
+/// Fails if the baseline exits with code 0 although its service does not start, or none of its tests passes.
+fn check_baseline(baseline: &[Trial], survey: &Survey) -> Result<(), CliError> {
+    if !survey.has_service()
+        && let Some(failure) = baseline.iter().find_map(|trial| trial.service_failure.as_ref())
+    {
+        return Err(CliError::new(format!(
+            "{failure}, so seeds would not test it\n  a run without --seeds shows its output"
+        )));
+    }
+    let Some(tests) = baseline.iter().find_map(UnpassedTests::if_none_passed) else { return Ok(()) };
+    Err(CliError::new(format!(
+        "no test passes without faults: {}\n  {NOT_PASSED}",
+        plain(&tests.to_string())
+    )))
 }
 
 /// Fails if the baseline has no request that a seed can hit.
@@ -158,7 +176,7 @@ struct Sweep<'a> {
     base: &'a Setup,
     survey: &'a Survey,
     without: &'a [String],
-    usually_skipped: SortedSet<String>,
+    usually_unpassed: Vec<String>,
     controls: Mutex<Controls>,
 }
 
@@ -273,8 +291,12 @@ impl Sweep<'_> {
             trial = self.run_seed(&setup, &legacy_options)?;
         }
         trial.log(&format!("seed {seed}"));
+        let unpassed = UnpassedTests::of(&trial).except(&self.usually_unpassed);
         let verdict = if trial.has_passed() {
             let mut verdict = Verdict::new(&trial, Some(seed));
+            if unpassed.has_failure() {
+                verdict.reject(&unpassed);
+            }
             verdict.save_run(self.runner.args, &trial)?;
             verdict
         } else {
@@ -284,7 +306,7 @@ impl Sweep<'_> {
         if let Some(path) = verdict.replay.as_ref().or(verdict.timeline.as_ref()) {
             note(format!("it is saved as {path}"));
         }
-        let skipped = trial.skipped_tests().difference(&self.usually_skipped).cloned().collect();
+        let skipped = UnpassedTests::if_none_passed(&trial).unwrap_or(unpassed).names();
         Ok(SeedResult { seed, duration: trial.duration, fired: trial.fired_faults, skipped, verdict })
     }
 

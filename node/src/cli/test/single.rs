@@ -5,6 +5,7 @@ use super::child::Termination;
 use super::experiment::{Controls, REPETITIONS};
 use super::interruption::Interruption;
 use super::junit::Case;
+use super::marks::UnpassedTests;
 use super::trial::{Runner, Trial};
 use super::verdict::Verdict;
 use super::web_ui::WebUi;
@@ -18,8 +19,6 @@ const NO_FAULT_REPORTED: &str = "The replay may have tested nothing: no fault is
 const FAILED_WITHOUT_FAULT: &str = "The command failed, although none of the replay's faults fired.";
 const ONLY_MORE_PARTITIONS: &str = "None of the replay's faults hit a request of the code under test. \
                                     Check the names in the file, and the address that the service uses.";
-const ONLY_SKIPPED_TESTS: &str = "The replay has tested nothing: its faults hit only tests that were then skipped. \
-                                  Let those tests fail instead.";
 const INTERRUPTED: &str = "The repetitions were interrupted, so this report covers only the first run.";
 const TIMED_OUT: &str = "No control run was made, because the replay has used up its time limit. \
                          To make one, run the command without --replay.";
@@ -28,7 +27,7 @@ const PORT_IN_USE: &str = "No control run was made, because --keep-open keeps th
 /// Returns the verdict, the exit code for a failure, and the web UI that `--keep-open` retains.
 pub(super) fn run(runner: Runner<'_>, setup: &Setup) -> Result<(Verdict, u8, Option<WebUi>), CliError> {
     let mut trial = runner.run(setup)?;
-    let web_ui = trial.web_ui.take().and_then(|web_ui| runner.args.keep_open.then_some(web_ui));
+    let mut web_ui = trial.web_ui.take().and_then(|web_ui| runner.args.keep_open.then_some(web_ui));
     let mut exit_code = trial.end.code().max(1);
     let duration = trial.duration;
     let has_faults = setup.seed.is_some() || !setup.troubles.is_empty();
@@ -37,6 +36,16 @@ pub(super) fn run(runner: Runner<'_>, setup: &Setup) -> Result<(Verdict, u8, Opt
         verdict.replay_error = replay_error(&trial);
     }
     verdict.passed &= verdict.replay_error.is_none();
+    if has_faults && verdict.passed {
+        // The control run may need this cluster's port.
+        if setup.port.is_some_and(|port| port > 0) {
+            web_ui = None;
+        }
+        let unpassed = unpassed_tests(runner, setup, &trial)?;
+        if !unpassed.is_empty() {
+            verdict.reject(&unpassed);
+        }
+    }
     if verdict.passed {
         verdict.unfired_faults.iter().for_each(|fault| note(fault.unfired_warning()));
     }
@@ -71,13 +80,21 @@ fn replay_error(trial: &Trial) -> Option<&'static str> {
     if trial.fired_faults.is_empty() {
         return Some(if trial.reports_lost == 0 { NO_FAULT_FIRED } else { NO_FAULT_REPORTED });
     }
-    if !trial.has_exercised_faults() {
-        return Some(ONLY_MORE_PARTITIONS);
+    (!trial.has_exercised_faults()).then_some(ONLY_MORE_PARTITIONS)
+}
+
+/// The tests because of which a replay with exit code 0 does not count as passed.
+fn unpassed_tests(runner: Runner<'_>, setup: &Setup, replay: &Trial) -> Result<UnpassedTests, CliError> {
+    if let Some(tests) = UnpassedTests::if_none_passed(replay) {
+        return Ok(tests);
     }
-    let skipped = trial.skipped_tests();
-    let tests_hit: Vec<_> = trial.injected_hits().filter_map(|hit| hit.test.as_ref()).collect();
-    (!tests_hit.is_empty() && tests_hit.into_iter().all(|test| skipped.contains(test)))
-        .then_some(ONLY_SKIPPED_TESTS)
+    let tests = UnpassedTests::of(replay);
+    if tests.is_empty() {
+        return Ok(tests);
+    }
+    note("some tests did not pass; checking whether they pass without faults");
+    let control = Runner { should_capture_output: true, ..runner }.run_without_faults(setup)?;
+    Ok(tests.except(&UnpassedTests::of(&control).names()))
 }
 
 fn run_experiment(runner: Runner<'_>, setup: &Setup, mut first: Trial) -> Result<Verdict, CliError> {
@@ -91,10 +108,14 @@ fn run_experiment(runner: Runner<'_>, setup: &Setup, mut first: Trial) -> Result
     first.collect_results(runner.expected_failures);
     let mut replays = vec![first];
     // A run whose output went to the terminal may not name its failed tests, and cannot be counted for them.
-    let uncounted = usize::from(replays[0].has_unknown_failures());
+    let mut uncounted = usize::from(replays[0].has_unknown_failures());
     while replays.len() < uncounted + REPETITIONS as usize {
         let trial = runner.run(&setup)?;
         trial.log("a replay");
+        let mut names = replays[0].results.failed.iter().filter_map(|test| test.name.as_deref());
+        if names.any(|name| trial.results.has_only_failed_subtests(name)) {
+            uncounted = 1;
+        }
         replays.push(trial);
     }
     let trial = most_informative(&replays);
@@ -112,7 +133,9 @@ fn most_informative(replays: &[Trial]) -> &Trial {
         let mut names = first.results.failed.iter().filter_map(|test| test.name.as_deref());
         trial.end.code() == first.end.code()
             && trial.may_have_fired_fault()
-            && names.all(|name| trial.results.failure_of(name).is_some())
+            && names.all(|name| {
+                trial.results.failure_of(name).is_some() || trial.results.has_only_failed_subtests(name)
+            })
     };
     let has_errors = |trial: &&Trial| trial.results.failed.iter().all(|test| test.error.is_some());
     replays.iter().filter(is_equivalent).find(has_errors).unwrap_or(first)

@@ -6,13 +6,13 @@ use super::variables::{self, Variable};
 use highwater_command_support::output::note;
 use highwater_operations::words::count;
 use highwater_test::Service;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The delay before a crashed service restarts.
 const RESTART_DELAY: Duration = Duration::from_millis(500);
@@ -50,9 +50,20 @@ impl fmt::Display for ServiceCommand {
 pub(super) struct ServiceExits {
     crashes: Cell<u64>,
     has_finished: Cell<bool>,
+    /// The last crash, until the service recovers from it.
+    pub(super) failure: RefCell<Option<String>>,
+    /// How long the service ran before that crash.
+    uptime: Cell<Duration>,
 }
 
 impl ServiceExits {
+    /// Clears `failure` once the service has clearly outlived its previous attempt. Never returns.
+    async fn watch_recovery<T>(&self) -> T {
+        tokio::time::sleep(self.uptime.get() * 2 + RESTART_DELAY).await;
+        self.failure.take();
+        std::future::pending().await
+    }
+
     /// A sentence for the verdict, since the brokers cannot see why a service is silent.
     pub(super) fn describe(&self, command: &ServiceCommand) -> Option<String> {
         let crashed = format!("crashed {}", count(self.crashes.get(), "time", "times"));
@@ -98,14 +109,17 @@ impl Supervisor<'_> {
     /// Runs the service until it exits or is killed. Returns whether to restart it.
     async fn run_once(&self) -> Result<bool, CliError> {
         let mut processes = ProcessGroup::start(self.shell()?, Grouping::Separate)?;
+        let started_at = Instant::now();
         let end = tokio::select! {
             biased;
             () = self.service.kill_requested() => None,
             end = processes.wait(None) => Some(end?),
+            never = self.exits.watch_recovery() => never,
         };
         drop(processes);
         if end.is_some_and(|end| end.code() == 0) {
             self.exits.has_finished.set(true);
+            self.exits.failure.take();
             return Ok(false);
         }
         self.service.report_exit();
@@ -114,6 +128,8 @@ impl Supervisor<'_> {
             Some(end) if CANNOT_RUN.contains(&end.code()) => return Err(self.cannot_run(end)),
             Some(end) => {
                 self.exits.crashes.set(self.exits.crashes.get() + 1);
+                self.exits.uptime.set(started_at.elapsed());
+                self.exits.failure.replace(Some(format!("the service `{}` fails with {end}", self.command)));
                 self.report(&format!("has failed with {end}, and restarts"));
                 tokio::time::sleep(RESTART_DELAY).await;
             }

@@ -59,6 +59,8 @@ pub(super) struct Trial {
     pub(super) unfired_faults: Vec<Fault>,
     /// Sentences about each `--service` that exited or could not reach the tests.
     pub(super) service_notes: Vec<String>,
+    /// Describes a `--service` that was still crashing when the command ended.
+    pub(super) service_failure: Option<String>,
     /// The reports of the runner's cluster, and of the clusters that the command started itself.
     pub(super) reports: Vec<Report>,
     /// How many clusters were killed before they could report.
@@ -83,6 +85,14 @@ impl Runner<'_> {
 
     pub(super) fn run(&self, setup: &Setup) -> Result<Trial, CliError> {
         self.run_with(setup, &setup.nearest_options())
+    }
+
+    pub(super) fn run_without_faults(&self, setup: &Setup) -> Result<Trial, CliError> {
+        let mut setup = setup.clone();
+        setup.troubles.clear();
+        setup.seed = None;
+        setup.access.has_page = false;
+        self.run(&setup)
     }
 
     /// Clusters that the command starts with release 547a25a of our packages get `legacy_options`.
@@ -132,6 +142,7 @@ impl Runner<'_> {
             unfired_faults: deduplicate(unfired.chain(reports.iter().flat_map(|report| &report.unfired))),
             fired_faults,
             service_notes: self.service_notes(&exits, &reports[1..]),
+            service_failure: exits.iter().find_map(|it| it.failure.take()),
             reports,
             reports_lost,
             web_ui,
@@ -251,10 +262,6 @@ impl Trial {
             "" => output.clone(),
             services => format!("[output of --service]\n{services}\n[output of the command]\n{output}"),
         })
-    }
-
-    pub(super) fn skipped_tests(&self) -> SortedSet<String> {
-        self.reports.iter().flat_map(|report| &report.skipped_tests).cloned().collect()
     }
 
     /// The hits of the seed's or a replay file's faults.

@@ -4,6 +4,7 @@ use super::artifacts::TimelineData;
 use super::coverage::FaultCoverage;
 use super::failure::TestFailure;
 use super::junit::Case;
+use super::marks::{NOT_PASSED, UnpassedTests};
 use super::summary::Summary;
 use super::trial::{Trial, deduplicate};
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -45,7 +46,7 @@ pub(super) struct Verdict {
     /// The faults of the replay file or of tests that never fired.
     #[serde(rename = "unmet")]
     pub(super) unfired_faults: Vec<Fault>,
-    /// Set if a replay fails because it has not tested its faults.
+    /// Set if a replay fails because it has not tested its faults, or if exit code 0 hides a test's result.
     pub(super) replay_error: Option<&'static str>,
     pub(super) findings: Vec<Finding>,
     /// Names the gravest row of all failed tests.
@@ -107,6 +108,14 @@ impl Verdict {
         verdict.failed_tests.sort();
         verdict.update_diagnosis();
         verdict
+    }
+
+    /// Fails a run that exited with code 0.
+    pub(super) fn reject(&mut self, tests: &UnpassedTests) {
+        let subject = self.seed.map_or("The replay".to_owned(), |seed| format!("Seed {seed}"));
+        self.passed = false;
+        self.replay_error = Some(NOT_PASSED);
+        self.notes.push(format!("{subject} does not count as passed: {tests}."));
     }
 
     /// Derives `diagnosis` and `findings` from the failed tests.

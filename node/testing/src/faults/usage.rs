@@ -43,7 +43,7 @@ pub(crate) struct Usage {
     #[serde(skip)]
     running: Vec<String>,
     /// The test that a Rust cluster derives from its thread's name. It encloses any explicitly marked test.
-    #[serde(skip)]
+    #[serde(default)]
     pub(crate) implicit_test: Option<String>,
     #[serde(skip)]
     topics_with_explicit_partitions: SortedSet<String>,

@@ -80,6 +80,11 @@ impl Report {
         self.failed_tests.extend(self.running_tests.iter().cloned());
     }
 
+    /// Whether passing tests report their results here. Rust's implicit tests and older fixtures report only failures.
+    pub fn has_marks(&self) -> bool {
+        self.details.test_names().any(|test| Some(test) != self.usage.implicit_test.as_deref())
+    }
+
     /// Whether a client has sent a request that the timeline records.
     pub fn has_requests(&self) -> bool {
         self.timeline.steps.iter().any(|step| step.request.is_some())

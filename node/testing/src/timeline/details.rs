@@ -56,6 +56,11 @@ pub struct Details {
 }
 
 impl Details {
+    /// The tests that have begun on this cluster.
+    pub fn test_names(&self) -> impl Iterator<Item = &str> {
+        self.tests.iter().map(|test| test.name.as_str())
+    }
+
     /// False for the report of a cluster of release 0.1.5 or earlier.
     pub const fn has_observations(&self) -> bool {
         self.observed.is_some()

@@ -236,3 +236,55 @@ fn the_summary_separates_assertions_and_states_the_scope_of_its_rows() {
         assert!(report.contains(part), "{report}");
     }
 }
+
+#[test]
+fn exit_code_0_needs_passing_tests() {
+    let dir = directory_with_replay();
+    for (tests, reason) in [
+        ("stored_once orders; end true", "orders failed"),
+        ("stored_once orders; end false true", "orders was skipped"),
+        ("stored_once orders && end false", "orders never ended"),
+        ("stored_once orders || bad=true; end false; begin audit; end ${bad:-false}", "audit failed"),
+    ] {
+        let script = suite(&format!("begin orders; {tests}; code=0"));
+        for flags in [REPLAY.to_owned(), format!("--topic orders --seeds 0 {ONLY_RETRIES}")] {
+            let output = test(dir.path(), &flags, &script);
+            let text = output.out + &output.err;
+            assert!(output.code == Some(1) && text.contains(reason) && text.contains("pipefail"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn expected_failures_retries_and_plain_runs_keep_exit_code_0() {
+    let dir = directory_with_replay();
+    let script = suite("begin panics; end true; begin a; stored_once orders; end true; begin a; end false");
+    assert_eq!(test(dir.path(), REPLAY, &script).code, Some(0));
+    assert_eq!(test(dir.path(), "--topic orders", &suite("begin a; end true")).code, Some(0));
+}
+
+#[test]
+fn a_replay_counts_a_subtest_that_only_the_output_names() {
+    let script =
+        suite("begin TestA; check TestA/once stored_once orders; [ $code ] && end true || end false");
+    let report = test(directory_with_replay().path(), REPLAY, &script).out;
+    assert!(report.contains("Failed: TestA/once") && report.contains("fails 3 of 3"), "{report}");
+}
+
+#[test]
+fn a_sweep_is_refused_if_its_service_never_starts() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = test(dir.path(), "--topic orders --seeds 0 --service false", &suite("stored_once orders"));
+    assert!(
+        output.code == Some(1) && output.err.contains("`false` fails with exit code 1"),
+        "{}",
+        output.err
+    );
+}
+
+#[test]
+fn runs_do_not_share_a_partial_file() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(dir.path().join("highwater-test/.timeline.html.new")).unwrap();
+    assert_eq!(test(dir.path(), "--topic orders --timeline", &suite("stored_once orders")).code, Some(0));
+}

@@ -45,6 +45,12 @@ impl TestResults {
         self.indexes.get(name).map(|index| &self.failed[*index])
     }
 
+    /// Whether the failure of a Go test is listed under its subtests, which only the output names.
+    pub(super) fn has_only_failed_subtests(&self, parent: &str) -> bool {
+        let prefix = format!("{parent}/");
+        self.failure_of(parent).is_none() && self.indexes.keys().any(|name| name.starts_with(&prefix))
+    }
+
     /// Completes the fixtures' results for a failed run. Afterwards there is at least one failure.
     pub(super) fn complete(mut self, from_xml: Self, output: &str) -> Self {
         let output = console::strip_escapes(output);

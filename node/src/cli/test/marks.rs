@@ -1,0 +1,95 @@
+//! Checks exit code 0 against the results that fixtures have marked, since a pipe or a skip can hide a failure.
+
+use super::trial::Trial;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_operations::words::abbreviated_list;
+use highwater_test::sweep::Report;
+use std::fmt;
+
+pub(super) const NOT_PASSED: &str = "The command exited with code 0, but tests did not pass. \
+                                     Let them fail the command; with a pipe, use `set -o pipefail`.";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Passed,
+    Skipped,
+    Failed,
+    Unfinished,
+}
+
+/// Marked tests whose last attempt did not pass.
+#[derive(Default)]
+pub(super) struct UnpassedTests(SortedMap<String, Outcome>);
+
+impl UnpassedTests {
+    pub(super) fn of(trial: &Trial) -> Self {
+        let mut tests = outcomes(trial);
+        tests.retain(|_, outcome| *outcome != Outcome::Passed);
+        Self(tests)
+    }
+
+    /// The tests that faults have hit, or else all marked tests, if none of them has passed.
+    pub(super) fn if_none_passed(trial: &Trial) -> Option<Self> {
+        let mut tests = outcomes(trial);
+        let has_marks = !tests.is_empty() && trial.reports.iter().any(Report::has_marks);
+        let hit: SortedSet<_> = trial.injected_hits().filter_map(|hit| hit.test.as_ref()).collect();
+        if !trial.planned_faults.is_empty() && !hit.is_empty() {
+            tests.retain(|test, _| hit.contains(test));
+        }
+        let has_passed = tests.len() < hit.len() || tests.values().any(|it| *it == Outcome::Passed);
+        (has_marks && !has_passed).then_some(Self(tests))
+    }
+
+    /// Removes the tests that do not pass without faults either.
+    pub(super) fn except(mut self, usual: &[String]) -> Self {
+        for test in usual {
+            self.0.remove(test);
+        }
+        self
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn has_failure(&self) -> bool {
+        self.0.values().any(|outcome| *outcome != Outcome::Skipped)
+    }
+}
+
+impl fmt::Display for UnpassedTests {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let tests = self.0.iter().map(|(test, outcome)| match outcome {
+            Outcome::Passed => format!("{test} passed"),
+            Outcome::Skipped => format!("{test} was skipped"),
+            Outcome::Failed => format!("{test} failed"),
+            Outcome::Unfinished => format!("{test} never ended"),
+        });
+        let tests: Vec<_> = tests.collect();
+        f.write_str(&abbreviated_list(&tests))
+    }
+}
+
+fn outcomes(trial: &Trial) -> SortedMap<String, Outcome> {
+    let mut outcomes = SortedMap::new();
+    // Later attempts override earlier ones, and only the runner's cluster learns a test's final result.
+    for report in trial.reports[1..].iter().chain(&trial.reports[..1]) {
+        // A retry of an implicit test reports no result unless it fails again.
+        for test in report.details.test_names() {
+            outcomes.remove(test);
+        }
+        for (tests, outcome) in [
+            (&report.passed_tests, Outcome::Passed),
+            (&report.skipped_tests, Outcome::Skipped),
+            (&report.failed_tests, Outcome::Failed),
+            (&report.running_tests, Outcome::Unfinished),
+        ] {
+            outcomes.extend(tests.iter().map(|test| (test.clone(), outcome)));
+        }
+    }
+    outcomes
+}
