@@ -137,7 +137,8 @@ fn shrinking_does_not_replace_a_missing_record_with_a_duplicate() {
 #[test]
 fn a_failure_that_passing_runs_also_report_is_ignored() {
     let dir = directory_with_replay();
-    let script = suite("begin should_panic; end true; check TestOrders stored_once orders");
+    let script =
+        suite("begin passes; end false; begin should_panic; end true; check TestOrders stored_once orders");
     for flags in [REPLAY.to_owned(), format!("--topic orders --seeds 0 --no-shrink {ONLY_RETRIES}")] {
         let report = verdict(&test(dir.path(), &format!("--json {flags}"), &script));
         assert_eq!(report["failed_tests"], json!(["TestOrders"]), "{report}");
@@ -265,8 +266,10 @@ fn expected_failures_retries_and_plain_runs_keep_exit_code_0() {
 
 #[test]
 fn a_replay_counts_a_subtest_that_only_the_output_names() {
-    let script =
-        suite("begin TestA; check TestA/once stored_once orders; [ $code ] && end true || end false");
+    let script = suite(
+        "begin TestA; check TestA/once stored_once orders; check TestA [ -z $code ]
+         [ $code ] && end true || end false",
+    );
     let report = test(directory_with_replay().path(), REPLAY, &script).out;
     assert!(report.contains("Failed: TestA/once") && report.contains("fails 3 of 3"), "{report}");
 }
