@@ -267,8 +267,8 @@ fn expected_failures_retries_and_plain_runs_keep_exit_code_0() {
 #[test]
 fn a_replay_counts_a_subtest_that_only_the_output_names() {
     let script = suite(
-        "begin TestA; check TestA/once stored_once orders; check TestA [ -z $code ]
-         [ $code ] && end true || end false",
+        "begin TestA; check TestA/once stored_once orders
+         [ $code ] && echo '--- FAIL: TestA (0s)' && end true || end false",
     );
     let report = test(directory_with_replay().path(), REPLAY, &script).out;
     assert!(report.contains("Failed: TestA/once") && report.contains("fails 3 of 3"), "{report}");
