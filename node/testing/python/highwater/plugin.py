@@ -66,7 +66,9 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, None]:
     """Marks the test, with its setup and teardown."""
     test = Test(item.nodeid)
     MARKS.begin(test)
-    yield
+    outcome = yield
+    # `pytest.exit` and Ctrl-C end a test without a report, which must not count as a pass.
+    test.is_skipped |= outcome.excinfo is not None
     MARKS.end()
     path, line, _ = item.location
     for text in test.warnings:

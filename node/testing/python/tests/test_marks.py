@@ -32,6 +32,7 @@ class Runner(HTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.received: list[tuple[object, ...]] = []
         self.errors: list[str] = []
+        self.skipped_tests = 0
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -39,6 +40,7 @@ class Handler(BaseHTTPRequestHandler):
         fields = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.server.received.append((self.path, fields["test"].split("::")[1], fields.get("failed")))
         self.server.errors += [fields["error"]] if self.path == "/end-test" and "error" in fields else []
+        self.server.skipped_tests += fields.get("skipped", False)
         self.send_response(self.server.status)
         self.end_headers()
         self.wfile.write(b"{}")
@@ -67,6 +69,12 @@ def test_tests_without_our_fixture_are_marked(pytester: pytest.Pytester, runner:
         ("/end-test", "test_breaks_late", True),
     ]
     assert [error.splitlines()[0] for error in runner.errors] == ["assert False", "OSError: in the teardown"]
+
+
+def test_an_aborted_test_does_not_count_as_passed(pytester: pytest.Pytester, runner: Runner) -> None:
+    pytester.makepyfile("import pytest\ndef test_exits(): pytest.exit('giving up', 0)")
+    assert pytester.runpytest_subprocess().ret == 0
+    assert runner.skipped_tests == 1
 
 
 def test_an_older_program_gets_one_request(pytester: pytest.Pytester, runner: Runner) -> None:
