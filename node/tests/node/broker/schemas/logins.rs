@@ -36,7 +36,7 @@ async fn users_authenticate_by_password_and_have_the_same_permissions_on_every_n
     let dir = dir.path();
     let broker = secured(dir).start();
     let as_admin = |command_line: &str| {
-        run(dir, &format!("{command_line} --config admin.properties -b {}", broker.address()))
+        run(dir, &format!("{command_line} --config admin.properties -b {}", broker.address()));
     };
     as_admin("user add ada --save .");
     as_admin("acl allow -u ada -o write -t orders");

@@ -77,7 +77,7 @@ pub(super) fn old_copy(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     recovery::recover(drill)?;
     drill.stop(node, rng.one_in(2))?;
     drill.inject_disk_fault(&[node], true, |drill| {
-        drill.run_setup(&format!("empty {node}; cp -a copy/. d{node}"))
+        drill.run_setup(&format!("empty {node}; cp -a copy/. d{node}"));
     });
     drill.start(node)
 }
