@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -51,7 +52,10 @@ func TestTheRunReportsMarkedTests(t *testing.T) {
 	}
 	assertEqual(t, json.Unmarshal([]byte(output), &report), nil)
 	slices.Sort(report.FailedTests)
-	assertEqual(t, report.FailedTests, []string{"highwater.TestFailing/run-cleanup", "highwater.TestFailing/run-loss"})
+	// The package's path depends on the module in which these tests run.
+	type local struct{}
+	parent := strings.TrimSuffix(reflect.TypeOf(local{}).PkgPath(), "_test") + ".TestFailing"
+	assertEqual(t, report.FailedTests, []string{parent + "/run-cleanup", parent + "/run-loss"})
 }
 
 func TestASharedReplayFailsOnCloseIfNoFaultFired(t *testing.T) {
