@@ -27,9 +27,15 @@ fn any_node_serves_an_instance_while_its_own_node_lives() {
         let value = i64::from(node);
         write(&at(owner), "t", node - 1, value..value + 1);
         // This forwarded poll is never reported as received, so the next one repeats its record.
-        assert_eq!(reader.poll(&format!("timeout=20000&poll={node}&received=0")), [value]);
-        assert_eq!(reader.through(&at(node)).read(1), [value]);
+        let received = 2 * (node - 1);
+        let query = |attempt| format!("timeout=20000&poll={}&received={received}", received + attempt);
+        assert_eq!(reader.poll(&query(1)), [value]);
+        assert_eq!(reader.through(&at(node)).poll(&query(2)), [value]);
     }
+    reader.post("offsets?received=6", &json!({})).ok();
+    // Plain polls need a new instance.
+    reader.delete();
+    let reader = Instance::subscriber(&at(owner), &json!({"name": "a"})).through(&at(third));
 
     (0..3).for_each(|partition| write(&at(owner), "t", partition, 7..8));
     cluster.node("kill", coordinator);
