@@ -122,7 +122,7 @@ fn count_stopped(window: &mut Window<'_>, session: &Session, step: usize) {
     let client = Actor::Client(session.client.to_string());
     let (actor, missing, role) = match &session.kind {
         SessionKind::Produce => (client, "No later write of it is acknowledged", "as a producer"),
-        SessionKind::Fetch => (client, "It receives no further record", "for records"),
+        SessionKind::Fetch => (client, "It receives no further record before the end", "for records"),
         SessionKind::Group(id) => {
             (Actor::Group(id.clone()), "No assignment or confirmed commit of it follows", "to the group")
         }

@@ -6,6 +6,7 @@
 use super::progress::last_group_request;
 use super::row::{Actor, Example, RowKind};
 use super::window::{Window, assigned, is_response_pending, within};
+use crate::FaultEffect;
 use crate::nodes::ClientRole;
 use crate::timeline::activity::SessionKind;
 use crate::timeline::journal::Event;
@@ -109,9 +110,13 @@ fn count_irregular_deliveries(window: &mut Window<'_>) {
             });
         }
         let (other_step, other) = *newest.entry(reader.clone()).or_insert((step, trace));
+        // A delayed response can reach the client after those of later steps.
+        let is_other_delayed =
+            window.entry(other_step).fault().is_some_and(|it| it.effect == FaultEffect::Delay);
         if trace.history.written.step >= other.history.written.step {
             newest.insert(reader, (step, trace));
         } else if other_step < step
+            && !is_other_delayed
             && other.partition != trace.partition
             && faulted.contains(&trace.partition)
         {

@@ -552,3 +552,14 @@ fn a_stored_and_rebuilt_record_does_not_make_up_for_a_lost_one() {
     });
     check(&observations, &[NeverStored], "account");
 }
+
+#[test]
+fn a_delayed_response_does_not_count_as_delivered_first() {
+    let mut it = Scenario::new();
+    it.write(Plain(5), "orders/1", "a=1", OK);
+    it.write(Plain(5), "orders", "b=1", OK);
+    it.fetch(1, "orders/1", 0..=0, HELD);
+    it.fetch(1, "orders", 0..=0, DELAYED);
+    it.fetch(1, "orders/1", 0..=0, OK);
+    assert!(it.observe(None).rows().all(|row| row.kind != DeliveredOutOfOrder));
+}
