@@ -51,6 +51,14 @@ impl Case {
     }
 }
 
+/// Removes an earlier run's report, which a CI server would otherwise show if this run cannot start.
+pub(super) fn remove_previous(path: Option<&Path>) -> Result<(), CliError> {
+    // A link or a device, such as /dev/stdout, must stay.
+    let Some(path) = path.filter(|path| path.is_file() && !path.is_symlink()) else { return Ok(()) };
+    fs::remove_file(path)
+        .map_err(|error| CliError::new(format!("{} cannot be replaced: {error}", path.display())))
+}
+
 pub(super) fn write(path: &Path, verdict: &Verdict) -> Result<(), CliError> {
     let created = path.parent().map_or(Ok(()), fs::create_dir_all);
     created

@@ -65,7 +65,8 @@ and KAFKA_BROKERS.
 The test's own clients can use HIGHWATER_FAULT_FREE_BOOTSTRAP, where no fault is injected.
 The schema registry is at SCHEMA_REGISTRY_URL, and the HTTP API for records at REST_PROXY_URL.
 A highwater-test.toml in your project can set defaults for the flags.
-The exit code is the command's. With --seeds it is 1 if a run fails. With --seeds or --replay it is 1 if no fault fires.")]
+The exit code is the command's. With --seeds it is 1 if a run fails. With --seeds or --replay it is 1 if no fault fires,
+or if the fixtures report that the tests did not pass.")]
 pub(super) struct TestArgs {
     /// The number of nodes [default: 1, or the replay file's]
     #[arg(long, value_name = "N")]
@@ -205,6 +206,7 @@ impl TestArgs {
 }
 
 pub(super) fn run(explicit: &TestArgs, output: Output) -> Result<ExitCode, CliError> {
+    junit::remove_previous(explicit.junit.as_deref())?;
     let replay = explicit.replay.as_ref().map(Setup::read).transpose().map_err(CliError::usage)?;
     if explicit.serve {
         let (setup, clients) = explicit.setup(replay.unwrap_or_default())?;
@@ -212,6 +214,8 @@ pub(super) fn run(explicit: &TestArgs, output: Output) -> Result<ExitCode, CliEr
     }
     let mut args = TestArgs { replay_flags: explicit.flags_for_replay(), ..explicit.clone() };
     defaults::apply(&mut args, replay.as_ref())?;
+    // The defaults file can name a report too.
+    junit::remove_previous(args.junit.as_deref())?;
     let (setup, clients) = args.setup(replay.unwrap_or_default())?;
     let replay_timeout = setup.timeout_ms.map(Duration::from_millis);
     let timeout = args.timeout.unwrap_or(Timeout::After(replay_timeout.unwrap_or(DEFAULT_TIMEOUT)));

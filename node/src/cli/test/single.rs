@@ -10,7 +10,7 @@ use super::trial::{Runner, Trial};
 use super::verdict::Verdict;
 use super::web_ui::WebUi;
 use highwater_command_support::output::note;
-use highwater_test::Setup;
+use highwater_test::{Fault, Setup};
 
 const NO_FAULT_FIRED: &str = "The replay has tested nothing: none of its faults fired. \
                               Correct the names in the file, or find a new one with --seeds.";
@@ -19,6 +19,8 @@ const NO_FAULT_REPORTED: &str = "The replay may have tested nothing: no fault is
 const FAILED_WITHOUT_FAULT: &str = "The command failed, although none of the replay's faults fired.";
 const ONLY_MORE_PARTITIONS: &str = "None of the replay's faults hit a request of the code under test. \
                                     Check the names in the file, and the address that the service uses.";
+const NO_TEST_HIT: &str = "The replay has tested nothing: none of the faults for its tests fired. \
+                           If you have renamed a test, correct its name in the file.";
 const INTERRUPTED: &str = "The repetitions were interrupted, so this report covers only the first run.";
 const TIMED_OUT: &str = "No control run was made, because the replay has used up its time limit. \
                          To make one, run the command without --replay.";
@@ -79,6 +81,10 @@ fn replay_error(trial: &Trial) -> Option<&'static str> {
     }
     if trial.fired_faults.is_empty() {
         return Some(if trial.reports_lost == 0 { NO_FAULT_FIRED } else { NO_FAULT_REPORTED });
+    }
+    let has_test_fault = |faults: &[Fault]| faults.iter().any(Fault::targets_a_test);
+    if has_test_fault(&trial.planned_faults) && !has_test_fault(&trial.fired_faults) {
+        return Some(NO_TEST_HIT);
     }
     (!trial.has_exercised_faults()).then_some(ONLY_MORE_PARTITIONS)
 }

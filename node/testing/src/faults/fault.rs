@@ -323,7 +323,7 @@ impl Fault {
                 "is followed by a rebalance that drops the member".to_owned()
             }
             FaultEffect::Rebalance => "comes just after a rebalance that drops the member".to_owned(),
-            FaultEffect::Hold => format!("has records withheld for {seconds} s"),
+            FaultEffect::Hold => format!("has records withheld for up to {seconds} s"),
             FaultEffect::MorePartitions => format!("goes to a topic with {MORE_PARTITIONS} partitions"),
             FaultEffect::KillService => "is not sent: the service dies just before it".to_owned(),
             FaultEffect::KillServiceAfter => {
@@ -336,6 +336,12 @@ impl Fault {
     #[doc(hidden)]
     pub fn may_hit_test(&self, test: &str) -> bool {
         passes_filter(self.test.as_ref(), test)
+    }
+
+    /// Whether the fault is limited to a named test.
+    #[doc(hidden)]
+    pub fn targets_a_test(&self) -> bool {
+        self.test.as_deref().is_some_and(|test| test != BETWEEN_TESTS)
     }
 
     /// The warning for a fault that never fired.

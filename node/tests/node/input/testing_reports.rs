@@ -291,3 +291,26 @@ fn runs_do_not_share_a_partial_file() {
     std::fs::create_dir_all(dir.path().join("highwater-test/.timeline.html.new")).unwrap();
     assert_eq!(test(dir.path(), "--topic orders --timeline", &suite("stored_once orders")).code, Some(0));
 }
+
+#[test]
+fn a_replay_fails_if_only_faults_outside_its_test_fire() {
+    let dir = tempfile::tempdir().unwrap();
+    let faults = "fault = [{request = 'Produce', test = '(between tests)', effect = 'delay', ms = 1},
+                           {request = 'Produce', test = 'orders', effect = 'delay', ms = 1}]";
+    std::fs::write(dir.path().join("twice.toml"), faults).unwrap();
+    for (name, code) in [("orders", 0), ("renamed", 1)] {
+        let script =
+            format!("echo a | $0 produce orders; begin {name}; echo b | $0 produce orders; end false");
+        let output = test(dir.path(), REPLAY, &suite(&script));
+        assert_eq!(output.code, Some(code), "{}", output.out);
+    }
+}
+
+#[test]
+fn a_run_that_cannot_start_leaves_no_earlier_junit_report() {
+    let dir = tempfile::tempdir().unwrap();
+    let report = dir.path().join("report.xml");
+    std::fs::write(&report, "<testsuites/>").unwrap();
+    assert_eq!(test(dir.path(), "--replay absent.toml --junit report.xml", "true").code, Some(2));
+    assert!(!report.exists());
+}
