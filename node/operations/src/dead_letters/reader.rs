@@ -22,25 +22,25 @@ use std::sync::Arc;
 /// A filter for dead letters. A dead letter must match all flags.
 #[derive(Debug, Default, Args)]
 pub struct Selection {
-    /// Only dead-letter records of this group
+    /// Select only the dead-letter records of this group
     #[arg(short, long, value_name = "GROUP")]
     group: Option<String>,
-    /// Only records that come from this topic
+    /// Select only records that originally came from this topic
     #[arg(long, value_name = "TOPIC")]
     from_topic: Option<String>,
-    /// Only the record at this position in the dead-letter topic; may be repeated
+    /// Select only the record at this position in the dead-letter topic; may be repeated
     #[arg(long = "at", value_name = "PARTITION:OFFSET", value_parser = parse_position)]
     positions: Vec<(i32, i64)>,
-    /// Only records given up from this time on, such as 2026-11-22T19:30:00Z or '1h ago'
+    /// Select only records that were dead-lettered at or after this time, such as 2026-11-22T19:30:00Z or '1h ago'
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = datetime::parse)]
     since: Option<Timestamp>,
-    /// Only records given up before this time
+    /// Select only records that were dead-lettered before this time
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = datetime::parse)]
     until: Option<Timestamp>,
-    /// Only records with this header, and with this value if one is given
+    /// Select only records that have the header NAME. If you give a VALUE, the header must have that value
     #[arg(short = 'H', long, value_name = "NAME[=VALUE]")]
     header: Option<String>,
-    /// Only dead-letter records with this text in their reason
+    /// Select only records whose failure reason contains this text
     #[arg(long, value_name = "TEXT")]
     message: Option<String>,
 }

@@ -35,7 +35,7 @@ pub struct Redrive {
     pub topic: String,
     #[command(flatten)]
     selection: Selection,
-    /// Also send back dead-letter records that were sent back before
+    /// Include dead-letter records that an earlier redrive has already sent back
     #[arg(long)]
     all: bool,
     /// Only show what would be sent back

@@ -26,18 +26,24 @@ use target::{Layout, Target};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater bench
-      the usual rows on 127.0.0.1:9092, in a topic that is deleted afterwards
+      runs the default workloads against 127.0.0.1:9092, in a topic that is deleted afterwards
   highwater bench --row produce-1 --row produce-32 --seconds 10 --pid $(pgrep -x highwater)
-      two rows, with the CPU time that the broker took
+      runs two workloads, and reports the CPU time that the broker used
   highwater bench --against 127.0.0.1:9093 --rounds 5
       alternates between the two brokers, and prints the ratio of the medians
   highwater bench --floor --pid $(pgrep -x highwater)
-      each figure also as a multiple of what this machine needs for the same bytes
+      also shows each figure as a multiple of the baseline server's figure
 
-Rows: batches (large batches, several in flight), produce-1 and produce-32 (requests of one record, 1 and 32 in \
-flight), fetch (reading back what `batches` wrote), latency (from the send of a record until a waiting fetch has it). \
-The rows transactions and read-committed run only if you name them.
-Client and brokers share this machine's CPUs: numbers compare brokers, they are not a broker's limit.")]
+Each workload is one row of the report. These workloads run by default:
+  batches     sends large batches, with several requests in flight
+  produce-1   sends one record per request, with 1 request in flight
+  produce-32  sends one record per request, with 32 requests in flight
+  fetch       reads back what `batches` wrote
+  latency     measures the time from sending a record until a waiting fetch receives it
+The `transactions` and `read-committed` workloads run only if you select them with --row.
+
+The client and the brokers share this machine's CPUs. The results are therefore useful for comparing brokers, but do \
+not show a broker's maximum performance.")]
 pub struct BenchArgs {
     /// Run only these workloads (rows of the report); may be repeated
     #[arg(long = "row", value_enum)]
@@ -48,7 +54,7 @@ pub struct BenchArgs {
     /// How many times each workload runs; the report shows the medians
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Bytes of a record's value
+    /// The size of each record's value, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..1 << 20))]
     record_bytes: u32,
     /// The number of records in a large batch or in a transaction
@@ -57,41 +63,42 @@ pub struct BenchArgs {
     /// The number of partitions in the topic; single-record workloads use only the first partition
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=100))]
     partitions: i32,
-    /// Replicas of each partition
+    /// The number of replicas of each partition
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: i16,
-    /// In the `batches` and `fetch` workloads, open one connection per partition, to its leader. Without this flag,
-    /// these workloads use a single connection and only the partitions of one broker
+    /// In the `batches` and `fetch` workloads, open a separate connection to the leader of each partition. Without this
+    /// flag, these workloads use a single connection and only the partitions of one broker
     #[arg(long)]
     connection_per_partition: bool,
-    /// End the `batches` and `fetch` workloads after this many MB or after --seconds, whichever comes first
+    /// Stop the `batches` and `fetch` workloads after this many MB or after --seconds, whichever comes first
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 30))]
     megabytes: Option<u64>,
     /// The compression codec for large batches
     #[arg(short = 'z', long, value_enum, default_value_t)]
     compression: CodecArg,
-    /// The broker's process id, to report its CPU time; for a cluster, those of all nodes, separated by commas
+    /// Report the CPU time of the broker with this process id. For a cluster, list the process ids of all nodes,
+    /// separated by commas
     #[arg(long, value_delimiter = ',')]
     pid: Vec<u32>,
     /// Another Kafka-compatible broker to compare with
     #[arg(long, value_name = "HOST:PORT")]
     against: Option<String>,
-    /// The other broker's process id; for a cluster, the process ids of all its nodes
+    /// The process id of the broker given in --against. For a cluster, list the process ids of all nodes
     #[arg(long, value_name = "PID", value_delimiter = ',', requires = "against")]
     against_pid: Vec<u32>,
-    /// Also measure the floor, a baseline: a minimal program that appends the same bytes to files, and sends them
-    /// from there. It uses TLS if the broker does
+    /// Also measure a baseline, called the floor. The floor is a minimal server that receives the same bytes as the
+    /// broker, appends them to files, and serves them from those files. It uses TLS if the broker does
     #[arg(long)]
     floor: bool,
-    /// The directory for the files of the floor (the baseline program). Choose one on the broker's disk; no files are
-    /// left behind
+    /// The directory in which the baseline server (see --floor) writes its files. Choose a directory on the broker's
+    /// disk. No files are left behind
     #[arg(long, value_name = "DIR", default_value = ".")]
     floor_dir: PathBuf,
-    /// Only run the floor (the baseline program) on this port of 127.0.0.1, so that another load generator can measure
-    /// it
+    /// Instead of running a benchmark, start the baseline server (see --floor) on this port of 127.0.0.1, so that
+    /// another load generator can measure it
     #[arg(long, value_name = "PORT", conflicts_with_all = ["floor", "rows", "against", "pid"])]
     serve_floor: Option<u16>,
-    /// The floor of --serve-floor speaks TLS, with the key and the certificate in this PEM file
+    /// With --serve-floor, make the baseline server use TLS, with the key and certificate from this PEM file
     #[arg(long, value_name = "FILE", requires = "serve_floor")]
     floor_key: Option<PathBuf>,
     /// For the floor that --floor starts: it must not outlive the command

@@ -22,17 +22,17 @@ use tokio::runtime::Handle;
 pub(super) enum Row {
     /// Large batches, 5 requests in flight
     Batches,
-    /// Requests of one record, one at a time
+    /// One record per request, 1 request in flight
     #[value(name = "produce-1")]
     Produce1,
-    /// Requests of one record, 32 in flight
+    /// One record per request, 32 requests in flight
     #[value(name = "produce-32")]
     Produce32,
     /// Reading back large batches
     Fetch,
     /// The time from sending a record until a waiting fetch receives it
     Latency,
-    /// Transactions of --batch-records records; the times are those of the commits
+    /// Transactions whose size is set by --batch-records; the report shows how long the commits take
     Transactions,
     /// Reading back transactions, one in ten of which was aborted
     ReadCommitted,

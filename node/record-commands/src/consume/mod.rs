@@ -50,35 +50,52 @@ const LOOKAHEAD_TIMEOUT: Duration = Duration::from_secs(1);
   highwater consume orders --isolation-level read_committed --json >orders.jsonl
       dumps the topic; `highwater produce --from-json` loads it
 
-If writing fails or the pipe closes, the group receives the records after its last commit again. To take exactly N \
-records, use --count N instead of `| head`.
+With --group, records can be delivered twice: if the command cannot write its output, for example because a pipe has \
+closed, the group later resumes from its last committed offsets. To consume exactly N records, use --count N instead \
+of `| head`.
 
---format takes %t topic, %p partition, %o offset, %T timestamp in ms, %D date and time, %k key, %v or %s value, %h headers, \
-%K length of the key, %S length of the value (-1: null), %R the same as 4 bytes, %% a percent sign, and \\n \\t \\r \\0 \\\\ \\xNN. \
-`--format json` prints a record as JSON.
+--format accepts these placeholders:
+  %t      topic
+  %p      partition
+  %o      offset
+  %T      timestamp in milliseconds
+  %D      date and time
+  %k      key
+  %v, %s  value
+  %h      headers
+  %K      length of the key
+  %S      length of the value, or -1 for null
+  %R      length of the value, written as 4 bytes
+  %%      a percent sign
+It also accepts the escapes \\n \\t \\r \\0 \\\\ and \\xNN. `--format json` prints each record as JSON.
 
-Keys and values that name a schema of the registry are printed as JSON, and --raw prints their bytes. --json has \
-both. For a pipe or a file, records are not decoded if the format contains a length or does not end with \\n, and a \
-registry that only a variable or a settings file names is not used. --decode lifts both restrictions.")]
+Keys and values that are encoded with a schema from the registry are decoded and printed as JSON. --raw prints the \
+stored bytes instead. --json prints both the stored bytes and the decoded form.
+
+When the output goes to a pipe or a file, two restrictions apply. Pass --decode to lift both.
+  - Records are decoded only if --format ends with \\n and has no length placeholder.
+  - The command ignores a registry address that comes from an environment variable or a settings file.")]
 pub struct ConsumeArgs {
     /// Names of the topics
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Begin at earliest, latest, an offset, -N (N records before the end), or a time such as 2026-11-22T19:30:00Z,
-    /// '1h ago' or @1763840000. A group takes only earliest or latest, for partitions without a committed offset
-    /// [default: earliest; latest with --follow]
+    /// Where to start reading: `earliest`, `latest`, an offset, -N (N records before the end), or a time such as
+    /// 2026-11-22T19:30:00Z, '1h ago' or @1763840000 [default: earliest, or latest with --follow]. With --group, the
+    /// value must be `earliest` or `latest`, and applies only to partitions that have no committed offset
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = position::parse_start)]
     from: Option<LogPosition>,
-    /// Stop in each partition before this offset, or before the first record of this time or later
+    /// Stop reading each partition before this offset or time. Given a time, the command stops before the first record
+    /// whose timestamp is at or after that time
     #[arg(long, value_name = "WHERE", conflicts_with = "follow", allow_hyphen_values = true, value_parser = position::parse_end)]
     until: Option<EndPosition>,
-    /// Print exactly the records whose timestamps lie between the times of --from and --until; reads to the end of the log
+    /// Check every record's timestamp, and print only the records between the --from and --until times. Timestamps can
+    /// be out of order, so the command reads to the end of the log
     #[arg(long, conflicts_with_all = ["group", "tail"])]
     by_timestamp: bool,
     /// Begin N records before the end of each partition
     #[arg(long, value_name = "N", conflicts_with_all = ["from", "group"])]
     tail: Option<u32>,
-    /// Wait for more records at the end
+    /// At the end of the log, wait for new records instead of exiting
     #[arg(short, long)]
     follow: bool,
     /// Exit after printing N records
@@ -90,7 +107,8 @@ pub struct ConsumeArgs {
     /// Read as a member of this group
     #[arg(short, long)]
     group: Option<String>,
-    /// With read_committed, skip aborted transactions and stop before open ones
+    /// How to read transactions. `read_committed` skips the records of aborted transactions, and stops before the first
+    /// open transaction
     #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted", value_parser = ["read_uncommitted", "read_committed"])]
     isolation_level: String,
     /// Skip records that are damaged on a broker's disk or are deleted while the command runs. Print the skipped

@@ -43,18 +43,20 @@ use tokio::sync::{mpsc, watch};
   highwater produce orders --schema orders-value --file orders.jsonl
   highwater consume orders --json | highwater produce orders-copy --from-json
 
-Lines may end with LF or CR LF. A byte-order mark is left out, and UTF-16 becomes UTF-8. --delimiter and --raw send all bytes \
-as they are.
+Lines may end with LF or CR LF. The command removes a byte-order mark, and converts UTF-16 input to UTF-8. With \
+--delimiter or --raw, it sends the bytes unchanged.
 
-A record that is sent twice because a response was lost is stored once, except with --acks 1 and --acks 0.
+If a broker's response is lost, a record may be sent twice, but the broker stores it only once. This guarantee does \
+not apply with --acks 1 or --acks 0.
 
-The command stops at the first record that the topic rejects, for example because a disk is full, and prints where to \
-resume. Only records that are too large for the topic are skipped and reported.
+If a record is too large for the topic, the command reports the record and skips it. If a record is rejected for any \
+other reason, such as a full disk, the command stops and prints where to resume.
 
-With --schema or --from-json, blank lines are left out, and the command stops at the first invalid line.
+With --schema or --from-json, the command skips blank lines and stops at the first invalid line.
 
---from-json sends the bytes of key and value as they were, with their schema ids. Together with --keep-schemas, a schema or a \
-format it encodes value_decoded or key_decoded instead. It skips the records of aborted transactions.")]
+By default, --from-json sends the original bytes of each key and value, including their schema ids. To encode and \
+send the JSON fields key_decoded and value_decoded instead, add --keep-schemas, or specify a schema or a format. \
+--from-json skips the records of aborted transactions.")]
 pub struct ProduceArgs {
     /// Name of the topic
     topic: String,
@@ -74,31 +76,33 @@ pub struct ProduceArgs {
     /// Add a header to every record; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
     headers: Vec<Header>,
-    /// Send to this partition [default: by key, else round-robin for each batch]
+    /// Send every record to this partition [default: choose the partition by key; batches of records without a key go
+    /// to the partitions in turn]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     /// Send the whole input as one record
     #[arg(long, conflicts_with = "key_separator")]
     raw: bool,
-    /// Read the lines of `consume --json`: each record keeps its key, value, headers, timestamp and partition
+    /// Read input in the format that `consume --json` prints. Each record keeps its key, value, headers, timestamp and
+    /// partition
     #[arg(long, conflicts_with_all = ["raw", "key", "key_separator", "delimiter", "empty_as_null"])]
     from_json: bool,
     /// With --from-json, partition by key instead of keeping each record's partition
     #[arg(long, requires = "from_json", conflicts_with = "partition")]
     repartition: bool,
-    /// Leave out the first N lines or records of the input
+    /// Skip the first N lines or records of the input
     #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "raw", hide_default_value = true)]
     skip: u64,
-    /// Send an empty value as null, which deletes its key in a compacted topic
+    /// Send empty values as null. In a compacted topic, a null value deletes the record's key
     #[arg(short = 'Z', long)]
     empty_as_null: bool,
     /// Send at most N records per second
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// Wait until these replicas have a record
+    /// Which replicas must have a record before the broker acknowledges it
     #[arg(short, long, value_enum, default_value_t, allow_negative_numbers = true)]
     acks: AcksArg,
-    /// Compress batches
+    /// Compress batches with this codec
     #[arg(short = 'z', long, value_enum, default_value_t)]
     compression: CodecArg,
     /// Wait this long for more records before a batch is sent

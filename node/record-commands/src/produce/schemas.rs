@@ -16,26 +16,27 @@ pub(super) struct SchemaArgs {
     /// Parse each value as JSON, and encode it with the schema of this subject
     #[arg(long, value_name = "SUBJECT")]
     schema: Option<String>,
-    /// Use this version of that subject [default: the latest]
+    /// Use this version of the subject given in --schema [default: the latest]
     #[arg(long, value_name = "N", requires = "schema")]
     schema_version: Option<i32>,
-    /// Send this message of a Protobuf schema [default: the first]
+    /// If the value schema is Protobuf, encode values as this message type [default: the first in the schema]
     #[arg(long, value_name = "NAME", requires = "schema")]
     message: Option<String>,
-    /// As --schema, for keys
+    /// Parse each key as JSON, and encode it with the schema of this subject
     #[arg(long, value_name = "SUBJECT")]
     key_schema: Option<String>,
-    /// As --schema-version, for keys
+    /// Use this version of the subject given in --key-schema [default: the latest]
     #[arg(long, value_name = "N", requires = "key_schema")]
     key_schema_version: Option<i32>,
-    /// As --message, for keys
+    /// If the key schema is Protobuf, encode keys as this message type [default: the first in the schema]
     #[arg(long, value_name = "NAME", requires = "key_schema")]
     key_message: Option<String>,
-    /// With --from-json, encode key_decoded and value_decoded in the schema that each record had
+    /// With --from-json, encode the JSON fields `key_decoded` and `value_decoded` with each record's original schema.
+    /// Use this flag if you have edited those fields
     #[arg(long, requires = "from_json")]
     pub(super) keep_schemas: bool,
-    /// Send records even if the schema has rules. Highwater does not run those rules, so they validate and encrypt
-    /// nothing
+    /// Send records even if the schema defines rules, such as for validation or encryption. Highwater does not apply
+    /// those rules to the records
     #[arg(long)]
     pub(super) skip_rules: bool,
     #[command(flatten)]

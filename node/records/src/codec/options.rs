@@ -9,13 +9,14 @@ use serde::Deserialize;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args, Deserialize)]
 #[serde(default)]
 pub struct CodecOptions {
-    /// Treat keys as this format
+    /// The data format of record keys
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
     pub key_format: DataFormat,
-    /// Treat values as this format
+    /// The data format of record values
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
     pub value_format: DataFormat,
-    /// Use this JSON dialect for Avro; Confluent's tools use the standard one
+    /// How Avro data is represented as JSON. `standard` is the encoding in the Avro specification, which Confluent's
+    /// tools use
     #[arg(long, value_name = "DIALECT", value_enum, default_value_t)]
     pub avro_json: AvroJson,
 }

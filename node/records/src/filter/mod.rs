@@ -33,8 +33,9 @@ pub struct Filter {
     /// Print only records with this text in the name or value of a header
     #[arg(long = "header-contains", id = "header_contains", value_name = "TEXT", allow_hyphen_values = true)]
     header: Option<SearchText>,
-    /// Print only records whose JSON or decoded value has such a field, as in customer.city=Paris; also with != < <= > >= and ~
-    /// (contains); may be repeated
+    /// Print only records in which a field of the value meets this condition, such as customer.city=Paris. The value
+    /// must be JSON or decodable to JSON. The operators are `=`, `!=`, `<`, `<=`, `>`, `>=` and `~` (contains). May be
+    /// repeated
     #[arg(long = "where", id = "where", value_name = "CONDITION")]
     #[serde(rename = "where", deserialize_with = "typed_conditions")]
     fields: Vec<Conditions>,

@@ -22,9 +22,9 @@ use highwater_tier::control::{BackupControlReply, BackupControlRequest};
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   highwater backup status --max-age 20m
-      shows what a restore would lose, and fails if records have waited for longer
+      shows what a restore would lose, and fails if a topic with new records has had no upload for 20 minutes
   highwater backup list s3://records/east
-      shows the branches that a restore can choose from; it needs no cluster
+      shows the branches that you can restore from; no running cluster is needed
   highwater backup now
       uploads all committed records, and waits until a backup includes them
   highwater backup reclaim
@@ -32,11 +32,11 @@ use highwater_tier::control::{BackupControlReply, BackupControlRequest};
 pub(super) enum BackupCommand {
     /// Show the backups, their age, and what a restore would lose
     Status(status::StatusArgs),
-    /// Show the branches of the backups in a store
+    /// List the branches in an object store. A branch is a sequence of backups, each continuing the previous one
     List(list::ListArgs),
     /// Back up now, and wait until that is done
     Now(now::NowArgs),
-    /// Give the object store back to this cluster
+    /// Make this cluster the owner of its object store again
     Reclaim(reclaim::ReclaimArgs),
 }
 

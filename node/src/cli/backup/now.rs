@@ -32,7 +32,7 @@ const SINGLE_BACKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Flags of `highwater backup now`.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct NowArgs {
-    /// Only these topics
+    /// Back up only these topics
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
     /// Upload all local data again, even if the store appears to have it
@@ -41,13 +41,13 @@ pub(in crate::cli) struct NowArgs {
     /// If the store has lost a partition's manifest (its list of objects), abandon that partition's tiered records
     #[arg(long)]
     force: bool,
-    /// Succeed although the backup lacks records that the cluster had already lost
+    /// Do not fail if records are missing from the backup because the cluster had already lost them
     #[arg(long)]
     skip_lost: bool,
     /// Only show which topics would be uploaded
     #[arg(long)]
     dry_run: bool,
-    /// Fail after this time; the uploads continue
+    /// Fail if the backup is not complete after this time. The uploads continue in the background
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_positive_duration)]
     timeout: Duration,
     #[command(flatten)]

@@ -31,13 +31,14 @@ const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Flags of `highwater backup status`.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct StatusArgs {
-    /// Only these topics
+    /// Show only these topics
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
     /// Fail if a restore would lose more records than this
     #[arg(long, value_name = "N")]
     max_records: Option<u64>,
-    /// Fail if a topic has records that are not backed up, and its last upload is older than this, such as 20m
+    /// Fail if a topic has had no upload for this long, such as 20m. Topics whose records are all backed up always pass
+    /// this check
     #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
     max_age: Option<Duration>,
     #[command(flatten)]

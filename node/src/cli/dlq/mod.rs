@@ -21,12 +21,12 @@ Examples:
   highwater dlq redrive dlq.billing --rate 100"
 )]
 pub(super) enum DlqCommand {
-    /// List the groups with a dead-letter queue, and how many records each has
+    /// List the groups that have a dead-letter queue, and the number of records in each queue
     #[command(alias = "ls")]
     List(list::ListArgs),
     /// Print dead-letter records with their origin and the reason for their failure
     Show(show::ShowArgs),
-    /// Redrive dead-letter records: send them back to the partitions that they come from
+    /// Redrive dead-letter records: send them back to their original partitions
     Redrive(redrive::RedriveArgs),
 }
 

@@ -10,13 +10,15 @@ use highwater_operations::dead_letters::redrive::Redrive;
 /// Flags of `highwater dlq redrive`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Records go back to the partition that they come from, with their key, value and headers. Every \
-consumer of that topic gets them again, not only the group that gave them up. They get a new timestamp; the header \
-__dlq.timestamp holds the original one.
+    after_help = "Each record goes back to its original partition, with its key, value and headers. Every consumer \
+of that topic receives the record again, not only the group that failed to process it. The record gets a new \
+timestamp, and the header __dlq.timestamp holds the original timestamp.
 
-Each dead-letter record is redriven only once, unless you pass --all. If a record's topic was deleted, the command \
-reports the record and continues with the others. The header __dlq.redrives counts a record's redrives; at \
---redrives-max, the record stays in the dead-letter queue.
+Each dead-letter record is redriven only once, unless you pass --all. If a record's original topic was deleted, the \
+command reports that record and continues with the next.
+
+A redriven record can fail again and return to the dead-letter queue. The header __dlq.redrives shows how many times \
+the record has been redriven. Once that number reaches --redrives-max, the record stays in the queue.
 
 Examples:
   highwater dlq redrive dlq.billing --dry-run

@@ -17,7 +17,7 @@ pub(in crate::cli) struct DeleteArgs {
     /// Names of the groups
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Succeed if a group does not exist
+    /// Do not fail if a group does not exist
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]

@@ -15,11 +15,12 @@ use serde::Serialize;
   highwater group delete-offsets billing --topic orders
   highwater group delete-offsets billing --topic orders:0,2
 
-No member may subscribe to the topic, and a share group must have no members at all. The command prints the offsets that it deletes.")]
+You can delete the offsets only while no member of the group subscribes to the topic. A share group must have no \
+members at all. The command prints the offsets that it deletes.")]
 pub(in crate::cli) struct DeleteOffsetsArgs {
     /// Name of the group
     group: String,
-    /// The topic, or some of its partitions
+    /// Delete the offsets for this topic. To select partitions, list them after a colon, as in orders:0,2
     #[arg(long, value_name = "TOPIC[:N,N]", value_parser = Scope::parse)]
     topic: Scope,
     #[command(flatten)]

@@ -28,7 +28,7 @@ pub(in crate::cli) struct DescribeArgs {
     /// Names of the groups
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Show the groups again every 2 seconds, or every SECONDS
+    /// Refresh the output at this interval, in seconds. If you omit the number, the interval is 2 seconds
     #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "2",
         value_parser = parse_positive_seconds)]
     watch: Option<u64>,

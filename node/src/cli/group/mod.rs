@@ -23,7 +23,7 @@ pub(super) enum GroupCommand {
     /// List groups
     #[command(alias = "ls")]
     List(list::ListArgs),
-    /// Show the members, offsets, lag and last rebalances of groups
+    /// Show the members, offsets, lag and recent rebalances of groups
     Describe(describe::DescribeArgs),
     /// Explain what a group is waiting for, and why it has rebalanced
     Explain(explain::ExplainArgs),
@@ -32,7 +32,7 @@ pub(super) enum GroupCommand {
     /// Delete empty groups and their offsets
     #[command(alias = "rm")]
     Delete(delete::DeleteArgs),
-    /// Delete a group's offsets of a topic that it no longer reads
+    /// Delete a group's offsets for a topic that the group no longer reads
     DeleteOffsets(delete_offsets::DeleteOffsetsArgs),
     /// Move the offsets of a group; without --execute, only show the new offsets
     ResetOffsets(reset::ResetArgs),

@@ -21,14 +21,15 @@ use highwater_operations::offsets::Scope;
   highwater group reset-offsets billing --all-topics --to-datetime 2026-11-22T19:30:00Z --execute
   highwater group reset-offsets billing --all-topics --by-duration 1h --execute
   highwater group reset-offsets billing --all-topics --to-current --export > offsets.csv
-      keeps the present offsets in a file
+      saves the current offsets to a file
   highwater group reset-offsets billing --from-file offsets.csv --execute
   highwater group reset-offsets mailers --share --topic orders --to-earliest --execute
       creates a share group that starts at the first record
 
-The group must have no members. An offset outside of the log becomes the nearest offset in the log. A share group gets \
-every record from its new offset on, including those that it has already processed.")]
-#[command(mut_arg("execute", |arg| arg.help("Move the offsets")))]
+The group must have no members. If you request an offset outside the log, the command uses the nearest offset in the \
+log. After a reset, a share group receives every record from the new offset onward, including records that it has \
+already processed.")]
+#[command(mut_arg("execute", |arg| arg.help("Move the offsets, instead of only showing the new ones")))]
 pub(in crate::cli) struct ResetArgs {
     /// Name of the group
     group: String,
@@ -43,7 +44,7 @@ pub(in crate::cli) struct ResetArgs {
     /// If the group does not exist yet, create it as a share group
     #[arg(long)]
     share: bool,
-    /// Only print the new offsets, as lines for --from-file
+    /// Print only the new offsets, in the format that --from-file reads
     #[arg(long, conflicts_with = "execute")]
     export: bool,
     #[command(flatten)]

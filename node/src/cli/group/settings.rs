@@ -17,7 +17,7 @@ use serde::Serialize;
   highwater group alter billing --config errors.deadletterqueue.topic.name=dlq.billing
   highwater group alter billing --unset share.delivery.count.limit
 
-`highwater config explain --groups` shows the settings. A group need not exist yet.")]
+`highwater config explain --groups` lists the available settings. You can configure a group before it exists.")]
 pub(in crate::cli) struct AlterArgs {
     /// Name of the group
     group: String,

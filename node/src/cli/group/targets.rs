@@ -17,22 +17,22 @@ pub(super) struct TargetArgs {
     /// Move past the last record in the log
     #[arg(long, group = "target")]
     to_latest: bool,
-    /// Stay at the committed offset; without one, move past the last record
+    /// Keep the committed offsets. In a partition that has no committed offset, move past the last record
     #[arg(long, group = "target")]
     to_current: bool,
     /// Move to this offset
     #[arg(long, value_name = "OFFSET", group = "target", value_parser = number::parse_offset)]
     to_offset: Option<i64>,
-    /// Move to the first record from this time on, such as 2026-11-22T19:30:00Z, '1h ago' or @1763840000
+    /// Move to the first record at or after this time, such as 2026-11-22T19:30:00Z, '1h ago' or @1763840000
     #[arg(long, value_name = "TIME", group = "target", allow_hyphen_values = true, value_parser = datetime::parse)]
     to_datetime: Option<Timestamp>,
-    /// Move to the offsets of this long ago, such as 1h or P1DT2H
+    /// Move to a time in the past, given as a duration before now, such as 1h or P1DT2H
     #[arg(long, value_name = "DURATION", group = "target", value_parser = datetime::parse_ago)]
     by_duration: Option<Timestamp>,
-    /// Move by N records; -N moves back
+    /// Move forward by N records, or backward if N is negative
     #[arg(long, value_name = "N", group = "target", allow_hyphen_values = true, value_parser = number::parse_integer)]
     shift_by: Option<i64>,
-    /// Move to the offsets in this file, with a line TOPIC,PARTITION,OFFSET for each partition, as --export writes it
+    /// Move to the offsets in this file. Each line has the form TOPIC,PARTITION,OFFSET, as in the output of --export
     #[arg(long, value_name = "FILE", groups = ["target", "scope"])]
     from_file: Option<PathBuf>,
 }

@@ -15,18 +15,20 @@ use serde::Serialize;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater mirror attach old billing
-      shows the offsets that the group has here, and those that it would get
+      shows the group's offsets on this cluster, and the source's offsets that would replace them
   highwater mirror attach old billing --execute
 
-Use this for a group that has returned to the source after a trial run on this cluster. Stop its members here first.")]
+Once a group consumes a topic on this cluster, the mirror stops copying the group's offsets for that topic. If that \
+was only a test and the group has returned to the source, use this command to resume copying. First stop the group's \
+members on this cluster.")]
 pub(in crate::cli) struct AttachArgs {
     /// Name of the mirror
     name: String,
-    /// The groups
+    /// Names of the groups
     #[arg(value_name = "GROUP", required = true)]
     groups: Vec<String>,
-    /// Replace the offsets that the groups have committed on this cluster; without this flag the command only shows the
-    /// offsets
+    /// Replace the groups' committed offsets on this cluster with their offsets at the source. Without this flag, the
+    /// command only shows the offsets
     #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
     #[command(flatten)]

@@ -24,8 +24,8 @@ use std::time::Duration;
   highwater mirror create old --from kafka:9092 --wait
   highwater mirror create old --source-config kafka.properties --topics 'orders*,payments' --rate 50MB
 
-The nodes connect to the source, so they must reach its brokers.
-For a mirror that exists, the command changes the options that it names.
+This cluster's nodes do the copying, so they must be able to reach the source's brokers.
+If the mirror already exists, the command changes only the options that you specify.
 A topic that is already being copied stays in the mirror, even if a new --topics does not match it.")]
 pub(in crate::cli) struct CreateArgs {
     /// Name for the mirror
@@ -34,16 +34,16 @@ pub(in crate::cli) struct CreateArgs {
     source: SourceArgs,
     #[command(flatten)]
     selection: SelectionArgs,
-    /// Keep records that the source deletes, until this cluster's retention expires them
+    /// When the source deletes records, keep the copies until they expire under this cluster's retention settings
     #[arg(long)]
     keep_longer: bool,
     /// Let each node fetch at most this many bytes per second, such as 50MB; 0 is no limit
     #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
     rate: Option<u64>,
-    /// Copy topics, settings and the offsets of groups at this interval [default: 5s]
+    /// How often to copy new topics, settings and group offsets [default: 5s]
     #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
     interval: Option<Duration>,
-    /// Copy the schemas of this registry, too, with their ids; `none` stops copying them
+    /// Also copy the schemas from the registry at this URL, preserving their ids. Pass `none` to stop copying schemas
     #[arg(long, value_name = "URL")]
     schemas: Option<String>,
     /// Wait until the source's current records have been copied

@@ -27,18 +27,19 @@ const UNKNOWN_HISTORY: &str = "The controller does not say whether it saves the 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater mirror delete old
-      after `promote` or `failover`: the topics stay
+      deletes the mirror after `promote` or `failover`, and keeps the topics
   highwater mirror delete old --delete-topics --execute
-      abandons the copy
+      deletes the mirror and the topics that have not been promoted
 
 Nothing changes at the source.")]
 pub(in crate::cli) struct DeleteArgs {
     /// Name of the mirror
     name: String,
-    /// Delete the topics that are not promoted, with their records
+    /// Also delete the copied topics that have not been promoted, including their records. Takes effect only with
+    /// --execute
     #[arg(long)]
     delete_topics: bool,
-    /// Delete them; without it --delete-topics shows which they are
+    /// With --delete-topics, carry out the deletion. Without this flag, --delete-topics only lists the topics
     #[arg(long, requires = "delete_topics", conflicts_with = "dry_run")]
     execute: bool,
     /// Delete the mirror even if groups still consume at the source; their offsets are then no longer copied

@@ -24,8 +24,10 @@ use serde::Serialize;
   highwater mirror failover standby
   highwater mirror failover standby orders --json > missing.json
 
-Use this when the source is lost. A failover cannot be undone, and aborts the copy's open transactions.
-Keep its output: a second run knows only where the copies ended. While the source runs, `promote` loses nothing.")]
+Use this command when the source is lost. If the source is still running, use `promote`, which loses no records.
+
+A failover cannot be undone, and aborts any open transactions in the copied topics. Save the report of what was not \
+copied. If you run the command again, it can show only the offsets at which copying ended.")]
 pub(in crate::cli) struct FailoverArgs {
     #[command(flatten)]
     scope: ScopeArgs,

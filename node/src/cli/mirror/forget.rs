@@ -17,15 +17,17 @@ use serde::Serialize;
   highwater mirror forget MkU3OEVBNTcwNTJENDM2Qk --execute
   highwater mirror forget MkU3OEVBNTcwNTJENDM2Qk --group billing --execute
 
-Without --group, the next mirror restores no offsets, and may copy ACLs that you have deleted or excluded.")]
+This cluster keeps a history of what its mirrors have copied from each source. Without --group, the command clears \
+that history. As a result, the next mirror of the source does not restore any saved group offsets. That mirror may \
+also copy ACLs that you had deleted or excluded.")]
 pub(in crate::cli) struct ForgetArgs {
     /// Cluster id of the source
     #[arg(allow_hyphen_values = true)]
     cluster_id: String,
-    /// Forget only the offsets that are saved for this group; this works even while mirrors of the source exist
+    /// Clear only this group's saved offsets from the history. You can do this even while mirrors of the source exist
     #[arg(long)]
     group: Option<String>,
-    /// Forget what was copied from the source; without this flag the command only shows the effects
+    /// Clear the history of what was copied from the source. Without this flag, the command only shows the effects
     #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
     #[command(flatten)]

@@ -35,16 +35,16 @@ use highwater_operations::CliError;
 pub(super) enum MirrorCommand {
     /// Show what a mirror would copy, and what it cannot copy
     Check(check::CheckArgs),
-    /// Start to copy a cluster, or change a mirror's options
+    /// Start copying a cluster, or change a mirror's options
     Create(create::CreateArgs),
     /// Show the state and the lag of mirrors
     #[command(aliases = ["list", "ls", "describe"])]
     Status(status::StatusArgs),
-    /// Stop copying for now
+    /// Pause copying
     Pause(pause::PauseArgs),
     /// Resume copying after a pause, or after an error has stopped partitions
     Resume(pause::ResumeArgs),
-    /// Resume copying the offsets of groups after a trial run on this cluster
+    /// Resume copying a group's offsets after you have tested its consumers on this cluster
     Attach(attach::AttachArgs),
     /// Compare both clusters: topics, records, offsets, settings, ACLs and schemas
     Verify(verify::VerifyArgs),
@@ -52,10 +52,10 @@ pub(super) enum MirrorCommand {
     Promote(promote::PromoteArgs),
     /// Make the topics writable immediately, and report what was not copied
     Failover(failover::FailoverArgs),
-    /// Delete a mirror; its promoted topics stay
+    /// Delete a mirror, but keep its promoted topics
     #[command(alias = "rm")]
     Delete(delete::DeleteArgs),
-    /// Forget what deleted mirrors have copied from a source
+    /// Clear the history of what earlier mirrors copied from a source cluster
     Forget(forget::ForgetArgs),
 }
 

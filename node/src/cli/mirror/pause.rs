@@ -16,7 +16,7 @@ use serde::Serialize;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater mirror pause old
-      also stops copying new topics, settings and the offsets of groups
+      pauses the whole mirror, including the copying of new topics, settings and group offsets
   highwater mirror pause old orders")]
 pub(in crate::cli) struct PauseArgs {
     #[command(flatten)]
@@ -32,18 +32,20 @@ pub(in crate::cli) struct PauseArgs {
 #[command(after_help = "Examples:
   highwater mirror resume old
   highwater mirror resume old orders --truncate
-      shows which records the stopped partitions would drop
+      shows which records would be deleted from the stopped partitions
   highwater mirror resume old orders --truncate --execute")]
 pub(in crate::cli) struct ResumeArgs {
     #[command(flatten)]
     scope: ScopeArgs,
-    /// In stopped partitions, delete the local records that prevent further copying from the source
+    /// In partitions where an error has stopped the mirror, delete the records on this cluster that prevent further
+    /// copying. Takes effect only with --execute
     #[arg(long)]
     truncate: bool,
-    /// Drop them; without it --truncate shows what would be dropped
+    /// With --truncate, delete the records. Without this flag, --truncate only shows what would be deleted
     #[arg(long, requires = "truncate", conflicts_with = "dry_run")]
     execute: bool,
-    /// Only clear the alert about offsets that the source deleted before they were copied
+    /// Clear the alert that appears when the source deletes records before the mirror has copied them. Nothing else
+    /// changes
     #[arg(long, conflicts_with = "truncate")]
     accept_missed: bool,
     #[command(flatten)]

@@ -35,12 +35,14 @@ const SAME_VERSIONS: &str = "Both schema registries assign the same version numb
   highwater mirror promote old
   highwater mirror promote old orders payments --fence --timeout 5m
 
-Stop the producers at the source first. The topics are promoted together, or none of them is. The command refuses
-while the clusters differ in a way that needs your action. With TOPIC, it checks only those topics.")]
+Stop the producers at the source first. Either all selected topics are promoted, or none is. The command compares \
+the two clusters, and refuses to promote if it finds a difference that you must resolve. If you specify topics, it \
+compares only those topics.")]
 pub(in crate::cli) struct PromoteArgs {
     #[command(flatten)]
     scope: ScopeArgs,
-    /// First deny writes at the source by an ACL; the mirror's user needs the alter permission on that cluster
+    /// Before promoting, add an ACL at the source that denies writes to the topics. The mirror's user needs the alter
+    /// permission on the source cluster
     #[arg(long)]
     fence: bool,
     /// Give up after this time

@@ -10,34 +10,37 @@ use highwater_operations::CliError;
 /// Flags of `check` and `create`.
 #[derive(Debug, Args)]
 pub(super) struct SelectionArgs {
-    /// Copy only these topics: names with commas between them, 'orders*', or a regular expression [default: all]
+    /// Copy only these topics. Give comma-separated names, a wildcard such as 'orders*', or a regular expression
+    /// [default: all]
     #[arg(long, alias = "topic", value_name = "PATTERN")]
     topics: Vec<String>,
-    /// Copy only the offsets of these groups, written as for --topics [default: all]
+    /// Copy the offsets of these groups only. The pattern has the same syntax as --topics [default: all]
     #[arg(long, alias = "group", value_name = "PATTERN")]
     groups: Vec<String>,
-    /// Leave these topics out, written as for --topics; adds to earlier exclusions
+    /// Do not copy these topics. The pattern has the same syntax as --topics. Topics that you excluded earlier stay
+    /// excluded
     #[arg(long, alias = "exclude-topic", value_name = "PATTERN")]
     exclude_topics: Vec<String>,
-    /// Leave these groups out, written as for --topics
+    /// Exclude these groups from the mirror. The pattern has the same syntax as --topics
     #[arg(long, alias = "exclude-group", value_name = "PATTERN")]
     exclude_groups: Vec<String>,
-    /// Exclude ACLs whose user or resource matches this pattern, written as for --topics
+    /// Do not copy ACLs whose user or resource matches this pattern. The pattern has the same syntax as --topics
     #[arg(long, alias = "exclude-acl", value_name = "PATTERN")]
     exclude_acls: Vec<String>,
     /// Do not copy these topic settings, group settings or quotas, so that you can set them on this cluster
     #[arg(long, alias = "exclude-setting", value_name = "NAME", value_delimiter = ',')]
     exclude_settings: Vec<String>,
-    /// Clear all earlier exclusions
+    /// Clear all exclusions that were set on the mirror earlier
     #[arg(long)]
     no_exclusions: bool,
-    /// Tier the copied topics here, except compacted ones, so that old records need not fit on the disks
+    /// Enable tiered storage for the copied topics, so that old records do not have to fit on this cluster's disks.
+    /// Compacted topics are not tiered
     #[arg(long)]
     tiered: bool,
     /// Do not copy ACLs and quotas
     #[arg(long)]
     no_acls: bool,
-    /// Copy ACLs and quotas again, after --no-acls
+    /// Resume copying ACLs and quotas, if you turned that off with --no-acls
     #[arg(long, conflicts_with = "no_acls")]
     acls: bool,
 }

@@ -21,10 +21,10 @@ const INTERVAL_MS: u32 = 5000;
 /// Flags that name a source.
 #[derive(Debug, Args)]
 pub(super) struct SourceArgs {
-    /// Brokers of the source; separate several by commas [default: bootstrap.servers of --source-config]
+    /// Brokers of the source cluster, separated by commas [default: bootstrap.servers in the --source-config file]
     #[arg(long, value_name = "HOST:PORT")]
     from: Option<String>,
-    /// Read the source's connection settings from this client.properties
+    /// Read the settings for connecting to the source cluster from this client.properties file
     #[arg(long, value_name = "FILE")]
     source_config: Option<PathBuf>,
 }

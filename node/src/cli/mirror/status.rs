@@ -22,17 +22,18 @@ use serde::Serialize;
   highwater mirror status old orders --partitions
   highwater mirror status old --wait
 
-LAG counts the source's offsets that the copy lacks. BEHIND is the time since the copy was last caught up.")]
+The LAG column shows how many offsets remain to be copied. The BEHIND column shows how long ago the copy was last up \
+to date.")]
 pub(in crate::cli) struct StatusArgs {
     /// Name of the mirror [default: all]
     name: Option<String>,
     /// Show only these topics of the mirror
     #[arg(value_name = "TOPIC", value_delimiter = ',')]
     topics: Vec<String>,
-    /// Show each partition, with its offsets here and at the source
+    /// Show each partition, with its offsets on this cluster and at the source
     #[arg(long)]
     partitions: bool,
-    /// First wait until the source's current records have been copied
+    /// Wait until the source's current records have been copied, then show the status
     #[arg(long)]
     wait: bool,
     #[command(flatten)]

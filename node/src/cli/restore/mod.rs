@@ -45,20 +45,21 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater restore file:///mnt/highwater --dry-run
-      reads and checks the newest backup, and shows what a restore would bring; it needs no cluster
+      reads and checks the newest backup, and shows what a restore would recover; no running cluster is needed
   highwater restore file:///mnt/highwater
-      fills an empty cluster that has the same store, and takes the store over
+      restores into an empty cluster that is configured with this store, and makes that cluster the store's owner
   highwater restore --node-config server.properties --at '2h ago'
-      the same with the records up to that time, and with the store and the keys of a node's settings
+      restores the records up to two hours ago, using the store and access keys in server.properties
   highwater restore s3://records/east --topic orders
-      brings the deleted topic orders back into the running cluster
+      restores the deleted topic `orders` into the running cluster
   highwater restore s3://records/east --topic orders --as orders-old --at '3h ago'
-      puts the records that orders had then into a new topic beside it
+      creates the topic `orders-old` with the records that `orders` had three hours ago
   highwater restore s3://records/east --read-only
-      fills an empty cluster that has a store of its own, and leaves the running owner alone
+      restores into an empty cluster that has its own store; the original cluster can keep running
 
-The store's keys come from --node-config, or from the variables that a node reads:
-HIGHWATER_TIERING_ACCESS_KEY_ID and HIGHWATER_TIERING_SECRET_ACCESS_KEY, or those of the store's own tools.
+The command reads the store's access keys from the --node-config file, or from the same environment variables as a \
+node. These are HIGHWATER_TIERING_ACCESS_KEY_ID and HIGHWATER_TIERING_SECRET_ACCESS_KEY, or the variables that the \
+storage provider's own tools use.
 An interrupted restore can be run again.")]
 pub(super) struct RestoreArgs {
     #[command(flatten)]
@@ -66,10 +67,10 @@ pub(super) struct RestoreArgs {
     /// Restore the records up to this time, such as 2026-12-24T18:00 (UTC) or '2h ago'
     #[arg(long, value_name = "TIME", value_parser = parse_time, allow_hyphen_values = true)]
     at: Option<RequestedTime>,
-    /// Restore from this branch of the backups, as `highwater backup list` shows it
+    /// Restore from this branch (a sequence of backups). `highwater backup list` shows the branch numbers
     #[arg(long, value_name = "N")]
     branch: Option<u32>,
-    /// Bring back only this topic, into the running cluster
+    /// Restore only this topic into the running cluster
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
     /// Select the topic by its id, if several topics have had the name given in --topic
@@ -78,32 +79,33 @@ pub(super) struct RestoreArgs {
     /// Restore the topic given in --topic without its schemas
     #[arg(long, requires = "topic")]
     skip_schemas: bool,
-    /// Also restore the deny ACLs that applied to the deleted topic and have since been removed
+    /// When restoring a deleted topic, also restore any of its deny ACLs that have since been removed
     #[arg(long, requires = "topic")]
     restore_removed_denials: bool,
-    /// Restore the deleted topic, but do not bring back its removed deny ACLs
+    /// When restoring a deleted topic, proceed without the deny ACLs that have since been removed from it
     #[arg(long, requires = "topic", conflicts_with = "restore_removed_denials")]
     skip_removed_denials: bool,
     /// Give the restored topic this new name, so that you can restore it even while the original topic exists
     #[arg(long = "as", value_name = "NEW", requires = "topic")]
     new_name: Option<String>,
-    /// Treat the backup's store as read-only, and copy its records into the cluster's own store
+    /// Do not write to the object store that holds the backup. Copy the records into this cluster's own object store
     #[arg(long, conflicts_with = "dry_run")]
     read_only: bool,
-    /// With --read-only: take the cluster's own store and its keys from this settings file of a node
+    /// With --read-only, read the URL and access keys of this cluster's own object store from a node's settings file
     #[arg(long, value_name = "FILE", requires = "read_only")]
     to_node_config: Option<PathBuf>,
     /// Give every restored topic this setting, such as retention.ms=-1; may be repeated
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
-    /// Continue even if this cluster gives the records weaker protection than they originally had, or expires group
-    /// offsets sooner
+    /// Continue even if this cluster's settings protect records less well than the original settings did, or make group
+    /// offsets expire sooner
     #[arg(long)]
     allow_weaker_settings: bool,
-    /// Read and check every object, and change nothing
+    /// Read and check every object in the backup, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Copy all records to the brokers' disks, not only those of compacted topics
+    /// Download the records of all topics to the brokers' disks. By default, only compacted and internal topics
+    /// are downloaded
     #[arg(long)]
     download: bool,
     /// Skip damaged or missing objects, and the records in them. Also allow a topic to be downloaded when some of its

@@ -11,16 +11,17 @@ use std::path::PathBuf;
 /// Flags that name the store. None of them takes a secret.
 #[derive(Clone, Debug, Args)]
 pub(in crate::cli) struct StoreArgs {
-    /// The store, as in highwater.tiering.url: file:///PATH, s3://BUCKET/PREFIX, gs://... or az://...
+    /// The URL of the object store, in the same form as the setting highwater.tiering.url. Use `file:///PATH`,
+    /// `s3://BUCKET/PREFIX`, or a URL that starts with `gs://` or `az://`
     #[arg(value_name = "URL")]
     url: Option<String>,
-    /// Take the store, its endpoint and its keys from this settings file of a node
+    /// Read the object store's URL, endpoint and access keys from a node's settings file
     #[arg(long, value_name = "FILE")]
     node_config: Option<PathBuf>,
-    /// Reach the store here, as with highwater.tiering.endpoint
+    /// The endpoint of the object store; equivalent to the setting highwater.tiering.endpoint
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
-    /// The region of the bucket, as with highwater.tiering.region
+    /// The region of the bucket; equivalent to the setting highwater.tiering.region
     #[arg(long, value_name = "REGION")]
     region: Option<String>,
 }

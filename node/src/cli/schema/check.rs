@@ -21,18 +21,20 @@ use std::path::{Path, PathBuf};
       compares two files, and needs no broker
 
 The command exits with 1 if the schema is incompatible, and suggests a fix for each affected field. It also warns \
-about changes that are formally compatible but can corrupt data. Between two files, --reference takes NAME=FILE. With \
--I, changed imports are checked against their own subjects, too. Nothing is registered.")]
+about changes that are formally compatible but can corrupt data. It does not register anything.
+
+When you compare two files, write each --reference as NAME=FILE. With -I, the command also checks each imported file \
+that has changed, comparing the file with the subject under which it is registered.")]
 pub(in crate::cli) struct CheckArgs {
-    /// The subject, or the file with the old schema
+    /// What to check against: a subject, or a file that contains the old schema
     #[arg(value_name = "SUBJECT|OLD_FILE")]
     old: String,
     /// The file with the new schema, or - for standard input
     file: PathBuf,
-    /// Check at this level [default: the subject's, or BACKWARD]
+    /// The compatibility level to check [default: the subject's level, or BACKWARD]
     #[arg(long, value_parser = parse_level)]
     level: Option<CompatibilityLevel>,
-    /// Also exit with 1 if there are warnings
+    /// Treat warnings as failures, and exit with 1
     #[arg(long)]
     strict: bool,
     #[command(flatten)]

@@ -22,18 +22,19 @@ const REFERENCE_EXISTS: i32 = 42206;
   highwater schema delete orders-value 3
   highwater schema delete scratch-value --permanent --if-exists
 
-A deleted version is hidden and no longer checked against. Records that carry its id can still be read.")]
+Without --permanent, a deleted version is only hidden, and compatibility checks ignore it. Records that carry its \
+schema id can still be read.")]
 pub(in crate::cli) struct DeleteArgs {
     /// Name of the subject
     subject: String,
-    /// Number of the version [default: all]
+    /// The version to delete [default: all versions]
     #[arg(value_name = "VERSION", value_parser = clap::value_parser!(i32).range(1..))]
     number: Option<i32>,
     /// Delete permanently: records that carry a deleted schema's id become unreadable, unless another subject has the
     /// same schema
     #[arg(long)]
     permanent: bool,
-    /// Succeed if there is nothing to delete
+    /// Do not fail if there is nothing to delete
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]

@@ -16,13 +16,15 @@ const FILE_BYTES_MAX: usize = 16 << 20;
 /// The flags that specify a schema file's type and references.
 #[derive(Debug, Args)]
 pub(super) struct FileArgs {
-    /// The schema's type: avro, protobuf or json [default: by the file's extension, else by its content]
+    /// The schema's type: avro, protobuf or json [default: detected from the file's extension or, failing that, from
+    /// its content]
     #[arg(long = "type", value_name = "TYPE", value_parser = parse_kind)]
     kind: Option<SchemaType>,
-    /// Resolve the type, import or $ref NAME to this subject and version (default: latest); may be repeated
+    /// Declare a reference to another schema. NAME is the type name, import or $ref that your schema uses. SUBJECT and
+    /// VERSION identify the other schema, and VERSION defaults to the latest. May be repeated
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = parse_reference)]
     references: Vec<(String, String)>,
-    /// Look for Protobuf's imports in this directory, as protoc does; may be repeated
+    /// Look for imported Protobuf files in this directory, as protoc does; may be repeated
     #[arg(short = 'I', long, aliases = ["proto-path", "proto_path"], value_name = "DIR", value_delimiter = ':')]
     import_path: Vec<PathBuf>,
 }

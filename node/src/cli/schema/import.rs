@@ -27,17 +27,20 @@ const FOLLOW_PAUSE: Duration = Duration::from_secs(2);
   highwater schema import --from https://registry.example --config client.properties --follow
   highwater schema import --from schemas.json --context old
 
-It keeps ids, GUIDs, versions, deleted versions, levels, modes and contexts. After an interruption, run it again. It \
-exits with 1 if a subject could not be copied, for example because its id means another schema here; all others are \
-copied.")]
+The import preserves ids, GUIDs, versions, deleted versions, compatibility levels, modes and contexts. If the \
+command is interrupted, run it again.
+
+A subject can fail to import, for example because the target registry already uses one of its ids for a different \
+schema. In that case, the command copies all other subjects and exits with 1.")]
 pub(in crate::cli) struct ImportArgs {
-    /// The address of a registry, or a file of `highwater schema export`, or - for standard input
+    /// Where to read the schemas: the URL of a registry, a file written by `highwater schema export`, or - for standard
+    /// input
     #[arg(long, value_name = "URL|FILE")]
     from: String,
     /// Keep copying the source's changes until Ctrl-C
     #[arg(short, long, conflicts_with = "dry_run")]
     follow: bool,
-    /// Put all subjects into this context, which has ids of its own
+    /// Import all subjects into this context. A context is a namespace in the registry with its own schema ids
     #[arg(long, value_name = "NAME", value_parser = parse_context)]
     context: Option<String>,
     #[command(flatten)]

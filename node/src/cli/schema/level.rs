@@ -22,15 +22,20 @@ const NOT_PERMITTED: i32 = 42205;
   highwater schema level --set FULL
       applies to all subjects without a level of their own
 
-BACKWARD: the new schema reads old records. FORWARD: the old schema reads new records. FULL: both. NONE: no checks. \
-The first three compare with the latest version, and with _TRANSITIVE after them with all versions.")]
+Compatibility levels:
+  BACKWARD  the new schema must be able to read old records
+  FORWARD   the old schema must be able to read new records
+  FULL      both BACKWARD and FORWARD apply
+  NONE      compatibility is not checked
+BACKWARD, FORWARD and FULL compare a new schema with the latest version only. To compare it with all versions, \
+append _TRANSITIVE, as in FULL_TRANSITIVE.")]
 pub(in crate::cli) struct LevelArgs {
-    /// Name of the subject, or a context such as :.test: [default: the whole registry]
+    /// Name of a subject, or of a context (a namespace of subjects) such as `:.test:` [default: the whole registry]
     subject: Option<String>,
-    /// Set this level
+    /// Set this compatibility level
     #[arg(long, value_name = "LEVEL", value_parser = parse_level)]
     set: Option<CompatibilityLevel>,
-    /// Remove the subject's own level
+    /// Remove the level that is set on the subject, so that the subject inherits the default level
     #[arg(long, conflicts_with = "set", requires = "subject")]
     unset: bool,
     #[command(flatten)]
@@ -45,12 +50,12 @@ pub(in crate::cli) struct LevelArgs {
   highwater schema mode --set READONLY --schema-registry http://old-registry:8081
   highwater schema mode --set READWRITE")]
 pub(in crate::cli) struct ModeArgs {
-    /// Name of the subject, or a context such as :.test: [default: the whole registry]
+    /// Name of a subject, or of a context (a namespace of subjects) such as `:.test:` [default: the whole registry]
     subject: Option<String>,
     /// Set this mode
     #[arg(long, value_name = "MODE", ignore_case = true, value_parser = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"])]
     set: Option<String>,
-    /// Remove the subject's own mode
+    /// Remove the mode that is set on the subject, so that the subject inherits the default mode
     #[arg(long, conflicts_with = "set", requires = "subject")]
     unset: bool,
     #[command(flatten)]

@@ -23,7 +23,8 @@ use std::future::Future;
 /// What to do with schemas.
 #[derive(Debug, Subcommand)]
 #[command(
-    after_help = "A subject holds the versions of one schema. Serializers use TOPIC-value and TOPIC-key.
+    after_help = "A subject holds the versions of one schema. Serializers use the subject TOPIC-value for a topic's \
+values, and TOPIC-key for its keys.
 
 Examples:
   highwater schema register orders-value order.avsc
@@ -38,7 +39,7 @@ pub(super) enum SchemaCommand {
     /// Print a schema, or its differences from an earlier version
     #[command(aliases = ["get", "describe"])]
     Show(show::ShowArgs),
-    /// Add a file as the next version of a subject
+    /// Register a schema file as the next version of a subject
     #[command(alias = "create")]
     Register(register::RegisterArgs),
     /// Check whether a schema is compatible with a subject's versions, or with another file
@@ -49,9 +50,9 @@ pub(super) enum SchemaCommand {
     /// Show or set the compatibility level
     #[command(aliases = ["compatibility", "compatibility-level"])]
     Level(level::LevelArgs),
-    /// Show or set the mode, such as read-only
+    /// Show or set the mode of the registry or a subject, such as read-only
     Mode(level::ModeArgs),
-    /// Copy another registry, or an export, with its ids
+    /// Copy schemas from another registry or an export file, preserving their ids
     Import(import::ImportArgs),
     /// Print the contents of a registry, as JSON that `import` reads
     Export(export::ExportArgs),

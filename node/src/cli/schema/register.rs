@@ -26,9 +26,9 @@ use std::path::PathBuf;
   highwater schema register riders-value protos/shop/rider.proto -I protos
       first registers each import, under a subject such as shop/place.proto
 
-A schema that the subject has already keeps its version, so the command can be repeated.")]
+If the subject already contains the schema, no new version is created, so you can safely repeat the command.")]
 pub(in crate::cli) struct RegisterArgs {
-    /// Name of the subject, such as orders-value for the values of the topic orders
+    /// Name of the subject. For example, `orders-value` is the subject for record values in the topic `orders`
     subject: String,
     /// The file with the schema, or - for standard input
     file: PathBuf,

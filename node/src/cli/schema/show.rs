@@ -19,7 +19,7 @@ const CONTEXT_LINES: usize = 3;
   highwater schema show orders-value 3 --diff 1
   highwater schema show --id 7
 
-The schema goes to standard output, and its version, id and level go to standard error.")]
+The schema goes to standard output, and its version, id and compatibility level go to standard error.")]
 pub(in crate::cli) struct ShowArgs {
     /// Name of the subject
     #[arg(required_unless_present = "id")]
@@ -27,10 +27,11 @@ pub(in crate::cli) struct ShowArgs {
     /// The version number; deleted versions can be shown too [default: latest]
     #[arg(value_name = "VERSION", value_parser = parse_version)]
     number: Option<VersionArg>,
-    /// Show the schema with this id or GUID, as found in records
+    /// Look up the schema by its id or GUID, which is stored in each record that uses the schema
     #[arg(long, conflicts_with = "subject", value_parser = parse_id)]
     id: Option<SchemaId>,
-    /// Show what has changed since this version, and whether it is compatible [default: the one before]
+    /// Show what has changed since this version, and whether the changes are compatible. If you omit the number,
+    /// compare with the previous version
     #[arg(long, value_name = "VERSION", num_args = 0..=1)]
     diff: Option<Option<i32>>,
     #[command(flatten)]

@@ -21,14 +21,15 @@ use serde::Serialize;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater txn abort billing-1
-      aborts its open transaction; the producer gets PRODUCER_FENCED and has to start again
+      aborts the open transaction of billing-1; the producer fails with PRODUCER_FENCED and must restart
   highwater txn abort --hanging orders:0
-      aborts the transactions in that partition that no coordinator knows")]
+      aborts the hanging transactions in partition 0 of orders")]
 pub(in crate::cli) struct AbortArgs {
     /// The transactional id
     #[arg(value_name = "ID", required_unless_present = "hanging")]
     id: Option<String>,
-    /// Abort the hanging transactions of a topic, or of some of its partitions
+    /// Abort the hanging transactions in this topic, or in the listed partitions. A transaction is hanging if it is
+    /// open in a partition but unknown to any coordinator
     #[arg(long, value_name = "TOPIC[:N,N]", conflicts_with = "id", value_parser = Scope::parse)]
     hanging: Option<Scope>,
     #[command(flatten)]

@@ -16,10 +16,10 @@ use serde::Serialize;
   highwater txn list
   highwater txn list --all --json | jq -r '.transactions[].transactional_id'")]
 pub(in crate::cli) struct ListArgs {
-    /// Show only transactional ids with this text
+    /// Show only transactional ids that contain this text
     #[arg(value_name = "TEXT")]
     filter: Option<String>,
-    /// Also show ids without an open transaction
+    /// Also show transactional ids that have no open transaction
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]

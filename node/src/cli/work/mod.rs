@@ -27,53 +27,61 @@ use std::fmt;
 
 /// Flags of `highwater work`.
 #[derive(Debug, Args)]
-#[command(after_help = "The command gets the record's value on standard input, and the rest in variables: \
-HIGHWATER_TOPIC, HIGHWATER_PARTITION, HIGHWATER_OFFSET, HIGHWATER_TIMESTAMP (milliseconds), HIGHWATER_KEY, \
-HIGHWATER_DELIVERY_COUNT, and HIGHWATER_HEADER_NAME for a header called name. No variable can hold a zero byte: \
-HIGHWATER_KEY_BASE64 and HIGHWATER_HEADER_NAME_BASE64 have all bytes. A key or header that is too long for a variable \
-(128 KiB) is in a file with the whole record as JSON, which HIGHWATER_RECORD_FILE names.
+#[command(
+    after_help = "Your command receives the record's value on standard input. The rest of the record is in \
+environment variables: HIGHWATER_TOPIC, HIGHWATER_PARTITION, HIGHWATER_OFFSET, HIGHWATER_TIMESTAMP (milliseconds), \
+HIGHWATER_KEY and HIGHWATER_DELIVERY_COUNT. Each header is in HIGHWATER_HEADER_NAME, where NAME stands for the \
+header's name in upper case.
 
-Its exit code determines what happens to the record:
+An environment variable cannot hold a zero byte, so read binary keys and headers from HIGHWATER_KEY_BASE64 and \
+HIGHWATER_HEADER_NAME_BASE64. A variable is also limited to 128 KiB. If a key or header is too long, the whole \
+record is written to a JSON file, and HIGHWATER_RECORD_FILE holds the path of that file.
+
+Your command's exit code determines what happens to the record:
   0         it is acknowledged
   75        it is retried later
   126, 127  a program is missing or not executable; see below
   other     it is retried later, or rejected with --reject
 
-Some failures do not count against the record: the command cannot start, a program is missing, the disk is full, or \
-the command is killed externally or for lack of memory. The command is then retried for a minute. If no other command \
-succeeds in that time, `highwater work` releases the records and exits with an error.
+Some failures are not caused by the record, and do not count against it:
+  - The command cannot start, or a program is missing.
+  - The disk is full.
+  - The command is killed by another process, or because memory has run out.
+In these cases, `highwater work` retries the command for up to a minute. If the command does not succeed for any record in \
+that time, `highwater work` releases its records to the group and exits with an error.
 
-After Ctrl-C, or when its service stops, `highwater work` waits for the commands that run. Another Ctrl-C ends them, \
-and their records are redelivered.
+When you press Ctrl-C or stop the service that runs `highwater work`, it waits for running commands to finish. A \
+second Ctrl-C terminates those commands, and their records are redelivered.
 
 A record that reaches the delivery limit is treated as rejected. Rejected records go to the group's dead-letter queue, \
-if it has one: `highwater dlq --help`.
+if the group has one. See `highwater dlq --help`.
 
 Examples:
   highwater work orders --group billing -- ./bill.sh
   highwater work mails --group senders --workers 8 --from-beginning -- curl --fail --data-binary @- http://localhost:8025/
   highwater work orders --group billing --idle 10 -- ./bill.sh
-      exits after ten seconds without a record")]
+      exits after ten seconds without a record"
+)]
 pub(super) struct WorkArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
     topic: String,
-    /// Work in this share group
+    /// Consume as a member of this share group
     #[arg(short, long, value_name = "GROUP")]
     group: String,
-    /// Run up to N commands at once
+    /// Run up to N commands in parallel
     #[arg(short = 'n', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     workers: u32,
     /// Reject a record when its command fails, instead of retrying it
     #[arg(long)]
     reject: bool,
-    /// Start a new group at the first record of the topic; needs alter-configs on the group
+    /// If the group is new, start at the first record of the topic. Requires the alter-configs permission on the group
     #[arg(long)]
     from_beginning: bool,
     /// Exit after this many seconds without a record
     #[arg(long, value_name = "SECONDS", value_parser = highwater_input::datetime::parse_positive_seconds)]
     idle: Option<u64>,
-    /// The command and its arguments
+    /// The command to run for each record, and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
     #[command(flatten)]

@@ -38,14 +38,14 @@ const TIME_MARGIN: i64 = 4;
   highwater mirror check --from kafka:9092
   highwater mirror check --source-config kafka.properties --topics 'orders*,payments'
 
-It changes nothing, and needs no running Highwater. It fetches for two seconds to measure the speed.
-The exit code is 1 if it finds a problem.")]
+The command changes nothing, and does not need a running Highwater cluster. It fetches records from the source for \
+two seconds to measure the speed. The exit code is 1 if the command finds a problem.")]
 pub(in crate::cli) struct CheckArgs {
     #[command(flatten)]
     source: SourceArgs,
     #[command(flatten)]
     selection: SelectionArgs,
-    /// Check that this schema registry can be read, too
+    /// Also check that the schema registry at this URL can be read
     #[arg(long, value_name = "URL")]
     schemas: Option<String>,
     #[command(flatten)]

@@ -48,8 +48,9 @@ const PAUSE: Duration = Duration::from_millis(500);
   highwater mirror verify old
   highwater mirror verify old orders --source-config kafka.properties
 
-It reads all records of both clusters, up to the end of the copy. Records that are still being copied are counted,
-but not reported as differences. The exit code is 1 if something differs, or could not be compared.")]
+The command reads all records from both clusters, up to the last record that has been copied. Newer records at the \
+source are counted, but not reported as differences. The exit code is 1 if something differs or could not be \
+compared.")]
 pub(in crate::cli) struct VerifyArgs {
     #[command(flatten)]
     scope: ScopeArgs,
