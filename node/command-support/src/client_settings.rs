@@ -16,10 +16,10 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 /// Flags for a cluster with TLS or SASL.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClientSettingsArgs {
-    /// Read connection settings from this client.properties; --config FILE does the same
+    /// Read connection settings from this Kafka client.properties file. You can also write this flag as --config
     #[arg(long, value_name = "FILE", env = "HIGHWATER_COMMAND_CONFIG")]
     command_config: Option<PathBuf>,
-    /// Change one setting of that file, such as security.protocol=SSL; may be repeated
+    /// Set one connection setting, such as security.protocol=SSL; may be repeated
     #[arg(short = 'X', long, value_name = "NAME=VALUE")]
     command_property: Vec<String>,
 }

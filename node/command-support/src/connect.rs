@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 /// Flags of every command that talks to a broker.
 #[derive(Clone, Debug, Args)]
 pub struct ConnectArgs {
-    /// Connect to these brokers first; separate several by commas [default: 127.0.0.1:9092]
+    /// The brokers to contact first, as a comma-separated list [default: 127.0.0.1:9092]
     #[arg(short = 'b', long, value_name = "HOST:PORT", env = "HIGHWATER_BOOTSTRAP")]
     bootstrap: Option<String>,
     #[command(flatten)]

@@ -9,7 +9,7 @@ use serde::Serialize;
 /// The flag of a command that applies its changes by default.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct DryRunArgs {
-    /// Check and show what would happen, and change nothing
+    /// Run the command's checks and show what it would do, without changing anything
     #[arg(long)]
     dry_run: bool,
 }
@@ -29,7 +29,8 @@ impl DryRunArgs {
 /// The flags of a command that previews its changes by default.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct ExecuteArgs {
-    /// Check and show what would happen, and change nothing; this is the default
+    /// Show what the command would do, without changing anything. This is the default; use --execute to apply the
+    /// changes
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
     /// Apply the changes

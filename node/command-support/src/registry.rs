@@ -31,8 +31,8 @@ const SCHEMA_WAIT_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Args)]
 pub struct RegistryArgs {
     // Not by clap's `env`, whose help would show the variable's password.
-    /// Use the schema registry at this address [default: schema.registry.url of --config, else $SCHEMA_REGISTRY_URL, else
-    /// the cluster's own]
+    /// The address of the schema registry. Without this flag, the command looks for schema.registry.url in the
+    /// --config file, then for $SCHEMA_REGISTRY_URL. If neither is set, it uses the cluster's built-in registry
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
 }

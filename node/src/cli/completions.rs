@@ -13,7 +13,7 @@ use std::io::Write;
   highwater completions zsh > \"${fpath[1]}/_highwater\"
   highwater completions fish > ~/.config/fish/completions/highwater.fish")]
 pub(super) struct CompletionsArgs {
-    /// The shell
+    /// The shell to generate completions for
     shell: Shell,
 }
 

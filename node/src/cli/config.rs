@@ -17,14 +17,14 @@ use std::path::Path;
 /// What to do with settings.
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigCommand {
-    /// Show settings with their values, who set them, and whether they have an effect
+    /// Show each setting's value, where the value comes from, and whether the setting has an effect
     Explain(ExplainArgs),
     /// Show the settings of running brokers, of a topic or of a group
     #[command(alias = "describe")]
     Get(running::GetArgs),
     /// Change settings of running brokers, of a topic or of a group
     Set(running::SetArgs),
-    /// Remove overrides of settings
+    /// Reset settings that were changed for running brokers, a topic or a group
     Unset(running::UnsetArgs),
 }
 
@@ -34,11 +34,11 @@ pub(super) enum ConfigCommand {
   highwater config explain --config server.properties
       shows every setting of a broker that is started with this file, and who can access each port
   highwater config explain --changed --config server.properties
-      shows only the settings that the file, a variable or a flag changes
+      shows only the settings changed by the file, an environment variable or a flag
   highwater config explain retention
-      shows the settings with this text in their name
+      shows the settings whose names contain `retention`
   highwater config explain --class accepted
-      shows the settings that Kafka knows and that have no effect here
+      shows the Kafka settings that Highwater accepts but ignores
   highwater config explain --topics
       shows the settings of topics
   highwater config explain --groups
@@ -56,7 +56,7 @@ pub(super) struct ExplainArgs {
     /// Show only settings of this class
     #[arg(long, value_enum)]
     class: Option<ClassFilter>,
-    /// Show only settings that a file, a variable or a flag changes
+    /// Show only the settings changed by the settings file, an environment variable or a flag
     #[arg(long, conflicts_with_all = ["topics", "groups"])]
     changed: bool,
     #[command(flatten)]
@@ -67,7 +67,7 @@ pub(super) struct ExplainArgs {
 enum ClassFilter {
     /// Settings that work as in Kafka
     Implemented,
-    /// Settings without an effect
+    /// Settings that you can set but that have no effect
     Accepted,
     /// Settings that must keep their default
     Refused,

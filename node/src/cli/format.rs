@@ -28,29 +28,30 @@ const OPEN_FILES_MAX: usize = 8;
 #[command(group(ArgGroup::new("quorum").args(["standalone", "initial_controllers", "no_initial_controllers"])))]
 #[command(after_help = "Examples:
   highwater format --standalone --data-dir /data
-      makes a cluster of one node; others can join it later
+      creates a single-node cluster; other nodes can join it later
   ID=$(highwater random-uuid)
   highwater format --cluster-id $ID --node-id 1 --data-dir /data --initial-controllers 1@10.0.0.1:9192,2@10.0.0.2:9192,3@10.0.0.3:9192
-      makes the first of three nodes; run the same on the others, each with its --node-id
+      formats the first of three nodes; repeat the command on the other two, each with its own --node-id
   highwater format --cluster-id $ID --config server.properties
       takes the voters from controller.quorum.voters, as Kafka's own tool does
   highwater format --cluster-id $ID --node-id 4 --data-dir /data --no-initial-controllers
-      makes a node that joins a running cluster: `highwater serve --initial-controllers` selects the cluster
+      formats a node to join a running cluster; specify the cluster with `highwater serve --initial-controllers`
 
-Afterwards `highwater serve --data-dir /data` needs neither --node-id nor --initial-controllers. It listens for the other \
-nodes at the address that the list has for it.
+After formatting, `highwater serve --data-dir /data` needs neither --node-id nor --initial-controllers. The node \
+finds its own address in the list of controllers, and listens there for the other nodes.
 
-The first start needs all controllers, or a majority if the list has their directory ids \
-(1@10.0.0.1:9192:DIRECTORY-ID). Never use a directory id twice: after the loss of a disk, format without one, start the \
-node, and run `highwater cluster replace`.")]
+When a new cluster starts for the first time, it waits for all of its controllers. If you include their directory \
+ids in the list (1@10.0.0.1:9192:DIRECTORY-ID), it waits only for a majority. Never reuse a directory id. If a node \
+loses its disk, format the new disk without a directory id, start the node, and run `highwater cluster replace`.")]
 pub(super) struct FormatArgs {
-    /// Read settings from this file: Kafka's server.properties, or TOML with the same names
+    /// Read the node's settings from this file, which is either a Kafka server.properties file or a TOML file with
+    /// Kafka's setting names
     #[arg(long, short = 'c', value_name = "FILE")]
     config: Option<PathBuf>,
     /// The directory to format [default: ./highwater-data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The id of the cluster [default with --standalone: a new one]
+    /// The id of the cluster. With --standalone, you can omit this flag to generate a new id
     #[arg(
         long,
         short = 't',
@@ -62,13 +63,14 @@ pub(super) struct FormatArgs {
     /// The id of the node [default: 1]
     #[arg(long, value_name = "N")]
     node_id: Option<i32>,
-    /// Make this node the only voter of a new cluster
+    /// Create a new cluster, with this node as the only voter in its metadata quorum
     #[arg(long)]
     standalone: bool,
-    /// The initial voters of a new cluster, or the nodes of a running cluster [default: controller.quorum.voters]
+    /// For a new cluster, list the initial voters of the metadata quorum. To join a running cluster, list that
+    /// cluster's nodes [default: controller.quorum.voters]
     #[arg(long, value_name = "ID@HOST:PORT[:DIRECTORY-ID]", value_delimiter = ',')]
     initial_controllers: Vec<InitialController>,
-    /// Format a node that joins a cluster later; specify that cluster when you start `highwater serve`
+    /// Format a node that will join a cluster later. You specify the cluster when you run `highwater serve`
     #[arg(long)]
     no_initial_controllers: bool,
     /// Create this SCRAM user in a new cluster; may be repeated. Specify the same users on every controller
@@ -77,7 +79,7 @@ pub(super) struct FormatArgs {
     /// Succeed and change nothing if the directory is formatted already
     #[arg(long, short = 'g')]
     ignore_formatted: bool,
-    /// Change one setting; may be repeated
+    /// Override one of the node's settings; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
     #[command(flatten)]

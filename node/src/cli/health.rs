@@ -30,15 +30,18 @@ const RESPONSE_BYTES_MAX: u64 = 16 << 20;
   highwater health
       exits with 0 if the node on this machine is ready for clients; if not, prints the reason and exits with 1
   highwater health --config /etc/highwater/server.properties
-      finds the node by the settings that it was started with; variables such as HIGHWATER_LISTENERS count as well
+      finds the node's address from its settings file and from variables such as HIGHWATER_LISTENERS
   highwater health --sync
-      exits with 0 if the node's partitions and the voters are in sync; also prints what the next failure would stop
+      exits with 0 if the node's partitions and the metadata quorum are in sync;
+      also prints what would stop working if a node or rack failed
   highwater health --strict
-      exits with 0 only if the cluster also survives the loss of any one node or rack, and no node reports a problem
+      like --sync, but also fails if the cluster could not survive losing a node or rack,
+      or if a node reports a problem
 
-The command queries the node's admin port: /readyz, or /livez, /syncz and /riskz.")]
+The command queries the node's admin port. It requests /readyz by default, and /livez with --live. With --sync or \
+--strict, it requests /syncz and /riskz.")]
 pub(super) struct HealthArgs {
-    /// The same as --config FILE
+    /// The node's settings file. You can also pass the file with --config
     #[arg(value_name = "FILE", conflicts_with = "config")]
     config_file: Option<PathBuf>,
     #[command(flatten)]
@@ -46,14 +49,16 @@ pub(super) struct HealthArgs {
     /// Check only that the process responds
     #[arg(long, conflicts_with = "sync")]
     live: bool,
-    /// Check that all replicas are in sync, and print the cluster's risks
+    /// Check that all replicas are in sync, and print what would stop working if a node or rack failed
     #[arg(long)]
     sync: bool,
-    /// Like --sync, but also fail on any risk or finding, or if they are unknown
+    /// Run the checks of --sync, and also require that the cluster can survive the loss of any one node or rack. The
+    /// check also fails if a node reports a problem, or if the cluster's health cannot be determined
     #[arg(long, conflicts_with = "live")]
     strict: bool,
-    /// For a pre-stop hook: if another replica or voter is missing, wait up to this long for it to return. The command
-    /// waits only while this node serves clients
+    /// Wait up to this many seconds until the node is safe to stop, which means that its partitions and the metadata
+    /// quorum are in sync. If the node is not serving clients, the command stops waiting. Use this flag in a pre-stop
+    /// hook
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["live", "sync", "strict"])]
     before_stop: Option<u32>,
 }

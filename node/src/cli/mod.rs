@@ -55,10 +55,12 @@ use std::process::ExitCode;
   highwater cluster nodes
   highwater log verify highwater-data
 
-Commands connect to the broker at --bootstrap, else at $HIGHWATER_BOOTSTRAP, else at 127.0.0.1:9092. The flag may \
-also come before the command.
-Without it, if that broker is node 1 of ./highwater-dev, they also try the other nodes.
-For TLS and SASL they take Kafka's client.properties by --config, or variables such as HIGHWATER_SECURITY_PROTOCOL.
+Commands connect to the address in --bootstrap, which you can put before or after the command's name. Without that \
+flag they use $HIGHWATER_BOOTSTRAP, or 127.0.0.1:9092 if the variable is not set.
+`highwater dev` keeps its cluster in ./highwater-dev. When you omit --bootstrap and the address belongs to node 1 of \
+that cluster, commands also try the cluster's other nodes.
+To connect with TLS or SASL, pass a Kafka client.properties file with --config, or set environment variables such as \
+HIGHWATER_SECURITY_PROTOCOL.
 Exit codes: 0 success, 1 failure, 2 wrong flags or settings.")]
 pub struct Cli {
     #[command(subcommand)]
@@ -74,7 +76,7 @@ enum Command {
     Serve(serve::ServeArgs),
     /// Format a data directory for a new node
     Format(format::FormatArgs),
-    /// Print a new id for a cluster or a directory
+    /// Print a random id to use as a cluster id or as the id of a data directory
     RandomUuid,
     /// Run a cluster on this machine
     Dev(dev::DevArgs),
@@ -83,9 +85,9 @@ enum Command {
     /// Watch a cluster survive node failures without losing records
     #[command(subcommand)]
     Demo(demo::DemoCommand),
-    /// Kill, stop, start or pause a node of the cluster that `dev` runs
+    /// Kill, stop, start or pause a node of a `highwater dev` cluster
     DevNode(dev::NodeArgs),
-    /// Show a cluster, and move its leaders, replicas and voters
+    /// Inspect a cluster, and manage its leaders, replicas and metadata quorum
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Create, list, describe, alter and delete topics
@@ -93,9 +95,9 @@ enum Command {
     Topic(topic::TopicCommand),
     /// Send each line of a file or of standard input as a record
     Produce(produce::ProduceArgs),
-    /// Print records
+    /// Read records from topics and print them
     Consume(consume::ConsumeArgs),
-    /// List, describe, alter and delete groups, and move their offsets
+    /// List, describe, alter and delete groups, and reset their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// List, describe and abort transactions
@@ -103,30 +105,30 @@ enum Command {
     Txn(txn::TxnCommand),
     /// Run a command for each record of a topic, with retries and a dead-letter queue
     Work(work::WorkArgs),
-    /// Show and redrive the dead-letter queues of share groups
+    /// Inspect the dead-letter queues of share groups, and retry the failed records
     #[command(subcommand)]
     Dlq(dlq::DlqCommand),
     /// Register, check, import and export the schemas of records
     #[command(subcommand, aliases = ["schemas", "registry"])]
     Schema(schema::SchemaCommand),
-    /// Make certificates and settings for a cluster with TLS, authentication and ACLs
+    /// Generate certificates and settings for a cluster with TLS, authentication and ACLs
     #[command(subcommand)]
     Secure(secure::SecureCommand),
     /// Add, list and remove users
     #[command(subcommand, alias = "users")]
     User(user::UserCommand),
-    /// Allow, deny, list and explain what users may do
+    /// Manage the ACLs that control what users may do
     #[command(subcommand, alias = "acls")]
     Acl(acl::AclCommand),
     /// Copy another cluster with its offsets, for migration or disaster recovery
     #[command(subcommand, alias = "mirrors")]
     Mirror(mirror::MirrorCommand),
-    /// Show the backups in the object store, or write one now
+    /// Show the backups in the object store, or take a backup now
     #[command(subcommand, alias = "backups")]
     Backup(backup::BackupCommand),
     /// Restore a cluster or a topic from an object store
     Restore(restore::RestoreArgs),
-    /// Print or check the data in a directory
+    /// Print or verify the partition logs in a data directory
     #[command(subcommand)]
     Log(log::LogCommand),
     /// Measure a broker's throughput and latency, or compare two brokers
@@ -135,7 +137,7 @@ enum Command {
     Sim(sim::SimArgs),
     /// Check whether the node on this machine is ready
     Health(health::HealthArgs),
-    /// Explain settings, and change those of running brokers
+    /// Explain settings, or change them while the brokers are running
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Print a completion script for a shell

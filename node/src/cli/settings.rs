@@ -29,40 +29,45 @@ const OTHER_VARIABLES: &[&str] = &[
 /// Flags that set a broker's settings.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct SettingsArgs {
-    /// Read settings from this file: Kafka's server.properties, or TOML with the same names
+    /// Read the node's settings from this file, which is either a Kafka server.properties file or a TOML file with
+    /// Kafka's setting names
     #[arg(short, long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Keep the data in this directory [default: ./highwater-data]
+    /// The node's data directory [default: ./highwater-data]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Keep the data here if log.dirs is not set, or if this directory already has the node's data
+    /// The data directory to use when log.dirs is not set. If this directory already contains the node's data, it
+    /// takes precedence over log.dirs
     #[arg(long, value_name = "DIR", conflicts_with = "data_dir")]
     pub(crate) default_data_dir: Option<String>,
-    /// Listen for clients here [default: 127.0.0.1:9092]; port 0 takes a free one
+    /// The address on which the node listens for clients [default: 127.0.0.1:9092]. Port 0 selects a free port
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) listen: Option<String>,
-    /// Tell clients to connect here [default: where the broker listens]
+    /// The address that the node advertises to clients [default: the address on which it listens]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
-    /// Listen for other nodes of the cluster here [default: this node's known peer address, or a free port of 127.0.0.1]
+    /// The address on which the node listens for the other nodes of the cluster. By default, the node uses the peer
+    /// address already recorded for it. If there is none, it picks a free port on 127.0.0.1
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) peer_listen: Option<String>,
-    /// Serve the web UI, /metrics, /livez and /readyz here, or nowhere with `none` [default: 127.0.0.1:9697, or a free port]
+    /// The admin address, which serves the web UI, /metrics, /livez and /readyz [default: 127.0.0.1:9697, or a free
+    /// port if 9697 is in use]. Pass `none` to disable it
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) admin: Option<String>,
-    /// Let the web UI send records and change topics, groups and schemas without a user's login
+    /// Let users of the web UI make changes without logging in. They can send records and change topics, groups and
+    /// schemas
     #[arg(long)]
     pub(crate) admin_write: bool,
-    /// Serve a schema registry here, such as at 127.0.0.1:8081 [default: nowhere]
+    /// The address on which the node serves a schema registry, such as 127.0.0.1:8081 [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) schemas: Option<String>,
-    /// Serve records over HTTP here, such as at 127.0.0.1:8082 [default: nowhere]
+    /// The address on which the node serves records over HTTP, such as 127.0.0.1:8082 [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) http: Option<String>,
-    /// The id of this node [default: the id in its data directory, or 1]
+    /// The id of this node [default: the id stored in its data directory, or 1 for a new directory]
     #[arg(long, value_name = "N")]
     pub(crate) node_id: Option<i32>,
-    /// Change one setting; may be repeated
+    /// Override one of the node's settings; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub(crate) set: Vec<String>,
 }

@@ -11,7 +11,8 @@ const SIMULATOR: &str = "highwater-sim";
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub(super) struct SimArgs {
-    /// Such as: run [SCENARIO] [--seed N | --seeds A..B] [--jobs J] [--json]; `highwater sim --help` has the details
+    /// The arguments to pass to the simulator, such as `run [SCENARIO] --seeds A..B`. See `highwater sim --help` for
+    /// all commands and flags
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGS")]
     args: Vec<String>,
 }

@@ -31,10 +31,10 @@ pub(super) enum UserCommand {
     /// Add a user with a password for SCRAM-SHA-256 and SCRAM-SHA-512
     #[command(alias = "create")]
     Add(AddArgs),
-    /// List the users of SCRAM
+    /// List the users that have a SCRAM password
     #[command(alias = "ls", after_help = "Examples:\n  highwater user list --json")]
     List(ConnectArgs),
-    /// Remove a user's passwords; its ACLs stay
+    /// Remove a user's passwords, but keep the user's ACLs
     #[command(aliases = ["delete", "rm"])]
     Remove(RemoveArgs),
 }
@@ -43,20 +43,20 @@ pub(super) enum UserCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater user add ada
-      makes a password, and prints it once
+      generates a password, and prints it once
   highwater user add ada --save highwater-secure
-      writes ada.properties and ada.librdkafka.conf there instead
+      saves the password in ada.properties and ada.librdkafka.conf in that directory, instead of printing it
   highwater user add ada --replace --password-stdin < password.txt")]
 pub(super) struct AddArgs {
     /// The user's name
     name: String,
-    /// Read the password from standard input instead of making one
+    /// Read the password from standard input instead of generating a password
     #[arg(long)]
     password_stdin: bool,
     /// Write the user's client settings, with the password, into this directory
     #[arg(long, value_name = "DIR")]
     save: Option<PathBuf>,
-    /// Replace the password and the files of a user that exists
+    /// If the user already exists, replace the password. With --save, also overwrite the user's client settings files
     #[arg(long)]
     replace: bool,
     /// The number of hash iterations for the password, from 4096 to 16384

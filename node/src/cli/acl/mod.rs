@@ -30,18 +30,18 @@ pub(super) enum AclCommand {
   highwater acl allow --user bob --operation read --topic orders --group billing
   highwater acl allow --user team-a --operation all --topic team-a. --group team-a. --prefix")]
     Allow(AddArgs),
-    /// Forbid something, whatever other rules allow
+    /// Deny a user a permission. A deny rule overrides any allow rule
     #[command(after_help = "Examples:\n  highwater acl deny --user '*' --operation delete --topic orders")]
     Deny(AddArgs),
     /// List all rules, or those that apply to a user or a resource
     #[command(alias = "ls", after_help = "Examples:\n  highwater acl list --topic orders")]
     List(AclArgs),
-    /// Remove the rules that name a user or a resource
+    /// Remove the rules for a given user or resource
     #[command(aliases = ["delete", "rm"], after_help = "Examples:
   highwater acl remove --user ada
   highwater acl remove --user bob --topic orders --permission deny --dry-run")]
     Remove(RemoveArgs),
-    /// Show whether a user may do something, and which rule decides
+    /// Show whether a user may perform an operation, and which rule allows or denies it
     #[command(after_help = "Examples:\n  highwater acl explain --user ada --operation read --topic orders")]
     Explain(AclArgs),
 }
@@ -67,7 +67,7 @@ pub(super) struct AddArgs {
 /// Flags of `highwater acl remove`.
 #[derive(Debug, Args)]
 pub(super) struct RemoveArgs {
-    /// Only rules of this kind
+    /// Remove only the rules with this permission type
     #[arg(long, value_parser = ["allow", "deny"])]
     permission: Option<String>,
     #[command(flatten)]

@@ -10,25 +10,27 @@ use highwater_operations::CliError;
 /// Users, operations and resources. Each flag may be repeated.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Selection {
-    /// The user, or '*' for everybody; for a certificate its name, such as CN=billing
+    /// The user's name, or '*' for all users. If the user authenticates with a certificate, give the certificate's
+    /// subject, such as CN=billing
     #[arg(short, long = "user", value_name = "NAME", alias = "principal", value_parser = parse_user)]
     pub(super) users: Vec<String>,
-    /// read, write, create, delete, alter, describe, describe-configs, alter-configs or all; separate several by commas
+    /// The operations, as a comma-separated list. Choose from read, write, create, delete, alter, describe,
+    /// describe-configs, alter-configs and all
     #[arg(short, long = "operation", value_name = "OPERATION", value_delimiter = ',', value_parser = parse_operation)]
     operations: Vec<Operation>,
-    /// The topic, or '*' for all
+    /// The topic's name, or '*' for all topics
     #[arg(short, long = "topic", value_name = "NAME", value_delimiter = ',')]
     topics: Vec<String>,
-    /// The group, or '*' for all
+    /// The group's name, or '*' for all groups
     #[arg(short, long = "group", value_name = "NAME")]
     groups: Vec<String>,
-    /// The transactional id, or '*' for all
+    /// The transactional id, or '*' for all transactional ids
     #[arg(long = "transactional-id", value_name = "ID")]
     transactional_ids: Vec<String>,
-    /// The cluster itself: its brokers, users and ACLs
+    /// Select the cluster resource, which covers operations on brokers, users and ACLs
     #[arg(long)]
     cluster: bool,
-    /// Treat the names as prefixes
+    /// Treat the values of --topic, --group and --transactional-id as name prefixes
     #[arg(long, alias = "prefixed")]
     pub(super) prefix: bool,
     /// The client's IP address, or a network such as 10.0.0.0/8 [default: any]

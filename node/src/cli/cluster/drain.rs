@@ -35,7 +35,8 @@ const VOTE_HANDOVER_MAX: Duration = Duration::from_secs(30);
   highwater cluster drain 2 && ssh node2 systemctl restart highwater \
   && highwater cluster undrain 2 && highwater cluster under-replicated --wait 600
 
-Wait for the replicas before you restart the next node, or writes may stop.")]
+Wait until all replicas are in sync before you restart the next node. Otherwise, partitions may stop accepting \
+writes.")]
 pub(in crate::cli) struct DrainArgs {
     #[command(flatten)]
     node: NodeArg,
@@ -64,15 +65,16 @@ pub(in crate::cli) struct UndrainArgs {
 /// Flags of `highwater cluster decommission`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
-  highwater cluster decommission 4     moves everything away, and hands its vote to another node
+  highwater cluster decommission 4     moves all replicas off node 4, and makes another node a voter in its place
   ..stop the node..
-  highwater cluster decommission 4     unregisters it
+  highwater cluster decommission 4     unregisters node 4
 
-You can repeat the command at any time: it skips completed steps. `undrain` cancels it.")]
+You can repeat the command at any time: it skips completed steps. To cancel the decommissioning, run `highwater \
+cluster undrain`.")]
 pub(in crate::cli) struct DecommissionArgs {
     #[command(flatten)]
     node: NodeArg,
-    /// Limit the bytes per second that each broker sends and receives for these moves
+    /// Limit the traffic for moving replicas: each broker sends and receives at most this many bytes per second
     #[arg(long, value_name = "BYTES")]
     throttle: Option<u64>,
     #[command(flatten)]

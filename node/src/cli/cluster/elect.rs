@@ -41,19 +41,25 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
       lets the first replica of each partition lead again, if it is in sync; no records are lost
   highwater cluster elect --all
   highwater cluster elect orders:0,2 --unclean
-      shows which partitions have no leader, where their replicas end, which would lead, and whose records would be lost
+      previews the election. For each partition without a leader, it shows the end offsets of the replicas,
+      which replica would become the leader, and which replicas would lose records
   highwater cluster elect orders:0,2 --unclean --execute
 
-A partition without a leader waits for a replica that was in sync. Start such a node if you can. If its disk is lost, \
---unclean takes the running replica with the highest leader epoch and then the longest log, and the others follow it. \
-It may miss the newest records. Those records are gone then, even if \
-the node comes back. A replica with an empty disk can lead, too: that brings back a partition whose disks are all lost. \
---all leaves out __schemas, which must be named.")]
+A partition without a leader stays offline until one of its last in-sync replicas returns. If you can, start a node \
+that holds one of those replicas. If their disks are lost, use --unclean.
+
+An unclean election chooses the running replica with the highest leader epoch, and the other replicas become \
+followers. If the epochs are equal, the longest log wins. The new leader may be missing the newest records. Those \
+records are lost permanently, even if a node that has them returns later.
+
+A replica with an empty disk can also be elected, so you can bring a partition back online after losing all of its \
+disks. With --unclean, --all skips the schema registry's topic, __schemas. To elect a leader for that topic, specify \
+it by name.")]
 pub(in crate::cli) struct ElectArgs {
-    /// Partitions of these topics
+    /// The topics to elect leaders for. To select only some partitions, add their numbers, as in `orders:0,2`
     #[arg(value_name = "TOPIC[:N,N]", group = "which", value_parser = Scope::parse)]
     partitions: Vec<Scope>,
-    /// All partitions
+    /// Elect leaders for the partitions of all topics
     #[arg(long, group = "which", visible_alias = "all-topic-partitions")]
     all: bool,
     /// In partitions without a leader, elect an out-of-sync replica; this can lose records
@@ -65,7 +71,7 @@ pub(in crate::cli) struct ElectArgs {
     /// One partition of the only topic, as Kafka's own tool has it
     #[arg(long, value_name = "N", hide = true, conflicts_with = "all", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// Elect with --unclean; without it the command shows what would be lost
+    /// Carry out an unclean election. Without this flag, --unclean only shows what would be lost
     #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
     #[command(flatten)]

@@ -43,26 +43,26 @@ const LEVEL_DESCRIPTIONS: &[(&str, i16, &str)] = &[
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater cluster features
-      the level of each feature, and what newer levels would bring
+      shows the level of each feature, and what newer levels would add
   highwater cluster features upgrade --dry-run
   highwater cluster features upgrade
-      after all nodes run a new release: every feature gets the newest level that all of them support
+      raises every feature to the newest level that all nodes support; run this once all nodes have a new release
   highwater cluster features upgrade share.version=1
   highwater cluster features downgrade share.version=0
 
-After an upgrade, nodes of a release that does not support the new level cannot join. highwater.metadata.version \
-cannot be downgraded.")]
+After you raise a level, a node can join the cluster only if its release supports the new level. The feature \
+highwater.metadata.version cannot be downgraded.")]
 #[command(mut_arg("dry_run", |arg| arg.requires("change")))]
 pub(in crate::cli) struct FeaturesArgs {
-    /// What to do with levels [default: show them]
+    /// How to change the feature levels. If you omit this argument, the command shows the current levels
     #[arg(value_enum, value_name = "CHANGE")]
     change: Option<Change>,
-    /// A feature with its new level, such as share.version=1; without any, `upgrade` means all
+    /// A feature and its new level, such as `share.version=1`. If you list no features, `upgrade` raises all features
     #[arg(value_name = "FEATURE=LEVEL", value_parser = parse_level)]
     levels: Vec<(String, i16)>,
     #[command(flatten)]
     dry_run: DryRunArgs,
-    /// Lower a level even if data that depends on it may be lost
+    /// Allow a downgrade even if it may lose data that depends on the current feature level
     #[arg(long, requires = "change")]
     r#unsafe: bool,
     #[command(flatten)]

@@ -20,11 +20,12 @@ const UNKNOWN: &str = "unknown";
   highwater cluster healing
       lists the replicas that the controller is restoring, and explains what it cannot restore
   highwater cluster healing --without 4
-      shows what the loss of node 4 would move, and whether it would fit
+      shows which replicas would move if node 4 were lost, and whether the other nodes have room for them
 
-The command changes nothing. The setting highwater.healing switches healing on and off.")]
+The command changes nothing. The setting highwater.healing controls whether the controller restores lost replicas \
+automatically.")]
 pub(in crate::cli) struct HealingArgs {
-    /// Plan as if this broker were lost
+    /// Show what the controller would do if this broker were lost
     #[arg(long, value_name = "NODE")]
     without: Option<i32>,
     #[command(flatten)]

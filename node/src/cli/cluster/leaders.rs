@@ -32,14 +32,15 @@ pub(in crate::cli) struct LeadersArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater cluster rebalance-leaders
-      after a cluster has grown, or one of its nodes was restarted; no records are copied
+      evens out leadership without copying any records; use this after adding or restarting nodes
   highwater cluster rebalance-leaders --keep-order
       only elects each partition's preferred (first) replica, which the cluster also does periodically
 
-If a broker leads too many partitions, other in-sync replicas become their preferred leaders. To spread the replicas \
-themselves, use `highwater cluster reassign`.")]
+If a broker leads too many partitions, the command picks another in-sync replica as the preferred leader for some of \
+those partitions. To spread the replicas themselves, use `highwater cluster reassign`.")]
 pub(in crate::cli) struct RebalanceArgs {
-    /// Leave the order of the replicas as it is
+    /// Only elect each partition's preferred leader (its first replica); do not reorder the replicas to balance
+    /// leadership
     #[arg(long)]
     keep_order: bool,
     #[command(flatten)]

@@ -38,15 +38,15 @@ use highwater_operations::CliError;
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   highwater cluster nodes
-      which nodes exist, which are fenced or drained, and what each leads and holds
+      lists the nodes, with each node's state (such as fenced or drained) and its leader and replica counts
   highwater cluster under-replicated --wait 60
-      succeeds as soon as every replica is in sync, and fails after a minute
+      succeeds as soon as every replica is in sync; fails if that takes more than a minute
   highwater cluster drain 2
-      before maintenance: moves all leaderships off node 2; undrain moves them back
+      prepares node 2 for maintenance by moving partition leadership to other nodes; `undrain` moves it back
   highwater cluster decommission 4
-      moves the replicas of node 4 to the other nodes, and then unregisters it
+      moves the replicas of node 4 to the other nodes, and unregisters node 4 once it is stopped
   highwater cluster replace 3
-      node 3 came back with an empty disk: waits until it votes again and has its replicas")]
+      after node 3 restarts with an empty disk, waits until it is a voter again and its replicas are in sync")]
 pub(super) enum ClusterCommand {
     /// List the nodes of the cluster
     Nodes(nodes::NodesArgs),
@@ -56,31 +56,32 @@ pub(super) enum ClusterCommand {
     Leaders(leaders::LeadersArgs),
     /// List partitions that have out-of-sync replicas or no leader
     UnderReplicated(partitions::UnderReplicatedArgs),
-    /// Show how the controller restores lost replicas, and what prevents it
+    /// Show which lost replicas the controller is restoring, and why any others cannot be restored
     Healing(healing::HealingArgs),
-    /// Move all leaderships off a broker, and stop placing new replicas on it
+    /// Move partition leadership away from a broker, and stop placing new replicas on that broker
     Drain(drain::DrainArgs),
-    /// Stop draining a broker, and restore its leaderships
+    /// Undo `drain`, so that the broker leads its partitions again
     Undrain(drain::UndrainArgs),
-    /// Move all replicas off a broker, and unregister it once it is stopped
+    /// Move all replicas off a broker, and unregister the broker after you have stopped it
     Decommission(drain::DecommissionArgs),
-    /// Wait until a node with a new disk is a voter again and its replicas are in sync
+    /// After replacing a node's disk, wait until the node is a voter again and its replicas are in sync
     Replace(voters::ReplaceArgs),
-    /// Begin a new quorum on one stopped node, after most voters are lost
+    /// Rebuild the metadata quorum from one stopped node, after a majority of the voters is lost
     RecoverQuorum(recover_quorum::RecoverQuorumArgs),
-    /// List, adopt or delete logs that brokers have set aside as unknown to the cluster's metadata
+    /// List, recover or delete stray logs: partition logs that are on a broker's disk but not in the cluster's
+    /// metadata
     Strays(strays::StraysArgs),
-    /// Promote an observer of the metadata quorum to a voter
+    /// Make a non-voting node (an observer) a voter in the metadata quorum
     AddVoter(voters::AddVoterArgs),
     /// Remove a node from the voters of the metadata quorum
     RemoveVoter(voters::RemoveVoterArgs),
-    /// Spread the leaders evenly over the brokers that hold the partitions
+    /// Spread partition leadership evenly over the brokers, without moving any replicas
     RebalanceLeaders(leaders::RebalanceArgs),
-    /// Spread the replicas of all topics evenly over the brokers; shows its plan first
+    /// Spread the replicas of all topics evenly over the brokers. Without --execute, only show the plan
     RebalanceReplicas(rebalance::RebalanceReplicasArgs),
     /// Elect preferred leaders, or force an unclean election in partitions without a leader
     Elect(elect::ElectArgs),
-    /// Move replicas to other brokers, or follow and cancel such moves
+    /// Move replicas to other brokers, or list or cancel the moves in progress
     Reassign(reassign::ReassignArgs),
     /// Show and change the cluster's feature levels
     Features(features::FeaturesArgs),

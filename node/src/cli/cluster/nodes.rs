@@ -15,7 +15,7 @@ use serde::Serialize;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater cluster nodes
-      lists the nodes, their problems, and what the failure of one node or rack would stop
+      lists the nodes and their problems, and shows what would stop working if one node or rack failed
   highwater cluster nodes --json | jq '.nodes[] | select(.state != \"active\")'")]
 pub(in crate::cli) struct NodesArgs {
     #[command(flatten)]

@@ -27,9 +27,9 @@ const HINT_TIMEOUT: Duration = Duration::from_secs(2);
 #[command(after_help = "Examples:
   highwater cluster under-replicated
   highwater cluster under-replicated --wait 120 && echo whole
-      between the steps of a rolling restart")]
+      waits until all replicas are in sync; use this between the steps of a rolling restart")]
 pub(in crate::cli) struct UnderReplicatedArgs {
-    /// Wait up to this many seconds for every replica to be in sync; fail if one is not
+    /// Wait up to this many seconds for every replica to be in sync, and fail if the time runs out
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     wait: Option<u64>,
     #[command(flatten)]

@@ -23,28 +23,30 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater cluster reassign orders --to 2,3,4
-      spreads replicas and leaders evenly over these three, and moves as few replicas as possible
+      spreads replicas and leaders evenly over brokers 2, 3 and 4, and moves as few replicas as possible
   highwater cluster reassign orders --replication-factor 3
-      after a cluster of one node has grown: three replicas each, and every node leads its share
+      gives each partition three replicas and spreads the leaders evenly; use this after growing a one-node cluster
   highwater cluster reassign --internal
-      the same for the topics that keep the offsets and states of groups
+      adds replicas to the internal topics, which store the offsets and state of groups
   highwater cluster reassign --file plan.json --dry-run
-      {\"version\":1,\"partitions\":[{\"topic\":\"orders\",\"partition\":0,\"replicas\":[2,3]}]}, as Kafka's tool takes it
+      previews the assignment in plan.json, which uses the format of Kafka's tool:
+      {\"version\":1,\"partitions\":[{\"topic\":\"orders\",\"partition\":0,\"replicas\":[2,3]}]}
   highwater cluster reassign orders --to 2,3,4 --throttle 20000000
       limits copying to 20 MB per second on each broker, and removes the throttle afterwards
   highwater cluster reassign --list
   highwater cluster reassign orders --cancel")]
 pub(in crate::cli) struct ReassignArgs {
-    /// Topics to move
+    /// The topics whose replicas you want to move
     #[arg(value_name = "TOPIC", required_unless_present_any = ["file", "internal", "list", "cancel", "unthrottle"])]
     topics: Vec<String>,
-    /// Give internal topics the replicas that their settings ask for, after a cluster has grown
+    /// Add replicas to the internal topics until they reach their configured replication factor. Use this after
+    /// adding nodes to a cluster
     #[arg(long, conflicts_with_all = ["topics", "partition", "to", "replication_factor", "file", "list", "cancel", "unthrottle"])]
     internal: bool,
-    /// Only this partition; may be repeated
+    /// Reassign only this partition; may be repeated
     #[arg(long, value_name = "N")]
     partition: Vec<i32>,
-    /// The brokers that replicas may be on [default: all that are active and not drained]
+    /// Place the replicas on these brokers [default: all active brokers that are not drained]
     #[arg(long, value_name = "NODES", value_delimiter = ',', conflicts_with = "file")]
     to: Vec<i32>,
     /// The number of replicas per partition [default: unchanged]
@@ -56,18 +58,20 @@ pub(in crate::cli) struct ReassignArgs {
     /// Show the reassignments in progress
     #[arg(long, conflicts_with_all = ["topics", "file", "to", "replication_factor", "cancel"])]
     list: bool,
-    /// Cancel the reassignments of these topics (default: all), and remove their throttle
+    /// Cancel the reassignments of the given topics, and remove their throttle. If you give no topic, this applies to
+    /// all topics
     #[arg(long, conflicts_with_all = ["file", "to", "replication_factor"])]
     cancel: bool,
-    /// Limit the bytes per second that each broker sends and receives for these moves
+    /// Limit the traffic for moving replicas: each broker sends and receives at most this many bytes per second
     #[arg(long, value_name = "BYTES", conflicts_with_all = ["list", "cancel"])]
     throttle: Option<u64>,
-    /// Remove the throttle of these topics (default: all), so that their reassignments continue at full speed
+    /// Remove the throttle from the given topics, so that their reassignments continue at full speed. If you give no
+    /// topic, this applies to all topics
     #[arg(long, conflicts_with_all = ["file", "to", "replication_factor", "list", "cancel", "throttle"])]
     unthrottle: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
-    /// Do not wait until everything has moved
+    /// Start moving the replicas, and exit without waiting for the moves to finish
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]

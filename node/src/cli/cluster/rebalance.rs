@@ -23,21 +23,22 @@ use serde::Serialize;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater cluster rebalance-replicas
-      shows what would move, and what each node would hold then
+      shows which replicas would move, and what each node would hold afterwards
   highwater cluster rebalance-replicas --execute --throttle 20000000
-      moves it, at 20 MB a second at most on each node
+      moves the replicas, and limits copying to 20 MB per second on each node
 
-Internal topics move, too. Every partition keeps its number of replicas, which are spread across racks where possible. \
-Nodes that are drained, full or down keep their replicas and get no new ones. Replicas of unregistered nodes are \
-recreated on the others. After an interruption, run it again.")]
-#[command(mut_arg("execute", |arg| arg.help("Move the replicas; without it the command shows its plan")))]
+The command also rebalances internal topics. Every partition keeps its replication factor, and its replicas are \
+spread across racks where possible. Nodes that are drained, full or down keep their replicas and get no new ones. If \
+a node is no longer registered in the cluster, its replicas are recreated on the remaining nodes. If the command is \
+interrupted, run it again.")]
+#[command(mut_arg("execute", |arg| arg.help("Move the replicas instead of only showing the plan")))]
 pub(in crate::cli) struct RebalanceReplicasArgs {
     #[command(flatten)]
     execute: ExecuteArgs,
-    /// Limit the bytes per second that each broker sends and receives for these moves
+    /// Limit the traffic for moving replicas: each broker sends and receives at most this many bytes per second
     #[arg(long, value_name = "BYTES")]
     throttle: Option<u64>,
-    /// Do not wait until everything has moved
+    /// Start moving the replicas, and exit without waiting for the moves to finish
     #[arg(long, requires = "execute")]
     no_wait: bool,
     #[command(flatten)]

@@ -30,19 +30,23 @@ use std::sync::Arc;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater cluster recover-quorum --data-dir /data/highwater
-      on each voter that has survived, after you have stopped it: shows how recent its metadata is, and what may be lost
+      shows how recent the node's metadata is, and what may be lost.
+      Stop the surviving voters, and run this command on each of them
   highwater cluster recover-quorum --data-dir /data/highwater --execute
-      on the voter with the most recent metadata: it becomes the only voter. Start it first, and then the other nodes
+      makes this node the only voter; run this on the voter with the most recent metadata.
+      Afterwards, start this node before the other nodes
 
-Use it only if most voters are permanently lost, or if the only copy of the metadata is damaged. Leave the brokers \
-that do not vote running: the command fetches their metadata if those are newer. The former voters get their votes \
-back when they have caught up, with an empty disk or with their old one.")]
-#[command(mut_arg("execute", |arg| arg.help("Accept the loss, and make this node the only voter")))]
+Use this command only if a majority of the voters is permanently lost, or if the only copy of the metadata is \
+damaged. Keep the non-voting brokers running: if one of them has newer metadata than this node, the command fetches \
+that metadata. After the recovery, you can start each former voter with its old disk or an empty disk. It becomes a \
+voter again once it has caught up.")]
+#[command(mut_arg("execute", |arg| arg.help("Make this node the only voter, which may lose metadata")))]
 pub(in crate::cli) struct RecoverQuorumArgs {
     /// The data directory of a stopped node
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Read the node's settings from this file, for TLS and authentication towards the other nodes
+    /// The node's settings file. The command uses the TLS and authentication settings in it to connect to the other
+    /// nodes
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Override one of the node's settings; may be repeated
@@ -50,8 +54,8 @@ pub(in crate::cli) struct RecoverQuorumArgs {
     set: Vec<String>,
     #[command(flatten)]
     execute: ExecuteArgs,
-    /// Continue even if a process responds at another voter's address. Also continue if a running node's metadata would
-    /// be lost or cannot be read
+    /// Override the safety checks. Normally the command stops if anything responds at another voter's address. It
+    /// also stops if it cannot read a running node's metadata, or if the recovery would discard that metadata
     #[arg(long, requires = "execute", conflicts_with = "dry_run")]
     force: bool,
 }

@@ -45,29 +45,31 @@ const PREMATURE_ADOPTION: &str = "adopt or delete the other topics first, or the
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater cluster strays
-      the logs that brokers have set aside, and where each copy ends
+      lists the stray logs that brokers have set aside, with the end offset of each log
   highwater cluster strays adopt --all --execute
-      recreates all topics from their logs, after the metadata were lost
+      recreates all topics from their logs, for example after the cluster has lost its metadata
   highwater cluster strays adopt orders --as old-orders --execute
   highwater cluster strays delete orders --execute
 
-Start all brokers before you adopt: the copy with the highest leader epoch and then the longest log leads, and the other \
-copies follow it. An adopted topic has unlimited retention, because its settings are lost.")]
-#[command(mut_arg("execute", |arg| arg.help("Adopt or delete; without it the command shows what it would do")))]
+Start all brokers before you run `adopt`, so that the command can compare all copies of each partition. The copy \
+with the highest leader epoch becomes the leader, and the other copies become followers. If the epochs are equal, \
+the longest log wins. An adopted topic has unlimited retention, because its original settings are lost.")]
+#[command(mut_arg("execute", |arg| arg.help("Carry out `adopt` or `delete` instead of only previewing it")))]
 pub(in crate::cli) struct StraysArgs {
-    /// What to do with the logs
+    /// What to do with the stray logs
     #[arg(value_enum, default_value = "list")]
     action: StrayAction,
     /// The names or ids of the topics
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Adopt or delete the logs of all topics
+    /// Apply `adopt` or `delete` to the stray logs of all topics
     #[arg(long, conflicts_with = "topics")]
     all: bool,
-    /// Adopt one topic under this name
+    /// With `adopt`, give the recreated topic this name. You must select exactly one topic
     #[arg(long = "as", value_name = "NAME")]
     new_name: Option<String>,
-    /// Continue although brokers do not respond; a partition without any log starts empty
+    /// Continue even if some brokers do not respond. If no log is found for a partition, `adopt` recreates that
+    /// partition empty
     #[arg(long)]
     allow_incomplete: bool,
     #[command(flatten)]

@@ -46,14 +46,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   highwater cluster add-voter 4
-      node 4 was started with --initial-controllers naming the others and --peer-listen naming its own address, and
-      follows the quorum
+      makes node 4 a voter. Node 4 must already be running as an observer: start it with the other nodes
+      in --initial-controllers and its own address in --peer-listen
 
-The cluster keeps three voters by itself. Use this command to have more, or to choose them.")]
+The cluster maintains three voters automatically. Use this command to add more voters, or to choose which nodes \
+vote.")]
 pub(in crate::cli) struct AddVoterArgs {
     #[command(flatten)]
     node: NodeArg,
-    /// The node's peer address, if the quorum does not know it
+    /// The address on which the node listens for other nodes. Needed only if the metadata quorum does not already
+    /// know the address
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<HostPort>,
     #[command(flatten)]
@@ -83,8 +85,8 @@ pub(in crate::cli) struct RemoveVoterArgs {
   rm -r /data/highwater && highwater serve --node-id 3 ..   the disk was lost; the node starts with an empty one
   highwater cluster replace 3
 
-The cluster automatically makes the node a voter again with its new disk. This command does so immediately, and waits \
-until all replicas of the node are in sync. It may be repeated at any time.")]
+When a voter returns with a new disk, the cluster eventually makes it a voter again. This command makes it a voter \
+immediately, and then waits until all of the node's replicas are in sync. You can repeat the command at any time.")]
 pub(in crate::cli) struct ReplaceArgs {
     #[command(flatten)]
     node: NodeArg,

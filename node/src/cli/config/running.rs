@@ -27,13 +27,13 @@ use serde::Serialize;
 #[derive(Clone, Debug, Args)]
 #[group(multiple = false)]
 struct WhoseArgs {
-    /// Use the settings of this broker only
+    /// Apply the command to this broker only, instead of to all brokers
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
     broker: Option<i32>,
-    /// Use the settings of this topic
+    /// Apply the command to this topic's settings
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// Use the settings of this group
+    /// Apply the command to this group's settings
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
 }
@@ -42,15 +42,17 @@ struct WhoseArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater config get
-      the settings of all brokers that differ from the defaults
+      shows the non-default settings of all brokers
   highwater config get retention
-      the settings with this text in their name, including defaults; a full name shows only that setting
+      shows the settings whose names contain `retention`, including those that have their default value
   highwater config get --broker 2
   highwater config get --topic orders --all
 
-SET FOR shows where a value comes from. `start` is the file, variable or flag that a broker was started with.")]
+The SET FOR column shows where each value comes from. In that column, `start` means that the broker read the value \
+at startup from its settings file, an environment variable or a flag.")]
 pub(in crate::cli) struct GetArgs {
-    /// Show only settings whose names contain this text; a full name shows only that setting
+    /// Show only settings whose names contain this text. If the text is the full name of a setting, show only that
+    /// setting
     #[arg(value_name = "TEXT")]
     filter: Option<String>,
     #[command(flatten)]
@@ -66,13 +68,13 @@ pub(in crate::cli) struct GetArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater config set log.retention.ms=3600000
-      for all brokers, at once and after their next start
+      changes the setting on all brokers immediately; the change persists across restarts
   highwater config set max.connections=500 --broker 2
   highwater config set retention.ms=3600000 --topic orders
   highwater config set share.delivery.count.limit=8 --group mailers
 
-A broker reads some settings only when it starts. Set those in its file, with a variable or with a flag. `highwater config \
-explain` lists all settings.")]
+A broker reads some settings only when it starts. To change those settings, use the broker's settings file, an \
+environment variable or a flag. `highwater config explain` lists all settings.")]
 pub(in crate::cli) struct SetArgs {
     /// The settings with their new values; a single setting can also be written as NAME VALUE
     #[arg(value_name = "NAME=VALUE", required = true)]
@@ -89,7 +91,7 @@ pub(in crate::cli) struct SetArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater config unset log.retention.ms
-      all brokers take the value that they were started with, or the default
+      returns each broker to the value that it was started with, or to the default if no value was given
   highwater config unset retention.ms --topic orders")]
 pub(in crate::cli) struct UnsetArgs {
     /// The settings to reset

@@ -40,7 +40,7 @@ const FINISH_MAX: Duration = Duration::from_secs(60);
 /// What to show.
 #[derive(Debug, Subcommand)]
 pub(super) enum DemoCommand {
-    /// Follow forty riders on a map while you kill the nodes that carry their positions
+    /// Track forty simulated riders on a live map while you kill nodes of the cluster that streams their positions
     Riders(RidersArgs),
 }
 
@@ -48,24 +48,25 @@ pub(super) enum DemoCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater demo riders
-      prints the address of the demo's web UI: a map, three nodes to kill, and counters of what was lost
+      prints the address of the demo's web UI, where you can watch the map, kill nodes and check for lost records
   highwater demo riders --kill-every 10 --for 300
-      kills the nodes in turn for five minutes, then accounts for every record; exit code 1 if any was lost
+      kills the nodes in turn for five minutes, then checks every record; exits with 1 if a record was lost
 
-The cluster and its data are removed when the command exits. While it runs, any Kafka client can read the topics \
-`riders` and `orders`. One order is malformed, so the kitchen service rejects it: `highwater dlq show dlq.kitchen` \
-prints it.")]
+The cluster and its data are removed when the command exits. While the demo runs, any Kafka client can read the \
+topics `riders` and `orders`. The demo includes one malformed order, which its simulated kitchen service rejects. To \
+see that order in the dead-letter queue, run `highwater dlq show dlq.kitchen`.")]
 pub(super) struct RidersArgs {
-    /// How many riders
+    /// The number of simulated riders
     #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u16).range(1..=1000))]
     riders: u16,
-    /// The random seed from which the town is generated
+    /// The random seed used to generate the town on the map
     #[arg(long, default_value_t = 7)]
     seed: u64,
-    /// The first node's port for clients [default: 9092, or others if that is taken]
+    /// The first node's client port [default: 9092, or another port if 9092 is in use]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=64_000))]
     port: Option<u16>,
-    /// Kill the next node at this interval, and restart it after half the interval
+    /// Kill the nodes in turn, with this many seconds between kills. Each killed node restarts halfway to the next
+    /// kill
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(2..))]
     kill_every: Option<u64>,
     /// Exit after this many seconds

@@ -42,18 +42,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater dev
-      three nodes on 127.0.0.1:9092 to 9094, data in ./highwater-dev
+      runs three nodes on 127.0.0.1:9092 to 9094, with their data in ./highwater-dev
   highwater dev --nodes 5 --port 19092 --data-dir /tmp/cluster --set num.partitions=6
   highwater dev-node kill 2
-      while it runs: what happens when node 2 dies?
+      kills node 2 of the running cluster, so that you can see how clients react
 
-Topics have three replicas, of which two must have a record before it is acknowledged, unless --config or --set say \
-otherwise. Each node's peer port is its client port plus 100. Each node serves the schema registry and records over \
-HTTP; the ready line shows the addresses. The web UI may change things, unless highwater.admin.write=false. Ctrl-C \
-shuts all nodes down gracefully; a second Ctrl-C stops them immediately. A node that dies is not restarted \
+By default, topics have three replicas, and a record is acknowledged only after at least two replicas have it. Use \
+--config or --set to change these defaults.
+
+Each node listens for the other nodes on its client port plus 100, for example 9192. Each node also serves the \
+schema registry and the HTTP API for records. The command prints the addresses when the cluster is ready. The web \
+UI allows changes; set highwater.admin.write=false to turn that off.
+
+Ctrl-C shuts all nodes down gracefully; a second Ctrl-C stops them immediately. A node that dies is not restarted \
 automatically: `highwater dev-node start` starts it again.")]
 pub(super) struct DevArgs {
-    /// How many nodes
+    /// The number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=20))]
     nodes: u16,
     /// The first node's client port; the other nodes use the next ports
@@ -62,10 +66,10 @@ pub(super) struct DevArgs {
     /// The directory for the data of all nodes
     #[arg(long, value_name = "DIR", default_value = DATA_DIR)]
     data_dir: PathBuf,
-    /// Settings of all nodes under Kafka's names: `.properties`, or `.toml`
+    /// Read settings for all nodes from this `.properties` or `.toml` file, which uses Kafka's setting names
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// One setting of all nodes; may be repeated
+    /// Override one setting on all nodes; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
 }

@@ -41,9 +41,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
   highwater dev-node kill 2
   highwater dev-node start 2
   highwater dev-node roll
-      restarts every node in turn, each once the one before has caught up: clients keep working
+      restarts the nodes one at a time and waits for each to catch up, so clients keep working
 
-All subcommands act on the cluster that `highwater dev` made at --data-dir.")]
+All subcommands act on the cluster that `highwater dev` created in the directory given by --data-dir.")]
 pub(in crate::cli) struct NodeArgs {
     #[command(subcommand)]
     verb: Verb,
@@ -56,7 +56,7 @@ pub(in crate::cli) struct NodeArgs {
 enum Verb {
     /// Kill a node immediately (SIGKILL)
     Kill(Node),
-    /// Shut a node down gracefully, after it has transferred its leaderships
+    /// Shut a node down gracefully, after it has handed leadership of its partitions to other nodes
     Stop(Node),
     /// Start a node with its existing data, and wait until it is ready
     Start(Node),
@@ -71,9 +71,9 @@ enum Verb {
         /// The partition
         partition: i32,
     },
-    /// Restart every node in turn, each once the one before has caught up
+    /// Restart the nodes one at a time, waiting for each node to catch up before restarting the next
     Roll,
-    /// Print each node's process and address
+    /// Print each node's process id and address
     Status,
     /// Wait until every node is ready
     Wait,

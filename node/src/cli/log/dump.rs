@@ -25,7 +25,8 @@ use std::path::PathBuf;
   highwater log dump highwater-data --json | jq 'select(.crc_ok | not)'
   highwater log dump highwater-data/orders-0 --from 1000 --count 5 --records
 
-Nothing is written, so a broker may be running on the data; the end of its newest segments may then appear truncated.")]
+The command only reads, so you can run it while a broker is using the directory. A segment that the broker is still \
+writing may appear truncated.")]
 pub(in crate::cli) struct DumpArgs {
     /// A segment file, a partition's directory, or a data directory
     path: PathBuf,

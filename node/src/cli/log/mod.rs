@@ -14,7 +14,7 @@ use highwater_operations::CliError;
 pub(super) enum LogCommand {
     /// Print the batches of a segment, of a partition's directory, or of a data directory
     Dump(dump::DumpArgs),
-    /// Check for damaged or missing batches; exits with 1 if the data are corrupt
+    /// Check for damaged or missing batches, and exit with 1 if the data is corrupt
     Verify(verify::VerifyArgs),
 }
 

@@ -29,7 +29,7 @@ const ADMIN: &str = "admin";
 /// What to set up.
 #[derive(Debug, Subcommand)]
 pub(super) enum SecureCommand {
-    /// Make a certificate authority (CA), certificates, and settings for nodes and clients
+    /// Generate a certificate authority (CA), and the certificates and settings files that nodes and clients need
     Init(InitArgs),
 }
 
@@ -37,34 +37,36 @@ pub(super) enum SecureCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater secure init
-      for one broker on this machine, in ./highwater-secure
+      generates the files for one broker on this machine, in ./highwater-secure
   highwater secure init --node kafka1.example.com,kafka2.example.com,kafka3.example.com
-      for a cluster of three
+      generates the files for a three-node cluster
   highwater secure init --node kafka1,kafka2,kafka3 --alt-name 1=10.0.0.1,2=10.0.0.2,3=10.0.0.3
-      for nodes that connect to each other by IP address
+      adds IP addresses to the certificates, for nodes that connect to each other by IP address
   highwater secure init --client billing
-      also a certificate for the principal User:CN=billing
+      also generates a certificate for the principal User:CN=billing
   sudo highwater secure init /etc/highwater/secure --owner highwater
-      for the systemd service
+      generates files owned by the account of the systemd service
 
-Files that exist stay as they are. To renew a certificate, delete its file and run the same command again.")]
+The command does not overwrite existing files. To renew a certificate, delete its file and run the same command \
+again.")]
 pub(super) struct InitArgs {
     /// Write the files into this directory
     #[arg(value_name = "DIR", default_value = "highwater-secure")]
     dir: PathBuf,
-    /// The addresses at which clients reach the nodes, in order, starting with node 1
+    /// The addresses that clients use to reach the nodes. List node 1 first, then node 2, and so on
     #[arg(long = "node", value_name = "HOST[:PORT]", value_delimiter = ',', default_value = "localhost:9092", value_parser = parse_node)]
     nodes: Vec<HostPort>,
     /// Add a host name or IP address to the certificate of the Nth node in --node; may be repeated
     #[arg(long = "alt-name", value_name = "N=HOST", value_delimiter = ',')]
     alt_names: Vec<String>,
-    /// Make a certificate for this client; may be repeated
+    /// Generate a certificate for this client; may be repeated
     #[arg(long = "client", value_name = "NAME", value_parser = parse_client)]
     clients: Vec<String>,
-    /// Make this account, such as the systemd service's user, the owner of the nodes' files; needs root
+    /// The system account that will own the nodes' files, such as the user of the systemd service. To use this flag,
+    /// run the command as root
     #[arg(long, value_name = "USER")]
     owner: Option<String>,
-    /// Days for which the certificates of nodes and clients are valid
+    /// How many days the node and client certificates remain valid
     #[arg(long, value_name = "N", default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=i64::from(AUTHORITY_DAYS)))]
     days: u32,
     #[command(flatten)]

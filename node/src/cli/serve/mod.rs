@@ -57,10 +57,10 @@ const TASKS_END_MAX: Duration = Duration::from_secs(2);
 /// How log lines are written.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line
     Json,
 }
 
@@ -70,29 +70,31 @@ pub enum LogFormat {
   highwater serve
       listens on 127.0.0.1:9092 and keeps its data in ./highwater-data
   highwater serve --ephemeral --listen 127.0.0.1:0
-      takes a free port, prints it in the ready line, and leaves no data behind
+      picks a free port, prints the address when the broker is ready, and leaves no data behind
   highwater serve server.properties --set log.retention.hours=24
-      takes Kafka's own file, with one setting changed
+      reads a Kafka settings file, and overrides one setting
   highwater serve --schemas 127.0.0.1:8081
       also serves a schema registry with Confluent's REST API
   highwater serve --http 127.0.0.1:8082
       also serves records over HTTP, as Confluent's REST Proxy does, and streams them to browsers
 
-A flag or --set overrides an environment variable, and a variable overrides the file. Variables are \
-HIGHWATER_LOG_RETENTION_MS for log.retention.ms, or KAFKA_LOG_RETENTION_MS as for images of Kafka.
-HIGHWATER_LOG=debug (or highwater=debug,info) logs more.")]
+Flags, including --set, override environment variables, and environment variables override the settings file. \
+Variables are named after their settings: HIGHWATER_LOG_RETENTION_MS sets log.retention.ms. The names that Kafka's \
+container images use, such as KAFKA_LOG_RETENTION_MS, also work.
+For more detailed logging, set HIGHWATER_LOG to `debug` or to a filter such as `highwater=debug,info`.")]
 pub struct ServeArgs {
-    /// The same as --config FILE
+    /// The node's settings file. You can also pass the file with --config
     #[arg(value_name = "FILE", conflicts_with = "config")]
     config_file: Option<PathBuf>,
     #[command(flatten)]
     settings: SettingsArgs,
-    /// Remove all data when the broker exits. The broker also exits when its parent process does, unless the broker
-    /// runs in the background (&, nohup, setsid)
+    /// Run a temporary broker, whose data is removed when it exits. In the foreground, this broker exits together
+    /// with its parent process. In the background (&, nohup, setsid), it keeps running
     #[arg(long, conflicts_with_all = ["data_dir", "default_data_dir"])]
     ephemeral: bool,
-    /// Controllers of the cluster. For a new cluster, give every node the same list. To join an existing cluster, list
-    /// any of its nodes [default: the controllers that the data directory was formatted with, or this node alone]
+    /// The controllers of the cluster. For a new cluster, give every node the same list. To join an existing cluster,
+    /// list any of its nodes. The default is the list that the data directory was formatted with. If there is no
+    /// list, this node is the only controller
     #[arg(long, value_name = "ID@HOST:PORT", value_delimiter = ',')]
     initial_controllers: Vec<InitialController>,
     /// The web UI address that `highwater dev` prefers; used if none is configured and the port is free
@@ -110,7 +112,7 @@ pub struct ServeArgs {
     /// The process that started this one, and whose end ends it
     #[arg(long, hide = true)]
     parent: Option<u32>,
-    /// How log lines are written; --json is the same as json
+    /// The format of log lines. Passing --json also selects the JSON format
     #[arg(long, value_enum, default_value_t)]
     log_format: LogFormat,
 }

@@ -17,7 +17,7 @@ use serde::Serialize;
   highwater topic alter orders --unset retention.ms
   highwater topic alter orders --partitions 12 --dry-run
 
-After more partitions were added, new records may go to another partition than older records with the same key.")]
+After you add partitions, a key may map to a different partition than before.")]
 pub(in crate::cli) struct AlterArgs {
     /// Name of the topic
     topic: String,

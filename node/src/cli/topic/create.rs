@@ -19,7 +19,7 @@ pub(in crate::cli) struct CreateArgs {
     /// Names of the topics
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Make N partitions [default: num.partitions of the broker]
+    /// The number of partitions [default: the broker's num.partitions setting]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     /// Keep each partition on N brokers [default: default.replication.factor of the broker]

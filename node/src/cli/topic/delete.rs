@@ -19,7 +19,7 @@ pub(in crate::cli) struct DeleteArgs {
     /// Names of the topics
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Succeed if a topic does not exist
+    /// Do not report an error for a topic that does not exist
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]

@@ -16,7 +16,7 @@ pub(in crate::cli) struct ListArgs {
     /// Show only topics with this text in their name
     #[arg(value_name = "TEXT")]
     filter: Option<String>,
-    /// Show the cluster's own topics, too, such as __consumer_offsets
+    /// Also show internal topics, such as `__consumer_offsets`
     #[arg(long)]
     internal: bool,
     #[command(flatten)]

@@ -23,7 +23,8 @@ pub(super) enum TopicCommand {
     Describe(describe::DescribeArgs),
     /// Add partitions to a topic, or change its settings
     Alter(alter::AlterArgs),
-    /// Delete a topic's oldest records, or all of them; without --execute, only show what would be lost
+    /// Delete the oldest records of a topic, or all of its records. Without --execute, only show what would be
+    /// deleted
     Trim(trim::TrimArgs),
     /// Delete topics and their records
     #[command(alias = "rm")]

@@ -22,11 +22,12 @@ use highwater_operations::topics::trim::{Before, Trim, trim};
   highwater topic trim orders:0 --before-offset 1200 --execute
   highwater topic trim orders --all --execute
 
-The topic keeps its settings, and the other records keep their offsets. Records are counted by their offsets, so transaction \
-markers and the gaps of compaction count too.")]
+The topic keeps its settings, and the remaining records keep their offsets. The command calculates the number of \
+deleted records from offsets. That number therefore includes transaction markers and any records that compaction has \
+already removed.")]
 #[command(mut_arg("execute", |arg| arg.help("Delete the records")))]
 pub(in crate::cli) struct TrimArgs {
-    /// The topic, or some of its partitions
+    /// The topic to trim. To trim only some partitions, add their numbers, as in `orders:0,2`
     #[arg(value_name = "TOPIC[:N,N]", value_parser = Scope::parse)]
     topic: Scope,
     /// Delete all records
@@ -35,7 +36,8 @@ pub(in crate::cli) struct TrimArgs {
     /// Delete the records below this offset
     #[arg(long, value_name = "OFFSET", group = "before", value_parser = number::parse_offset)]
     before_offset: Option<i64>,
-    /// Delete the records that precede the first record at or after this time, such as 2026-11-22T19:30:00Z or '1h ago'
+    /// Delete the records from before this time, such as 2026-11-22T19:30:00Z or '1h ago'. In each partition,
+    /// deletion stops at the first record with this timestamp or a later one
     #[arg(long, value_name = "TIME", group = "before", allow_hyphen_values = true, value_parser = datetime::parse)]
     before_time: Option<Timestamp>,
     #[command(flatten)]
