@@ -50,8 +50,9 @@ pub(crate) struct SettingsArgs {
     /// address already recorded for it. If there is none, it picks a free port on 127.0.0.1
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) peer_listen: Option<String>,
-    /// The admin address, which serves the web UI, /metrics, /livez and /readyz [default: 127.0.0.1:9697, or a free
-    /// port if 9697 is in use]. Pass `none` to disable it
+    /// The address that serves the web UI, /metrics, /livez and /readyz, or `none` to disable them. The default is
+    /// 127.0.0.1:9697 for client port 9092, 9698 for 9093, and so on up to client port 9191. For any other client
+    /// port, or if the default port is in use, the node picks a free port
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) admin: Option<String>,
     /// Let users of the web UI make changes without logging in. They can send records and change topics, groups and
