@@ -76,8 +76,9 @@ impl Collector for Metrics {
                 writer.build()?;
                 writer.process(process)?;
                 let Some(Running { node, server, viewer }) = self.stage.running() else { return Ok(()) };
-                let help = "Age of the metrics that a slow disk can delay, such as those of partitions; above 120 \
-                    they are left out";
+                let help = "Time since this node last collected the metrics that a slow disk can delay, \
+                    such as partition metrics. The node omits those metrics once they are more \
+                    than 120 seconds old";
                 writer.gauge("highwater_metrics_age_seconds", help, partitions_age.as_secs_f64())?;
                 writer.requests(node)?;
                 writer.latencies(node)?;
@@ -138,7 +139,7 @@ impl MetricsWriter<'_> {
         if let Some(count) = process.open_fds() {
             self.gauge("process_open_fds", "Files and sockets that are open", as_gauge(count))?;
         }
-        let help = "Log lines that were dropped because nobody read them in time";
+        let help = "Log lines that were dropped because the node's standard error was not read fast enough";
         self.counter("highwater_log_lines_lost", help, process.log_lines_lost())
     }
 
@@ -146,7 +147,12 @@ impl MetricsWriter<'_> {
         use std::sync::atomic::Ordering::Relaxed;
         let counters = node.counters();
         let by_api = counters.requests().map(|(key, count)| (key.name(), count));
-        self.counters("highwater_requests", "Requests that were read", "api", by_api)?;
+        self.counters(
+            "highwater_requests",
+            "Requests that this node has received from clients",
+            "api",
+            by_api,
+        )?;
         let produced = counters.bytes_in.load(Relaxed);
         self.counter("highwater_produced_bytes", "Bytes of record batches that producers sent", produced)?;
         let fetched = counters.bytes_out.load(Relaxed);
@@ -154,20 +160,26 @@ impl MetricsWriter<'_> {
         let refused = counters.produce_errors.load(Relaxed);
         self.counter(
             "highwater_produce_errors",
-            "Record batches of producers that the broker refused",
+            "Record batches that producers sent and this broker rejected",
             refused,
         )?;
         let pauses = counters.produce_pauses.load(Relaxed);
         self.counter(
             "highwater_produce_pauses",
-            "Pauses of producers that sent more than the disk can write",
+            "Number of times that this node paused a producer because the disk could not keep \
+             up",
             pauses,
         )?;
-        self.counter("highwater_fetch_pauses", "Always 0: no fetch is held back for its consumer", 0_u64)?;
+        self.counter(
+            "highwater_fetch_pauses",
+            "Always 0. This metric remains only for compatibility with earlier releases",
+            0_u64,
+        )?;
         let dead_letters = counters.dead_letters.load(Relaxed);
         self.counter(
             "highwater_dead_letters",
-            "Records that share groups gave up and that were stored in a dead-letter queue",
+            "Records that were written to a dead-letter queue because a share group could not \
+             process them",
             dead_letters,
         )
     }
@@ -216,13 +228,15 @@ impl MetricsWriter<'_> {
         let refused = snapshot.connections_refused;
         self.counter(
             "highwater_connections_refused",
-            "Client connections closed at once because of max.connections.per.ip",
+            "Client connections that were refused because their IP address had reached \
+             `max.connections.per.ip`",
             refused,
         )?;
         let throttled = snapshot.connections_throttled;
         self.counter(
             "highwater_connections_throttled",
-            "Client connections closed because their address made too many new ones",
+            "Client connections that were closed because their IP address was opening \
+             connections too quickly",
             throttled,
         )?;
         let by_reason =
@@ -230,7 +244,8 @@ impl MetricsWriter<'_> {
         self.counters("highwater_connections_closed", "Client connections that ended", "reason", by_reason)?;
         self.counter(
             "highwater_accept_errors",
-            "Connections that could not be accepted, such as for lack of free file descriptors",
+            "Connections that this node could not accept, for example because it ran out of \
+             file descriptors",
             snapshot.accept_errors,
         )?;
         self.counter("highwater_network_received_bytes", "Bytes read from clients", snapshot.bytes_in)?;
@@ -262,8 +277,8 @@ impl MetricsWriter<'_> {
         let frames = [("received", snapshot.frames_in), ("sent", snapshot.frames_out)];
         self.counters("highwater_peer_frames", "Messages between nodes", "direction", frames)?;
         let not_sent = [("refused", snapshot.frames_not_sent), ("lost", snapshot.frames_lost)];
-        let help =
-            "Messages to other nodes that were refused by a full queue, or were lost with their connection";
+        let help = "Messages that could not be sent to other nodes, because the send queue was full \
+             (`refused`) or the connection was lost (`lost`)";
         self.counters("highwater_peer_frames_not_sent", help, "why", not_sent)?;
         self.counter("highwater_peer_received_bytes", "Bytes read from other nodes", snapshot.bytes_in)?;
         self.counter("highwater_peer_sent_bytes", "Bytes written to other nodes", snapshot.bytes_out)
@@ -275,22 +290,29 @@ impl MetricsWriter<'_> {
         self.gauges("highwater_partitions", "Partition replicas of this node", "state", states)?;
         self.integrity(&node.shell().integrity)?;
         let (sessions, partitions) = node.fetch_sessions().counts();
-        self.gauge("highwater_fetch_sessions", "Fetch sessions of consumers (KIP-227)", as_gauge(sessions))?;
+        self.gauge(
+            "highwater_fetch_sessions",
+            "Incremental fetch sessions (KIP-227) that consumers have open on this broker",
+            as_gauge(sessions),
+        )?;
         let help = "Partitions in the fetch sessions of consumers";
         self.gauge("highwater_fetch_session_partitions", help, as_gauge(partitions))
     }
 
     /// Writes the results of the integrity checks of stored records.
     fn integrity(&mut self, integrity: &IntegrityStats) -> fmt::Result {
-        let help = "Damaged ranges found in logs when they were read";
+        let help = "Damaged ranges that this node has found while reading its partition logs";
         self.counter("highwater_log_damages", help, integrity.damaged_ranges.load(Relaxed))?;
-        let help = "Partitions with records that cannot be read here and that no other replica in sync has";
+        let help = "Partitions with lost records. A record is lost if this node cannot read it and no \
+            other in-sync replica has a copy";
         self.gauge("highwater_lost_records_partitions", help, as_gauge(integrity.lost_ranges().len()))?;
-        let help = "Bytes of finished segments that were scrubbed (reread to find damage)";
+        let help = "Bytes that this node has scrubbed. Scrubbing rereads closed log segments to detect \
+            damage";
         self.counter("highwater_scrubbed_bytes", help, integrity.scrubbed_bytes.load(Relaxed))?;
         // The timestamp is absent until a pass has completed.
         let Some(at) = integrity.last_scrub_pass() else { return Ok(()) };
-        let help = "When the last scrub of all finished segments completed, in seconds since 1970";
+        let help = "When this node last finished checking all its closed log segments for damage, in \
+            seconds since 1970";
         self.gauge("highwater_scrub_last_pass_timestamp_seconds", help, at.0 / 1000)
     }
 
@@ -312,25 +334,26 @@ impl MetricsWriter<'_> {
         let help = "Records that the slowest follower still has to copy from this broker";
         self.gauge("highwater_replication_lag_records_max", help, lag_records)?;
         let (followed, following) = node.replication().partition_counts();
-        let help = "Replicas of this broker that copy from a leader elsewhere";
+        let help = "Follower replicas on this broker, which copy from leaders on other brokers";
         self.gauge("highwater_follower_partitions", help, as_gauge(followed))?;
-        let help = "Replicas elsewhere that copy from this broker";
+        let help = "Follower replicas on other brokers that copy from this broker";
         self.gauge("highwater_followed_partitions", help, as_gauge(following))?;
         let counters = node.replication().counters();
         let totals = [
             (
                 "highwater_isr_shrinks",
-                "Times that replicas left the in-sync replicas of a partition",
+                "Number of times that a partition's set of in-sync replicas shrank",
                 &counters.isr_shrinks,
             ),
             (
                 "highwater_isr_expands",
-                "Times that replicas joined the in-sync replicas of a partition",
+                "Number of times that a partition's set of in-sync replicas grew",
                 &counters.isr_expands,
             ),
             (
                 "highwater_isr_refusals",
-                "Changes of in-sync replicas that the controller refused",
+                "Number of times that the controller refused to change a partition's set of \
+                 in-sync replicas",
                 &counters.isr_failures,
             ),
             (
@@ -351,7 +374,7 @@ impl MetricsWriter<'_> {
         let help = "Bytes of record batches that counted against a replication throttle (KIP-73)";
         let bytes = [("leader", leader.0), ("follower", follower.0)];
         self.counters("highwater_replication_throttled_bytes", help, "side", bytes)?;
-        let help = "Times that a replication throttle held replicas back";
+        let help = "Number of times that a throttle delayed replication";
         let holds = [("leader", leader.1), ("follower", follower.1)];
         self.counters("highwater_replication_throttle_holds", help, "side", holds)
     }
@@ -381,12 +404,14 @@ impl MetricsWriter<'_> {
         let help = "Requests that the schema registry has answered on this node";
         self.counters("highwater_schema_requests", help, "status", responses)?;
         let Some(counts) = node.schemas().counts() else { return Ok(()) };
-        let help = "Subjects of the schema registry that this broker leads, without deleted ones";
+        let help = "Subjects in the schema registry, excluding deleted subjects. Only the broker that \
+            leads the registry exports this metric";
         self.gauge("highwater_schema_subjects", help, as_gauge(counts.subjects))?;
         let states = [("live", counts.versions), ("deleted", counts.deleted_versions)];
         self.gauges(
             "highwater_schema_versions",
-            "Versions in the schema registry that this broker leads",
+            "Schema versions in the registry. Only the broker that leads the registry exports \
+             this metric",
             "state",
             states,
         )
@@ -424,7 +449,8 @@ impl MetricsWriter<'_> {
         )?;
         let age_ms =
             started.into_iter().min().map_or(0, |oldest| node.clock().timestamp().ms_since(oldest).max(0));
-        let help = "Age of the oldest open transaction that this broker coordinates; 0 without one";
+        let help = "Age of the oldest open transaction that this broker coordinates, or 0 if no \
+            transaction is open";
         self.gauge("highwater_oldest_open_transaction_seconds", help, age_ms as f64 / 1000.0)
     }
 
@@ -435,9 +461,10 @@ impl MetricsWriter<'_> {
             Some((group.clone(), records))
         });
         let named = highest(records.collect()).0;
-        let help = "Records that a group has yet to consume; its coordinator reports it";
+        let help = "Records that a group has yet to consume. The group's coordinator exports this metric";
         self.gauges("highwater_group_lag_records", help, "group", named.iter().cloned())?;
-        let help = "Age of the oldest record that a group has not committed, 0 if there is none; its coordinator shows it";
+        let help = "Age of the oldest record that a group has not committed, or 0 if the group is caught \
+            up. The group's coordinator exports this metric";
         let mut metric =
             self.encoder.encode_descriptor("highwater_group_lag_seconds", help, None, MetricType::Gauge)?;
         for (group, _) in named {
@@ -454,17 +481,19 @@ impl MetricsWriter<'_> {
         let counts: [(&str, &str, Getter<usize>); 3] = [
             (
                 "highwater_share_group_in_flight_records",
-                "Records of this broker's partitions that members of a share group have acquired",
+                "Records that a share group's members have acquired for processing from this \
+                 broker",
                 |stats| stats.acquired,
             ),
             (
                 "highwater_share_group_retrying_records",
-                "Records of this broker's partitions that wait for another attempt",
+                "Records on this broker that are waiting to be redelivered to a share group",
                 |stats| stats.backing_off,
             ),
             (
                 "highwater_share_group_letters_due",
-                "Records of this broker's partitions that are given up, and whose dead-letter records are not stored yet",
+                "Failed records on this broker that are waiting to be written to a share \
+                 group's dead-letter queue",
                 |stats| stats.dead_lettering,
             ),
         ];
@@ -475,12 +504,14 @@ impl MetricsWriter<'_> {
         let times: [(&str, &str, Getter<Option<Duration>>); 2] = [
             (
                 "highwater_share_group_in_flight_seconds_max",
-                "Age of the oldest record lock of a share group on this broker, 0 if there is none",
+                "Age of the oldest lock that a share group holds on a record on this broker, or \
+                 0 if the group holds no locks",
                 |stats| stats.oldest_lock_age,
             ),
             (
                 "highwater_share_group_paused_seconds",
-                "Remaining pause of a share group that has dead-lettered too many records, 0 if it is not paused",
+                "Time until a paused share group resumes, or 0 if the group is not paused. A \
+                 group is paused when it sends too many records to its dead-letter queue",
                 |stats| stats.pause_remaining,
             ),
         ];
@@ -499,7 +530,8 @@ impl MetricsWriter<'_> {
         let is_active = node.controller().is_active();
         let help = "Whether this node is the active controller";
         self.gauge("highwater_active_controller", help, i64::from(is_active))?;
-        let help = "Elections, decided by this node, of leaders that may lack acknowledged records";
+        let help = "Unclean leader elections that this node performed as the controller. After an unclean \
+            election, the new leader may be missing acknowledged records";
         let unclean = node.counters().unclean_elections.load(std::sync::atomic::Ordering::Relaxed);
         self.counter("highwater_unclean_elections", help, unclean)?;
         if !is_active {
@@ -523,19 +555,23 @@ impl MetricsWriter<'_> {
         let help = "Partitions whose replicas are being reassigned";
         self.gauge("highwater_reassigned_partitions", help, as_gauge(reassigned))?;
         let elsewhere: usize = leader_imbalance(&image).values().sum();
-        let help = "Partitions that are not led by their first replica";
+        let help = "Partitions that are not led by their preferred leader, which is the first replica in \
+            their assignment";
         self.gauge("highwater_preferred_leader_imbalance", help, as_gauge(elsewhere))
     }
 
     fn disk_faults(&mut self, node: &Node) -> fmt::Result {
         let is_full = !node.data_dir().spare_space().has_free_space();
-        let help = "Whether the disk is full, so that this node refuses the records of producers";
+        let help = "Whether the disk is full. While the disk is full, this node rejects new records from \
+            producers";
         self.gauge("highwater_disk_full", help, i64::from(is_full))?;
-        let help = "Share of the journal that waits for a checkpoint. At 100, durable writes bypass the journal and are slower";
+        let help = "Percentage of the journal that is in use. The journal speeds up durable writes, and \
+            checkpoints free its space. At 100%, durable writes bypass the journal and are slower";
         let used_percent = node.data_dir().journal().used_percent();
         self.gauge("highwater_journal_used_percent", help, used_percent.cast_signed())?;
         let is_stalled = node.counters().is_disk_stalled.load(Relaxed);
-        let help = "Whether the disk stalls: a write or a sync has not returned for highwater.disk.stall.ms";
+        let help = "Whether the disk is stalled, which means that a write or sync has been blocked for \
+            `highwater.disk.stall.ms`";
         self.gauge("highwater_disk_stalled", help, i64::from(is_stalled))
     }
 

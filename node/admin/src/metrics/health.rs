@@ -25,10 +25,12 @@ impl MetricsWriter<'_> {
                 )
             })
         };
-        let help = "Nodes whose failure would have this consequence; only the active controller shows it";
+        let help = "Number of nodes whose failure would have the consequence given in the label. Only the \
+            active controller exports this metric";
         let nodes = counts(|domain| matches!(domain, FailureDomain::Node(_)));
         self.gauges("highwater_critical_nodes", help, "consequence", nodes)?;
-        let help = "Racks of several nodes whose failure would have this consequence; only the active controller shows it";
+        let help = "Number of racks whose failure would have the consequence given in the label. \
+            Single-node racks are not counted. Only the active controller exports this metric";
         let racks = counts(|domain| matches!(domain, FailureDomain::Rack(_)));
         self.gauges("highwater_critical_racks", help, "consequence", racks)
     }

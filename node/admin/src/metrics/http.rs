@@ -12,7 +12,7 @@ impl MetricsWriter<'_> {
     pub(super) fn http(&mut self, node: &Node) -> fmt::Result {
         let Some(http) = node.counters().http() else { return Ok(()) };
         self.http_responses(&http)?;
-        let help = "Open connections to the port for records over HTTP";
+        let help = "Open connections to the HTTP API for records";
         self.gauge("highwater_http_connections", help, as_gauge(http.connections.load(Relaxed)))?;
         let help = "Records that came over HTTP and were stored";
         self.counter("highwater_http_records_written", help, http.records_written.load(Relaxed))?;
@@ -28,7 +28,8 @@ impl MetricsWriter<'_> {
     }
 
     fn http_responses(&mut self, http: &HttpCounters) -> fmt::Result {
-        let help = "Requests that the port for records over HTTP has answered; the route failed_record counts each record of version 3 that fails";
+        let help = "Requests answered by the HTTP API for records. In version 3 of that API, each record \
+            that fails is also counted as a request, with the route `failed_record`";
         let mut metric =
             self.encoder.encode_descriptor("highwater_http_requests", help, None, MetricType::Counter)?;
         for ((route, status), count) in http.responses() {

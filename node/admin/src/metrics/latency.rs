@@ -13,16 +13,18 @@ const UNBOUNDED: f64 = f64::MAX;
 impl MetricsWriter<'_> {
     pub(super) fn latencies(&mut self, node: &Node) -> fmt::Result {
         let requests = node.request_latencies();
-        let help = "Time from reading a produce request to its response, with the wait for replicas";
+        let help = "Time taken to answer a produce request, including the wait for replicas";
         self.histogram("highwater_produce_duration_seconds", help, &requests.produce)?;
-        let help = "Time from reading a consumer's fetch to its response, without the wait for new records";
+        let help = "Time taken to answer a consumer's fetch request, excluding the wait for new records";
         self.histogram("highwater_fetch_duration_seconds", help, &requests.fetch)?;
-        let help = "Time from reading a commit of offsets to its response, in transactions too";
+        let help = "Time taken to answer an offset commit request. Includes offset commits that are part \
+            of a transaction";
         self.histogram("highwater_offset_commit_duration_seconds", help, &requests.offset_commit)?;
         let disk = node.disk_meter();
-        let help = "Time of a write to a file of the data directory, which usually goes to the page cache";
+        let help = "Duration of each file write in the data directory. A write usually goes to the page \
+            cache";
         self.histogram("highwater_disk_write_duration_seconds", help, disk.writes())?;
-        let help = "Time of a sync of a file or a directory to the device";
+        let help = "Time taken to sync a file or a directory to disk";
         self.histogram("highwater_disk_sync_duration_seconds", help, disk.syncs())
     }
 

@@ -17,18 +17,22 @@ impl MetricsWriter<'_> {
         self.mirror_sources(&mirrors)?;
         self.mirror_states(&mirrors)?;
         self.mirror_lag_seconds(&mirrors)?;
-        let help = "Offsets of the source that the copy lacks; absent while that is unknown";
+        let help = "Number of offsets by which the mirror topic is behind the source. The series is absent \
+            while the lag is unknown";
         self.by_mirror_topic("highwater_mirror_lag_records", help, &mirrors, |topic| topic.lag.records)?;
-        let help = "Offsets that the source deleted before they were copied";
+        let help = "Number of offsets whose records were deleted at the source before the mirror could \
+            copy them";
         self.by_mirror_topic("highwater_mirror_missed_offsets", help, &mirrors, |topic| Some(topic.missed))?;
-        let help = "Offsets that the source has gained since a topic was promoted or failed over";
+        let help = "Number of offsets written at the source after a promotion or failover switched the \
+            topic to this cluster";
         self.by_mirror_topic("highwater_mirror_source_grown_offsets", help, &mirrors, |topic| {
             Some(topic.source_grown)
         })
     }
 
     fn mirror_sources(&mut self, mirrors: &[MirrorView]) -> fmt::Result {
-        let help = "Whether the controller fails to copy topics, settings and offsets that are still needed";
+        let help = "Whether the mirror is failing to copy topics, settings or offsets that it needs from \
+            the source cluster";
         let is_failing = |mirror: &MirrorView| {
             let has_unread_part =
                 mirror.findings.iter().any(|finding| finding.verdict == FindingVerdict::Unknown);
@@ -38,10 +42,10 @@ impl MetricsWriter<'_> {
         };
         let failing = mirrors.iter().map(|mirror| (&mirror.name, u8::from(is_failing(mirror))));
         self.gauges("highwater_mirror_source_failing", help, "mirror", failing)?;
-        let help = "When topics, settings and the offsets of groups were last copied, in seconds since 1970";
+        let help = "When the mirror last copied topics, settings and group offsets, in seconds since 1970";
         let synced = mirrors.iter().filter_map(|mirror| Some((&mirror.name, mirror.synced_at_ms? / 1000)));
         self.gauges("highwater_mirror_last_sync_timestamp_seconds", help, "mirror", synced)?;
-        let help = "Items that cannot be copied; `highwater mirror status` lists them";
+        let help = "Items that the mirror cannot copy. Run `highwater mirror status` to list them";
         let notes = mirrors.iter().map(|mirror| (&mirror.name, mirror.notes.len()));
         self.gauges("highwater_mirror_notes", help, "mirror", notes)
     }
@@ -69,14 +73,17 @@ impl MetricsWriter<'_> {
             }
         }
         self.by_mirror("highwater_mirror_partitions", "Partitions of mirror topics", "state", partitions)?;
-        let help = "Findings of the last comparison with the source that would block a promotion";
+        let help = "Problems found when the mirror last compared this cluster with the source. Includes \
+            only problems that would block a promotion (the planned switch to this cluster)";
         self.by_mirror("highwater_mirror_findings", help, "verdict", findings)?;
-        let help = "Groups whose offsets follow the source, and groups that have moved here";
+        let help = "Consumer groups whose offsets are being copied from the source (`copied`), or that \
+            have moved to this cluster (`moved`)";
         self.by_mirror("highwater_mirror_groups", help, "state", groups)
     }
 
     fn mirror_lag_seconds(&mut self, mirrors: &[MirrorView]) -> fmt::Result {
-        let help = "Time since the copy was last caught up, or since it began";
+        let help = "Time since the mirror topic was last caught up with the source. If the topic has never \
+            caught up, this is the time since copying began";
         let name = "highwater_mirror_lag_seconds";
         let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for mirror in mirrors {

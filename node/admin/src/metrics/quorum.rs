@@ -13,18 +13,20 @@ impl MetricsWriter<'_> {
         let leader = status.leader.map_or(-1, |leader| i64::from(leader.id.0));
         self.gauge(
             "highwater_quorum_leader",
-            "Node that leads the metadata quorum, or -1 if this node knows none",
+            "Id of the node that leads the metadata quorum, or -1 if the leader is unknown",
             leader,
         )?;
         let help = "High watermark of the metadata log";
         self.gauge("highwater_quorum_high_watermark", help, status.high_watermark.0)?;
-        let help = "Time since this node last had the newest metadata; above 2, figures about other nodes may be old";
+        let help = "Time since this node's metadata was last up to date. If the value exceeds 2 seconds, \
+            this node's information about other nodes may be stale";
         let age = node.controller().metadata_age().as_secs_f64();
         self.gauge("highwater_metadata_age_seconds", help, age)?;
         let end = status.voters.iter().filter_map(|voter| voter.log_end).max().unwrap_or_default();
         let lag = |voter: &ReplicaStatus| Some(end.0 - voter.log_end?.0);
         if let Some(lag) = status.voters.iter().filter_map(lag).max() {
-            let help = "Metadata records that the slowest voter still has to copy; only the leader of the quorum shows it";
+            let help = "Number of metadata records by which the slowest voter is behind. Only the quorum's \
+                leader exports this metric";
             self.gauge("highwater_quorum_lag_records_max", help, lag)?;
         }
         self.voters(node, &status)
@@ -36,16 +38,18 @@ impl MetricsWriter<'_> {
         let listed = status.voters.iter().map(|voter| voter.replica.id);
         let voters: SortedSet<_> = listed.chain(missing.iter().copied()).collect();
         if node.controller().is_active() {
-            let help = "Voters of the metadata quorum; only the leader of the quorum shows it";
+            let help = "Number of voters in the metadata quorum. Only the quorum's leader exports this \
+                metric";
             self.gauge("highwater_quorum_voters", help, as_gauge(voters.len()))?;
-            let help =
-                "Voters that have contacted the quorum's leader within 2 seconds, and that are caught up";
+            let help = "Voters that are caught up and have contacted the quorum's leader in the last 2 \
+                 seconds";
             self.gauge("highwater_quorum_voters_caught_up", help, as_gauge(voters.len() - missing.len()))?;
         }
         // By default every node may be a controller, so only the voter set shows whether this node should vote.
         if voters.contains(&node.id()) {
-            let help = "Whether this node can vote: 0 if it is listed as a voter with another disk, absent if it is \
-                not listed";
+            let help = "Whether this node can vote in the metadata quorum. The value is 0 if the node's \
+                disk has been replaced since it was registered as a voter. Only voters export this \
+                metric";
             self.gauge("highwater_quorum_has_vote", help, i64::from(!missing.contains(&node.id())))?;
         }
         Ok(())

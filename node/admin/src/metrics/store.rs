@@ -33,7 +33,8 @@ impl MetricsWriter<'_> {
         let errors = StoreOperation::ALL.map(|operation| (operation.name(), counters.errors(operation)));
         let help = "Requests that the object store refused, or that got no response";
         self.counters("highwater_store_errors", help, "operation", errors)?;
-        let help = "Whether this node's requests to the object store fail at present, or it reports another fault of the store";
+        let help = "Whether this node currently has a problem with the object store, such as failing \
+            requests or a configuration error";
         self.gauge("highwater_store_failing", help, i64::from(bucket.is_failing()))?;
         let help = "Times that an object in the store was found damaged or missing";
         self.counter("highwater_store_damages", help, counters.damaged_objects.load(Relaxed))?;
@@ -44,13 +45,13 @@ impl MetricsWriter<'_> {
     }
 
     fn store_ownership(&mut self, bucket: &Bucket) -> fmt::Result {
-        let help =
-            "Whether this node knows that its cluster owns the object store; if not, it writes nothing there";
+        let help = "Whether this node has confirmed that its cluster owns the object store. While the \
+             value is 0, the node writes nothing to the store";
         self.gauge("highwater_store_owned", help, i64::from(bucket.generation().is_some()))?;
         let ownership = bucket.ownership();
         let Some(marker) = ownership.as_ref().and_then(|ownership| ownership.marker()) else { return Ok(()) };
-        let help =
-            "How often the object store was taken over by a restore, with the id of the cluster that owns it";
+        let help = "Number of times that a restored cluster has taken over the object store. The label \
+             holds the id of the cluster that owns the store now";
         self.gauges(
             "highwater_store_generation",
             help,
@@ -76,11 +77,13 @@ impl MetricsWriter<'_> {
         }
         let (mut named, others) = highest(bytes);
         named.extend(others.map(|bytes| (OTHERS.into(), bytes)));
-        let help = "Bytes that wait for their upload, in the partitions that this broker leads";
+        let help = "Bytes waiting to be uploaded to the object store, in the partitions that this broker \
+            leads";
         self.gauges("highwater_store_upload_lag_bytes", help, "topic", named)?;
 
         let name = "highwater_store_upload_lag_seconds";
-        let help = "How long the oldest of these bytes has waited, 0 if there is none";
+        let help = "How long the oldest pending data has been waiting to be uploaded, or 0 if nothing is \
+            waiting";
         let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (topic, ms) in highest(waited_ms).0 {
             line(&mut metric, ("topic", &topic), |line| line.encode_gauge(&(ms as f64 / 1000.0)))?;
@@ -92,9 +95,10 @@ impl MetricsWriter<'_> {
         let cold = node.shell().cold.stats();
         let help = "Bytes read from the object store for clients";
         self.counter("highwater_store_cold_read_bytes", help, cold.read_bytes)?;
-        let help = "Reads of clients that wait for the object store, or for memory";
+        let help = "Number of client reads that are waiting for the object store or for free memory";
         self.gauge("highwater_store_cold_reads_waiting", help, as_gauge(cold.waiting_reads))?;
-        let help = "Memory that these reads use, up to highwater.tiering.read.memory.bytes";
+        let help = "Memory in use for reading from the object store on behalf of clients. The limit is \
+            `highwater.tiering.read.memory.bytes`";
         self.gauge("highwater_store_cold_memory_bytes", help, as_gauge(cold.memory_bytes))
     }
 
@@ -108,14 +112,16 @@ impl MetricsWriter<'_> {
         }
         let (mut named, others) = highest(by_topic);
         named.extend(others.map(|bytes| (OTHERS.into(), bytes)));
-        let help = "Bytes of record batches in the object store, without those that wait for their deletion";
+        let help = "Bytes of record batches in the object store, excluding batches that are waiting to be \
+            deleted";
         self.gauges("highwater_store_bytes", help, "topic", named)
     }
 
     fn backups(&mut self, node: &Node) -> fmt::Result {
         let status = node.shell().bucket.backup_status();
         let lag = status.stale_since.map_or(0.0, |since| node.clock().mono().since(since).as_secs_f64());
-        let help = "Age of the oldest metadata change that is not backed up, 0 if the last backup is current";
+        let help = "Age of the oldest metadata change that has not been backed up, or 0 if the backup is \
+            up to date";
         self.gauge("highwater_store_backup_lag_seconds", help, lag)?;
         let Some(at) = status.written_at else { return Ok(()) };
         let help = "When this controller last wrote a backup of the metadata, in seconds since 1970";

@@ -32,7 +32,8 @@ impl MetricsWriter<'_> {
         let (mut named, others) = highest(by_topic);
         named.extend(others.map(|bytes| (OTHERS.into(), bytes)));
         self.gauges("highwater_log_bytes", help, "topic", named)?;
-        let help = "Producer ids that this node remembers, counted once for each replica that knows them";
+        let help = "Producer ids that this node tracks. An id that appears in several partitions is \
+            counted once per partition";
         self.gauge("highwater_producer_ids", help, as_gauge(producer_ids))
     }
 
