@@ -9,218 +9,225 @@ definitions! {
     "errors.deadletterqueue.auto.create.topics.enable", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether the broker creates the dead-letter topic of a share group when it is needed.";
     "errors.deadletterqueue.topic.name.prefix", String, Some("dlq."), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Required prefix of the names of dead-letter topics. Empty allows any name.";
+        "Required prefix of the names of dead-letter topics. An empty value allows any name.";
     "group.consumer.assignment.interval.ms", Int, Some("1000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds that pass between two new assignments of partitions in a KIP-848 consumer group. \
-         Groups override it with consumer.assignment.interval.ms.";
+        "Minimum time, in milliseconds, between successive assignments of partitions in a KIP-848 \
+         consumer group. A group can override this setting with consumer.assignment.interval.ms.";
     "group.consumer.assignors", List, Some("uniform,range"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Assignors that distribute partitions over the members of a KIP-848 consumer group; the first \
-         one applies if the members name none.";
+        "Assignors that distribute partitions over the members of a KIP-848 consumer group. If the \
+         members do not request an assignor, the group uses the first in this list.";
     "group.consumer.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Milliseconds between two heartbeats of a member of a KIP-848 consumer group. Groups override \
-         it with consumer.heartbeat.interval.ms.";
+        "Heartbeat interval, in milliseconds, for the members of a KIP-848 consumer group. A group can \
+         override this setting with consumer.heartbeat.interval.ms.";
     "group.consumer.max.assignment.interval.ms", Int, Some("15000"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for consumer.assignment.interval.ms.";
+        "Highest value allowed for the group setting consumer.assignment.interval.ms.";
     "group.consumer.max.heartbeat.interval.ms", Int, Some("15000"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for consumer.heartbeat.interval.ms.";
+        "Highest value allowed for the group setting consumer.heartbeat.interval.ms.";
     "group.consumer.max.session.timeout.ms", Int, Some("60000"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for consumer.session.timeout.ms.";
+        "Highest value allowed for the group setting consumer.session.timeout.ms.";
     "group.consumer.max.size", Int, Some("2147483647"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Members that a KIP-848 consumer group may have.";
+        "Maximum number of members that a KIP-848 consumer group may have.";
     "group.consumer.migration.policy", String, Some("bidirectional"),
         ValidValues::OneOfIgnoringCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]), Medium, ReadOnly, Implemented,
         "Whether a consumer group with members can change between the classic protocol and KIP-848, \
          and in which direction.";
     "group.consumer.min.assignment.interval.ms", Int, Some("0"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Lowest value that a group may have for consumer.assignment.interval.ms.";
+        "Lowest value allowed for the group setting consumer.assignment.interval.ms.";
     "group.consumer.min.heartbeat.interval.ms", Int, Some("5000"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Lowest value that a group may have for consumer.heartbeat.interval.ms.";
+        "Lowest value allowed for the group setting consumer.heartbeat.interval.ms.";
     "group.consumer.min.session.timeout.ms", Int, Some("45000"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Lowest value that a group may have for consumer.session.timeout.ms.";
+        "Lowest value allowed for the group setting consumer.session.timeout.ms.";
     "group.consumer.regex.refresh.interval.ms", Int, Some("600000"),
         ValidValues::AtLeast(10000), Medium, ReadOnly, Accepted,
-        "Milliseconds between two checks for new topics that match the patterns of a KIP-848 consumer \
-         group.";
+        "Milliseconds between checks for new topics that match the patterns of a KIP-848 consumer group.";
     "group.consumer.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member. \
-         Groups override it with consumer.session.timeout.ms.";
+        "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member. A group \
+         can override this setting with consumer.session.timeout.ms.";
     "group.coordinator.append.linger.ms", Int, Some("-1"), ValidValues::AtLeast(-1), Medium, ReadOnly, Accepted,
-        "Milliseconds for which Kafka's group coordinator gathers records before it writes them; -1 \
-         lets it choose.";
+        "Milliseconds for which Kafka's group coordinator gathers records before it writes them. With -1, \
+         the coordinator chooses the delay.";
     "group.coordinator.background.threads", Int, Some("2"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
-        "Threads for the longer computations of Kafka's group coordinator.";
+        "Number of threads for the longer computations of Kafka's group coordinator.";
     "group.coordinator.cached.buffer.max.bytes", Int, Some("1048588"),
         ValidValues::AtLeast(524288), Medium, ClusterWide, Accepted,
-        "Bytes of the largest write buffer that Kafka's group coordinator keeps for the next write.";
+        "Size in bytes of the largest write buffer that Kafka's group coordinator keeps for the next \
+         write.";
     "group.coordinator.rebalance.protocols", List, Some("classic,consumer,streams"),
         ValidValues::OneOf(&["consumer", "classic", "share", "streams"]), Medium, ReadOnly, Accepted,
-        "Group protocols that Kafka's coordinator offers to clients. Here the features \
-         group.version, share.version and streams.version decide.";
+        "Group protocols that Kafka's coordinator offers to clients. In Highwater, the features \
+         group.version, share.version and streams.version determine which protocols are offered.";
     "group.coordinator.threads", Int, Some("4"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
-        "Threads with which Kafka's group coordinator handles requests.";
+        "Number of threads with which Kafka's group coordinator handles requests.";
     "group.initial.rebalance.delay.ms", Int, Some("3000"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Milliseconds for which a new consumer group waits for more members before it assigns \
-         partitions. 0 makes tests faster; in production the wait avoids extra rebalances.";
+        "Milliseconds for which a new consumer group waits for more members before it assigns partitions. \
+         In production, the wait avoids extra rebalances. A value of 0 makes tests faster.";
     "group.max.session.timeout.ms", Int, Some("1800000"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Longest session.timeout.ms that a consumer may ask for, in milliseconds.";
     "group.max.size", Int, Some("2147483647"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Members that a consumer group may have; others are refused.";
+        "Maximum number of members that a consumer group may have. Once the group is full, it refuses new \
+         members.";
     "group.min.session.timeout.ms", Int, Some("6000"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Shortest session.timeout.ms that a consumer may ask for, in milliseconds. Shorter sessions \
-         notice dead consumers sooner and cost more heartbeats.";
+        "Shortest session.timeout.ms that a consumer may ask for, in milliseconds. A shorter timeout \
+         detects failed consumers sooner, but requires more heartbeats.";
     "group.share.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
-        "Milliseconds that pass between two new assignments of partitions in a share group. Groups \
-         override it with share.assignment.interval.ms.";
+        "Minimum time, in milliseconds, between successive assignments of partitions in a share group. A \
+         group can override this setting with share.assignment.interval.ms.";
     "group.share.assignors", List, Some("simple"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Assignors that distribute partitions over the members of a share group.";
     "group.share.delivery.count.limit", Int, Some("5"), ValidValues::Between(2, 10), Medium, ReadOnly, Implemented,
-        "Maximum number of delivery attempts for a record in a share group. Groups override it with \
-         share.delivery.count.limit.";
+        "Maximum number of delivery attempts for a record in a share group. A group can override this \
+         setting with share.delivery.count.limit.";
     "group.share.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Milliseconds between two heartbeats of a member of a share group. Groups override it with \
-         share.heartbeat.interval.ms.";
+        "Heartbeat interval, in milliseconds, for the members of a share group. A group can override this \
+         setting with share.heartbeat.interval.ms.";
     "group.share.initialize.retry.interval.ms", Int, Some("30000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds after which Kafka tries again to set up the state of a share group.";
     "group.share.max.assignment.interval.ms", Int, Some("15000"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Accepted,
-        "Highest value that a group may have for share.assignment.interval.ms.";
+        "Highest value allowed for the group setting share.assignment.interval.ms.";
     "group.share.max.delivery.count.limit", Int, Some("10"),
         ValidValues::Between(5, 25), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for share.delivery.count.limit.";
+        "Highest value allowed for the group setting share.delivery.count.limit.";
     "group.share.max.heartbeat.interval.ms", Int, Some("15000"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for share.heartbeat.interval.ms.";
+        "Highest value allowed for the group setting share.heartbeat.interval.ms.";
     "group.share.max.partition.max.record.locks", Int, Some("4000"),
         ValidValues::Between(2000, 10000), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for share.partition.max.record.locks.";
+        "Highest value allowed for the group setting share.partition.max.record.locks.";
     "group.share.max.record.lock.duration.ms", Int, Some("60000"),
         ValidValues::Between(30000, 3600000), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for share.record.lock.duration.ms.";
+        "Highest value allowed for the group setting share.record.lock.duration.ms.";
     "group.share.max.session.timeout.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for share.session.timeout.ms.";
+        "Highest value allowed for the group setting share.session.timeout.ms.";
     "group.share.max.share.sessions", Int, Some("2000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Members of share groups that a broker serves at once; others are refused until one leaves.";
+        "Maximum number of share group members that a broker serves at the same time. At the limit, the \
+         broker refuses new members.";
     "group.share.max.size", Int, Some("200"), ValidValues::Between(1, 1000), Medium, ReadOnly, Implemented,
-        "Members that a share group may have; others are refused.";
+        "Maximum number of members that a share group may have. Once the group is full, it refuses new \
+         members.";
     "group.share.min.assignment.interval.ms", Int, Some("0"), ValidValues::AtLeast(0), Medium, ReadOnly, Accepted,
-        "Lowest value that a group may have for share.assignment.interval.ms.";
+        "Lowest value allowed for the group setting share.assignment.interval.ms.";
     "group.share.min.delivery.count.limit", Int, Some("2"), ValidValues::Between(2, 5), Medium, ReadOnly, Implemented,
-        "Lowest value that a group may have for share.delivery.count.limit.";
+        "Lowest value allowed for the group setting share.delivery.count.limit.";
     "group.share.min.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Lowest value that a group may have for share.heartbeat.interval.ms.";
+        "Lowest value allowed for the group setting share.heartbeat.interval.ms.";
     "group.share.min.partition.max.record.locks", Int, Some("100"),
         ValidValues::Between(100, 2000), Medium, ReadOnly, Implemented,
-        "Lowest value that a group may have for share.partition.max.record.locks.";
+        "Lowest value allowed for the group setting share.partition.max.record.locks.";
     "group.share.min.record.lock.duration.ms", Int, Some("15000"),
         ValidValues::Between(1000, 30000), Medium, ReadOnly, Implemented,
-        "Lowest value that a group may have for share.record.lock.duration.ms.";
+        "Lowest value allowed for the group setting share.record.lock.duration.ms.";
     "group.share.min.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Lowest value that a group may have for share.session.timeout.ms.";
+        "Lowest value allowed for the group setting share.session.timeout.ms.";
     "group.share.partition.max.record.locks", Int, Some("2000"),
         ValidValues::Between(100, 10000), Medium, ReadOnly, Implemented,
-        "Records of one partition that the members of a share group can be working on at once. Groups \
-         override it with share.partition.max.record.locks.";
+        "Maximum number of records per partition that the members of a share group can be processing at \
+         the same time. A group can override this setting with share.partition.max.record.locks.";
     "group.share.persister.class.name", String, Some(""), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Java class that stores the state of share groups.";
     "group.share.record.lock.duration.ms", Int, Some("30000"),
         ValidValues::Between(1000, 3600000), Medium, ReadOnly, Implemented,
         "Milliseconds for which a member of a share group holds the lock on a record. After that, the \
-         record can be redelivered. Groups override it with share.record.lock.duration.ms.";
+         record can be redelivered. A group can override this setting with share.record.lock.duration.ms.";
     "group.share.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Milliseconds without a heartbeat after which a share group removes a member. Groups override \
-         it with share.session.timeout.ms.";
+        "Milliseconds without a heartbeat after which a share group removes a member. A group can \
+         override this setting with share.session.timeout.ms.";
     "group.streams.acceptable.recovery.lag", Long, Some("10000"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Maximum lag, in records, at which a member's copy of a task's state counts as caught up, so \
-         that the task can move to that member.";
+        "Number of records by which a copy of a task's state may lag and still count as caught up. A task \
+         can move to another member of the streams group once that member's copy has caught up.";
     "group.streams.assignment.interval.ms", Int, Some("1000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds that pass between two new assignments of tasks in a streams group. Groups \
-         override it with streams.assignment.interval.ms.";
+        "Minimum time, in milliseconds, between successive assignments of tasks in a streams group. A \
+         group can override this setting with streams.assignment.interval.ms.";
     "group.streams.assignors", List, Some("sticky"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Assignors that Kafka offers to streams groups.";
     "group.streams.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Milliseconds between two heartbeats of a member of a streams group. Groups override it with \
-         streams.heartbeat.interval.ms.";
+        "Heartbeat interval, in milliseconds, for the members of a streams group. A group can override \
+         this setting with streams.heartbeat.interval.ms.";
     "group.streams.initial.rebalance.delay.ms", Int, Some("3000"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Milliseconds for which a new streams group waits for more members before it assigns tasks. \
-         Groups override it with streams.initial.rebalance.delay.ms.";
+        "Milliseconds for which a new streams group waits for more members before it assigns tasks. A \
+         group can override this setting with streams.initial.rebalance.delay.ms.";
     "group.streams.max.assignment.interval.ms", Int, Some("15000"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for streams.assignment.interval.ms.";
+        "Highest value allowed for the group setting streams.assignment.interval.ms.";
     "group.streams.max.heartbeat.interval.ms", Int, Some("15000"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for streams.heartbeat.interval.ms.";
+        "Highest value allowed for the group setting streams.heartbeat.interval.ms.";
     "group.streams.max.session.timeout.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for streams.session.timeout.ms.";
+        "Highest value allowed for the group setting streams.session.timeout.ms.";
     "group.streams.max.size", Int, Some("2147483647"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Members that a streams group may have.";
+        "Maximum number of members that a streams group may have.";
     "group.streams.max.standby.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Highest value that a group may have for streams.num.standby.replicas.";
+        "Highest value allowed for the group setting streams.num.standby.replicas.";
     "group.streams.max.warmup.replicas", Int, Some("20"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "The highest streams.num.warmup.replicas that a group may set.";
+        "Highest value allowed for the group setting streams.num.warmup.replicas.";
     "group.streams.min.assignment.interval.ms", Int, Some("0"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Lowest value that a group may have for streams.assignment.interval.ms.";
+        "Lowest value allowed for the group setting streams.assignment.interval.ms.";
     "group.streams.min.heartbeat.interval.ms", Int, Some("5000"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Lowest value that a group may have for streams.heartbeat.interval.ms.";
+        "Lowest value allowed for the group setting streams.heartbeat.interval.ms.";
     "group.streams.min.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Lowest value that a group may have for streams.session.timeout.ms.";
+        "Lowest value allowed for the group setting streams.session.timeout.ms.";
     "group.streams.min.task.offset.interval.ms", Int, Some("15000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "The lowest streams.task.offset.interval.ms that a group may set.";
+        "Lowest value allowed for the group setting streams.task.offset.interval.ms.";
     "group.streams.num.standby.replicas", Int, Some("0"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Number of standby replicas: additional members of a streams group that keep a copy of each \
-         task's state. Groups override it with streams.num.standby.replicas.";
+         task's state. A group can override this setting with streams.num.standby.replicas.";
     "group.streams.num.warmup.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Maximum number of warm-up replicas in a streams group. They copy a task's state before the \
-         task moves; with 0, tasks move immediately.";
+        "Maximum number of warm-up replicas in a streams group. A warm-up replica copies a task's state \
+         to another member before the task moves there. With 0, tasks move immediately.";
     "group.streams.rack.aware.assignment.tags", List, Some(""), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Client tags by which Kafka spreads standby tasks. This broker uses client.rack.";
+        "Client tags by which Kafka spreads standby tasks. Highwater uses client.rack.";
     "group.streams.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Milliseconds without a heartbeat after which a streams group removes a member. Groups \
-         override it with streams.session.timeout.ms.";
+        "Milliseconds without a heartbeat after which a streams group removes a member. A group can \
+         override this setting with streams.session.timeout.ms.";
     "group.streams.task.offset.interval.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Milliseconds between two reports of a member's task offsets.";
+        "Interval, in milliseconds, at which each member of a streams group reports the offsets of its \
+         tasks.";
     "group.streams.topology.description.plugin.class", Class, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Java class that stores the topology descriptions of streams groups in Kafka.";
     "offset.metadata.max.bytes", Int, Some("4096"), ValidValues::Any, High, ReadOnly, Implemented,
         "Maximum length of the metadata that a client may store with a committed offset, in characters.";
     "offsets.commit.timeout.ms", Int, Some("5000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Milliseconds for which a commit of offsets waits for the replicas of __consumer_offsets \
-         before the client gets an error.";
+        "Milliseconds for which an offset commit waits for the replicas of __consumer_offsets. After this \
+         time, the client receives an error.";
     "offsets.load.buffer.size", Int, Some("5242880"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Bytes that Kafka reads at a time when it loads committed offsets.";
     "offsets.retention.check.interval.ms", Long, Some("600000"),
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Milliseconds between two checks for committed offsets that have expired.";
+        "Milliseconds between checks for committed offsets that have expired.";
     "offsets.retention.minutes", Int, Some("10080"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Minutes for which committed offsets are retained after the last member has left their group. \
-         Raise it if consumers may be offline for longer: without offsets they start like a new group.";
+         Raise it if consumers may be offline for longer. A group whose offsets have expired starts \
+         reading as if it were new.";
     "offsets.topic.compression.codec", Int, Some("0"), ValidValues::Any, High, ReadOnly, Accepted,
         "Codec in which Kafka stores committed offsets, as a number.";
     "offsets.topic.num.partitions", Int, Some("50"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Partitions of the topic __consumer_offsets. The broker creates that topic for the first \
-         consumer group, so set this beforehand.";
+        "Number of partitions of the topic __consumer_offsets. The broker creates that topic when the \
+         first consumer group appears, so set this value beforehand.";
     "offsets.topic.replication.factor", Short, Some("3"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Replicas of the topic __consumer_offsets, which the broker creates for the first consumer \
-         group. A smaller cluster gets one on each broker.";
+        "Number of replicas of the topic __consumer_offsets, which the broker creates for the first \
+         consumer group. If the cluster has fewer brokers than this value, the topic gets one replica per \
+         broker.";
     "offsets.topic.segment.bytes", Int, Some("104857600"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Bytes of a segment of the topic __consumer_offsets. Smaller ones are compacted sooner, so \
-         that another broker can take over groups faster.";
+        "Size in bytes of each segment of the topic __consumer_offsets. Smaller segments are compacted \
+         sooner, so that another broker can take over groups faster.";
     "share.coordinator.append.linger.ms", Int, Some("-1"), ValidValues::AtLeast(-1), Medium, ReadOnly, Accepted,
-        "Milliseconds for which Kafka's share coordinator gathers records before it writes them; -1 \
-         lets it choose.";
+        "Milliseconds for which Kafka's share coordinator gathers records before it writes them. With -1, \
+         the coordinator chooses the delay.";
     "share.coordinator.cached.buffer.max.bytes", Int, Some("1048588"),
         ValidValues::AtLeast(524288), Medium, ClusterWide, Accepted,
-        "Bytes of the largest write buffer that Kafka's share coordinator keeps for the next write.";
+        "Size in bytes of the largest write buffer that Kafka's share coordinator keeps for the next \
+         write.";
     "share.coordinator.cold.partition.snapshot.interval.ms", Int, Some("300000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds after which Kafka writes the state of an idle share group in full again.";
@@ -228,33 +235,36 @@ definitions! {
         "Bytes that Kafka reads at a time when it loads the state of share groups.";
     "share.coordinator.snapshot.update.records.per.snapshot", Int, Some("500"),
         ValidValues::Between(0, 500), Medium, ReadOnly, Accepted,
-        "Changes to the state of a share group after which Kafka writes it in full.";
+        "Number of changes to a share group's state after which Kafka writes a full snapshot of that \
+         state.";
     "share.coordinator.state.topic.compression.codec", Int, Some("0"), ValidValues::Any, High, ReadOnly, Accepted,
         "Codec in which Kafka stores the state of share groups, as a number.";
     "share.coordinator.state.topic.min.isr", Short, Some("2"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Replicas of the topic __share_group_state that must be in sync for share groups to make \
-         progress. In a smaller cluster it is capped at the number of replicas.";
+        "Number of replicas of the topic __share_group_state that must be in sync for share groups to \
+         make progress. The value is capped at the topic's number of replicas.";
     "share.coordinator.state.topic.num.partitions", Int, Some("50"),
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Partitions of the topic __share_group_state, which stores the progress of share groups. The \
-         broker creates it for the first share group, so set this beforehand.";
+        "Number of partitions of the topic __share_group_state, which stores the progress of share \
+         groups. The broker creates that topic when the first share group appears, so set this value \
+         beforehand.";
     "share.coordinator.state.topic.prune.interval.ms", Int, Some("300000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
-        "Milliseconds between two removals of outdated state of share groups.";
+        "Milliseconds between removals of outdated state of share groups.";
     "share.coordinator.state.topic.replication.factor", Short, Some("3"),
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Replicas of the topic __share_group_state, which the broker creates for the first share group. A \
-         smaller cluster gets one on each broker.";
+        "Number of replicas of the topic __share_group_state, which the broker creates for the first \
+         share group. If the cluster has fewer brokers than this value, the topic gets one replica per \
+         broker.";
     "share.coordinator.state.topic.segment.bytes", Int, Some("104857600"),
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Bytes of a segment of the topic __share_group_state. Smaller ones are compacted sooner, so that \
-         another broker can take over share groups faster.";
+        "Size in bytes of each segment of the topic __share_group_state. Smaller segments are compacted \
+         sooner, so that another broker can take over share groups faster.";
     "share.coordinator.threads", Int, Some("1"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Threads with which Kafka's share coordinator handles requests.";
+        "Number of threads with which Kafka's share coordinator handles requests.";
     "share.coordinator.write.timeout.ms", Int, Some("5000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Milliseconds for which a member of a share group waits for the replicas of __share_group_state \
-         before it gets an error.";
+        "Milliseconds for which a member of a share group waits for the replicas of __share_group_state. \
+         After this time, the member receives an error.";
     "share.fetch.purgatory.purge.interval.requests", Int, Some("1000"),
         ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Number of fetches by share groups after which Kafka clears its list of waiting ones.";
+        "Number of fetches by share groups after which Kafka cleans up its list of delayed requests.";
 }

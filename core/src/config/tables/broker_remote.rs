@@ -8,48 +8,50 @@ definitions! {
 
     "follower.fetch.last.tiered.offset.enable", Boolean, Some("false"),
         ValidValues::Any, Medium, ClusterWide, Accepted,
-        "Whether a new replica in Kafka skips the records that tiered storage has.";
+        "Whether a new replica in Kafka skips the records that are already in tiered storage.";
     "remote.fetch.max.wait.ms", Int, Some("500"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds for which a consumer's fetch may wait for the object store. The read continues \
-         after that, and serves the next fetch.";
+        "Milliseconds for which a consumer's fetch may wait for the object store. A read that takes \
+         longer continues in the background, and the next fetch receives its result.";
     "remote.list.offsets.request.timeout.ms", Long, Some("30000"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds for which a search for an offset may wait for the object store.";
+        "Milliseconds for which an offset lookup may wait for the object store.";
     "remote.log.index.file.cache.total.size.bytes", Long, Some("1073741824"),
         ValidValues::AtLeast(1), Low, ClusterWide, Accepted,
         "Bytes of local disk for copies of indexes from tiered storage.";
     "remote.log.index.file.cache.ttl.ms", Long, Some("900000"), ValidValues::AtLeast(-1), Low, ReadOnly, Accepted,
-        "Milliseconds after its last use at which Kafka deletes its local copy of an index from tiered \
-         storage; -1 keeps it while there is space.";
+        "Milliseconds for which Kafka keeps an unused local copy of an index from tiered storage. With \
+         -1, Kafka keeps the copy as long as there is space.";
     "remote.log.manager.copier.thread.pool.size", Int, Some("10"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Uploads that a node runs at one time.";
+        "Maximum number of concurrent uploads from one node to the object store.";
     "remote.log.manager.copy.max.bytes.per.second", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Bytes per second that a node uploads to the object store.";
+        "Maximum bytes per second that a node uploads to the object store.";
     "remote.log.manager.copy.quota.window.num", Int, Some("11"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Number of time windows over which Kafka measures its copying to tiered storage.";
     "remote.log.manager.copy.quota.window.size.seconds", Int, Some("1"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Seconds in one of the windows of remote.log.manager.copy.quota.window.num.";
+        "Length in seconds of each time window over which Kafka measures the transfer rate. The number of \
+         windows is set by remote.log.manager.copy.quota.window.num.";
     "remote.log.manager.expiration.thread.pool.size", Int, Some("10"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Accepted,
-        "Threads with which Kafka deletes old segments from tiered storage.";
+        "Number of threads with which Kafka deletes old segments from tiered storage.";
     "remote.log.manager.fetch.max.bytes.per.second", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Bytes per second that a node reads from the object store for consumers.";
+        "Maximum bytes per second that a node reads from the object store for consumers.";
     "remote.log.manager.fetch.quota.window.num", Int, Some("11"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Number of time windows over which Kafka measures its reading from tiered storage.";
     "remote.log.manager.fetch.quota.window.size.seconds", Int, Some("1"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Seconds in one of the windows of remote.log.manager.fetch.quota.window.num.";
+        "Length in seconds of each time window over which Kafka measures the transfer rate. The number of \
+         windows is set by remote.log.manager.fetch.quota.window.num.";
     "remote.log.manager.follower.thread.pool.size", Int, Some("2"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Accepted,
-        "Threads with which followers in Kafka keep track of what tiered storage has.";
+        "Number of threads with which followers in Kafka keep track of the data in tiered storage.";
     "remote.log.manager.task.interval.ms", Long, Some("30000"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Milliseconds between two checks of what a partition has to upload or to delete.";
+        "Milliseconds between checks for data that a partition needs to upload or delete.";
     "remote.log.manager.task.retry.backoff.max.ms", Long, Some("30000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Maximum backoff between failed requests to the object store, in milliseconds.";
@@ -58,7 +60,8 @@ definitions! {
         "Initial backoff in milliseconds after a failed request to the object store.";
     "remote.log.manager.task.retry.jitter", Double, Some("0.2"),
         ValidValues::Fraction(0.5), Low, ReadOnly, Accepted,
-        "Fraction by which the pause after a failed attempt at tiered storage varies at random.";
+        "Random variation, as a fraction, in the delay before Kafka retries a failed tiered storage \
+         operation.";
     "remote.log.manager.thread.pool.size", Int, Some("2"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Older name of remote.log.manager.follower.thread.pool.size.";
     "remote.log.metadata.custom.metadata.max.bytes", Int, Some("128"),
@@ -76,9 +79,10 @@ definitions! {
         "Listener at which the class in remote.log.metadata.manager.class.name connects to its own \
          broker.";
     "remote.log.reader.max.pending.tasks", Int, Some("100"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Reads from tiered storage that may wait for one of the threads in remote.log.reader.threads.";
+        "Maximum number of reads from tiered storage that may wait for one of the threads in \
+         remote.log.reader.threads.";
     "remote.log.reader.threads", Int, Some("10"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Reads of the object store that a node runs at one time for consumers.";
+        "Maximum number of concurrent reads from the object store that a node performs for consumers.";
     "remote.log.storage.manager.class.name", String, None, ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
         "Java class that reads and writes tiered storage.";
     "remote.log.storage.manager.class.path", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
@@ -87,6 +91,6 @@ definitions! {
         ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
         "Prefix of the names of settings for the class in remote.log.storage.manager.class.name.";
     "remote.log.storage.system.enable", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the node refuses to start without an object store. It need not be set: \
-         highwater.tiering.url turns tiered storage on.";
+        "Whether the node refuses to start without an object store. You do not need this setting to turn \
+         tiered storage on: highwater.tiering.url is enough.";
 }

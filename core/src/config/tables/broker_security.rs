@@ -7,71 +7,75 @@ definitions! {
     SECURITY:
 
     "allow.everyone.if.no.acl.found", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether everybody may use a resource that no ACL names.";
+        "Whether everybody may use a resource that has no matching ACL.";
     "authorizer.class.name", String, Some(""),
         ValidValues::OneOf(&["", "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "StandardAuthorizer"]), Low, ReadOnly, Implemented,
-        "StandardAuthorizer, with or without its Java package, turns ACLs on. Set it on every node, \
-         controllers included.";
+        "Turns ACLs on when set to StandardAuthorizer, with or without the Java package name. Set it on \
+         every node, controllers included.";
     "connection.failed.authentication.delay.ms", Int, Some("100"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Milliseconds by which the response to a failed authentication is delayed. The delay doubles \
-         with repeated failures of the same address and user, up to 16 times this value.";
+        "Milliseconds by which the response to a failed authentication is delayed. The delay doubles with \
+         repeated failures for the same address and user, up to 16 times this value.";
     "connections.max.reauth.ms", Long, Some("0"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Milliseconds after which a client must authenticate again; 0 is never. A password change \
-         affects open connections only when they reauthenticate.";
+        "Milliseconds after which a client must authenticate again. With 0, clients never have to \
+         reauthenticate. A password change affects open connections only when they reauthenticate.";
     "delegation.token.expiry.check.interval.ms", Long, Some("3600000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
-        "Milliseconds between two checks for expired delegation tokens.";
+        "Milliseconds between checks for expired delegation tokens.";
     "delegation.token.expiry.time.ms", Long, Some("86400000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds after which a delegation token expires if it is not renewed.";
     "delegation.token.max.lifetime.ms", Long, Some("604800000"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds after which a delegation token expires even if it is renewed.";
     "delegation.token.secret.key", Password, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Secret that signs delegation tokens; all nodes need the same. Without one there are no tokens.";
+        "Secret that signs delegation tokens. All nodes must have the same secret. If it is not set, \
+         delegation tokens are disabled.";
     "highwater.admin.tls", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the web UI, metrics and health are served by HTTPS. They use the ssl settings of a \
-         listener named admin.";
+        "Whether the web UI, metrics and health are served over HTTPS. The port reads its ssl settings \
+         like a listener named 'admin', as in `listener.name.admin.ssl.keystore.location`.";
     "highwater.http.origins", List, Some(""), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Origins whose web pages may use the HTTP port for records, such as https://app.example.com, or * \
-         for all. Other pages are refused.";
+         for all. Requests from other origins are refused.";
     "highwater.http.tls", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the HTTP port for records is served by HTTPS. It uses the ssl settings of a listener named \
-         http.";
+        "Whether the HTTP port for records is served over HTTPS. The port reads its ssl settings like a \
+         listener named 'http', as in `listener.name.http.ssl.keystore.location`.";
     "highwater.oauth.bound.users", String, Some(""), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Users whose OAuth tokens must have the claim highwater_key, separated by semicolons, or * for all \
-         users. Every port of the node refuses their other tokens. Set it on all brokers.";
+        "Users whose OAuth tokens must contain the claim `highwater_key`. Separate the users with \
+         semicolons, or use * for all users. If one of these users presents a token without the claim, \
+         the node refuses the token on every port. Set this value on all brokers.";
     "highwater.peer.login", String, None, ValidValues::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
-        "Authentication between nodes, with username and password of sasl.jaas.config. To enable it in \
-         a running cluster, step through 'none', 'accepted', 'preferred' and 'required'. If it is not \
-         set, it follows the security protocol of Kafka's controller and inter-broker listeners.";
+        "Authentication between nodes, using the username and password from sasl.jaas.config. To enable \
+         it in a running cluster, step through 'none', 'accepted', 'preferred' and 'required'. The \
+         default depends on the security protocol of the controller listener and the inter-broker \
+         listener.";
     "highwater.peer.tls", String, None, ValidValues::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
         "TLS between nodes. To enable it in a running cluster, step through 'none', 'accepted', \
-         'preferred' and 'required'. If it is not set, it follows the security protocol of Kafka's \
-         controller and inter-broker listeners.";
+         'preferred' and 'required'. The default depends on the security protocol of the controller \
+         listener and the inter-broker listener.";
     "highwater.sasl.first.users", Password, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "SCRAM users that the active controller adds if the cluster has never had one, as \
-         SCRAM-SHA-512=[name=NAME,password=PASSWORD], separated by semicolons.";
+        "Initial SCRAM users, as SCRAM-SHA-512=[name=NAME,password=PASSWORD], separated by semicolons. \
+         The active controller creates them only if the cluster has never had a SCRAM user.";
     "highwater.sasl.jaas.file", String, None, ValidValues::Any, Low, ReadOnly, Implemented,
-        "JAAS file whose section KafkaServer has the users of PLAIN. -Djava.security.auth.login.config in \
-         KAFKA_OPTS sets it, too.";
+        "JAAS file whose KafkaServer section defines the users for SASL/PLAIN. You can also specify the \
+         file with -Djava.security.auth.login.config in KAFKA_OPTS.";
     "highwater.schemas.tls", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the schema registry is served by HTTPS. It uses the ssl settings of a listener named \
-         schemas.";
+        "Whether the schema registry is served over HTTPS. The port reads its ssl settings like a \
+         listener named 'schemas', as in `listener.name.schemas.ssl.keystore.location`.";
     "principal.builder.class", Class, None, ValidValues::Any, Medium, PerBroker, Refused,
-        "Java class that turns SASL credentials or a certificate into the name of a user. This broker runs no \
-         Java plug-ins.";
+        "Java class that turns SASL credentials or a certificate into the name of a user. Highwater runs \
+         no Java plug-ins.";
     "sasl.client.callback.handler.class", Class, None, ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Java class that supplies credentials when a broker authenticates to another by SASL.";
+        "Java class that supplies credentials when a broker authenticates to another broker with SASL.";
     "sasl.enabled.mechanisms", List, Some("GSSAPI"), ValidValues::Any, Medium, PerBroker, Implemented,
         "Mechanisms by which clients authenticate: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. A \
          SASL listener needs this setting, because the default, GSSAPI, is not supported.";
     "sasl.jaas.config", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
-        "One JAAS entry. Its options user_NAME=PASSWORD are the users of PLAIN. A node uses the options \
-         username and password to authenticate to other nodes.";
+        "SASL credentials, written as one JAAS entry. Each option of the form user_NAME=PASSWORD defines \
+         a user for SASL/PLAIN. A node uses the options 'username' and 'password' to authenticate to \
+         other nodes.";
     "sasl.kerberos.kinit.cmd", String, Some("/usr/bin/kinit"), ValidValues::Any, Medium, PerBroker, Accepted,
         "Path of the kinit program for Kerberos.";
     "sasl.kerberos.min.time.before.relogin", Long, Some("60000"), ValidValues::Any, Medium, PerBroker, Accepted,
-        "Milliseconds that Kafka lets pass between two Kerberos logins.";
+        "Milliseconds that Kafka waits between Kerberos logins.";
     "sasl.kerberos.principal.to.local.rules", List, Some("DEFAULT"), ValidValues::Any, Medium, PerBroker, Accepted,
         "Rules that shorten Kerberos principals to user names; the first matching rule applies.";
     "sasl.kerberos.service.name", String, None, ValidValues::Any, Medium, PerBroker, Accepted,
@@ -89,9 +93,10 @@ definitions! {
     "sasl.login.read.timeout.ms", Int, None, ValidValues::Any, Low, ReadOnly, Accepted,
         "Milliseconds for which Kafka waits for a response from the OAuth provider.";
     "sasl.login.refresh.buffer.seconds", Short, Some("300"), ValidValues::Any, Medium, PerBroker, Accepted,
-        "Seconds before the end of an OAuth token at which Kafka renews it at the latest.";
+        "Safety margin for renewing an OAuth token. Kafka renews the token at least this many seconds \
+         before it expires.";
     "sasl.login.refresh.min.period.seconds", Short, Some("60"), ValidValues::Any, Medium, PerBroker, Accepted,
-        "Seconds that Kafka lets pass between two renewals of an OAuth token.";
+        "Seconds that Kafka waits between renewals of an OAuth token.";
     "sasl.login.refresh.window.factor", Double, Some("0.8"), ValidValues::Any, Medium, PerBroker, Accepted,
         "Fraction of an OAuth token's lifetime after which Kafka renews it.";
     "sasl.login.refresh.window.jitter", Double, Some("0.05"), ValidValues::Any, Medium, PerBroker, Accepted,
@@ -101,24 +106,27 @@ definitions! {
     "sasl.login.retry.backoff.ms", Long, Some("100"), ValidValues::Any, Low, ReadOnly, Accepted,
         "Initial backoff in milliseconds after a failed login at the OAuth provider.";
     "sasl.mechanism.controller.protocol", String, Some("GSSAPI"), ValidValues::Any, High, ReadOnly, Implemented,
-        "SASL mechanism whose JAAS entry has the nodes' username and password, if the listener of \
-         controllers has SASL.";
+        "Selects the credentials with which nodes authenticate to each other: they use the username and \
+         password in this SASL mechanism's JAAS entry. The setting applies if the controller listener \
+         uses SASL.";
     "sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), ValidValues::Any, Medium, PerBroker, Implemented,
-        "SASL mechanism whose JAAS entry has the nodes' username and password, if the inter-broker \
-         listener has SASL. Nodes read it when they start.";
+        "Selects the credentials with which nodes authenticate to each other: they use the username and \
+         password in this SASL mechanism's JAAS entry. The setting applies if the inter-broker listener \
+         uses SASL. Nodes read the setting when they start.";
     "sasl.oauthbearer.allow.unverified.audience", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether OAuth tokens for any audience are accepted if sasl.oauthbearer.expected.audience is not set.";
     "sasl.oauthbearer.allow.unverified.issuer", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Confirms that OAuth tokens of any issuer may pass if sasl.oauthbearer.expected.issuer is not set. \
-         Without this confirmation, the node warns and reports a health finding.";
+        "Whether to suppress the warning about unchecked OAuth issuers. If \
+         sasl.oauthbearer.expected.issuer is not set, the node accepts tokens from any issuer, and warns \
+         about this in its log and its health findings.";
     "sasl.oauthbearer.assertion.algorithm", String, Some("RS256"),
         ValidValues::OneOfIgnoringCase(&["ES256", "RS256"]), Medium, ReadOnly, Accepted,
-        "Algorithm that signs the assertion that Kafka presents to the OAuth provider.";
+        "Algorithm used to sign the assertion that Kafka presents to the OAuth provider.";
     "sasl.oauthbearer.assertion.claim.aud", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Audience (aud) in the assertion that Kafka presents to the OAuth provider.";
     "sasl.oauthbearer.assertion.claim.exp.seconds", Int, Some("300"),
         ValidValues::Between(0, 86400), Low, ReadOnly, Accepted,
-        "Seconds after which the assertion that Kafka presents to the OAuth provider expires.";
+        "Lifetime, in seconds, of the assertion that Kafka presents to the OAuth provider.";
     "sasl.oauthbearer.assertion.claim.iss", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Issuer (iss) in the assertion that Kafka presents to the OAuth provider.";
     "sasl.oauthbearer.assertion.claim.jti.include", Boolean, Some("false"),
@@ -126,14 +134,15 @@ definitions! {
         "Whether the assertion that Kafka presents to the OAuth provider has an id of its own (jti).";
     "sasl.oauthbearer.assertion.claim.nbf.seconds", Int, Some("60"),
         ValidValues::Between(0, 3600), Low, ReadOnly, Accepted,
-        "Seconds by which the assertion that Kafka presents to the OAuth provider is dated back, for \
-         clocks that differ.";
+        "Seconds by which Kafka backdates its assertion for the OAuth provider, to allow for clock \
+         differences.";
     "sasl.oauthbearer.assertion.claim.sub", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Subject (sub) in the assertion that Kafka presents to the OAuth provider.";
     "sasl.oauthbearer.assertion.file", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
-        "File with a finished assertion for the OAuth provider, instead of one that Kafka signs.";
+        "File with an already signed assertion. Kafka presents it to the OAuth provider instead of \
+         signing its own.";
     "sasl.oauthbearer.assertion.private.key.file", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
-        "PEM file with the private key that signs the assertion that Kafka presents to the OAuth \
+        "PEM file with the private key used to sign the assertion that Kafka presents to the OAuth \
          provider.";
     "sasl.oauthbearer.assertion.private.key.passphrase", Password, None,
         ValidValues::Any, Medium, ReadOnly, Accepted,
@@ -149,26 +158,26 @@ definitions! {
     "sasl.oauthbearer.clock.skew.seconds", Int, Some("30"), ValidValues::Any, Low, ReadOnly, Implemented,
         "Seconds by which the clocks of the broker and the OAuth provider may differ.";
     "sasl.oauthbearer.expected.audience", List, Some(""), ValidValues::Any, High, ReadOnly, Implemented,
-        "Accepted audiences: a client's OAuth token must name one of them. If the list is empty, a \
+        "Accepted audiences: a client's OAuth token must specify one of them. If the list is empty, a \
          token must have no audience.";
     "sasl.oauthbearer.expected.issuer", String, None, ValidValues::Any, High, ReadOnly, Implemented,
-        "Issuer that a client's OAuth token must name. If it is not set, any issuer passes.";
+        "Issuer that a client's OAuth token must specify. If it is not set, the node accepts any issuer.";
     "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Some("3600000"), ValidValues::Any, Low, ReadOnly, Implemented,
-        "Milliseconds between two downloads of the keys that check OAuth tokens.";
+        "Milliseconds between downloads of the keys used to verify OAuth tokens.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Long, Some("10000"),
         ValidValues::Any, Low, ReadOnly, Accepted,
         "Maximum backoff between failed downloads of the keys that verify OAuth tokens, in \
          milliseconds.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Long, Some("100"), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Initial backoff in milliseconds after a failed download of the keys that check OAuth tokens.";
+        "Initial backoff in milliseconds after a failed download of the keys used to verify OAuth tokens.";
     "sasl.oauthbearer.jwks.endpoint.url", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "URL of the keys that check OAuth tokens: https, http or file.";
+        "URL of the keys used to verify OAuth tokens. The scheme can be https, http or file.";
     "sasl.oauthbearer.jwt.retriever.class", Class, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Java class that gets OAuth tokens from the provider.";
     "sasl.oauthbearer.jwt.validator.class", Class, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Java class that checks OAuth tokens.";
     "sasl.oauthbearer.scope", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Scope that a broker asks for with an OAuth token.";
+        "Scope that a broker specifies when it requests an OAuth token.";
     "sasl.oauthbearer.scope.claim.name", String, Some("scope"), ValidValues::Any, Low, ReadOnly, Accepted,
         "Claim of an OAuth token that holds its scope.";
     "sasl.oauthbearer.sub.claim.name", String, Some("sub"), ValidValues::Any, Low, ReadOnly, Implemented,
@@ -184,25 +193,27 @@ definitions! {
         "Whether nodes use TLS and authenticate to each other; see highwater.peer.tls and \
          highwater.peer.login.";
     "security.providers", String, None, ValidValues::Any, Low, ReadOnly, Refused,
-        "Java classes that supply cryptography to Kafka. This broker runs no Java plug-ins.";
+        "Java classes that supply cryptography to Kafka. Highwater runs no Java plug-ins.";
     "ssl.allow.dn.changes", Boolean, Some("false"), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Whether a running Kafka broker accepts a new certificate with another distinguished name.";
+        "Whether a running Kafka broker accepts a new certificate with a different distinguished name.";
     "ssl.allow.san.changes", Boolean, Some("false"), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Whether a running Kafka broker accepts a new certificate that lacks some of the old one's \
-         host names.";
+        "Whether a running Kafka broker accepts a new certificate that omits some of the old \
+         certificate's host names.";
     "ssl.cipher.suites", List, Some(""), ValidValues::Any, Medium, PerBroker, Implemented,
-        "Cipher suites for TLS, the preferred one first. Empty allows all supported suites: AES-GCM and \
-         ChaCha20 with ECDHE.";
+        "Cipher suites for TLS, in order of preference. An empty value allows all supported suites: \
+         AES-GCM and ChaCha20 with ECDHE.";
     "ssl.client.auth", String, Some("none"),
         ValidValues::OneOf(&["required", "requested", "none"]), Medium, PerBroker, Implemented,
-        "Whether clients must present a TLS certificate: 'required', 'requested' or 'none'. As in \
-         Kafka, a SASL_SSL listener uses this setting only if it has the listener's prefix.";
+        "Whether clients must present a TLS certificate: 'required', 'requested' or 'none'. As in Kafka, \
+         a SASL_SSL listener ignores the general setting. For such a listener, set \
+         listener.name.NAME.ssl.client.auth.";
     "ssl.enabled.protocols", List, Some("TLSv1.2,TLSv1.3"), ValidValues::Any, Medium, PerBroker, Implemented,
         "TLS versions that are accepted. TLSv1.2 and TLSv1.3 are supported.";
     "ssl.endpoint.identification.algorithm", String, Some("https"), ValidValues::Any, Low, PerBroker, Implemented,
-        "How a broker checks the host name in another's certificate; empty turns the check off.";
+        "How a broker checks the host name in another broker's certificate. An empty value turns the \
+         check off.";
     "ssl.engine.factory.class", Class, None, ValidValues::Any, Low, PerBroker, Refused,
-        "Java class that sets up TLS connections in Kafka. This broker runs no Java plug-ins.";
+        "Java class that sets up TLS connections in Kafka. Highwater runs no Java plug-ins.";
     "ssl.key.password", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
         "Password of the private key for TLS.";
     "ssl.keymanager.algorithm", String, Some("SunX509"), ValidValues::Any, Medium, PerBroker, Accepted,
@@ -212,8 +223,8 @@ definitions! {
     "ssl.keystore.key", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
         "Private key for TLS, as PEM text instead of a file.";
     "ssl.keystore.location", String, None, ValidValues::Any, Medium, PerBroker, Implemented,
-        "File with the node's private key and certificates for TLS. The node reads it again when it \
-         changes.";
+        "File with the node's private key and certificates for TLS. The node reloads the file whenever \
+         the file changes.";
     "ssl.keystore.password", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
         "Password of the file in ssl.keystore.location.";
     "ssl.keystore.type", String, Some("JKS"), ValidValues::Any, Medium, PerBroker, Implemented,
@@ -229,16 +240,18 @@ definitions! {
     "ssl.secure.random.implementation", String, None, ValidValues::Any, Low, PerBroker, Accepted,
         "Java's source of random numbers for TLS.";
     "ssl.trustmanager.algorithm", String, Some("PKIX"), ValidValues::Any, Medium, PerBroker, Accepted,
-        "Java's name of the algorithm that checks the certificates of others.";
+        "Java's name of the algorithm that checks the certificates of TLS peers.";
     "ssl.truststore.certificates", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
         "Certificates that the node trusts, as PEM text instead of a file.";
     "ssl.truststore.location", String, None, ValidValues::Any, Medium, PerBroker, Implemented,
-        "File with the certificates that the node trusts. The node reads it again when it changes.";
+        "File with the certificates that the node trusts. The node reloads the file whenever the file \
+         changes.";
     "ssl.truststore.password", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
         "Password of the file in ssl.truststore.location.";
     "ssl.truststore.type", String, Some("JKS"), ValidValues::Any, Medium, PerBroker, Implemented,
         "Format of the file in ssl.truststore.location: JKS, PKCS12 or PEM. The node detects the actual \
          format from the file's content.";
     "super.users", String, Some(""), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Principals to whom no ACL applies, separated by semicolons: User:admin;User:CN=ops,O=Example.";
+        "Principals that may do everything regardless of ACLs, separated by semicolons. For example: \
+         User:admin;User:CN=ops,O=Example.";
 }

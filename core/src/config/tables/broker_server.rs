@@ -8,134 +8,148 @@ definitions! {
     SERVER:
 
     "advertised.listeners", List, None, ValidValues::Any, High, ReadOnly, Implemented,
-        "Addresses that the broker advertises to clients, as NAME://HOST:PORT. Set it if they cannot \
+        "Addresses that the broker advertises to clients, as NAME://HOST:PORT. Set it if clients cannot \
          reach the addresses that the broker listens on, for example from outside a container or a \
          private network.";
     "alter.config.policy.class.name", Class, None, ValidValues::Any, Low, ReadOnly, Refused,
-        "Java class that approves changes of settings in Kafka. This broker runs no Java plug-ins.";
+        "Java class that approves changes of settings in Kafka. Highwater runs no Java plug-ins.";
     "auto.create.topics.enable", Boolean, Some("true"), ValidValues::Any, High, ReadOnly, Implemented,
-        "Whether the broker automatically creates a missing topic when a client requests it. Turn it \
-         off if misspelt names must not become topics.";
+        "Whether the broker automatically creates a missing topic when a client requests it. Turn it off \
+         to prevent a misspelt name from creating a topic.";
     "background.threads", Int, Some("10"), ValidValues::AtLeast(1), High, ClusterWide, Accepted,
-        "Threads for Kafka's background work.";
+        "Number of threads for Kafka's background work.";
     "client.quota.callback.class", Class, None, ValidValues::Any, Low, ReadOnly, Refused,
-        "Java class that decides the quotas of clients in Kafka. This broker runs no Java plug-ins.";
+        "Java class that decides the quotas of clients in Kafka. Highwater runs no Java plug-ins.";
     "config.providers", List, Some(""), ValidValues::Any, Low, ClusterWide, Refused,
-        "Java plug-ins from which Kafka reads values such as passwords. This broker runs none.";
+        "Java plug-ins from which Kafka reads values such as passwords. Highwater runs no Java plug-ins.";
     "connections.max.idle.ms", Long, Some("600000"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Milliseconds after which the broker closes a connection that carries no data; -1 keeps it \
          open.";
     "create.topic.policy.class.name", Class, None, ValidValues::Any, Low, ReadOnly, Refused,
-        "Java class that approves new topics in Kafka. This broker runs no Java plug-ins.";
+        "Java class that approves new topics in Kafka. Highwater runs no Java plug-ins.";
     "delete.topic.enable", Boolean, Some("true"), ValidValues::Any, High, ReadOnly, Implemented,
         "Whether clients can delete topics.";
     "fetch.max.bytes", Int, Some("57671680"), ValidValues::AtLeast(1024), Medium, ReadOnly, Implemented,
         "Maximum bytes of records in one fetch response, even if the consumer requests more. A single \
          larger batch is still sent.";
     "fetch.purgatory.purge.interval.requests", Int, Some("1000"), ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Number of fetches after which Kafka clears its list of waiting ones.";
+        "Number of fetches after which Kafka cleans up its list of delayed requests.";
     "highwater.admin.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "HOST:PORT at which the node serves its web UI (/), metrics (/metrics) and health (/livez, \
-         /readyz) over HTTP, or none. If it is not set, only this machine can connect: at port 9697 \
-         for a broker on port 9092, at 9698 for one on 9093 and so on, else at a free port.";
+         /readyz) over HTTP. The value 'none' turns this port off. By default, the port accepts only \
+         local connections, and its number depends on the broker's port: 9697 for 9092, 9698 for 9093, \
+         and so on up to broker port 9191. For any other broker port, or if the default port is in use, \
+         the node picks a free port.";
     "highwater.admin.password", Password, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "Password that gives access to all pages of the web UI, with any user name. If it is not set, \
-         access from other machines requires a user's login. Metrics and health checks need no \
-         password.";
+         anyone who connects from another machine must log in as a user of the cluster. Metrics and \
+         health checks need no password.";
     "highwater.admin.schema.registry.config", String, None, ValidValues::Any, Low, ReadOnly, Implemented,
-        "File with the credentials and the trust store for the web UI's schema registry, as in a client.properties: \
-         basic.auth.user.info, bearer.auth.token, schema.registry.ssl.truststore.location.";
+        "File with the credentials and the trust store for the web UI's schema registry. The file has the \
+         format of client.properties, with keys such as basic.auth.user.info, bearer.auth.token and \
+         schema.registry.ssl.truststore.location.";
     "highwater.admin.schema.registry.url", Password, None, ValidValues::Any, Low, ReadOnly, Implemented,
-        "Address of a schema registry that the web UI uses instead of the cluster's own, to show \
-         schemas and decode records. It may hold USER:PASSWORD@ before the host.";
+        "Address of a schema registry that the web UI uses instead of the cluster's own, to show schemas \
+         and decode records. The address may include USER:PASSWORD@ before the host.";
     "highwater.admin.write", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the web UI can send records and change topics, groups and schemas without a user's login. For \
-         users who log in, their ACLs decide.";
+        "Whether visitors to the web UI can send records and change topics, groups and schemas without \
+         logging in as a user of the cluster. Users who do log in can do whatever their ACLs allow.";
     "highwater.busy.poll.us", Long, Some("100"), ValidValues::Between(0, 1000), Medium, ReadOnly, Implemented,
-        "Microseconds for which a processor core busy-polls for a client that sends one small request \
-         after another. It makes such clients faster and uses at most half of the cores; 0 turns it \
-         off.";
+        "Microseconds that the broker polls for a client's next request before it sleeps. This speeds up \
+         clients that send one small request after another. At most half of the processor cores poll. 0 \
+         turns polling off.";
     "highwater.cluster.color", String, None,
         ValidValues::OneOf(&["red", "orange", "yellow", "green", "blue", "purple", "gray"]), Low, ClusterWide, Implemented,
         "Colour of the cluster's name in the web UI, so that production looks different from staging.";
     "highwater.cluster.name", String, None, ValidValues::Any, Low, ClusterWide, Implemented,
-        "Name that the web UI shows in its header, in confirmations and on the login form, where anybody can \
-         read it. If it is not set, the web UI shows the cluster's id.";
+        "Cluster name that the web UI shows in its header, in confirmations and on the login form. \
+         Anybody who can reach the login form can read the name. By default, the web UI shows the \
+         cluster's id.";
     "highwater.delete.internal.topic.enable", Boolean, Some("false"), ValidValues::Any, Low, ClusterWide, Implemented,
-        "Whether clients can delete internal topics such as __consumer_offsets, and so all state that \
-         these topics store. It does not apply to __schemas.";
+        "Whether clients can delete internal topics such as __consumer_offsets. Deleting such a topic \
+         destroys all the state that it stores. This setting does not apply to __schemas.";
     "highwater.fetch.pacing", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Whether earlier releases hold back consumers of librdkafka that pause. Set fetch.queue.backoff.ms=10 in \
-         such a consumer instead.";
+        "In earlier Highwater releases, whether the broker slowed its responses to librdkafka consumers \
+         that pause between fetches. To shorten those pauses, set fetch.queue.backoff.ms=10 in the \
+         consumer.";
     "highwater.http.connections.max.idle.ms", Int, Some("75000"), ValidValues::AtLeast(100), Low, ReadOnly, Implemented,
-        "Milliseconds after which the HTTP port closes an idle connection. Keep it above the keep-alive timeout \
-         of a load balancer, which is 600 seconds at Google Cloud.";
+        "Milliseconds after which the HTTP port closes an idle connection. Keep it above the keep-alive \
+         timeout of your load balancer. On Google Cloud, for example, that timeout is 600 seconds.";
     "highwater.http.consumer.idle.ms", Int, Some("300000"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Milliseconds without a request after which a consumer instance of the HTTP port is deleted.";
+        "Milliseconds that an HTTP consumer instance may go without a request before the node deletes it.";
     "highwater.http.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "HOST:PORT at which the node serves records over HTTP, usually at port 8082. If it is not set, or \
-         none, the node has no such port.";
+        "HOST:PORT at which the node serves records over HTTP, usually at port 8082. If it is not set or \
+         is 'none', the node does not open this port.";
     "highwater.http.max.consumers", Int, Some("1000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Consumer instances that the HTTP port of one node holds. A low limit of open files allows fewer.";
+        "Maximum number of HTTP consumer instances on one node. The actual maximum is lower if the \
+         operating system allows the process too few open files.";
     "highwater.http.max.consumers.per.user", Int, Some("100"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Consumer instances that one authenticated user may have on one node.";
+        "Maximum number of HTTP consumer instances that one authenticated user may have on one node.";
     "highwater.http.max.request.bytes", Int, Some("16777216"),
         ValidValues::Between(1024, 268_435_456), Low, ReadOnly, Implemented,
-        "Bytes that the body of a request to the HTTP port may have, also after decompression.";
+        "Maximum size in bytes of a request body sent to the HTTP port. A compressed body must also fit \
+         this limit after decompression.";
     "highwater.http.max.streams", Int, Some("20000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Event streams that may be open at the HTTP port of one node. A low limit of open files allows fewer.";
+        "Maximum number of event streams that may be open at the HTTP port of one node. The actual \
+         maximum is lower if the operating system allows the process too few open files.";
     "highwater.http.max.streams.per.user", Int, Some("10000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Event streams that one authenticated user may have open on one node.";
+        "Maximum number of event streams that one authenticated user may have open on one node.";
     "highwater.http.request.timeout.ms", Int, Some("15000"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Milliseconds for which a request to the HTTP port waits for the cluster before it gets status 503.";
+        "Milliseconds for which a request to the HTTP port waits for the cluster. After this time, the \
+         node responds with status 503.";
     "highwater.http.stream.heartbeat.ms", Int, Some("15000"), ValidValues::AtLeast(10), Low, ReadOnly, Implemented,
-        "Milliseconds between two heartbeats of an idle event stream. Keep it below the idle timeout of proxies.";
+        "Milliseconds between heartbeats of an idle event stream. Keep it below the idle timeout of \
+         proxies.";
     "highwater.peer.advertised.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "HOST:PORT that this node advertises to other nodes. The default is the address in \
          highwater.peer.listener.";
     "highwater.peer.listener", String, Some("127.0.0.1:0"), ValidValues::Any, High, ReadOnly, Implemented,
-        "HOST:PORT at which other nodes of the cluster connect; port 0 takes a free one. Anyone who can \
-         reach it can act as a node, unless highwater.peer.tls is required.";
+        "HOST:PORT at which other nodes of the cluster connect. Port 0 selects a free port. Anyone who \
+         can reach this address can act as a node, unless highwater.peer.tls is set to 'required'.";
     "highwater.schemas.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "HOST:PORT at which the node serves the schema registry over HTTP, usually at port 8081. If it \
-         is not set, or none, the node has no such port, and commands can only read schemas through it.";
+        "HOST:PORT at which the node serves the schema registry over HTTP, usually at port 8081. If it is \
+         not set or is 'none', the node does not open this port. In that case, commands that connect to \
+         this node can read schemas but cannot change them.";
     "highwater.time.slice.us", Long, Some("100"), ValidValues::Between(0, 100_000), Low, ReadOnly, Implemented,
         "Scheduler time slice of the request threads in microseconds, on Linux 6.12 and later. A short \
          slice wakes them sooner on a busy machine, without increasing their share of CPU time. The \
-         kernel gives at least 100; 0 keeps its default.";
+         kernel's minimum slice is 100 microseconds. A value of 0 keeps the kernel's default slice.";
     "kafka.metrics.polling.interval.secs", Int, Some("10"), ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
-        "Seconds between two readings of metrics by the plug-ins in kafka.metrics.reporters.";
+        "Seconds between readings of metrics by the plug-ins in kafka.metrics.reporters.";
     "kafka.metrics.reporters", List, Some(""), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Java plug-ins that pass on Kafka's older metrics. For this broker's metrics see \
+        "Java plug-ins that export Kafka's older metrics. For Highwater's metrics, see \
          highwater.admin.listener.";
     "listener.security.protocol.map", String, Some("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"),
         ValidValues::Any, Low, ReadOnly, Implemented,
         "Protocol of each listener, as NAME:PROTOCOL. The protocols are PLAINTEXT, SSL, SASL_PLAINTEXT \
          and SASL_SSL.";
     "listeners", List, Some("PLAINTEXT://127.0.0.1:9092"), ValidValues::Any, High, ReadOnly, Implemented,
-        "Addresses at which the broker listens, as NAME://HOST:PORT, separated by commas. Without a \
-         host it listens at every address of the machine.";
+        "Addresses at which the broker listens, as NAME://HOST:PORT, separated by commas. If you omit the \
+         host, the broker listens on every address of the machine.";
     "max.connection.creation.rate", Int, Some("2147483647"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "New connections that the broker accepts per second; more have to wait. It can be set for one \
-         listener, as listener.name.NAME.max.connection.creation.rate.";
+        "Maximum number of new connections that the broker accepts per second. Further connections must \
+         wait. To limit a single listener, set listener.name.NAME.max.connection.creation.rate.";
     "max.connections", Int, Some("2147483647"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Connections that the broker keeps open at once; more have to wait until others close. It can \
-         be set for one listener, as listener.name.NAME.max.connections.";
+        "Maximum number of open connections on the broker. At the limit, a new connection must wait until \
+         an existing connection closes. To limit a single listener, set \
+         listener.name.NAME.max.connections.";
     "max.connections.per.ip", Int, Some("2147483647"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Connections that one address may have open at once; the broker closes any further ones.";
+        "Maximum number of open connections from one IP address. The broker closes any further \
+         connections from that address.";
     "max.connections.per.ip.overrides", String, Some(""), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Exceptions to max.connections.per.ip, as ADDRESS:COUNT, separated by commas. Host names are \
          refused.";
     "max.incremental.fetch.session.cache.slots", Int, Some("1000"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Maximum number of fetch sessions that the broker caches. A consumer without one names all its \
-         partitions in every request, so raise it if there are more consumers; 0 turns sessions off.";
+        "Maximum number of fetch sessions that the broker caches. A session saves a consumer from listing \
+         all its partitions in every request. Raise this value if the broker has more consumers than \
+         sessions. 0 turns sessions off.";
     "max.request.partition.size.limit", Int, Some("2000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Maximum number of partitions in one DescribeTopicPartitions response. Clients page through the \
-         rest.";
+        "Maximum number of partitions in one DescribeTopicPartitions response. Clients send further \
+         requests for the remaining partitions.";
     "metric.reporters", List, Some(""), ValidValues::Any, Low, ClusterWide, Accepted,
-        "Java plug-ins that pass on Kafka's metrics. For this broker's metrics see \
+        "Java plug-ins that export Kafka's metrics. For Highwater's metrics, see \
          highwater.admin.listener.";
     "metrics.num.samples", Int, Some("2"), ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Number of time windows over which Kafka averages its metrics.";
@@ -144,15 +158,15 @@ definitions! {
     "metrics.sample.window.ms", Long, Some("30000"), ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds in one time window of Kafka's metrics.";
     "num.io.threads", Int, Some("8"), ValidValues::AtLeast(1), High, ClusterWide, Accepted,
-        "Threads with which Kafka carries out requests. This broker uses as many as there are \
-         processor cores.";
+        "Number of threads with which Kafka carries out requests. Highwater uses one thread per processor \
+         core.";
     "num.network.threads", Int, Some("3"), ValidValues::AtLeast(1), High, ClusterWide, Accepted,
-        "Threads with which each of Kafka's listeners reads requests and sends responses. This broker \
-         uses as many as there are processor cores, foreverything.";
+        "Number of threads with which each of Kafka's listeners reads requests and sends responses. \
+         Highwater uses one thread per processor core, shared by all of its work.";
     "num.partitions", Int, Some("1"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Default number of partitions of new topics.";
     "producer.purgatory.purge.interval.requests", Int, Some("1000"), ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Number of produce requests after which Kafka clears its list of waiting ones.";
+        "Number of produce requests after which Kafka cleans up its list of delayed requests.";
     "queued.max.request.bytes", Long, Some("268435456"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Maximum bytes of requests queued in memory. At the limit, the broker stops reading until it \
          has completed some requests. -1 sets no limit.";
@@ -162,32 +176,33 @@ definitions! {
         "Number of time windows over which the broker measures the quota usage of clients. With more \
          windows, a short burst is throttled less.";
     "quota.window.size.seconds", Int, Some("1"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Seconds in one time window of client quotas.";
+        "Length in seconds of each time window over which the broker measures the quota usage of clients.";
     "request.timeout.ms", Int, Some("30000"), ValidValues::Any, High, ReadOnly, Implemented,
-        "Milliseconds for which the broker tries to forward a client's request to the controller before \
-         the client gets an error.";
+        "Milliseconds for which the broker tries to forward a client's request to the controller. After \
+         this time, the client receives an error.";
     "server.max.startup.time.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Accepted,
-        "Milliseconds that the start of a Kafka broker may take.";
+        "Milliseconds that a Kafka broker may take to start.";
     "socket.connection.setup.timeout.max.ms", Long, Some("30000"), ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Milliseconds to which Kafka raises socket.connection.setup.timeout.ms after failed attempts.";
+        "Upper limit, in milliseconds, for socket.connection.setup.timeout.ms, which Kafka increases \
+         after failed connection attempts.";
     "socket.connection.setup.timeout.ms", Long, Some("10000"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Milliseconds for which Kafka waits for a new connection to another node.";
     "socket.listen.backlog.size", Int, Some("50"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Connections that the operating system holds until Kafka accepts them.";
+        "Number of connections that the operating system holds until Kafka accepts them.";
     "socket.receive.buffer.bytes", Int, Some("1048576"), ValidValues::Any, High, ReadOnly, Implemented,
-        "Bytes of the receive buffer of each client connection; -1 leaves the size to the operating \
-         system. Larger ones help producers that are far away.";
+        "Size in bytes of the receive buffer of each client connection; -1 leaves the size to the \
+         operating system. A larger buffer helps producers that are far away.";
     "socket.request.max.bytes", Int, Some("104857600"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Bytes of the largest request that the broker reads. It closes the connection of a client that \
-         sends a larger one.";
+        "Size in bytes of the largest request that the broker reads. If a client sends a larger request, \
+         the broker closes the connection.";
     "socket.send.buffer.bytes", Int, Some("262144"), ValidValues::Any, High, ReadOnly, Implemented,
-        "Bytes of the send buffer of each client connection; -1 leaves the size to the operating \
-         system. Larger ones help consumers that are far away.";
+        "Size in bytes of the send buffer of each client connection; -1 leaves the size to the operating \
+         system. A larger buffer helps consumers that are far away.";
     "telemetry.max.bytes", Int, Some("1048576"), ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Bytes of metrics that a client may push to Kafka in one request.";
     "unstable.api.versions.enable", Boolean, Some("false"), ValidValues::Any, High, ReadOnly, Refused,
-        "Whether clients may use versions of requests that are not final. This broker has none.";
+        "Whether clients may use versions of requests that are not final. Highwater has no such versions.";
     "unstable.feature.versions.enable", Boolean, Some("false"), ValidValues::Any, High, ReadOnly, Refused,
-        "Whether the cluster may use feature levels that are not final. This broker has none.";
+        "Whether the cluster may use feature levels that are not final. Highwater has no such levels.";
 }

@@ -10,46 +10,48 @@ definitions! {
         ValidValues::AtLeast(0), High, ReadOnly, Accepted,
         "Milliseconds for which a Kafka broker keeps trying to add a partition to a transaction.";
     "add.partitions.to.txn.retry.backoff.ms", Int, Some("20"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
-        "Milliseconds between two tries of a Kafka broker to add a partition to a transaction.";
+        "Milliseconds between a Kafka broker's attempts to add a partition to a transaction.";
     "highwater.transaction.aborted.per.read.max", Int, Some("500"), ValidValues::Between(1, 10_000), Low, ReadOnly, Implemented,
-        "A read of committed records ends after this many aborted transactions of a partition, so that \
-         their list in the response stays short.";
+        "Maximum number of aborted transactions per partition that one read_committed fetch covers. The \
+         response must list these transactions, so the broker stops reading at this limit to keep the \
+         list short.";
     "highwater.transaction.epoch.max", Short, Some("32766"), ValidValues::Between(1, 32_766), Low, ReadOnly, Implemented,
-        "The last epoch that a transactional producer gets before it is given a new producer id. Lower \
-         it only to test that change.";
+        "Highest epoch of a transactional producer. After this epoch, the producer is given a new \
+         producer id. Lower the value only to test the switch to a new id.";
     "highwater.transaction.large.partitions.min", Int, Some("16"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Once a transaction has this many partitions, further additions are batched for a few \
-         milliseconds and written as one record.";
+        "Number of partitions at which a transaction counts as large. When a producer adds partitions to \
+         a large transaction, the coordinator collects the additions for a few milliseconds and writes \
+         them as one record.";
     "transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
-        "Milliseconds between two of Kafka's checks for transactions that took too long. Highwater \
-         aborts each one at its time-out.";
+        "Milliseconds between Kafka's checks for transactions that took too long. Highwater aborts each \
+         transaction as soon as it times out.";
     "transaction.max.timeout.ms", Int, Some("900000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "The longest transaction.timeout.ms that a producer may ask for.";
     "transaction.partition.verification.enable", Boolean, Some("true"),
         ValidValues::Any, Low, ClusterWide, Accepted,
         "Whether Kafka refuses transactional records for a partition that their transaction does not \
-         include. Highwater always does.";
+         include. Highwater always refuses them.";
     "transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Milliseconds between two checks for unused transactional ids; see \
-         transactional.id.expiration.ms.";
+        "Milliseconds between checks for unused transactional ids; see transactional.id.expiration.ms.";
     "transaction.state.log.load.buffer.size", Int, Some("5242880"),
         ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Bytes that Kafka reads at a time when it loads the state of transactions.";
     "transaction.state.log.min.isr", Int, Some("2"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Replicas of the topic __transaction_state that must be in sync for transactions to begin and \
-         end. It is capped at the topic's number of replicas.";
+        "Number of replicas of the topic __transaction_state that must be in sync for transactions to \
+         begin and end. It is capped at the topic's number of replicas.";
     "transaction.state.log.num.partitions", Int, Some("50"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Partitions of the topic __transaction_state. The broker creates that topic for the first \
-         transactional producer.";
+        "Number of partitions of the topic __transaction_state. The broker creates that topic for the \
+         first transactional producer.";
     "transaction.state.log.replication.factor", Short, Some("3"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Replicas of each partition of the topic __transaction_state, capped at the number of brokers.";
+        "Number of replicas of each partition of the topic __transaction_state, capped at the number of \
+         brokers.";
     "transaction.state.log.segment.bytes", Int, Some("104857600"),
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Bytes of a segment of the topic __transaction_state.";
+        "Size in bytes of each segment of the topic __transaction_state.";
     "transaction.two.phase.commit.enable", Boolean, Some("false"), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Whether Kafka leaves the end of a transaction to a coordinator outside of it (two-phase \
+        "Whether Kafka lets an external coordinator decide the outcome of a transaction (two-phase \
          commit).";
     "transactional.id.expiration.ms", Int, Some("604800000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds after which the cluster expires an unused transactional id.";

@@ -8,40 +8,44 @@ definitions! {
     GROUP:
 
     "consumer.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds that pass between two new assignments of partitions in a KIP-848 consumer group.";
+        "Minimum time, in milliseconds, between successive assignments of partitions in a KIP-848 \
+         consumer group.";
     "consumer.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds between two heartbeats of a member of a KIP-848 consumer group.";
+        "Heartbeat interval, in milliseconds, for the members of a KIP-848 consumer group.";
     "consumer.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member.";
     "errors.deadletterqueue.copy.record.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether a dead-letter record of a share group holds the original record, with its key, headers \
-         and time. Otherwise it only identifies that record.";
+         and time. If false, the dead-letter record contains only a reference to the original.";
     "errors.deadletterqueue.topic.name", String, Some(""), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Topic for the records that a share group gives up on. Empty drops them.";
+        "Dead-letter topic, which receives the records that a share group has given up delivering. If the \
+         value is empty, the group drops those records.";
     "highwater.deadletterqueue.rate.max", Int, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Dead-letter records per minute and partition at which a share group pauses that partition, so \
-         that a broken database does not send a whole topic to the dead-letter queue. 0 never pauses.";
+        "Maximum number of dead-letter records per minute from one partition. When a partition reaches \
+         this rate, the share group pauses it. This keeps an outage, such as a failed database behind \
+         your consumers, from sending a whole topic to the dead-letter queue. 0 sets no limit.";
     "highwater.retry.delay.factor", Double, Some("2.0"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Factor by which a record's retry delay grows with each delivery attempt; at least 1.";
+        "Factor by which a record's retry delay grows with each delivery attempt. It must be at least 1.";
     "highwater.retry.delay.max.ms", Long, Some("3600000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Maximum delay between two delivery attempts of a record, in milliseconds.";
     "highwater.retry.delay.ms", Long, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds before a record is redelivered after its first failed delivery. Other records are \
-         delivered during the delay. 0 redelivers immediately.";
+         delivered during the delay. With 0, the record is redelivered immediately.";
     "share.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
-        "Milliseconds that pass between two new assignments of partitions in a share group.";
+        "Minimum time, in milliseconds, between successive assignments of partitions in a share group.";
     "share.auto.offset.reset", String, Some("latest"), ValidValues::OffsetReset, Medium, ClusterWide, Implemented,
-        "Where a new share group begins to read: 'earliest', 'latest', or 'by_duration:' and how long \
-         ago, as in by_duration:PT1H.";
+        "Where a new share group begins to read: 'earliest', 'latest', or 'by_duration:' followed by a \
+         duration. For example, by_duration:PT1H starts with the records from one hour ago.";
     "share.delivery.count.limit", Int, Some("5"), ValidValues::AtLeast(2), Medium, ClusterWide, Implemented,
         "Maximum number of delivery attempts for a record in a share group.";
     "share.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds between two heartbeats of a member of a share group.";
+        "Heartbeat interval, in milliseconds, for the members of a share group.";
     "share.isolation.level", String, Some("read_uncommitted"),
         ValidValues::OneOf(&["read_committed", "read_uncommitted"]), Medium, ClusterWide, Implemented,
         "Whether a share group sees records of transactions that are not committed.";
     "share.partition.max.record.locks", Int, Some("2000"), ValidValues::AtLeast(100), Medium, ClusterWide, Implemented,
-        "Records of one partition that the members of a share group can be working on at once.";
+        "Maximum number of records per partition that the members of a share group can be processing at \
+         the same time.";
     "share.record.lock.duration.ms", Int, Some("30000"), ValidValues::AtLeast(1000), Medium, ClusterWide, Implemented,
         "Milliseconds for which a member of a share group holds the lock on a record. After that, the \
          record can be redelivered.";
@@ -50,26 +54,27 @@ definitions! {
     "share.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a share group removes a member.";
     "streams.acceptable.recovery.lag", Long, Some("10000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Maximum lag, in records, at which a member's copy of a task's state counts as caught up, so \
-         that the task can move to that member.";
+        "Number of records by which a copy of a task's state may lag and still count as caught up. A task \
+         can move to another member of the streams group once that member's copy has caught up.";
     "streams.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds that pass between two new assignments of tasks in a streams group.";
+        "Minimum time, in milliseconds, between successive assignments of tasks in a streams group.";
     "streams.assignor.name", String, None, ValidValues::Any, Medium, ClusterWide, Accepted,
         "Assignor that Kafka uses for this streams group.";
     "streams.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds between two heartbeats of a member of a streams group.";
+        "Heartbeat interval, in milliseconds, for the members of a streams group.";
     "streams.initial.rebalance.delay.ms", Int, Some("3000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which a new streams group waits for more members before it assigns tasks.";
     "streams.num.standby.replicas", Int, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Number of standby replicas: additional members of a streams group that keep a copy of each \
          task's state.";
     "streams.num.warmup.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Maximum number of warm-up replicas in a streams group. They copy a task's state before the \
-         task moves; with 0, tasks move immediately.";
+        "Maximum number of warm-up replicas in a streams group. A warm-up replica copies a task's state \
+         to another member before the task moves there. With 0, tasks move immediately.";
     "streams.rack.aware.assignment.tags", List, Some(""), ValidValues::Any, Low, ClusterWide, Accepted,
-        "Client tags by which Kafka spreads standby tasks. This broker uses client.rack.";
+        "Client tags by which Kafka spreads standby tasks. Highwater uses client.rack.";
     "streams.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a streams group removes a member.";
     "streams.task.offset.interval.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds between two reports of a member's task offsets.";
+        "Interval, in milliseconds, at which each member of a streams group reports the offsets of its \
+         tasks.";
 }

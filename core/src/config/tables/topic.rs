@@ -8,29 +8,29 @@ definitions! {
 
     "cleanup.policy", List, Some("delete"),
         ValidValues::OneOf(&["compact", "delete"]), Medium, ClusterWide, Implemented,
-        "What happens to old records: 'delete' removes them by age and size, 'compact' keeps the \
-         newest of each key. Both can be given; an empty list keeps everything.";
+        "What happens to old records: 'delete' removes them by age and size, and 'compact' keeps only the \
+         newest record for each key. You can specify both. An empty list keeps everything.";
     "compression.gzip.level", Int, Some("-1"), ValidValues::GzipLevel, Medium, ClusterWide, Implemented,
-        "Level for batches that compression.type makes the broker compress with gzip: 1 is fast, 9 is \
-         small, -1 is gzip's own default.";
+        "Compression level that the broker uses when compression.type is 'gzip'. Level 1 is the fastest, \
+         9 gives the smallest output, and -1 selects gzip's own default.";
     "compression.lz4.level", Int, Some("9"), ValidValues::Between(1, 17), Medium, ClusterWide, Accepted,
-        "Level at which Kafka compresses with lz4. This broker's lz4 has only one level.";
+        "Level at which Kafka compresses with lz4. Highwater's lz4 has only one level.";
     "compression.type", String, Some("producer"),
         ValidValues::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), Medium, ClusterWide, Implemented,
-        "Codec in which records are stored. 'producer' keeps what each producer sent; any other value \
-         makes the broker recompress batches that arrive in a different codec, which costs processor \
+        "Codec in which records are stored. 'producer' keeps what each producer sent. With any other \
+         value, the broker recompresses batches that arrive in a different codec, which costs processor \
          time.";
     "compression.zstd.level", Int, Some("3"), ValidValues::Between(-131072, 22), Medium, ClusterWide, Implemented,
-        "Level for batches that compression.type makes the broker compress with zstd. Higher is \
-         smaller and slower; negative levels are the fastest.";
+        "Compression level that the broker uses when compression.type is 'zstd'. Higher levels compress \
+         better but are slower. Negative levels are the fastest.";
     "delete.retention.ms", Long, Some("86400000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which a compacted topic retains a tombstone, the record that marks a key as \
-         deleted. Raise it if consumers may be offline for longer.";
+         deleted. Raise it if consumers may be offline for longer, so that they do not miss deletions.";
     "errors.deadletterqueue.group.enable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether share groups may use this topic as a dead-letter queue. It is on for the dead-letter \
          topics that the broker creates.";
     "file.delete.delay.ms", Long, Some("60000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds for which the files of deleted segments stay on the disk, so that running reads \
+        "Milliseconds for which the files of deleted segments stay on the disk, so that reads in progress \
          can finish.";
     "flush.messages", Long, Some("9223372036854775807"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Number of appended records after which a partition is flushed to the disk. By default the \
@@ -40,38 +40,43 @@ definitions! {
          decides when to flush.";
     "follower.replication.throttled.replicas", List, Some(""),
         ValidValues::ThrottledReplicas, Medium, ClusterWide, Implemented,
-        "Replicas that copy no faster than follower.replication.throttled.rate while they catch up: \
-         PARTITION:BROKER pairs that name the follower, or '*' for all.";
+        "Follower replicas that are limited to follower.replication.throttled.rate while they catch up. \
+         List them as PARTITION:BROKER pairs, or use '*' for all replicas.";
     "highwater.acks.durable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether a producer with acks=all is acknowledged only once the records are on the disks of the \
-         in-sync replicas. Turn it on if records must survive a power cut of every replica at once.";
+        "Whether the broker waits until records are on the disks of the in-sync replicas before it \
+         acknowledges a write with acks=all. Turn it on if records must survive when all replicas lose \
+         power at the same time.";
     "index.interval.bytes", Int, Some("4096"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Bytes of a log between two entries of its index. A smaller value makes the first read at an \
-         offset faster and the index larger.";
+        "Bytes of records after which the broker adds another entry to a log's index. A smaller value \
+         makes the first read at an offset faster and the index larger.";
     "leader.replication.throttled.replicas", List, Some(""),
         ValidValues::ThrottledReplicas, Medium, ClusterWide, Implemented,
-        "Replicas that send at most leader.replication.throttled.rate to followers that are catching \
-         up: PARTITION:BROKER pairs that name the leader, or '*' for all.";
+        "Leader replicas that are limited to leader.replication.throttled.rate when they send to \
+         followers that are catching up. List the leaders as PARTITION:BROKER pairs, or use '*' for all \
+         replicas.";
     "local.retention.bytes", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
-        "Bytes of a tiered partition that stay on the disk; -2 uses retention.bytes, and -1 sets no \
-         limit. Only whole segments are deleted, and only after their upload.";
+        "Bytes of a tiered partition that stay on the local disk. With -2, the broker uses the value of \
+         retention.bytes. With -1, there is no limit. The broker deletes only whole segments that have \
+         already been uploaded.";
     "local.retention.ms", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
-        "Milliseconds for which the records of a tiered topic stay on the disk; -2 uses retention.ms, \
-         and -1 sets no limit. Only whole segments are deleted, and only after their upload.";
+        "Milliseconds for which the records of a tiered topic stay on the local disk. With -2, the broker \
+         uses the value of retention.ms. With -1, there is no limit. The broker deletes only whole \
+         segments that have already been uploaded.";
     "max.compaction.lag.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds after which a record is compacted even if little else has changed. Set it where \
+        "Milliseconds after which a record is compacted even if little else has changed. Set it if \
          deleted data must be gone by a deadline.";
     "max.decompressed.message.bytes", Int, Some("2147483639"),
         ValidValues::Between(1, 2147483639), Medium, ClusterWide, Implemented,
-        "Bytes of the largest record that the topic accepts in a compressed batch, after decompression. \
-         Stored records are not affected.";
+        "Size in bytes of the largest record that the topic accepts in a compressed batch, after \
+         decompression. Stored records are not affected.";
     "max.message.bytes", Int, Some("1048588"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Bytes of the largest record batch that the topic accepts, compressed as it is sent.";
+        "Size in bytes of the largest record batch that the topic accepts. For a compressed batch, the \
+         limit applies to the compressed size.";
     "message.timestamp.after.max.ms", Long, Some("3600000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds by which a record's timestamp may be ahead of the broker's clock; the broker \
-         refuses records beyond that.";
+        "Milliseconds by which a record's timestamp may be ahead of the broker's clock. The broker \
+         refuses records with later timestamps.";
     "message.timestamp.before.max.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds by which a record's timestamp may be behind the broker's clock; the broker \
@@ -81,50 +86,55 @@ definitions! {
         "Which clock sets a record's timestamp: the producer's with 'CreateTime', the broker's with \
          'LogAppendTime'.";
     "min.cleanable.dirty.ratio", Double, Some("0.5"), ValidValues::Fraction(1.0), Medium, ClusterWide, Implemented,
-        "Fraction of a log, from 0 to 1, that must be new since the last compaction before the next one \
-         starts. Lower values save disk space and cost more reading and writing.";
+        "Fraction of a log, from 0 to 1, that must be new data before the log is compacted again. Lower \
+         values save disk space but cause more reading and writing.";
     "min.compaction.lag.ms", Long, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which compaction leaves a new record alone, so that consumers can see every \
          value of a key.";
     "min.insync.replicas", Int, Some("1"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Replicas that must be in sync for a write with acks=all to succeed. With three replicas, 2 \
-         lets one fail without losing records or refusing writes.";
+        "Number of replicas that must be in sync for a write with acks=all to succeed. For example, with \
+         three replicas and a value of 2, one replica can fail without causing lost records or refused \
+         writes.";
     "preallocate", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether a segment reserves disk space before records fill it. Flushes get faster, and \
-         partitions with little data take more disk than they need.";
+        "Whether a segment reserves disk space before records fill it. This makes flushes faster, but \
+         partitions with little data use more disk space than they need.";
     "remote.copy.lag.bytes", Long, Some("-1"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
-        "Bytes of newer records after which a finished segment is uploaded, even before \
-         remote.copy.lag.ms has passed; -1 uses local.retention.bytes, and 0 uploads at once.";
+        "Upload delay, measured in bytes. A finished segment is uploaded to the object store once this \
+         many bytes have been written after it, even before remote.copy.lag.ms has passed. With -1, the \
+         broker uses the value of local.retention.bytes. With 0, there is no delay.";
     "remote.copy.lag.ms", Long, Some("0"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
-        "Milliseconds for which a finished segment waits for its upload; -1 uses local.retention.ms, \
-         and 0 uploads at once. A restore loses the segments that were not uploaded yet.";
+        "Milliseconds that the broker waits before it uploads a finished segment to the object store. \
+         With -1, the broker uses the value of local.retention.ms. With 0, there is no delay. A segment \
+         cannot be restored from the object store until it has been uploaded.";
     "remote.log.copy.disable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether a tiered topic stops uploading. Uploaded data stays readable until retention deletes \
          it.";
     "remote.log.delete.on.disable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether remote.storage.enable may be turned off, which deletes the records that only the object \
-         store has.";
+        "Whether remote.storage.enable may be turned off. Turning it off deletes the records that exist \
+         only in the object store.";
     "remote.storage.enable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether the topic's records are uploaded to the object store, so that old ones can be deleted \
-         from the disk. A compacted topic is uploaded, too, but also remains complete on the disk.";
+         from the disk. A compacted topic is uploaded, too, but keeps all its records on the local disk.";
     "retention.bytes", Long, Some("-1"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Bytes that each partition may hold before its oldest segments are deleted; -1 sets no limit. \
-         It applies only if cleanup.policy has 'delete'.";
+         This setting applies only if cleanup.policy includes 'delete'.";
     "retention.ms", Long, Some("604800000"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
-        "Milliseconds for which records are kept; -1 keeps them forever. It applies only if \
-         cleanup.policy has 'delete'.";
+        "Milliseconds for which records are kept; -1 keeps them forever. This setting applies only if \
+         cleanup.policy includes 'delete'.";
     "segment.bytes", Int, Some("1073741824"), ValidValues::SegmentBytes, Medium, ClusterWide, Implemented,
-        "Bytes at which a partition begins a new segment file. Records are deleted by whole segments, \
-         so smaller ones free disk space sooner.";
+        "Size in bytes at which a partition begins a new segment file. Retention deletes only whole \
+         segments, so smaller segments free disk space sooner.";
     "segment.index.bytes", Int, Some("10485760"), ValidValues::AtLeast(4), Medium, ClusterWide, Implemented,
         "Index size in bytes at which a new segment begins, even if the current segment is not full.";
     "segment.jitter.ms", Long, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds by which a partition may begin a new segment early, so that not all of them do \
-         it at once.";
+        "Milliseconds by which a partition may begin a new segment early. This keeps partitions from all \
+         starting new segments at the same moment.";
     "segment.ms", Long, Some("604800000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Age of a segment, in milliseconds, after which the next record starts a new segment, even if \
-         the current one is not full. Records are deleted and compacted in finished segments only.";
+        "Maximum age of a partition's current segment, in milliseconds. Once the segment is older, the \
+         next record starts a new segment, even if the current one is not full. Retention and compaction \
+         work only on finished segments.";
     "unclean.leader.election.enable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether an out-of-sync replica may become leader when no replica with all records is \
-         available. The partition is back sooner, and records that were acknowledged are lost.";
+        "Whether an out-of-sync replica may become leader when no replica with all records is available. \
+         The partition becomes available sooner, but loses any acknowledged records that the new leader \
+         does not have.";
 }

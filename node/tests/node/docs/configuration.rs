@@ -65,10 +65,11 @@ A broker reads its settings from three sources. A later source overrides an earl
 The column *Changes* says when you can change a setting:
 
 - *running*: while the cluster runs, for one broker or for all brokers
-- *running, each*: while the cluster runs, for one broker at a time
+- *running, each*: while the cluster runs, but you must set it separately for each broker
 - *start*: only by restarting the broker
 
-A default of *no limit* is the type's largest number: 2147483647 for `int`, and 9223372036854775807 for `long`.
+The column *Type* includes the allowed range. For example, *int from 1* means an integer of at least 1.
+A default of *no limit* stands for the type's largest number: 2147483647 for `int`, and 9223372036854775807 for `long`.
 Kafka settings that have [no effect in Highwater](#settings-without-effect) are listed last.
 ";
 
@@ -83,8 +84,8 @@ Each group has its own settings. You can change them at any time with `highwater
 
 const WITHOUT_EFFECT: &str = "
 Highwater accepts these Kafka settings, but they have no effect. The broker warns about each one that you set. The
-descriptions say what the settings do in Kafka. If ignoring a setting would be unsafe, the broker accepts only its
-default value.
+descriptions say what the settings do in Kafka. A few settings would be unsafe to ignore. For those, the broker accepts
+only the default value.
 ";
 
 const SUBSCRIPTIONS: &str = "
