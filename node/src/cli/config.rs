@@ -32,7 +32,7 @@ pub(super) enum ConfigCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater config explain --config server.properties
-      shows every setting of a broker that is started with this file, and who can access each port
+      shows the settings that a broker would have if you started it with this file, and who can access each port
   highwater config explain --changed --config server.properties
       shows only the settings changed by the file, an environment variable or a flag
   highwater config explain retention

@@ -49,15 +49,16 @@ pub(super) struct HealthArgs {
     /// Check only that the process responds
     #[arg(long, conflicts_with = "sync")]
     live: bool,
-    /// Check that all replicas are in sync, and print what would stop working if a node or rack failed
+    /// Check that the node's partitions and the metadata quorum are in sync, and print what would stop working if a
+    /// node or rack failed
     #[arg(long)]
     sync: bool,
     /// Run the checks of --sync, and also require that the cluster can survive the loss of any one node or rack. The
     /// check also fails if a node reports a problem, or if the cluster's health cannot be determined
     #[arg(long, conflicts_with = "live")]
     strict: bool,
-    /// Wait up to this many seconds until the node is safe to stop, which means that its partitions and the metadata
-    /// quorum are in sync. If the node is not serving clients, the command stops waiting. Use this flag in a pre-stop
+    /// Wait up to this many seconds for the node's partitions and the metadata quorum to be in sync. They must stay in
+    /// sync for ten seconds. If the node is not serving clients, the command stops waiting. Use this flag in a pre-stop
     /// hook
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["live", "sync", "strict"])]
     before_stop: Option<u32>,

@@ -57,15 +57,15 @@ use std::process::ExitCode;
 
 Commands connect to the address in --bootstrap, which you can put before or after the command's name. Without that \
 flag they use $HIGHWATER_BOOTSTRAP, or 127.0.0.1:9092 if the variable is not set.
-`highwater dev` keeps its cluster in ./highwater-dev. When you omit --bootstrap and the address belongs to node 1 of \
-that cluster, commands also try the cluster's other nodes.
+That default address may belong to node 1 of a `highwater dev` cluster in ./highwater-dev. In that case, commands also \
+try the cluster's other nodes.
 To connect with TLS or SASL, pass a Kafka client.properties file with --config, or set environment variables such as \
 HIGHWATER_SECURITY_PROTOCOL.
 Exit codes: 0 success, 1 failure, 2 wrong flags or settings.")]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
-    /// Print JSON: one document, or one per line for streaming output
+    /// Print the result as a JSON document. Commands that stream their output print one document per line
     #[arg(long, global = true)]
     json: bool,
 }

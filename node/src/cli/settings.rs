@@ -36,8 +36,8 @@ pub(crate) struct SettingsArgs {
     /// The node's data directory [default: ./highwater-data]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// The data directory to use when log.dirs is not set. If this directory already contains the node's data, it
-    /// takes precedence over log.dirs
+    /// The data directory to use when log.dirs is not set. If this directory already contains the node's data, it takes
+    /// precedence over log.dirs. If both directories contain a node's data, the node refuses to start
     #[arg(long, value_name = "DIR", conflicts_with = "data_dir")]
     pub(crate) default_data_dir: Option<String>,
     /// The address on which the node listens for clients [default: 127.0.0.1:9092]. Port 0 selects a free port

@@ -32,7 +32,7 @@ use target::{Layout, Target};
   highwater bench --against 127.0.0.1:9093 --rounds 5
       alternates between the two brokers, and prints the ratio of the medians
   highwater bench --floor --pid $(pgrep -x highwater)
-      also shows each figure as a multiple of the baseline server's figure
+      also measures a minimal server as a baseline, and shows the broker's results relative to that baseline
 
 Each workload is one row of the report. These workloads run by default:
   batches     sends large batches, with several requests in flight
@@ -67,7 +67,7 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: i16,
     /// In the `batches` and `fetch` workloads, open a separate connection to the leader of each partition. Without this
-    /// flag, these workloads use a single connection and only the partitions of one broker
+    /// flag, these workloads open a single connection to one broker, and use only that broker's partitions
     #[arg(long)]
     connection_per_partition: bool,
     /// Stop the `batches` and `fetch` workloads after this many MB or after --seconds, whichever comes first

@@ -72,9 +72,10 @@ It also accepts the escapes \\n \\t \\r \\0 \\\\ and \\xNN. `--format json` prin
 Keys and values that are encoded with a schema from the registry are decoded and printed as JSON. --raw prints the \
 stored bytes instead. --json prints both the stored bytes and the decoded form.
 
-When the output goes to a pipe or a file, two restrictions apply. Pass --decode to lift both.
+When the output goes to a pipe or a file, decoding is restricted by default:
   - Records are decoded only if --format ends with \\n and has no length placeholder.
-  - The command ignores a registry address that comes from an environment variable or a settings file.")]
+  - The command ignores a registry address that comes from an environment variable or a settings file.
+To lift both restrictions, pass --decode, --json or --schema-registry.")]
 pub struct ConsumeArgs {
     /// Names of the topics
     #[arg(required = true, value_name = "TOPIC")]
@@ -111,8 +112,8 @@ pub struct ConsumeArgs {
     /// open transaction
     #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted", value_parser = ["read_uncommitted", "read_committed"])]
     isolation_level: String,
-    /// Skip records that are damaged on a broker's disk or are deleted while the command runs. Print the skipped
-    /// offsets on standard error
+    /// Skip records that cannot be read because they are damaged on a broker's disk, or were deleted while the command
+    /// was running. The command prints the skipped offsets on standard error
     #[arg(long)]
     skip_lost: bool,
     /// Print each record in this format

@@ -54,9 +54,10 @@ other reason, such as a full disk, the command stops and prints where to resume.
 
 With --schema or --from-json, the command skips blank lines and stops at the first invalid line.
 
-By default, --from-json sends the original bytes of each key and value, including their schema ids. To encode and \
-send the JSON fields key_decoded and value_decoded instead, add --keep-schemas, or specify a schema or a format. \
---from-json skips the records of aborted transactions.")]
+By default, --from-json sends the original bytes of each key and value, including their schema ids. The input can also \
+contain decoded copies, in the JSON fields key_decoded and value_decoded. To encode and send those copies, add \
+--keep-schemas, or choose an encoding with a flag such as --schema or --value-format. --from-json skips the records of \
+aborted transactions.")]
 pub struct ProduceArgs {
     /// Name of the topic
     topic: String,

@@ -24,11 +24,11 @@ use highwater_tier::control::{BackupControlReply, BackupControlRequest};
   highwater backup status --max-age 20m
       shows what a restore would lose, and fails if a topic with new records has had no upload for 20 minutes
   highwater backup list s3://records/east
-      shows the branches that you can restore from; no running cluster is needed
+      lists the branches (sequences of backups) that you can restore from; no running cluster is needed
   highwater backup now
       uploads all committed records, and waits until a backup includes them
   highwater backup reclaim
-      shows which cluster owns the store; with --execute this cluster takes it back")]
+      shows which cluster owns the store; add --execute to make this cluster the owner again")]
 pub(super) enum BackupCommand {
     /// Show the backups, their age, and what a restore would lose
     Status(status::StatusArgs),

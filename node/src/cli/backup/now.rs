@@ -38,7 +38,8 @@ pub(in crate::cli) struct NowArgs {
     /// Upload all local data again, even if the store appears to have it
     #[arg(long)]
     anew: bool,
-    /// If the store has lost a partition's manifest (its list of objects), abandon that partition's tiered records
+    /// Continue even if the store has lost a partition's manifest (its list of objects). The cluster then abandons that
+    /// partition's tiered records
     #[arg(long)]
     force: bool,
     /// Do not fail if records are missing from the backup because the cluster had already lost them

@@ -37,8 +37,8 @@ pub(in crate::cli) struct StatusArgs {
     /// Fail if a restore would lose more records than this
     #[arg(long, value_name = "N")]
     max_records: Option<u64>,
-    /// Fail if a topic has had no upload for this long, such as 20m. Topics whose records are all backed up always pass
-    /// this check
+    /// Fail if any partition has had no upload for this long, such as 20m. Partitions whose records are all backed up
+    /// always pass this check
     #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
     max_age: Option<Duration>,
     #[command(flatten)]

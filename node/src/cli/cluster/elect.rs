@@ -38,7 +38,7 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 #[command(group(ArgGroup::new("which").required(true)))]
 #[command(after_help = "Examples:
   highwater cluster elect orders
-      lets the first replica of each partition lead again, if it is in sync; no records are lost
+      makes each partition's first replica the leader, if that replica is in sync; no records are lost
   highwater cluster elect --all
   highwater cluster elect orders:0,2 --unclean
       previews the election. For each partition without a leader, it shows the end offsets of the replicas,
@@ -53,8 +53,10 @@ followers. If the epochs are equal, the longest log wins. The new leader may be 
 records are lost permanently, even if a node that has them returns later.
 
 A replica with an empty disk can also be elected, so you can bring a partition back online after losing all of its \
-disks. With --unclean, --all skips the schema registry's topic, __schemas. To elect a leader for that topic, specify \
-it by name.")]
+disks.
+
+If you combine --unclean with --all, the command refuses to elect a leader for __schemas, the schema registry's topic. \
+To elect a leader for that topic, specify it by name.")]
 pub(in crate::cli) struct ElectArgs {
     /// The topics to elect leaders for. To select only some partitions, add their numbers, as in `orders:0,2`
     #[arg(value_name = "TOPIC[:N,N]", group = "which", value_parser = Scope::parse)]

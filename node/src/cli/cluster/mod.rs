@@ -42,7 +42,7 @@ use highwater_operations::CliError;
   highwater cluster under-replicated --wait 60
       succeeds as soon as every replica is in sync; fails if that takes more than a minute
   highwater cluster drain 2
-      prepares node 2 for maintenance by moving partition leadership to other nodes; `undrain` moves it back
+      prepares node 2 for maintenance by moving partition leadership to other nodes; `undrain` reverses this
   highwater cluster decommission 4
       moves the replicas of node 4 to the other nodes, and unregisters node 4 once it is stopped
   highwater cluster replace 3

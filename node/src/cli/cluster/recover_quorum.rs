@@ -55,7 +55,8 @@ pub(in crate::cli) struct RecoverQuorumArgs {
     #[command(flatten)]
     execute: ExecuteArgs,
     /// Override the safety checks. Normally the command stops if anything responds at another voter's address. It
-    /// also stops if it cannot read a running node's metadata, or if the recovery would discard that metadata
+    /// also stops if it cannot read a running node's metadata, or if the recovery would discard that metadata. Requires
+    /// --execute
     #[arg(long, requires = "execute", conflicts_with = "dry_run")]
     force: bool,
 }

@@ -46,8 +46,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   highwater cluster add-voter 4
-      makes node 4 a voter. Node 4 must already be running as an observer: start it with the other nodes
-      in --initial-controllers and its own address in --peer-listen
+      makes node 4 a voter. Node 4 must already be running as a non-voting node (an observer).
+      When you start it, list the other nodes in --initial-controllers, and set --peer-listen to its own address
 
 The cluster maintains three voters automatically. Use this command to add more voters, or to choose which nodes \
 vote.")]
@@ -69,7 +69,7 @@ pub(in crate::cli) struct AddVoterArgs {
 #[command(after_help = "Example:
   highwater cluster remove-voter 3
 
-The cluster does not make the node a voter again until you run `add-voter`.")]
+The cluster will not automatically choose the removed node as a voter. To make it a voter again, run `add-voter`.")]
 pub(in crate::cli) struct RemoveVoterArgs {
     #[command(flatten)]
     node: NodeArg,
@@ -85,8 +85,9 @@ pub(in crate::cli) struct RemoveVoterArgs {
   rm -r /data/highwater && highwater serve --node-id 3 ..   the disk was lost; the node starts with an empty one
   highwater cluster replace 3
 
-When a voter returns with a new disk, the cluster eventually makes it a voter again. This command makes it a voter \
-immediately, and then waits until all of the node's replicas are in sync. You can repeat the command at any time.")]
+A node that returns with a new disk cannot vote at first. The cluster eventually restores the node's vote \
+automatically. This command restores the vote immediately, and then waits until all of the node's replicas are in \
+sync. You can repeat the command at any time.")]
 pub(in crate::cli) struct ReplaceArgs {
     #[command(flatten)]
     node: NodeArg,

@@ -40,7 +40,7 @@ const FINISH_MAX: Duration = Duration::from_secs(60);
 /// What to show.
 #[derive(Debug, Subcommand)]
 pub(super) enum DemoCommand {
-    /// Track forty simulated riders on a live map while you kill nodes of the cluster that streams their positions
+    /// Stream the positions of forty simulated riders to a live map, and see what happens when you kill nodes
     Riders(RidersArgs),
 }
 
@@ -65,8 +65,8 @@ pub(super) struct RidersArgs {
     /// The first node's client port [default: 9092, or another port if 9092 is in use]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=64_000))]
     port: Option<u16>,
-    /// Kill the nodes in turn, with this many seconds between kills. Each killed node restarts halfway to the next
-    /// kill
+    /// Kill the nodes in turn, with this many seconds between kills. A killed node stays down for half of that time,
+    /// and then restarts
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(2..))]
     kill_every: Option<u64>,
     /// Exit after this many seconds

@@ -47,12 +47,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
   highwater dev-node kill 2
       kills node 2 of the running cluster, so that you can see how clients react
 
-By default, topics have three replicas, and a record is acknowledged only after at least two replicas have it. Use \
---config or --set to change these defaults.
+By default, topics have three replicas, and a record is acknowledged only after at least two replicas have it. These \
+numbers are reduced as needed for a cluster of fewer than three nodes. Use --config or --set to change the defaults.
 
-Each node listens for the other nodes on its client port plus 100, for example 9192. Each node also serves the \
-schema registry and the HTTP API for records. The command prints the addresses when the cluster is ready. The web \
-UI allows changes; set highwater.admin.write=false to turn that off.
+Nodes connect to each other on separate ports, which are 100 higher than their client ports. For example, the node \
+with client port 9092 uses 9192. Each node also serves the schema registry and the HTTP API for records. The command \
+prints the addresses when the cluster is ready. The web UI allows changes; set highwater.admin.write=false to turn \
+that off.
 
 Ctrl-C shuts all nodes down gracefully; a second Ctrl-C stops them immediately. A node that dies is not restarted \
 automatically: `highwater dev-node start` starts it again.")]

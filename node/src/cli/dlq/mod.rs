@@ -11,7 +11,7 @@ use highwater_operations::CliError;
 /// The subcommands of `highwater dlq`.
 #[derive(Debug, Subcommand)]
 #[command(
-    after_help = "To keep the records that a share group fails to process, give it a dead-letter topic:
+    after_help = "To keep the records that a share group fails to process, give the group a dead-letter topic:
   highwater group alter billing --config errors.deadletterqueue.topic.name=dlq.billing
 
 Examples:

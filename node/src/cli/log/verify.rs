@@ -29,7 +29,8 @@ use std::sync::Arc;
   highwater log verify highwater-data/orders-0 --records
   highwater log verify highwater-data --json | jq '.logs[] | select(.findings != [])'
 
-No broker can start on the directory during the check. Exit codes: 0 intact, 1 corrupt, 2 not checked.")]
+No broker can start on the directory during the check. The exit code is 0 if the data is intact, 1 if it is corrupt, \
+and 2 if it could not be checked.")]
 pub(in crate::cli) struct VerifyArgs {
     /// A data directory, a partition's directory, or a segment file
     path: PathBuf,

@@ -18,9 +18,9 @@ use serde::Serialize;
       shows the group's offsets on this cluster, and the source's offsets that would replace them
   highwater mirror attach old billing --execute
 
-Once a group consumes a topic on this cluster, the mirror stops copying the group's offsets for that topic. If that \
-was only a test and the group has returned to the source, use this command to resume copying. First stop the group's \
-members on this cluster.")]
+Once a group consumes a topic on this cluster, the mirror stops copying the group's offsets for that topic. Use this \
+command to resume copying, for example after you have tested the consumers here and moved them back to the source. \
+Before you run it, stop the group's members on this cluster.")]
 pub(in crate::cli) struct AttachArgs {
     /// Name of the mirror
     name: String,

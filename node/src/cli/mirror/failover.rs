@@ -26,8 +26,8 @@ use serde::Serialize;
 
 Use this command when the source is lost. If the source is still running, use `promote`, which loses no records.
 
-A failover cannot be undone, and aborts any open transactions in the copied topics. Save the report of what was not \
-copied. If you run the command again, it can show only the offsets at which copying ended.")]
+A failover cannot be undone, and aborts any open transactions in the copied topics. The command prints a report of \
+what was not copied. Save that report, because a second run can show only the offsets at which copying ended.")]
 pub(in crate::cli) struct FailoverArgs {
     #[command(flatten)]
     scope: ScopeArgs,

@@ -17,9 +17,12 @@ use serde::Serialize;
   highwater mirror forget MkU3OEVBNTcwNTJENDM2Qk --execute
   highwater mirror forget MkU3OEVBNTcwNTJENDM2Qk --group billing --execute
 
-This cluster keeps a history of what its mirrors have copied from each source. Without --group, the command clears \
-that history. As a result, the next mirror of the source does not restore any saved group offsets. That mirror may \
-also copy ACLs that you had deleted or excluded.")]
+This cluster keeps a history of what its mirrors have copied from each source. When you delete a copied topic, the \
+cluster also saves the groups' offsets in that history. It restores those offsets if a mirror copies the topic again.
+
+Without --group, the command clears the source's history, including all saved offsets. A later mirror may then copy \
+ACLs that you had deleted or excluded. Most copied ACLs do stay in the history, so that a later mirror can revoke \
+them.")]
 pub(in crate::cli) struct ForgetArgs {
     /// Cluster id of the source
     #[arg(allow_hyphen_values = true)]

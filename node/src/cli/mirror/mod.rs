@@ -42,7 +42,7 @@ pub(super) enum MirrorCommand {
     Status(status::StatusArgs),
     /// Pause copying
     Pause(pause::PauseArgs),
-    /// Resume copying after a pause, or after an error has stopped partitions
+    /// Resume copying after a pause, or after an error
     Resume(pause::ResumeArgs),
     /// Resume copying a group's offsets after you have tested its consumers on this cluster
     Attach(attach::AttachArgs),

@@ -32,7 +32,7 @@ pub(in crate::cli) struct PauseArgs {
 #[command(after_help = "Examples:
   highwater mirror resume old
   highwater mirror resume old orders --truncate
-      shows which records would be deleted from the stopped partitions
+      shows which records must be deleted from this cluster before copying can resume
   highwater mirror resume old orders --truncate --execute")]
 pub(in crate::cli) struct ResumeArgs {
     #[command(flatten)]

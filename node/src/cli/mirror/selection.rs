@@ -27,7 +27,8 @@ pub(super) struct SelectionArgs {
     /// Do not copy ACLs whose user or resource matches this pattern. The pattern has the same syntax as --topics
     #[arg(long, alias = "exclude-acl", value_name = "PATTERN")]
     exclude_acls: Vec<String>,
-    /// Do not copy these topic settings, group settings or quotas, so that you can set them on this cluster
+    /// Do not copy these topic settings, group settings or quotas. You can then give them different values on this
+    /// cluster
     #[arg(long, alias = "exclude-setting", value_name = "NAME", value_delimiter = ',')]
     exclude_settings: Vec<String>,
     /// Clear all exclusions that were set on the mirror earlier

@@ -57,9 +57,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
   highwater restore s3://records/east --read-only
       restores into an empty cluster that has its own store; the original cluster can keep running
 
-The command reads the store's access keys from the --node-config file, or from the same environment variables as a \
-node. These are HIGHWATER_TIERING_ACCESS_KEY_ID and HIGHWATER_TIERING_SECRET_ACCESS_KEY, or the variables that the \
-storage provider's own tools use.
+The command reads the store's access keys from the --node-config file, or from the environment. Like a node, it \
+accepts HIGHWATER_TIERING_ACCESS_KEY_ID and HIGHWATER_TIERING_SECRET_ACCESS_KEY, or the variables that the storage \
+provider's own tools use.
 An interrupted restore can be run again.")]
 pub(super) struct RestoreArgs {
     #[command(flatten)]
@@ -79,10 +79,10 @@ pub(super) struct RestoreArgs {
     /// Restore the topic given in --topic without its schemas
     #[arg(long, requires = "topic")]
     skip_schemas: bool,
-    /// When restoring a deleted topic, also restore any of its deny ACLs that have since been removed
+    /// If a deleted topic had deny ACLs that no longer exist, restore those ACLs along with the topic
     #[arg(long, requires = "topic")]
     restore_removed_denials: bool,
-    /// When restoring a deleted topic, proceed without the deny ACLs that have since been removed from it
+    /// If a deleted topic had deny ACLs that no longer exist, restore the topic without those ACLs
     #[arg(long, requires = "topic", conflicts_with = "restore_removed_denials")]
     skip_removed_denials: bool,
     /// Give the restored topic this new name, so that you can restore it even while the original topic exists
@@ -97,8 +97,8 @@ pub(super) struct RestoreArgs {
     /// Give every restored topic this setting, such as retention.ms=-1; may be repeated
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
-    /// Continue even if this cluster's settings protect records less well than the original settings did, or make group
-    /// offsets expire sooner
+    /// Continue even if the restored records would have weaker access control, for example because this cluster does
+    /// not enforce ACLs. Also continue if group offsets would expire sooner than in the original cluster
     #[arg(long)]
     allow_weaker_settings: bool,
     /// Read and check every object in the backup, and change nothing
@@ -108,8 +108,8 @@ pub(super) struct RestoreArgs {
     /// are downloaded
     #[arg(long)]
     download: bool,
-    /// Skip damaged or missing objects, and the records in them. Also allow a topic to be downloaded when some of its
-    /// records are marked as lost
+    /// Skip damaged or missing objects, and the records in them. You also need this flag to download a topic whose
+    /// backup has gaps because records were lost before their upload
     #[arg(long)]
     skip_damaged: bool,
     /// Continue even if the old cluster might still be writing to the store, or if nodes of the new cluster are down

@@ -23,8 +23,10 @@ use std::path::{Path, PathBuf};
 The command exits with 1 if the schema is incompatible, and suggests a fix for each affected field. It also warns \
 about changes that are formally compatible but can corrupt data. It does not register anything.
 
-When you compare two files, write each --reference as NAME=FILE. With -I, the command also checks each imported file \
-that has changed, comparing the file with the subject under which it is registered.")]
+When you compare two files, write each --reference as NAME=FILE.
+
+With -I, the command also checks imported files. Each imported file has its own subject in the registry. If the file \
+has changed, the command checks it against that subject.")]
 pub(in crate::cli) struct CheckArgs {
     /// What to check against: a subject, or a file that contains the old schema
     #[arg(value_name = "SUBJECT|OLD_FILE")]

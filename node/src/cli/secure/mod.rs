@@ -45,7 +45,7 @@ pub(super) enum SecureCommand {
   highwater secure init --client billing
       also generates a certificate for the principal User:CN=billing
   sudo highwater secure init /etc/highwater/secure --owner highwater
-      generates files owned by the account of the systemd service
+      makes `highwater`, the account of the systemd service, the owner of the nodes' files
 
 The command does not overwrite existing files. To renew a certificate, delete its file and run the same command \
 again.")]

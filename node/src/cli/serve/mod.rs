@@ -88,8 +88,8 @@ pub struct ServeArgs {
     config_file: Option<PathBuf>,
     #[command(flatten)]
     settings: SettingsArgs,
-    /// Run a temporary broker, whose data is removed when it exits. In the foreground, this broker exits together
-    /// with its parent process. In the background (&, nohup, setsid), it keeps running
+    /// Run a temporary broker, whose data is removed when it exits. If you start the broker in the foreground, it exits
+    /// when its parent process exits. If you start it in the background (&, nohup, setsid), it outlives its parent
     #[arg(long, conflicts_with_all = ["data_dir", "default_data_dir"])]
     ephemeral: bool,
     /// The controllers of the cluster. For a new cluster, give every node the same list. To join an existing cluster,

@@ -22,7 +22,7 @@ pub(in crate::cli) struct CreateArgs {
     /// The number of partitions [default: the broker's num.partitions setting]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Keep each partition on N brokers [default: default.replication.factor of the broker]
+    /// Keep each partition on N brokers [default: the broker's default.replication.factor setting]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Change a setting of the topic; may be repeated

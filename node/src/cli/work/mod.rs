@@ -30,8 +30,9 @@ use std::fmt;
 #[command(
     after_help = "Your command receives the record's value on standard input. The rest of the record is in \
 environment variables: HIGHWATER_TOPIC, HIGHWATER_PARTITION, HIGHWATER_OFFSET, HIGHWATER_TIMESTAMP (milliseconds), \
-HIGHWATER_KEY and HIGHWATER_DELIVERY_COUNT. Each header is in HIGHWATER_HEADER_NAME, where NAME stands for the \
-header's name in upper case.
+HIGHWATER_KEY and HIGHWATER_DELIVERY_COUNT. Each header has a variable of the form HIGHWATER_HEADER_NAME. For example, \
+the header trace-id is in HIGHWATER_HEADER_TRACE_ID. The name is converted to upper case, and anything other than an \
+ASCII letter or digit becomes an underscore.
 
 An environment variable cannot hold a zero byte, so read binary keys and headers from HIGHWATER_KEY_BASE64 and \
 HIGHWATER_HEADER_NAME_BASE64. A variable is also limited to 128 KiB. If a key or header is too long, the whole \
@@ -41,17 +42,17 @@ Your command's exit code determines what happens to the record:
   0         it is acknowledged
   75        it is retried later
   126, 127  a program is missing or not executable; see below
-  other     it is retried later, or rejected with --reject
+  other     it is retried later, or rejected if you passed --reject
 
 Some failures are not caused by the record, and do not count against it:
   - The command cannot start, or a program is missing.
   - The disk is full.
   - The command is killed by another process, or because memory has run out.
-In these cases, `highwater work` retries the command for up to a minute. If the command does not succeed for any record in \
+In these cases, `highwater work` retries the command for up to a minute. If no record is processed successfully in \
 that time, `highwater work` releases its records to the group and exits with an error.
 
-When you press Ctrl-C or stop the service that runs `highwater work`, it waits for running commands to finish. A \
-second Ctrl-C terminates those commands, and their records are redelivered.
+Before `highwater work` exits on Ctrl-C or a service shutdown, it lets the running commands finish. A second Ctrl-C \
+terminates those commands, and their records are redelivered.
 
 A record that reaches the delivery limit is treated as rejected. Rejected records go to the group's dead-letter queue, \
 if the group has one. See `highwater dlq --help`.
