@@ -53,8 +53,9 @@ definitions! {
         ValidValues::AtLeast(0), High, ReadOnly, Accepted,
         "Kafka's maximum backoff between two controller elections, in milliseconds.";
     "controller.quorum.election.timeout.ms", Int, Some("1000"), ValidValues::AtLeast(0), High, ReadOnly, Implemented,
-        "Milliseconds that a voting controller waits before it starts an election, when it knows of no \
-         active controller. The timeout for collecting votes is 25% to 50% of this value.";
+        "Base delay, in milliseconds, before a voter that knows of no active controller starts an \
+         election. The actual delay varies at random. The timeout for collecting votes is 25% to 50% of \
+         this value.";
     "controller.quorum.fetch.max.bytes", Int, Some("1048576"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Maximum bytes of metadata records that the active controller sends in one response. If a single \
          batch is larger, the controller sends it anyway. Values above the default are capped at the \
@@ -73,8 +74,8 @@ definitions! {
         "Milliseconds after which Kafka's controllers repeat a failed request to each other.";
     "controller.quorum.voters", List, Some(""), ValidValues::Any, High, ReadOnly, Implemented,
         "Controllers that vote in a new cluster, as ID@HOST:PORT, separated by commas. The flag \
-         --initial-controllers overrides this setting. After the cluster is created, it maintains its own \
-         list of voters.";
+         --initial-controllers overrides this setting. Once the cluster exists, it maintains its own list \
+         of voters.";
     "controller.quota.window.num", Int, Some("11"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Number of time windows over which the controller measures how many partitions a client creates \
          and deletes.";
@@ -85,8 +86,8 @@ definitions! {
         "Milliseconds for which a Kafka broker waits for a response from the controller.";
     "default.replication.factor", Int, Some("1"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Default replication factor of new topics. If you do not set it, a new topic gets three replicas, \
-         or one per broker in a smaller cluster. In that case, DescribeConfigs nevertheless reports \
-         Kafka's default of 1.";
+         or one per broker in a smaller cluster. Note that DescribeConfigs shows the unset value as 1, \
+         which is Kafka's default.";
     "early.start.listeners", List, None, ValidValues::Any, High, ReadOnly, Accepted,
         "Listeners that Kafka opens before its authorizer is ready.";
     "follower.replication.throttled.rate", Long, Some("9223372036854775807"),
@@ -96,36 +97,37 @@ definitions! {
          follower.replication.throttled.replicas.";
     "highwater.broker.drained", Boolean, Some("false"), ValidValues::Any, Medium, PerBroker, Implemented,
         "Whether the broker is drained, which means that other brokers lead its partitions where \
-         possible. New partitions avoid a drained broker, unless their replicas cannot be placed without \
-         that broker or its rack. `highwater cluster drain` and `undrain` change this setting.";
+         possible. A drained broker receives replicas of new partitions only if there are too few other \
+         brokers or racks. `highwater cluster drain` and `undrain` change this setting.";
     "highwater.broker.replacing", Boolean, Some("false"), ValidValues::Any, Low, PerBroker, Implemented,
-        "Whether the node is being readmitted as a voter after its disk was replaced. The controller sets \
-         this flag, and clears it when the node votes again. `highwater cluster remove-voter` clears it, \
-         too.";
+        "Whether the node is rejoining the metadata quorum as a voter after a disk replacement. The \
+         controller sets this flag, and clears it when the node votes again. `highwater cluster \
+         remove-voter` clears it, too.";
     "highwater.election.wait.ms", Int, Some("10000"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Milliseconds that a leader election waits for offline replicas to return. The wait applies when \
          the available replica may be missing records, for example after a crash. If the offline replicas \
          return in time, the replica with the longest log is elected.";
     "highwater.healing", String, None, ValidValues::OneOf(&["on", "advise", "off"]), High, ClusterWide, Implemented,
-        "Whether the controller restores lost replicas and voters. With 'advise' it only reports what it \
-         would do. The default is 'on' for a new cluster, and 'advise' for a cluster that was upgraded or \
-         restored.";
+        "Whether the controller automatically replaces the replicas and quorum voters that were lost with \
+         a failed node. With 'advise', the controller only reports what it would do. The default is 'on' \
+         for a new cluster, and 'advise' for a cluster that was upgraded or restored.";
     "highwater.healing.bytes.per.second", Long, Some("50000000"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Bytes per second at which each broker copies existing records when it recreates lost replicas. \
          Records that producers write during the copy do not count toward this limit.";
     "highwater.healing.delay.ms", Long, Some("900000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds for which a node may be down before the controller recreates the node's replicas on \
-         other brokers and, if the node was a voter, replaces it in the quorum. The value must be at \
-         least ten times broker.session.timeout.ms.";
+         other brokers. If the node was a voter, the controller also replaces it in the metadata quorum. \
+         The value must be at least ten times broker.session.timeout.ms.";
     "highwater.healing.disk.percent.max", Int, Some("80"), ValidValues::Between(1, 100), Low, ClusterWide, Implemented,
         "Disk usage limit in percent, as df reports it. The controller recreates a lost replica on a \
          broker only if that broker's disk usage stays below this limit.";
     "initial.broker.registration.timeout.ms", Int, Some("60000"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Milliseconds after which a Kafka broker aborts its startup if no controller has registered it.";
     "inter.broker.listener.name", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Listener whose TLS and SASL settings, if any, also apply to connections between nodes. Nodes do \
-         not use this listener's address: they connect to highwater.peer.listener.";
+        "Listener whose TLS and SASL settings also secure the connections between nodes. The controller \
+         listener's security settings take precedence. Nodes do not use this listener's address: they \
+         connect to highwater.peer.listener.";
     "internal.metadata.delete.delay.millis", Long, Some("60000"), ValidValues::Any, Low, ReadOnly, Accepted,
         "Milliseconds for which old files of Kafka's metadata log stay on the disk. This setting exists \
          for Kafka's own tests.";

@@ -180,13 +180,15 @@ definitions! {
     "group.streams.min.task.offset.interval.ms", Int, Some("15000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Lowest value allowed for the group setting streams.task.offset.interval.ms.";
     "group.streams.num.standby.replicas", Int, Some("0"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Number of standby replicas: additional members of a streams group that keep a copy of each \
-         task's state. A group can override this setting with streams.num.standby.replicas.";
+        "Number of standby replicas for each task of a streams group. A standby replica is a spare copy \
+         of the task's state, kept by another member. A group can override this setting with \
+         streams.num.standby.replicas.";
     "group.streams.num.warmup.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Maximum number of warm-up replicas in a streams group. A warm-up replica copies a task's state \
          to another member before the task moves there. With 0, tasks move immediately.";
     "group.streams.rack.aware.assignment.tags", List, Some(""), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Client tags by which Kafka spreads standby tasks. Highwater uses client.rack.";
+        "Client tags that Kafka uses to spread standby tasks over racks. Highwater uses client.rack for \
+         this purpose.";
     "group.streams.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a streams group removes a member. A group can \
          override this setting with streams.session.timeout.ms.";
@@ -198,8 +200,8 @@ definitions! {
     "offset.metadata.max.bytes", Int, Some("4096"), ValidValues::Any, High, ReadOnly, Implemented,
         "Maximum length of the metadata that a client may store with a committed offset, in characters.";
     "offsets.commit.timeout.ms", Int, Some("5000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Milliseconds for which an offset commit waits for the replicas of __consumer_offsets. After this \
-         time, the client receives an error.";
+        "Milliseconds that the broker waits for an offset commit to be replicated in the topic \
+         __consumer_offsets. After this time, the client receives an error.";
     "offsets.load.buffer.size", Int, Some("5242880"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Bytes that Kafka reads at a time when it loads committed offsets.";
     "offsets.retention.check.interval.ms", Long, Some("600000"),
@@ -262,8 +264,8 @@ definitions! {
     "share.coordinator.threads", Int, Some("1"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Number of threads with which Kafka's share coordinator handles requests.";
     "share.coordinator.write.timeout.ms", Int, Some("5000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Milliseconds for which a member of a share group waits for the replicas of __share_group_state. \
-         After this time, the member receives an error.";
+        "Milliseconds that a member of a share group waits for its progress to be replicated in the topic \
+         __share_group_state. After this time, the member receives an error.";
     "share.fetch.purgatory.purge.interval.requests", Int, Some("1000"),
         ValidValues::Any, Medium, ReadOnly, Accepted,
         "Number of fetches by share groups after which Kafka cleans up its list of delayed requests.";

@@ -30,13 +30,14 @@ definitions! {
          acknowledges a write with acks=all. Turn it on if records must survive when all replicas lose \
          power at the same time. A topic setting of the same name overrides this value.";
     "highwater.checkpoint.grown.bytes", Long, Some("1048576"), ValidValues::AtLeast(1024), Low, ReadOnly, Implemented,
-        "Bytes by which an idle log must have grown before the broker flushes it. For a busy log, the \
-         threshold is 64 times this value. These flushes shorten crash recovery, which reads only the \
-         data written since the last flush.";
+        "Threshold, in bytes, for flushing a log to disk in the background. The broker flushes an idle \
+         log once it holds this much new data. For a busy log, the threshold is 64 times as high. These \
+         flushes shorten crash recovery, which reads only the data written since the last flush.";
     "highwater.checkpoint.rolled.interval.ms", Long, Some("1000"), ValidValues::AtLeast(1), Low, ClusterWide, Implemented,
-        "Minimum time, in milliseconds, between the checkpoints that flush finished segments and logs \
-         that have grown. A longer interval reduces disk load. This is also how long a log must go \
-         without writes to count as idle for highwater.checkpoint.grown.bytes.";
+        "Minimum time, in milliseconds, between background flushes. The broker flushes a log in the \
+         background when a segment is finished, or when enough new data has accumulated (see \
+         highwater.checkpoint.grown.bytes). A longer interval reduces disk load. A log counts as idle \
+         after one interval without writes.";
     "highwater.cleaner.step.bytes", Int, Some("1048576"), ValidValues::AtLeast(1024), Low, ClusterWide, Implemented,
         "Bytes that compaction reads in one step.";
     "highwater.cleaner.steps.per.turn", Int, Some("32"), ValidValues::Between(1, 1024), Low, ClusterWide, Implemented,
@@ -44,9 +45,10 @@ definitions! {
          retention. Each step reads highwater.cleaner.step.bytes. A shutdown waits for at most this many \
          steps.";
     "highwater.clock.jump.wait.ms", Long, Some("3600000"), ValidValues::AtLeast(0), Low, ClusterWide, Implemented,
-        "Milliseconds for which a node distrusts its wall clock after a jump of more than a minute. \
-         During this time, the node ignores the jump when it expires records, tombstones, producers and \
-         offsets. Downtime of more than about ten minutes counts as a jump. 0 turns the wait off.";
+        "Milliseconds that a node waits before it trusts its system clock again, after the clock has \
+         jumped by more than a minute. During the wait, records, tombstones, producer ids and offsets \
+         expire as if the clock had not jumped. Downtime of more than about ten minutes counts as a jump. \
+         0 turns the wait off.";
     "highwater.disk.free.bytes.min", Long, Some("1073741824"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Bytes of free disk space below which the broker logs a warning; 0 turns the warning off.";
@@ -60,9 +62,9 @@ definitions! {
          leaderships. The broker counts as healthy again once its disk has responded promptly for the \
          same period.";
     "highwater.journal.append.bytes.max", Int, Some("32768"), ValidValues::Between(1, 1_048_576), Low, ReadOnly, Implemented,
-        "Maximum bytes per sync that a partition writes to the shared journal (see \
-         highwater.journal.bytes). A partition with more data syncs its own files directly, so that bulk \
-         data is not written twice.";
+        "Maximum bytes that one partition may write to the shared journal for a single disk sync (see \
+         highwater.journal.bytes). Larger writes bypass the journal, and the broker syncs the partition's \
+         own files. This avoids writing bulk data twice.";
     "highwater.journal.bytes", Int, Some("33554432"), ValidValues::Between(0, 268_435_456), Low, ReadOnly, Implemented,
         "Size of the journal in bytes. The journal collects small writes from all topics that use \
          highwater.acks.durable, so that one disk sync covers them all. The broker creates the journal on \
@@ -73,9 +75,9 @@ definitions! {
          shared journal (see highwater.journal.bytes). The broker syncs them earlier if the journal is \
          half full.";
     "highwater.log.step.bytes", Int, Some("1048576"), ValidValues::Between(1024, 1_048_576), Low, ReadOnly, Implemented,
-        "Bytes of a log that the broker handles in one step of a long task. These tasks are loading a \
-         coordinator's state, recovering a log, writing a compacted segment, calculating lag and reading \
-         dead-letter records. Lower the value only for tests.";
+        "Bytes of a log that the broker handles in one step of a long task. The broker works in steps \
+         when it loads a coordinator's state, recovers a log, writes a compacted segment, calculates lag \
+         or reads dead-letter records. Lower the value only for tests.";
     "highwater.metadata.spare.bytes", Int, Some("262144"), ValidValues::AtLeast(1024), Low, ReadOnly, Implemented,
         "Bytes that are reserved for the metadata log, so that topics can be deleted on a full disk.";
     "highwater.scrub.bytes.per.second", Long, Some("4194304"),
@@ -103,14 +105,14 @@ definitions! {
     "log.cleaner.delete.retention.ms", Long, Some("86400000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which a compacted topic retains a tombstone, the record that marks a key as \
-         deleted. Raise it if consumers may be offline for longer, so that they do not miss deletions. A \
-         topic can override this setting with delete.retention.ms.";
+         deleted. A consumer that is offline for longer can miss deletions, so choose a value above your \
+         consumers' longest downtime. A topic can override this setting with delete.retention.ms.";
     "log.cleaner.enable", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether the broker compacts topics whose cleanup.policy includes 'compact'. Without compaction \
          these topics, including __consumer_offsets, grow without limit.";
     "log.cleaner.io.buffer.load.factor", Double, Some("0.9"), ValidValues::Any, Medium, ClusterWide, Accepted,
-        "Fraction of log.cleaner.dedupe.buffer.size that Kafka's compaction fills with keys before it \
-         starts another pass.";
+        "How full Kafka's key buffer (log.cleaner.dedupe.buffer.size) may become in one compaction pass, \
+         as a fraction.";
     "log.cleaner.io.buffer.size", Int, Some("524288"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
         "Size in bytes of the buffers through which Kafka's log cleaner reads and writes.";
     "log.cleaner.io.max.bytes.per.second", Double, Some("1.7976931348623157E308"),
@@ -118,9 +120,9 @@ definitions! {
         "Maximum bytes per second that Kafka's log cleaner may read and write.";
     "log.cleaner.max.compaction.lag.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds after which a record is compacted even if little else has changed. Set it if \
-         deleted data must be gone by a deadline. A topic can override this setting with \
-         max.compaction.lag.ms.";
+        "Maximum time, in milliseconds, before a record is due for compaction, no matter how little new \
+         data the log has. Set it if deleted data must be gone by a deadline. A topic can override this \
+         setting with max.compaction.lag.ms.";
     "log.cleaner.min.cleanable.ratio", Double, Some("0.5"),
         ValidValues::Fraction(1.0), Medium, ClusterWide, Implemented,
         "Fraction of a log, from 0 to 1, that must be new data before the log is compacted again. Lower \
@@ -199,8 +201,8 @@ definitions! {
     "log.remote.copy.lag.bytes", Long, Some("-1"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
         "Upload delay, measured in bytes. A finished segment is uploaded to the object store once this \
          many bytes have been written after it. With -1, the broker uses the value of \
-         local.retention.bytes. With 0, there is no delay. A topic can override this setting with \
-         remote.copy.lag.bytes.";
+         local.retention.bytes. If either this value or remote.copy.lag.ms is 0, there is no delay. A \
+         topic can override this setting with remote.copy.lag.bytes.";
     "log.remote.copy.lag.ms", Long, Some("0"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
         "Milliseconds that the broker waits before it uploads a finished segment to the object store. \
          With -1, the broker uses the value of local.retention.ms. With 0, there is no delay. A topic can \
@@ -224,7 +226,8 @@ definitions! {
         "Maximum age of a partition's current segment, in hours. Once the segment is older, the next \
          record starts a new segment. This setting applies only if log.roll.ms is not set.";
     "log.roll.jitter.hours", Int, Some("0"), ValidValues::AtLeast(0), High, ReadOnly, Implemented,
-        "Hours by which a partition may begin a new segment early, if log.roll.jitter.ms is not set.";
+        "The same as log.roll.jitter.ms, but in hours. This setting applies only if log.roll.jitter.ms is \
+         not set.";
     "log.roll.jitter.ms", Long, None, ValidValues::Any, High, ClusterWide, Implemented,
         "Milliseconds by which a partition may begin a new segment early. This keeps partitions from all \
          starting new segments at the same moment. If you set no value, log.roll.jitter.hours applies. A \

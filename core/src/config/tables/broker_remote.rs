@@ -76,8 +76,8 @@ definitions! {
         ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
         "Prefix of the names of settings for the class in remote.log.metadata.manager.class.name.";
     "remote.log.metadata.manager.listener.name", String, None, ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
-        "Listener at which the class in remote.log.metadata.manager.class.name connects to its own \
-         broker.";
+        "Listener that Kafka's metadata plug-in for tiered storage uses to connect to the local broker. \
+         See remote.log.metadata.manager.class.name.";
     "remote.log.reader.max.pending.tasks", Int, Some("100"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Maximum number of reads from tiered storage that may wait for one of the threads in \
          remote.log.reader.threads.";

@@ -30,27 +30,27 @@ definitions! {
         "Secret that signs delegation tokens. All nodes must have the same secret. If it is not set, \
          delegation tokens are disabled.";
     "highwater.admin.tls", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the web UI, metrics and health are served over HTTPS. The port reads its ssl settings \
-         like a listener named 'admin', as in `listener.name.admin.ssl.keystore.location`.";
+        "Whether the web UI, metrics and health are served over HTTPS. To configure TLS for this port, \
+         use the listener name 'admin', as in `listener.name.admin.ssl.keystore.location`.";
     "highwater.http.origins", List, Some(""), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Origins whose web pages may use the HTTP port for records, such as https://app.example.com, or * \
          for all. Requests from other origins are refused.";
     "highwater.http.tls", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the HTTP port for records is served over HTTPS. The port reads its ssl settings like a \
-         listener named 'http', as in `listener.name.http.ssl.keystore.location`.";
+        "Whether the HTTP port for records is served over HTTPS. To configure TLS for this port, use the \
+         listener name 'http', as in `listener.name.http.ssl.keystore.location`.";
     "highwater.oauth.bound.users", String, Some(""), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Users whose OAuth tokens must contain the claim `highwater_key`. Separate the users with \
          semicolons, or use * for all users. If one of these users presents a token without the claim, \
          the node refuses the token on every port. Set this value on all brokers.";
     "highwater.peer.login", String, None, ValidValues::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
         "Authentication between nodes, using the username and password from sasl.jaas.config. To enable \
-         it in a running cluster, step through 'none', 'accepted', 'preferred' and 'required'. The \
-         default depends on the security protocol of the controller listener and the inter-broker \
-         listener.";
-    "highwater.peer.tls", String, None, ValidValues::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
-        "TLS between nodes. To enable it in a running cluster, step through 'none', 'accepted', \
-         'preferred' and 'required'. The default depends on the security protocol of the controller \
+         it in a running cluster, go from 'none' to 'accepted', then 'preferred', then 'required', with a \
+         rolling restart for each step. The default depends on the security protocol of the controller \
          listener and the inter-broker listener.";
+    "highwater.peer.tls", String, None, ValidValues::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
+        "TLS between nodes. To enable it in a running cluster, go from 'none' to 'accepted', then \
+         'preferred', then 'required', with a rolling restart for each step. The default depends on the \
+         security protocol of the controller listener and the inter-broker listener.";
     "highwater.sasl.first.users", Password, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "Initial SCRAM users, as SCRAM-SHA-512=[name=NAME,password=PASSWORD], separated by semicolons. \
          The active controller creates them only if the cluster has never had a SCRAM user.";
@@ -58,8 +58,8 @@ definitions! {
         "JAAS file whose KafkaServer section defines the users for SASL/PLAIN. You can also specify the \
          file with -Djava.security.auth.login.config in KAFKA_OPTS.";
     "highwater.schemas.tls", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the schema registry is served over HTTPS. The port reads its ssl settings like a \
-         listener named 'schemas', as in `listener.name.schemas.ssl.keystore.location`.";
+        "Whether the schema registry is served over HTTPS. To configure TLS for this port, use the \
+         listener name 'schemas', as in `listener.name.schemas.ssl.keystore.location`.";
     "principal.builder.class", Class, None, ValidValues::Any, Medium, PerBroker, Refused,
         "Java class that turns SASL credentials or a certificate into the name of a user. Highwater runs \
          no Java plug-ins.";
@@ -112,9 +112,10 @@ definitions! {
     "sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), ValidValues::Any, Medium, PerBroker, Implemented,
         "Selects the credentials with which nodes authenticate to each other: they use the username and \
          password in this SASL mechanism's JAAS entry. The setting applies if the inter-broker listener \
-         uses SASL. Nodes read the setting when they start.";
+         uses SASL and the controller listener is plaintext. Nodes read the setting when they start.";
     "sasl.oauthbearer.allow.unverified.audience", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether OAuth tokens for any audience are accepted if sasl.oauthbearer.expected.audience is not set.";
+        "Whether the node accepts OAuth tokens regardless of their audience. This setting applies only if \
+         sasl.oauthbearer.expected.audience is not set.";
     "sasl.oauthbearer.allow.unverified.issuer", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether to suppress the warning about unchecked OAuth issuers. If \
          sasl.oauthbearer.expected.issuer is not set, the node accepts tokens from any issuer, and warns \
@@ -205,7 +206,7 @@ definitions! {
     "ssl.client.auth", String, Some("none"),
         ValidValues::OneOf(&["required", "requested", "none"]), Medium, PerBroker, Implemented,
         "Whether clients must present a TLS certificate: 'required', 'requested' or 'none'. As in Kafka, \
-         a SASL_SSL listener ignores the general setting. For such a listener, set \
+         a SASL_SSL listener ignores the broker-wide value. To configure a SASL_SSL listener, set \
          listener.name.NAME.ssl.client.auth.";
     "ssl.enabled.protocols", List, Some("TLSv1.2,TLSv1.3"), ValidValues::Any, Medium, PerBroker, Implemented,
         "TLS versions that are accepted. TLSv1.2 and TLSv1.3 are supported.";

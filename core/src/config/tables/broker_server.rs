@@ -37,9 +37,9 @@ definitions! {
     "highwater.admin.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "HOST:PORT at which the node serves its web UI (/), metrics (/metrics) and health (/livez, \
          /readyz) over HTTP. The value 'none' turns this port off. By default, the port accepts only \
-         local connections, and its number depends on the broker's port: 9697 for 9092, 9698 for 9093, \
-         and so on up to broker port 9191. For any other broker port, or if the default port is in use, \
-         the node picks a free port.";
+         local connections. The default port is 9697 for a broker on port 9092, 9698 for a broker on \
+         9093, and so on up to broker port 9191. For any other broker port, or if the default port is in \
+         use, the node picks a free port.";
     "highwater.admin.password", Password, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "Password that gives access to all pages of the web UI, with any user name. If it is not set, \
          anyone who connects from another machine must log in as a user of the cluster. Metrics and \
@@ -56,8 +56,8 @@ definitions! {
          logging in as a user of the cluster. Users who do log in can do whatever their ACLs allow.";
     "highwater.busy.poll.us", Long, Some("100"), ValidValues::Between(0, 1000), Medium, ReadOnly, Implemented,
         "Microseconds that the broker polls for a client's next request before it sleeps. This speeds up \
-         clients that send one small request after another. At most half of the processor cores poll. 0 \
-         turns polling off.";
+         clients that send one small request after another. Polling uses at most half of the processor \
+         cores. A value of 0 turns polling off.";
     "highwater.cluster.color", String, None,
         ValidValues::OneOf(&["red", "orange", "yellow", "green", "blue", "purple", "gray"]), Low, ClusterWide, Implemented,
         "Colour of the cluster's name in the web UI, so that production looks different from staging.";
@@ -69,9 +69,9 @@ definitions! {
         "Whether clients can delete internal topics such as __consumer_offsets. Deleting such a topic \
          destroys all the state that it stores. This setting does not apply to __schemas.";
     "highwater.fetch.pacing", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Accepted,
-        "In earlier Highwater releases, whether the broker slowed its responses to librdkafka consumers \
-         that pause between fetches. To shorten those pauses, set fetch.queue.backoff.ms=10 in the \
-         consumer.";
+        "Obsolete. Earlier Highwater releases used this setting to slow down responses to librdkafka \
+         consumers, which pause when their queue is full. To shorten those pauses, set \
+         fetch.queue.backoff.ms=10 in the consumer.";
     "highwater.http.connections.max.idle.ms", Int, Some("75000"), ValidValues::AtLeast(100), Low, ReadOnly, Implemented,
         "Milliseconds after which the HTTP port closes an idle connection. Keep it above the keep-alive \
          timeout of your load balancer. On Google Cloud, for example, that timeout is 600 seconds.";
@@ -81,8 +81,8 @@ definitions! {
         "HOST:PORT at which the node serves records over HTTP, usually at port 8082. If it is not set or \
          is 'none', the node does not open this port.";
     "highwater.http.max.consumers", Int, Some("1000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Maximum number of HTTP consumer instances on one node. The actual maximum is lower if the \
-         operating system allows the process too few open files.";
+        "Maximum number of HTTP consumer instances on one node. A low limit on open files (`ulimit -n`) \
+         reduces this maximum.";
     "highwater.http.max.consumers.per.user", Int, Some("100"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
         "Maximum number of HTTP consumer instances that one authenticated user may have on one node.";
     "highwater.http.max.request.bytes", Int, Some("16777216"),
@@ -90,8 +90,8 @@ definitions! {
         "Maximum size in bytes of a request body sent to the HTTP port. A compressed body must also fit \
          this limit after decompression.";
     "highwater.http.max.streams", Int, Some("20000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Maximum number of event streams that may be open at the HTTP port of one node. The actual \
-         maximum is lower if the operating system allows the process too few open files.";
+        "Maximum number of event streams that may be open at the HTTP port of one node. A low limit on \
+         open files (`ulimit -n`) reduces this maximum.";
     "highwater.http.max.streams.per.user", Int, Some("10000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
         "Maximum number of event streams that one authenticated user may have open on one node.";
     "highwater.http.request.timeout.ms", Int, Some("15000"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
@@ -108,8 +108,8 @@ definitions! {
          can reach this address can act as a node, unless highwater.peer.tls is set to 'required'.";
     "highwater.schemas.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "HOST:PORT at which the node serves the schema registry over HTTP, usually at port 8081. If it is \
-         not set or is 'none', the node does not open this port. In that case, commands that connect to \
-         this node can read schemas but cannot change them.";
+         not set or is 'none', the node does not open this port. In that case, `highwater` commands that \
+         connect to this node can read schemas but cannot change them.";
     "highwater.time.slice.us", Long, Some("100"), ValidValues::Between(0, 100_000), Low, ReadOnly, Implemented,
         "Scheduler time slice of the request threads in microseconds, on Linux 6.12 and later. A short \
          slice wakes them sooner on a busy machine, without increasing their share of CPU time. The \

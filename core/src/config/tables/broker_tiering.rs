@@ -22,17 +22,18 @@ definitions! {
     "highwater.tiering.delete.delay.ms", Long, Some("86400000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which the object store retains objects that the cluster no longer needs. This \
-         period determines how far back a restore can go, and how long a deleted topic can be recovered.";
+         period determines how far back a restore can go, and how long a deleted topic remains \
+         recoverable.";
     "highwater.tiering.endpoint", String, None, ValidValues::Any, High, ClusterWide, Implemented,
         "URL of the object store's server, such as https://minio.example.com:9000. Leave it unset for \
-         Amazon, Google and Azure.";
+         Amazon S3, Google Cloud Storage and Azure Blob Storage.";
     "highwater.tiering.google.credentials", Password, None, ValidValues::Any, Medium, ClusterWide, Implemented,
         "Key of a service account for Google Cloud Storage: the path of its JSON file, or that file's \
          text.";
     "highwater.tiering.interval.ms", Long, Some("900000"), ValidValues::AtLeast(1), High, ClusterWide, Implemented,
-        "Milliseconds after which new records are uploaded even if they do not fill a chunk of \
-         highwater.tiering.piece.bytes. Records cannot be restored from the object store until they have \
-         been uploaded.";
+        "Milliseconds that a leader waits for a full chunk of records (highwater.tiering.piece.bytes). \
+         After this time, the leader uploads the records that it has collected so far. Records cannot be \
+         restored from the object store until they have been uploaded.";
     "highwater.tiering.kms.key.id", String, None, ValidValues::Any, Medium, ClusterWide, Implemented,
         "Id, alias or ARN of the KMS key with which S3 encrypts each new object. Without it, the \
          bucket's own encryption applies.";
@@ -42,8 +43,8 @@ definitions! {
          skipped if the metadata has not changed.";
     "highwater.tiering.page.entries", Int, Some("128"),
         ValidValues::Between(2, 4096), Low, ClusterWide, Implemented,
-        "Number of entries per page of a partition's manifest. The manifest is the list of the chunks of \
-         records that the partition has uploaded to the object store.";
+        "Number of entries per page of a partition's manifest. The manifest lists the partition's chunks \
+         of records in the object store.";
     "highwater.tiering.path.style", Boolean, None, ValidValues::Any, Low, ClusterWide, Implemented,
         "Whether requests to S3 put the bucket name in the URL's path rather than in the host name. By \
          default, the path is used if you set a custom endpoint or if the bucket name contains a dot.";
@@ -90,8 +91,9 @@ definitions! {
     "rsm.config.storage.aws.secret.access.key", Password, None, ValidValues::Any, Low, ReadOnly, Implemented,
         "The name that Aiven's tiered storage plug-in uses for highwater.tiering.secret.access.key.";
     "rsm.config.storage.s3.bucket.name", String, None, ValidValues::Any, Low, ReadOnly, Implemented,
-        "The name that Aiven's tiered storage plug-in uses for the bucket of highwater.tiering.url. It \
-         applies only with remote.log.storage.system.enable=true.";
+        "S3 bucket, as configured for Aiven's tiered storage plug-in. This is an alternative to giving \
+         the bucket in highwater.tiering.url, and applies only with \
+         remote.log.storage.system.enable=true.";
     "rsm.config.storage.s3.endpoint.url", String, None, ValidValues::Any, Low, ReadOnly, Implemented,
         "The name that Aiven's tiered storage plug-in uses for highwater.tiering.endpoint.";
     "rsm.config.storage.s3.path.style.access.enabled", Boolean, None, ValidValues::Any, Low, ReadOnly, Implemented,

@@ -30,8 +30,8 @@ definitions! {
         "The longest transaction.timeout.ms that a producer may ask for.";
     "transaction.partition.verification.enable", Boolean, Some("true"),
         ValidValues::Any, Low, ClusterWide, Accepted,
-        "Whether Kafka refuses transactional records for a partition that their transaction does not \
-         include. Highwater always refuses them.";
+        "Whether Kafka refuses a transactional write if the partition has not been added to the \
+         transaction. Highwater always refuses such writes.";
     "transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Milliseconds between checks for unused transactional ids; see transactional.id.expiration.ms.";

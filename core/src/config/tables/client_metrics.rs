@@ -7,11 +7,12 @@ definitions! {
     CLIENT_METRICS:
 
     "interval.ms", Int, Some("300000"), ValidValues::Between(100, 3_600_000), Medium, ClusterWide, Accepted,
-        "Milliseconds after which a client sends its metrics again. The broker stores the subscription, \
-         but does not request metrics from clients.";
+        "Interval, in milliseconds, at which clients should send their metrics. Highwater stores this \
+         value, but does not request metrics from clients.";
     "match", List, Some(""), ValidValues::ClientMatch, Medium, ClusterWide, Accepted,
-        "Clients that the subscription is for, as PARAMETER=PATTERN with a regular expression, for \
-         example client_id=rider-.*. An empty list matches all clients.";
+        "Selects the clients that the subscription applies to. Each entry has the form PARAMETER=PATTERN, \
+         where PATTERN is a regular expression, as in client_id=rider-.*. An empty list matches all \
+         clients.";
     "metrics", List, Some(""), ValidValues::Any, Medium, ClusterWide, Accepted,
         "Names of the metrics that clients send, or their prefixes, separated by commas. '*' selects all \
          metrics.";

@@ -22,8 +22,9 @@ definitions! {
          value is empty, the group drops those records.";
     "highwater.deadletterqueue.rate.max", Int, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Maximum number of dead-letter records per minute from one partition. When a partition reaches \
-         this rate, the share group pauses it. This keeps an outage, such as a failed database behind \
-         your consumers, from sending a whole topic to the dead-letter queue. 0 sets no limit.";
+         this rate, the share group stops receiving its records for a minute. Without a limit, a whole \
+         topic could end up in the dead-letter queue, for example while your consumers' database is down. \
+         A value of 0 sets no limit.";
     "highwater.retry.delay.factor", Double, Some("2.0"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Factor by which a record's retry delay grows with each delivery attempt. It must be at least 1.";
     "highwater.retry.delay.max.ms", Long, Some("3600000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
@@ -65,13 +66,14 @@ definitions! {
     "streams.initial.rebalance.delay.ms", Int, Some("3000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which a new streams group waits for more members before it assigns tasks.";
     "streams.num.standby.replicas", Int, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Number of standby replicas: additional members of a streams group that keep a copy of each \
-         task's state.";
+        "Number of standby replicas for each task of a streams group. A standby replica is a spare copy \
+         of the task's state, kept by another member.";
     "streams.num.warmup.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Maximum number of warm-up replicas in a streams group. A warm-up replica copies a task's state \
          to another member before the task moves there. With 0, tasks move immediately.";
     "streams.rack.aware.assignment.tags", List, Some(""), ValidValues::Any, Low, ClusterWide, Accepted,
-        "Client tags by which Kafka spreads standby tasks. Highwater uses client.rack.";
+        "Client tags that Kafka uses to spread standby tasks over racks. Highwater uses client.rack for \
+         this purpose.";
     "streams.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a streams group removes a member.";
     "streams.task.offset.interval.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,

@@ -25,7 +25,8 @@ definitions! {
          better but are slower. Negative levels are the fastest.";
     "delete.retention.ms", Long, Some("86400000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which a compacted topic retains a tombstone, the record that marks a key as \
-         deleted. Raise it if consumers may be offline for longer, so that they do not miss deletions.";
+         deleted. A consumer that is offline for longer can miss deletions, so choose a value above your \
+         consumers' longest downtime.";
     "errors.deadletterqueue.group.enable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether share groups may use this topic as a dead-letter queue. It is on for the dead-letter \
          topics that the broker creates.";
@@ -64,8 +65,8 @@ definitions! {
          segments that have already been uploaded.";
     "max.compaction.lag.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds after which a record is compacted even if little else has changed. Set it if \
-         deleted data must be gone by a deadline.";
+        "Maximum time, in milliseconds, before a record is due for compaction, no matter how little new \
+         data the log has. Set it if deleted data must be gone by a deadline.";
     "max.decompressed.message.bytes", Int, Some("2147483639"),
         ValidValues::Between(1, 2147483639), Medium, ClusterWide, Implemented,
         "Size in bytes of the largest record that the topic accepts in a compressed batch, after \
@@ -100,8 +101,9 @@ definitions! {
          partitions with little data use more disk space than they need.";
     "remote.copy.lag.bytes", Long, Some("-1"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
         "Upload delay, measured in bytes. A finished segment is uploaded to the object store once this \
-         many bytes have been written after it, even before remote.copy.lag.ms has passed. With -1, the \
-         broker uses the value of local.retention.bytes. With 0, there is no delay.";
+         many bytes have been written after it, or once remote.copy.lag.ms has passed, whichever comes \
+         first. With -1, the broker uses the value of local.retention.bytes. If either this value or \
+         remote.copy.lag.ms is 0, there is no delay.";
     "remote.copy.lag.ms", Long, Some("0"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
         "Milliseconds that the broker waits before it uploads a finished segment to the object store. \
          With -1, the broker uses the value of local.retention.ms. With 0, there is no delay. A segment \
@@ -131,8 +133,8 @@ definitions! {
          starting new segments at the same moment.";
     "segment.ms", Long, Some("604800000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Maximum age of a partition's current segment, in milliseconds. Once the segment is older, the \
-         next record starts a new segment, even if the current one is not full. Retention and compaction \
-         work only on finished segments.";
+         next record starts a new segment, even if the current one is not full. Retention deletes only \
+         whole segments, and compaction skips the current segment.";
     "unclean.leader.election.enable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether an out-of-sync replica may become leader when no replica with all records is available. \
          The partition becomes available sooner, but loses any acknowledged records that the new leader \
