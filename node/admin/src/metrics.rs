@@ -252,7 +252,7 @@ impl MetricsWriter<'_> {
         self.counter("highwater_network_sent_bytes", "Bytes written to clients", snapshot.bytes_out)?;
         self.counter(
             "highwater_replies_throttled",
-            "Responses after which a client had to pause because of a quota",
+            "Number of times that a client had to pause because it exceeded a quota",
             snapshot.throttles,
         )
     }
@@ -510,8 +510,9 @@ impl MetricsWriter<'_> {
             ),
             (
                 "highwater_share_group_paused_seconds",
-                "Time until a paused share group resumes, or 0 if the group is not paused. A \
-                 group is paused when it sends too many records to its dead-letter queue",
+                "Time until a share group resumes its paused partitions on this broker, or 0 if none is \
+                 paused. A group pauses a partition when too many of the partition's records go to the \
+                 dead-letter queue",
                 |stats| stats.pause_remaining,
             ),
         ];

@@ -41,15 +41,14 @@ impl MetricsWriter<'_> {
             let help = "Number of voters in the metadata quorum. Only the quorum's leader exports this \
                 metric";
             self.gauge("highwater_quorum_voters", help, as_gauge(voters.len()))?;
-            let help = "Voters that are caught up and have contacted the quorum's leader in the last 2 \
-                 seconds";
+            let help = "Number of voters that were caught up with the quorum's leader at some point in \
+                 the last 2 seconds";
             self.gauge("highwater_quorum_voters_caught_up", help, as_gauge(voters.len() - missing.len()))?;
         }
         // By default every node may be a controller, so only the voter set shows whether this node should vote.
         if voters.contains(&node.id()) {
-            let help = "Whether this node can vote in the metadata quorum. The value is 0 if the node's \
-                disk has been replaced since it was registered as a voter. Only voters export this \
-                metric";
+            let help = "Whether this node can vote in the metadata quorum. After a disk replacement, the \
+                value is 0 until the node has regained its vote. Only voters export this metric";
             self.gauge("highwater_quorum_has_vote", help, i64::from(!missing.contains(&node.id())))?;
         }
         Ok(())

@@ -50,8 +50,8 @@ impl MetricsWriter<'_> {
         self.gauge("highwater_store_owned", help, i64::from(bucket.generation().is_some()))?;
         let ownership = bucket.ownership();
         let Some(marker) = ownership.as_ref().and_then(|ownership| ownership.marker()) else { return Ok(()) };
-        let help = "Number of times that a restored cluster has taken over the object store. The label \
-             holds the id of the cluster that owns the store now";
+        let help = "Number of times that a cluster has taken over the object store, through a restore or \
+             `highwater backup reclaim`. The label holds the id of the cluster that owns the store now";
         self.gauges(
             "highwater_store_generation",
             help,
