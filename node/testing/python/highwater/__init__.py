@@ -107,6 +107,8 @@ class Cluster:
         process = ClusterProcess(flags)
         self._initialize(process.description, process)
         self._should_check_replay = replay is not None
+        if replay is not None and MARKS.test is not None:
+            MARKS.test.has_started_replay = True
         MARKS.add(self._url)
         _OPEN_CLUSTERS.append(self)
 

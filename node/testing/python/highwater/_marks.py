@@ -16,6 +16,9 @@ class Test:
     error: str | None = None
     """The first error of the test's setup, body or teardown."""
     is_skipped: bool = False
+    has_begun_setup: bool = False
+    has_started_replay: bool = False
+    """Whether the test has started a cluster from a replay file."""
     warnings: list[str] = field(default_factory=list)
 
 
@@ -51,6 +54,17 @@ class Marks:
         self._test = test
         self.has_run_tests = True
         self._notify_all("begin-test")
+
+    def begin_setup(self) -> None:
+        """Begins a new attempt if the test has run before: a plugin such as pytest-rerunfailures is retrying it."""
+        if (test := self._test) is None:
+            return
+        if test.has_begun_setup:
+            self.end()
+            test.error = None
+            test.is_skipped = False
+            self.begin(test)
+        test.has_begun_setup = True
 
     @contextlib.contextmanager
     def shared_setup(self) -> Iterator[None]:

@@ -78,6 +78,12 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, None]:
         item.ihook.pytest_warning_recorded.call_historic(kwargs=arguments)
 
 
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+def pytest_runtest_setup() -> Generator[None, Any, None]:
+    MARKS.begin_setup()
+    yield
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, None]:
     # pytest sets up a fixture with a wider scope during the first test that uses it.
@@ -87,7 +93,21 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any,
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
+    item.addfinalizer(lambda: _check_replay_marker(item))
     yield from _adopt_new_services(item.addfinalizer)
+
+
+def _check_replay_marker(item: pytest.Item) -> None:
+    """Fails a test whose marker names a replay file that no cluster has loaded."""
+    marker, test = item.get_closest_marker("highwater"), MARKS.test
+    if marker is None or test is None or test.is_skipped or test.error is not None:
+        return
+    # The marker of a class or module may also cover tests that need no cluster.
+    needs_cluster = marker in item.own_markers or "kafka" in getattr(item, "fixturenames", ())
+    is_loaded = test.has_started_replay or any(cluster._should_check_replay for cluster in _clusters_used_by(item))
+    if (replay := marker.kwargs.get("replay")) and needs_cluster and not is_loaded:
+        advice = "use Highwater's own `kafka` fixture, or pass the file to Cluster(replay=...)"
+        pytest.fail(f"no cluster has loaded {replay}, so the replay has tested nothing: {advice}", pytrace=False)
 
 
 def _adopt_new_services(add_finalizer: Callable[[Callable[[], None]], None]) -> Generator[None, Any, None]:

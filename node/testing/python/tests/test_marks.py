@@ -223,3 +223,56 @@ def test_an_error_has_the_statements_of_the_test_and_the_library(pytester: pytes
     pytester.makepyfile(library="def check(n):\n assert n", test_a="import library\ndef test_a():\n library.check(0)")
     pytester.runpytest_subprocess().assert_outcomes(failed=1)
     assert runner.errors == ["AssertionError\nat test_a.py:3\n  library.check(0)\nat library.py:2\n  assert n"]
+
+
+def test_a_replay_marker_fails_if_no_cluster_loads_its_file(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        import pytest
+
+        @pytest.mark.highwater(replay="faults.toml")
+        def test_without_fixture(): pass
+
+        @pytest.mark.highwater(replay="faults.toml")
+        class TestOverride:
+            @pytest.fixture
+            def kafka(self): pass
+
+            def test_with_another_fixture(self, kafka): pass
+            def test_unrelated(self): pass
+        """
+    )
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(passed=3, errors=2)
+    result.stdout.fnmatch_lines(["no cluster has loaded faults.toml*"])
+
+
+def test_a_retry_inherits_neither_records_nor_errors(pytester: pytest.Pytester) -> None:
+    pytester.makefile(".toml", faults="fault = [{request = 'Produce', effect = 'refuse'}]")
+    pytester.makeconftest(
+        """
+        from _pytest.runner import runtestprotocol
+
+        def pytest_runtest_protocol(item, nextitem):
+            runtestprotocol(item, nextitem=nextitem, log=False)
+            runtestprotocol(item, nextitem=nextitem)
+            return True
+        """
+    )
+    pytester.makepyfile(
+        """
+        import highwater, pytest
+
+        SHARED = highwater.Cluster()
+
+        def test_records():
+            SHARED.send("orders", "pizza")
+            assert len(SHARED.wait_for("orders")) == 1
+
+        @pytest.mark.highwater(replay="faults.toml")
+        def test_unfired(kafka): pass
+        """
+    )
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(passed=2, errors=1)
+    result.stdout.fnmatch_lines(["*no fault of *faults.toml fired*"])
