@@ -23,6 +23,8 @@ public final class Cluster implements AutoCloseable {
 
     private static final List<Cluster> OPEN_CLUSTERS = new CopyOnWriteArrayList<>();
 
+    /** The flags that were passed to {@link #start}. */
+    final List<String> flags;
     /** Null for an attached cluster, as is {@link #marks}. */
     private final Process process;
     private final Marks marks;
@@ -31,10 +33,10 @@ public final class Cluster implements AutoCloseable {
     private final Control control;
     private final Scope startedIn = Scope.current();
     private final List<Service> services = new CopyOnWriteArrayList<>();
-    private boolean hasReplay;
     private boolean isClosed;
 
-    private Cluster(Control control, Map<String, Object> description, Process process) {
+    private Cluster(Control control, Map<String, Object> description, Process process, List<String> flags) {
+        this.flags = flags;
         this.process = process;
         this.description = description;
         this.bootstrap = (String) description.get("bootstrap");
@@ -53,8 +55,8 @@ public final class Cluster implements AutoCloseable {
                 throw new IllegalStateException("The cluster does not start: " + Control.text(process.getErrorStream()));
             }
             Map<String, Object> description = Json.read(line);
-            Cluster cluster = new Cluster(new Control((String) description.get("url")), description, process);
-            cluster.hasReplay = command.stream().anyMatch(flag -> flag.startsWith("--replay"));
+            Control control = new Control((String) description.get("url"));
+            Cluster cluster = new Cluster(control, description, process, List.of(flags));
             OPEN_CLUSTERS.add(cluster);
             return cluster;
         } catch (IOException error) {
@@ -70,7 +72,7 @@ public final class Cluster implements AutoCloseable {
                     "There is no cluster to attach to: run `highwater test -- mvn test`, or use Cluster.start()");
         }
         Control control = new Control(url);
-        return new Cluster(control, Json.read(control.post("describe", Map.of())), null);
+        return new Cluster(control, Json.read(control.post("describe", Map.of())), null, List.of());
     }
 
     /** The {@code bootstrap.servers} of the code under test. Faults hit its requests. */
@@ -332,6 +334,7 @@ public final class Cluster implements AutoCloseable {
     }
 
     private void checkReplay() {
+        boolean hasReplay = flags.stream().anyMatch(flag -> flag.startsWith("--replay"));
         boolean hasEndedEarly = startedIn != null && !startedIn.hasEnded && (startedIn.hasFailed || startedIn.isAborted);
         if (!hasReplay || hasEndedEarly) {
             return;

@@ -24,12 +24,39 @@ public final class HighwaterExtension implements ParameterResolver, AfterEachCal
 
     @Override
     public void afterEach(ExtensionContext context) {
-        finish(context);
+        try {
+            if (context.getExecutionException().isEmpty()) {
+                checkOptionsWereApplied(context);
+            }
+        } finally {
+            finish(context);
+        }
     }
 
     @Override
     public void afterAll(ExtensionContext context) {
         finish(context);
+    }
+
+    /** An annotation has no effect if its test takes no cluster, or receives the shared one of an enclosing class. */
+    private static void checkOptionsWereApplied(ExtensionContext context) {
+        Cluster cluster = store(context).get(Cluster.class, Cluster.class);
+        // The annotation of a class may also cover tests that need no cluster.
+        if (cluster == null && !AnnotationSupport.isAnnotated(context.getElement(), Highwater.class)) {
+            return;
+        }
+        List<String> ignored = new ArrayList<>(List.of(flags(context)));
+        if (cluster != null) {
+            ignored.removeAll(cluster.flags);
+        }
+        String reason = cluster == null ? "the test has no Cluster parameter" : "the test shares its class's cluster";
+        if (ignored.stream().anyMatch(flag -> flag.startsWith("--replay="))) {
+            throw new AssertionError("The replay file of @Highwater was not loaded, because " + reason);
+        }
+        if (!ignored.isEmpty()) {
+            String test = context.getDisplayName();
+            System.err.println("highwater: warning: " + test + ": @Highwater has no effect, because " + reason);
+        }
     }
 
     private static void finish(ExtensionContext context) {

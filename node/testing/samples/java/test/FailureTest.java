@@ -53,6 +53,30 @@ class FailureTest {
         }
     }
 
+    @Highwater
+    static class ReplayOnSharedCluster {
+        @BeforeAll
+        static void share(Cluster kafka) {}
+
+        @Test
+        @Highwater(replay = "mistake.toml")
+        void getsNoFault(Cluster kafka) {}
+    }
+
+    static class ReplayWithoutCluster {
+        @Test
+        @Highwater(replay = "mistake.toml")
+        void getsNoFault() {}
+    }
+
+    @Test
+    void aReplayFailsIfNoClusterLoadsItsFile() {
+        for (Class<?> tests : new Class<?>[] {ReplayOnSharedCluster.class, ReplayWithoutCluster.class}) {
+            String message = run(tests).getFailures().get(0).getException().getMessage();
+            assertTrue(message.contains("was not loaded"), message);
+        }
+    }
+
     @Test
     void theTimelineHasErrorsOfSetupAndTeardown() throws IOException {
         assertTrue(timelineOf(BadSetup.class).contains("no database"));
