@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -64,6 +65,23 @@ func TestASharedReplayFailsOnCloseIfNoFaultFired(t *testing.T) {
 	t.Run("passes", func(t *testing.T) { cluster.For(t) })
 	assertContains(t, fmt.Sprint(cluster.Close()), "refunds")
 	assertEqual(t, cluster.Close(), nil)
+}
+
+func TestTheTestCacheDependsOnTheSeedAndTheReplayFile(t *testing.T) {
+	self, err := os.Executable()
+	assertEqual(t, err, nil)
+	inputsOf := func(test string) string {
+		// `go test` computes its cache key from this log.
+		command := exec.Command(self, "-test.testlogfile=inputs", "-test.run="+test)
+		command.Dir = t.TempDir()
+		command.Env = append(os.Environ(), "RUN_FAILING_TESTS=1")
+		assertEqual(t, command.Run(), nil)
+		inputs, err := os.ReadFile(filepath.Join(command.Dir, "inputs"))
+		assertEqual(t, err, nil)
+		return string(inputs)
+	}
+	assertContains(t, inputsOf("^TestSubtestsOfASharedCluster"), "getenv HIGHWATER_TEST_URL")
+	assertEqual(t, regexp.MustCompile(`stat .*faults\.toml`).MatchString(inputsOf("^TestFailing$/^own-skip")), true)
 }
 
 func TestStartErrorsGiveTheReason(t *testing.T) {

@@ -92,6 +92,7 @@ func StartShared(flags ...string) (*Shared, error) {
 // For marks a test on the shared cluster, and returns a handle that reports errors to that test.
 func (s *Shared) For(t testing.TB) *Cluster {
 	t.Helper()
+	s.process.declareCacheInputs()
 	return newCluster(t, s.process.control, s.Endpoints)
 }
 

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strings"
 )
 
 // clusterProcess is a `highwater test --serve` process.
@@ -25,10 +26,8 @@ func startProcess(flags []string) (*clusterProcess, error) {
 	if binary == "" {
 		binary = "highwater"
 	}
-	// Reading the variable makes it part of the key of Go's test cache, so each seed really runs the tests.
-	_ = os.Getenv(runURLVariable)
-
 	p := &clusterProcess{command: exec.Command(binary, append([]string{"test", "--serve"}, flags...)...)}
+	p.declareCacheInputs()
 	p.command.Stderr = &p.stderr
 	stdout, err := p.command.StdoutPipe()
 	if err != nil {
@@ -56,6 +55,20 @@ func startProcess(flags []string) (*clusterProcess, error) {
 	p.control = controlClient{description.URL}
 	p.endpoints = description.Endpoints
 	return p, nil
+}
+
+// declareCacheInputs accesses the inputs of the process, which makes them part of the key of Go's test cache.
+// Otherwise `go test` would report a cached pass for another seed, binary or replay file.
+// Go records such accesses only while tests run, and not before m.Run in TestMain.
+func (p *clusterProcess) declareCacheInputs() {
+	_ = os.Getenv(runURLVariable)
+	_ = os.Getenv("HIGHWATER_BIN")
+	for i, argument := range p.command.Args {
+		path, isReplay := strings.CutPrefix(argument, "--replay=")
+		if isReplay || (i > 0 && p.command.Args[i-1] == "--replay") {
+			_, _ = os.Stat(path)
+		}
+	}
 }
 
 // checkReplay returns an error if the cluster replays a file and none of the file's faults has fired.
