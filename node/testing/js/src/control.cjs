@@ -15,6 +15,7 @@ const TIMEOUT_MS = 90_000;
  * @param {number} [waitMs] How long the command itself may wait.
  */
 async function callForText(url, command, fields, waitMs = 0) {
+  const json = JSON.stringify(fields, rejectNonFinite);
   const options = { method: fields ? "POST" : "GET", agent: false, timeout: TIMEOUT_MS + waitMs };
   /** @type {{ status?: number, body: string }} */
   const { status, body } = await new Promise((resolve, reject) => {
@@ -26,7 +27,7 @@ async function callForText(url, command, fields, waitMs = 0) {
       response.on("error", fail).on("end", () => resolve({ status: response.statusCode, body }));
     });
     outgoing.on("error", fail).on("timeout", () => outgoing.destroy(new Error("timed out")));
-    outgoing.end(JSON.stringify(fields));
+    outgoing.end(json);
   });
   // Thrown outside of the callbacks, so that the stack trace includes the test's line.
   if (status !== 200) throw new Error(body.trim());
@@ -39,6 +40,16 @@ async function callForText(url, command, fields, waitMs = 0) {
  */
 async function call(...parameters) {
   return JSON.parse(await callForText(...parameters));
+}
+
+/**
+ * JSON would turn NaN and Infinity into null, which selects the field's default.
+ * @param {string} name
+ * @param {unknown} value
+ */
+function rejectNonFinite(name, value) {
+  if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`${name} is ${value}`);
+  return value;
 }
 
 module.exports = { call, callForText };

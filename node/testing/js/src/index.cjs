@@ -13,8 +13,10 @@ const BOOTSTRAP_VARIABLES = [
   "KAFKA_BROKERS",
   "SPRING_KAFKA_BOOTSTRAP_SERVERS",
 ];
+/** The supported test runners set one of these. */
+const RUNNER_VARIABLES = ["NODE_TEST_CONTEXT", "JEST_WORKER_ID", "VITEST_WORKER_ID"];
 const WAIT_TIMEOUT_MS = 30_000;
-const SETUP_HELP = `Call it in a test or in beforeEach, and add the line for your test runner:
+const SETUP_HELP = `add the line for your test runner:
   node:test  node --import highwater-test/node-test --test
   Jest       testEnvironment: "highwater-test/jest"
   Vitest     setupFiles: ["highwater-test/vitest"]`;
@@ -32,6 +34,7 @@ class Cluster {
 
   /** @param {import("./process.cjs").Description} description */
   constructor(description) {
+    warnIfUnmarked();
     this.#url = description.url;
     this.bootstrap = description.bootstrap;
     this.brokers = this.bootstrap.split(",");
@@ -49,11 +52,13 @@ class Cluster {
   /** @param {ClusterOptions & TestOptions} options */
   static async forTest({ context, ...options } = {}) {
     const [test, ...others] = tracker.callers(context);
-    if (!test) throw new Error(`Cluster.forTest found no running test. ${SETUP_HELP}`);
+    if (!test) {
+      throw new Error(`Cluster.forTest found no running test. Call it in a test or in beforeEach, and ${SETUP_HELP}`);
+    }
     if (others.length > 0) throw new Error("several tests are running: pass { context }, or use Cluster.start and close");
     const cluster = await Cluster.#spawn(options);
     cluster.#owner = test;
-    test.ownClusters.push(cluster);
+    test.ownClusters.set(cluster.#url, cluster);
     await test.beginOn(cluster.#url);
     return cluster;
   }
@@ -82,14 +87,15 @@ class Cluster {
 
   /** @type {Api["createTopic"]} */
   async createTopic(name, partitions = 1, settings = {}) {
-    const strings = Object.fromEntries(Object.entries(settings).map(([key, value]) => [key, String(value)]));
+    const strings = Object.fromEntries(entriesOf("settings", settings).map(([key, value]) => [key, String(value)]));
     await call(this.#url, "create-topic", { name, partitions, settings: strings });
   }
 
   /** @type {Api["send"]} */
   async send(topic, value, options = {}) {
     checkOptions(options, ["key", "headers", "partition"]);
-    const headers = Object.entries(options.headers ?? {}).map(([key, data]) => ({ key, value_base64: encode(data) }));
+    const entries = entriesOf("headers", options.headers ?? {});
+    const headers = entries.map(([key, data]) => ({ key, value_base64: encode(data) }));
     const record = { key_base64: encode(options.key ?? null), value_base64: encode(value), headers };
     return await call(this.#url, "send", { topic, partition: options.partition, ...record });
   }
@@ -176,8 +182,10 @@ class Cluster {
     const stop = this.#stop;
     if (!stop) return;
     this.#stop = undefined;
+    this.#owner?.ownClusters.delete(this.#url);
     try {
-      await (this.#owner ? this.#owner.endOn(this.#url) : tracker.removeShared(this.#url));
+      await tracker.removeCluster(this.#url);
+      await this.#owner?.endOn(this.#url);
       await this.#checkReplay();
     } finally {
       await stop();
@@ -206,7 +214,8 @@ class Cluster {
       }
     }
     // Among concurrent tests, the oldest one's records include those of the real caller.
-    const test = this.#owner ?? tracker.callers(expected.context)[0];
+    const callers = tracker.callers(expected.context).filter((caller) => caller.hasBegunOn(this.#url));
+    const test = callers[0] ?? this.#owner;
     const fields = {
       topic,
       test: test?.name,
@@ -216,15 +225,27 @@ class Cluster {
       timeout_ms: expected.timeoutMs ?? WAIT_TIMEOUT_MS,
       from_beginning: expected.fromBeginning,
     };
-    const { records } = await call(this.#url, command, fields, fields.timeout_ms);
-    return records.map(decodeRecord);
+    // `waitFor` is exempt, because a test may race it against another promise.
+    if (command === "assert-delivered" && callers.length === 1) test.pendingAssertions.add(fields);
+    try {
+      const { records } = await call(this.#url, command, fields, fields.timeout_ms);
+      return records.map(decodeRecord);
+    } finally {
+      test?.pendingAssertions.delete(fields);
+    }
   }
+}
+
+function warnIfUnmarked() {
+  if (tracker.hasAdapter || !RUNNER_VARIABLES.some((name) => process.env[name])) return;
+  const risk = "tests that share this cluster see each other's records and faults";
+  process.stderr.write(`highwater: warning: ${risk}. To separate them, ${SETUP_HELP}\n`);
 }
 
 /** @param {ClusterOptions} options */
 function toFlags(options) {
   checkOptions(options, ["nodes", "settings", "replay", "port", "tls", "credentials", "webUi"]);
-  const flags = Object.entries(options.settings ?? {}).map(([name, value]) => `--set=${name}=${value}`);
+  const flags = entriesOf("settings", options.settings ?? {}).map(([name, value]) => `--set=${name}=${value}`);
   for (const name of /** @type {const} */ (["nodes", "replay", "port", "credentials"])) {
     if (options[name] !== undefined) flags.push(`--${name}=${options[name]}`);
   }
@@ -240,9 +261,27 @@ function toFlags(options) {
  */
 function checkOptions(options, known) {
   const usage = `pass an object with any of ${known.join(", ")}`;
-  if (typeof options !== "object" || Array.isArray(options)) throw new TypeError(usage);
+  if (!isPlainObject(options)) throw new TypeError(usage);
   const unknown = Object.keys(options).find((name) => !known.includes(name));
   if (unknown) throw new TypeError(`unknown option ${unknown}: ${usage}`);
+}
+
+/**
+ * False for a Map, a Set or a Promise, which `Object.entries` treats as empty.
+ * @param {unknown} value
+ */
+function isPlainObject(value) {
+  return Object.prototype.toString.call(value) === "[object Object]";
+}
+
+/**
+ * @param {string} name
+ * @param {Record<string, T>} object
+ * @template T
+ */
+function entriesOf(name, object) {
+  if (!isPlainObject(object)) throw new TypeError(`${name} must be a plain object`);
+  return Object.entries(object);
 }
 
 /** @param {Data | null} data */
@@ -251,7 +290,8 @@ function encode(data) {
   if (typeof data !== "string" && !ArrayBuffer.isView(data)) {
     throw new TypeError(`expected a string or a Buffer, got ${typeof data}: serialize it first, as with JSON.stringify`);
   }
-  return Buffer.from(data).toString("base64");
+  const bytes = typeof data === "string" ? Buffer.from(data) : Buffer.from(data.buffer, data.byteOffset, data.byteLength);
+  return bytes.toString("base64");
 }
 
 /**

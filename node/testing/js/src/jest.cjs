@@ -11,7 +11,7 @@ const paths = [require.main?.path ?? process.cwd(), process.cwd(), __dirname];
 const { TestEnvironment } = require(require.resolve("jest-environment-node", { paths }));
 
 class HighwaterEnvironment extends TestEnvironment {
-  #tracker = Tracker.of(this.global);
+  #tracker = Tracker.forAdapter(this.global);
   #file;
 
   /** @param {ConstructorParameters<typeof TestEnvironment>} parameters */

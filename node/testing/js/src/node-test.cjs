@@ -7,7 +7,7 @@ const { RunningTest, Tracker } = require("./tracker.cjs");
 
 /** @typedef {import("node:test").TestContext & { error?: Error | null, filePath?: string }} Context */
 
-const tracker = Tracker.of(globalThis);
+const tracker = Tracker.forAdapter(globalThis);
 /** @type {Set<Context>} */
 const running = new Set();
 

@@ -15,8 +15,10 @@ const ERROR_CHARS_MAX = 4000;
 class RunningTest {
   /** @type {Set<string>} The control URLs of the clusters on which the test has begun. */
   #urls = new Set();
-  /** @type {{ close(): Promise<void> }[]} The clusters that close with the test. */
-  ownClusters = [];
+  /** @type {Map<string, { close(): Promise<void> }>} The clusters that close with the test, by control URL. */
+  ownClusters = new Map();
+  /** @type {Set<{ topic: string }>} The calls of `assertAtLeastOnce` that have no result yet. */
+  pendingAssertions = new Set();
 
   /**
    * @param {string} file
@@ -26,6 +28,28 @@ class RunningTest {
   constructor(file, titles, outcome) {
     this.name = [relative(process.cwd(), file), ...titles].join(NAME_SEPARATOR);
     this.outcome = outcome;
+  }
+
+  /** @param {RunningTest} other */
+  encloses(other) {
+    return other.name.startsWith(this.name + NAME_SEPARATOR);
+  }
+
+  /** @param {string} url */
+  hasBegunOn(url) {
+    return this.#urls.has(url);
+  }
+
+  /** Rejects if the test is about to pass without the result of one of its assertions. */
+  async checkAssertions() {
+    const [pending] = this.pendingAssertions;
+    if (pending && this.outcome().status === "passed") {
+      throw new Error(`the test ended before assertAtLeastOnce had checked ${pending.topic}: add the missing await`);
+    }
+  }
+
+  async endEverywhere() {
+    for (const url of this.#urls) await this.endOn(url);
   }
 
   /** @param {string} url */
@@ -71,6 +95,8 @@ class Tracker {
   #sharedUrls = new Set(process.env.HIGHWATER_TEST_URL ? [process.env.HIGHWATER_TEST_URL] : []);
   /** @type {Map<string, () => Promise<void>>} The replay checks of the open shared clusters, by control URL. */
   #replayChecks = new Map();
+  /** Whether a test runner reports its tests to this tracker. */
+  hasAdapter = false;
 
   /**
    * Returns the tracker of a global scope, and creates it on first use.
@@ -82,26 +108,40 @@ class Tracker {
   }
 
   /**
+   * Like `of`, for the adapter of a test runner.
+   * @param {any} scope
+   */
+  static forAdapter(scope) {
+    const tracker = Tracker.of(scope);
+    tracker.hasAdapter = true;
+    return tracker;
+  }
+
+  /**
    * @param {object} context
    * @param {RunningTest} test
    */
   async begin(context, test) {
     this.#tests.set(context, test);
-    for (const url of [...this.#sharedUrls]) await test.beginOn(url);
+    const parents = [...this.#tests.values()].filter((other) => other.encloses(test));
+    const inheritedUrls = parents.flatMap((parent) => [...parent.ownClusters.keys()]);
+    for (const url of [...this.#sharedUrls, ...inheritedUrls]) await test.beginOn(url);
   }
 
   /**
-   * Ends a test and closes its own clusters. Rejects if one of them replays a file whose faults never fired.
+   * Ends a test and closes its own clusters. Rejects if one of them replays a file whose faults never fired, or if
+   * the test has not awaited an assertion.
    * @param {object} context
    */
   async end(context) {
     const test = this.#tests.get(context);
     if (!test) return;
     this.#tests.delete(context);
-    const results = await Promise.allSettled(test.ownClusters.map((cluster) => cluster.close()));
+    const clusters = [...test.ownClusters.values()];
+    const results = await Promise.allSettled([test.checkAssertions(), ...clusters.map((cluster) => cluster.close())]);
     const rejected = results.find((result) => result.status === "rejected");
     if (rejected) test.outcome = () => ({ status: "failed", error: rejected.reason });
-    for (const url of this.#sharedUrls) await test.endOn(url);
+    await test.endEverywhere();
     if (rejected) throw rejected.reason;
   }
 
@@ -121,7 +161,7 @@ class Tracker {
     const exact = context && this.#tests.get(context);
     if (exact) return [exact];
     const all = [...this.#tests.values()];
-    return all.filter((test) => !all.some((other) => other.name.startsWith(test.name + NAME_SEPARATOR)));
+    return all.filter((test) => !all.some((other) => test.encloses(other)));
   }
 
   /** Runs after a file's last test. Rejects if a cluster that is still open replays a file whose faults never fired. */
@@ -140,7 +180,7 @@ class Tracker {
   }
 
   /** @param {string} url */
-  async removeShared(url) {
+  async removeCluster(url) {
     this.#sharedUrls.delete(url);
     this.#replayChecks.delete(url);
     for (const test of this.#tests.values()) await test.endOn(url);

@@ -5,7 +5,7 @@ import { RunningTest, Tracker } from "./tracker.cjs";
 /** Ending a test waits for its cluster to recover, which can exceed Vitest's default timeout for hooks. */
 const HOOK_TIMEOUT_MS = 120_000;
 
-const tracker = Tracker.of(globalThis);
+const tracker = Tracker.forAdapter(globalThis);
 
 // Vitest requires this destructuring in suites that use `test.extend`.
 beforeEach(async ({ task, onTestFinished }) => {

@@ -1,6 +1,6 @@
 // The calls of a cluster, with KafkaJS as the code under test.
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { spawnSync } from "node:child_process";
 import { describe, test } from "node:test";
 import { Kafka, logLevel } from "kafkajs";
 import { Cluster } from "highwater-test";
@@ -74,11 +74,33 @@ test("invalid arguments are reported", async () => {
   await assert.rejects(kafka.send("orders", [1]), /JSON\.stringify/);
 });
 
-test("an open cluster does not keep its process alive", () => {
-  execFileSync(process.execPath, ["--eval", "require('highwater-test').Cluster.start()"], { timeout: 60_000 });
+test("an open cluster does not keep its process alive, and warns if the runner does not mark tests", () => {
+  const env = { ...process.env, JEST_WORKER_ID: "1" };
+  const script = "require('highwater-test').Cluster.start()";
+  const run = spawnSync(process.execPath, ["--eval", script], { env, timeout: 60_000, encoding: "utf8" });
+  assert.equal(run.status, 0);
+  assert.match(run.stderr, /add the line for your test runner/);
 });
 
-test("an undefined expectation is refused", async () => {
+test("subtests on their parent's cluster have their own records and faults", async (context) => {
+  const kafka = await Cluster.forTest();
+  await kafka.createTopic("orders");
+  for (const value of ["first", "second"]) {
+    await context.test(value, async () => {
+      await produce(kafka.brokers, value);
+      await kafka.assertAtLeastOnce("orders", { values: [value] });
+      await kafka.kill(1);
+    });
+  }
+  await kafka.assertAtLeastOnce("orders", { values: ["first", "second"] });
+});
+
+test("an argument that JSON would drop is refused", async () => {
   const kafka = await Cluster.forTest();
   await assert.rejects(kafka.waitFor("orders", { keys: undefined }), /keys is undefined/);
+  await assert.rejects(kafka.waitFor("orders", { count: NaN }), /count is NaN/);
+  // @ts-expect-error
+  await assert.rejects(kafka.waitFor("orders", Promise.resolve({ count: 2 })), /pass an object/);
+  // @ts-expect-error
+  await assert.rejects(kafka.send("orders", "pizza", { headers: new Map() }), /plain object/);
 });

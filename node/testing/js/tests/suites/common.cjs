@@ -37,6 +37,11 @@ module.exports = function defineSuite({ describe, test, beforeAll, afterAll, bef
 
   test("body", () => Promise.reject(new RangeError("wrong total")));
 
+  test("unawaited", async () => {
+    const kafka = await Cluster.forTest();
+    kafka.assertAtLeastOnce("orders", { values: ["pizza"] }).catch(() => {});
+  });
+
   test("replay", async () => {
     await Cluster.forTest({ replay: `${__dirname}/unfired.toml` });
   });
