@@ -1,4 +1,4 @@
-//! Reads the committed records that a topic has gained since a test began.
+//! Reads the records that a topic has gained since a test began.
 
 use super::StoredRecord;
 use super::client::{self, LocalDial, Purpose};
@@ -46,7 +46,8 @@ pub(super) struct ReadProgress {
     buffered_bytes: usize,
     pub(super) records: Vec<StoredRecord>,
     pub(super) has_skipped_earlier_records: bool,
-    pub(super) has_open_transaction: bool,
+    /// The high watermarks of the partitions in which an open transaction has stopped the last read.
+    unstable_ends: Vec<(PartitionName, Offset)>,
 }
 
 impl<'a> TopicReader<'a> {
@@ -62,13 +63,29 @@ impl<'a> TopicReader<'a> {
         let partitions: Vec<_> = self.progress.positions.keys().cloned().collect();
         let written = list_readable(&self.client, &partitions, LATEST, Isolation::ReadUncommitted).await?;
         let stable = list_readable(&self.client, &partitions, LATEST, Isolation::ReadCommitted).await?;
-        self.progress.has_open_transaction = stable.offsets.iter().any(|(partition, stable)| {
-            written.offsets.get(partition).is_some_and(|written| written.offset > stable.offset)
-        });
+        self.progress.unstable_ends.clear();
         for (partition, end) in stable.offsets {
-            self.read_partition(partition, end.offset).await?;
+            self.progress
+                .read_partition(&self.client, &partition, end.offset, Isolation::ReadCommitted)
+                .await?;
+            if let Some(written) =
+                written.offsets.get(&partition).filter(|written| written.offset > end.offset)
+            {
+                self.progress.unstable_ends.push((partition, written.offset));
+            }
         }
-        stable.failed.map_or(Ok(()), |error| Err(error.into()))
+        stable.failed.or(written.failed).map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Returns the records that open transactions have hidden from the last [`Self::catch_up`]. Each of them may be
+    /// committed, aborted or undecided.
+    pub(super) async fn read_unstable(&self) -> Result<Vec<StoredRecord>, ReadError> {
+        let mut unstable =
+            ReadProgress { positions: self.progress.positions.clone(), ..ReadProgress::default() };
+        for (partition, end) in &self.progress.unstable_ends {
+            unstable.read_partition(&self.client, partition, *end, Isolation::ReadUncommitted).await?;
+        }
+        Ok(unstable.records)
     }
 
     fn discover_partitions(&mut self) -> Result<(), ReadError> {
@@ -89,32 +106,43 @@ impl<'a> TopicReader<'a> {
         }
         Ok(())
     }
+}
 
-    async fn read_partition(&mut self, partition: PartitionName, end: Offset) -> Result<(), ReadError> {
+impl ReadProgress {
+    pub(super) const fn has_open_transaction(&self) -> bool {
+        !self.unstable_ends.is_empty()
+    }
+
+    async fn read_partition(
+        &mut self,
+        client: &Client<LocalDial>,
+        partition: &PartitionName,
+        end: Offset,
+        isolation: Isolation,
+    ) -> Result<(), ReadError> {
         let options = ConsumerOptions {
             reset: Reset::Earliest,
             fetch_wait_max: Duration::ZERO,
             ..ConsumerOptions::default()
         };
-        let mut position = self.progress.positions[&partition];
-        let mut consumer =
-            Consumer::assign(self.client.clone(), options, [(partition.clone(), Some(position))])
-                .read_committed();
+        let mut position = self.positions[partition];
+        let mut consumer = Consumer::assign(client.clone(), options, [(partition.clone(), Some(position))]);
+        if isolation == Isolation::ReadCommitted {
+            consumer = consumer.read_committed();
+        }
         while position < end {
             for record in consumer.poll().await? {
                 // A reset can move the consumer back to records that were already read, or belong to an earlier test.
                 if record.offset >= position {
-                    self.progress.push(record)?;
+                    self.push(record)?;
                 }
             }
             position = consumer.positions().filter_map(|(_, next)| next).fold(position, Offset::max);
-            self.progress.positions.insert(partition.clone(), position);
+            self.positions.insert(partition.clone(), position);
         }
         Ok(())
     }
-}
 
-impl ReadProgress {
     fn push(&mut self, record: ConsumedRecord) -> Result<(), ReadError> {
         let partition = record.lane.partition.0;
         let ConsumedRecord { offset, key, value, headers, .. } = record;

@@ -31,6 +31,9 @@ impl World {
     }
 
     /// Like [`World::wait_for`], but also fails on a record whose key or value is not listed. Duplicates pass.
+    ///
+    /// If an open transaction contains or precedes such a record, this method waits for the transaction to end, and
+    /// passes only if the record was aborted.
     pub async fn assert_at_least_once(&self, expectation: Expectation) -> Result<Vec<StoredRecord>, Error> {
         if matches!(expectation.condition, Condition::Count(_)) {
             return Err(Error::new(
@@ -59,9 +62,12 @@ impl World {
         let started_at = Instant::now();
         loop {
             let is_last_pass = started_at.elapsed() >= expectation.timeout;
-            let read = timeout(READ_TIMEOUT, reader.catch_up()).await.unwrap_or(Err(ReadError::TimedOut));
+            let read = timeout(READ_TIMEOUT, read_pass(&mut reader, unlisted))
+                .await
+                .unwrap_or(Err(ReadError::TimedOut));
             reader.progress.records.sort_by_key(|record| (record.partition, record.offset));
             let comparison = expectation.condition.compare(&reader.progress.records);
+            let hidden = expectation.condition.compare(read.as_deref().unwrap_or_default()).unexpected;
             // Without any record, only a complete read shows that the topic exists.
             let is_conclusive =
                 read.is_ok() || (unlisted == UnlistedRecords::Allow && !reader.progress.records.is_empty());
@@ -72,10 +78,15 @@ impl World {
                 )
             } else if matches!(read, Err(ReadError::TooLarge)) {
                 format!("{topic} is too large to check")
-            } else if comparison.is_complete && is_conclusive {
+            } else if comparison.is_complete && is_conclusive && hidden.is_empty() {
                 return Ok(reader.progress.records);
             } else if is_last_pass {
-                let shortfall = describe_shortfall(&expectation.condition, &reader.progress.records);
+                let shortfall = if comparison.is_complete && !hidden.is_empty() {
+                    let records = list(hidden.into_iter(), describe_record);
+                    format!("unexpected records are in or behind an open transaction: {records}")
+                } else {
+                    describe_shortfall(&expectation.condition, &reader.progress.records)
+                };
                 format!(
                     "timed out after {} s waiting for {topic}: {shortfall}",
                     expectation.timeout.as_secs_f64()
@@ -87,6 +98,19 @@ impl World {
             let details = describe_details(&expectation.condition, &reader.progress, read.err());
             return Err(Error(format!("{headline}\n  {}", details.join("\n  "))));
         }
+    }
+}
+
+/// Reads the new committed records into `reader`. Returns the records beyond the last stable offsets, if they could
+/// fail the check.
+async fn read_pass(
+    reader: &mut TopicReader<'_>,
+    unlisted: UnlistedRecords,
+) -> Result<Vec<StoredRecord>, ReadError> {
+    reader.catch_up().await?;
+    match unlisted {
+        UnlistedRecords::Allow => Ok(Vec::new()),
+        UnlistedRecords::Reject => reader.read_unstable().await,
     }
 }
 
@@ -111,7 +135,7 @@ fn describe_details(condition: &Condition, progress: &ReadProgress, error: Optio
     }
     lines.push(format!("seen:     {}", list(progress.records.iter(), describe_record)));
     lines.extend(error.map(|error| format!("The topic could not be read: {error}.")));
-    if progress.has_open_transaction {
+    if progress.has_open_transaction() {
         lines.push("An open transaction hides further records.".to_owned());
     }
     if progress.has_skipped_earlier_records {

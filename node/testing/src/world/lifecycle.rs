@@ -56,7 +56,8 @@ impl World {
             let highest = log_ends.entry(partition).or_insert(end);
             *highest = end.max(*highest);
         }
-        self.shared.tests.lock().start_offsets.entry(test.to_owned()).or_insert(Arc::new(log_ends));
+        // If an earlier attempt crashed before its end mark, its records must not satisfy this attempt.
+        self.shared.tests.lock().start_offsets.insert(test.to_owned(), Arc::new(log_ends));
         self.shared.tests.lock().results.remove(test);
         let parent = self.shared.plan.lock().usage.parent_of(test).map(str::to_owned);
         self.shared.plan.lock().begin_test(test);

@@ -84,6 +84,37 @@ async fn only_committed_records_count() {
     kafka.assert_at_least_once(Expectation::values("orders", ["paid"])).unwrap();
 }
 
+#[tokio::test]
+async fn an_open_transaction_hides_no_unexpected_record() {
+    let kafka = start("topics = {orders = 1}");
+    kafka.send(Record::new("orders", "paid")).unwrap();
+    let producer =
+        TransactionalProducer::new(kafka.client("shop"), Default::default(), TransactionOptions::of_id("t"));
+    let mut producer = producer.await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    let record = NewRecord { value: Some("paid".into()), ..Default::default() };
+    transaction.send("orders", None, record).await.unwrap().delivered().await.unwrap();
+    // The open transaction can only add a duplicate, which does not count until it is committed.
+    assert_eq!(kafka.assert_at_least_once(orders(&["paid"])).unwrap().len(), 1);
+    kafka.assert_at_least_once(orders(&["paid", "paid"])).unwrap_err();
+
+    kafka.send(Record::new("orders", "refunded")).unwrap();
+    let failure = |expectation| kafka.assert_at_least_once(expectation).unwrap_err().to_string();
+    assert!(failure(orders(&["paid"])).contains("behind an open transaction: 'refunded'\n"));
+    kafka.wait_for(orders(&["paid"])).unwrap();
+    transaction.abort().await.unwrap();
+    assert!(failure(Expectation::values("orders", ["paid"])).contains("has unexpected records: 'refunded'"));
+}
+
+#[test]
+fn records_of_an_attempt_that_never_ended_do_not_count() {
+    let kafka = start("");
+    kafka.begin_test("retried");
+    kafka.send(Record::new("orders", "old")).unwrap();
+    kafka.begin_test("retried");
+    kafka.wait_for(orders(&["old"])).unwrap_err();
+}
+
 #[test]
 fn json_carries_bytes_and_the_key_selects_kafkas_partition() {
     let kafka = start("topics = {orders = 10}");
