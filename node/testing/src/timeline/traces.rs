@@ -57,9 +57,16 @@ pub(super) struct Traces<'a> {
     pub(super) all: Vec<Trace<'a>>,
     /// In the order of their steps.
     pub(super) deliveries: Vec<Delivery>,
+    /// The steps at which each topic was recreated.
+    recreations: SortedMap<&'a str, Vec<usize>>,
 }
 
 impl Traces<'_> {
+    /// How often the topic had been recreated before this step.
+    pub(super) fn incarnation_at(&self, topic: &str, step: usize) -> usize {
+        self.recreations.get(topic).map_or(0, |steps| steps.partition_point(|it| *it < step))
+    }
+
     /// With `read_committed`, the client drops the aborted records in a fetch. This runs after the last step,
     /// because the fetch can be reported before the end of the transaction.
     fn remove_dropped_deliveries(&mut self) {
@@ -94,7 +101,6 @@ struct Tracer<'a, 'c> {
     /// The traces of the topics that exist now.
     current: SortedMap<(&'a PartitionName, i64), usize>,
     committed: SortedMap<(&'a PartitionName, &'a Option<String>), i64>,
-    incarnations: SortedMap<&'a str, usize>,
     /// By producer id.
     open: SortedMap<i64, OpenTransaction<'a>>,
 }
@@ -106,12 +112,11 @@ pub(super) fn of<'a>(entries: &'a [Entry], clients: &Clients) -> Traces<'a> {
         traces: Traces::default(),
         current: SortedMap::new(),
         committed: SortedMap::new(),
-        incarnations: SortedMap::new(),
         open: SortedMap::new(),
     };
     for entry in entries {
         if let Some(Event::TopicRecreated(topic)) = &entry.event {
-            *tracer.incarnations.entry(topic).or_default() += 1;
+            tracer.traces.recreations.entry(topic).or_default().push(entry.step.number);
             tracer.current.retain(|(partition, _), _| partition.topic != *topic);
             tracer.committed.retain(|(partition, _), _| partition.topic != *topic);
         }
@@ -204,7 +209,7 @@ impl<'a> Tracer<'a, '_> {
             committed: Vec::new(),
         };
         let transaction = if write.is_transactional { Transaction::Open } else { Transaction::None };
-        let incarnation = self.incarnations.get(&*partition.topic).copied().unwrap_or(0);
+        let incarnation = self.traces.incarnation_at(&partition.topic, entry.step.number);
         self.traces.all.push(Trace {
             history,
             partition,

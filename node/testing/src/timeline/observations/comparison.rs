@@ -20,8 +20,6 @@ enum Measure {
 
 /// A passing run, addressed by the names of the failed run.
 struct Baseline<'a> {
-    topics: Renames<'a>,
-    actors: Renames<'a>,
     totals: Totals<'a>,
     counts: SortedMap<(RowKind, Option<&'a str>, Option<String>), usize>,
 }
@@ -74,8 +72,8 @@ impl<'a> Comparison<'a> {
         let actors = pair_names(failed, runs, |run| run.actors.iter().map(String::as_str).collect());
         let renamed = runs.iter().zip(topics).zip(actors);
         Self {
-            totals: totals_by_name(failed),
-            baselines: renamed.map(|((run, topics), actors)| Baseline::new(run, topics, actors)).collect(),
+            totals: failed.topics.iter().map(|topic| (&*topic.name, topic)).collect(),
+            baselines: renamed.map(|((run, topics), actors)| Baseline::new(run, &topics, &actors)).collect(),
             has_exact_totals: runs
                 .iter()
                 .chain([&failed])
@@ -89,7 +87,7 @@ impl<'a> Comparison<'a> {
 
     /// The lowest and the highest total of the passing runs.
     fn passing_totals(&self, topic: &str, measure: Measure) -> RangeInclusive<usize> {
-        let totals = self.baselines.iter().map(|it| measure.count(&it.totals, rename(&it.topics, topic)));
+        let totals = self.baselines.iter().map(|it| measure.count(&it.totals, topic));
         totals.clone().min().unwrap_or(0)..=totals.max().unwrap_or(0)
     }
 
@@ -128,12 +126,7 @@ impl<'a> Comparison<'a> {
             row.count
         );
         row.count -= remainder;
-        Some(Row::new(
-            RowKind::NeverStored,
-            row.topic.as_deref(),
-            remainder,
-            Example { text, ..Example::default() },
-        ))
+        Some(Row::new(RowKind::NeverStored, row.topic.as_deref(), remainder, Example::new(text, &[])))
     }
 
     /// If a topic lacks records, its assumed retries may be new records, which then prove no reordering either.
@@ -188,10 +181,8 @@ impl<'a> Comparison<'a> {
             let difference = row.count.abs_diff(row.passing_count.unwrap_or(0));
             difference > explained.get(&(row.kind, row.topic.clone())).copied().unwrap_or(0)
         };
-        let first = &self.baselines[0];
-        let paired: SortedSet<_> = first.topics.values().copied().collect();
-        let unpaired = first.totals.keys().filter(|name| !paired.contains(*name));
-        let names: SortedSet<_> = self.totals.keys().chain(unpaired).copied().collect();
+        let names: SortedSet<_> =
+            self.totals.keys().chain(self.baselines[0].totals.keys()).copied().collect();
         let row = |topic| {
             // Duplicates can make up for missing records in the plain total.
             let distinct = Some(self.total_row(topic, Measure::Distinct)).filter(|it| it.kind == FewerStored);
@@ -203,8 +194,7 @@ impl<'a> Comparison<'a> {
 
     fn partition_row(&self, topic: &TopicTotals) -> Option<Row> {
         let count = topic.partitions?;
-        let mut passing =
-            self.baselines.iter().map(|it| it.totals.get(rename(&it.topics, &topic.name))?.partitions);
+        let mut passing = self.baselines.iter().map(|it| it.totals.get(topic.name.as_str())?.partitions);
         let usual = passing.next()??;
         (usual != count && passing.all(|it| it == Some(usual))).then(|| Row {
             passing_count: Some(usual),
@@ -217,30 +207,34 @@ impl<'a> Comparison<'a> {
         let passing = self.passing_totals(topic, measure);
         let usual = count.clamp(*passing.start(), *passing.end());
         let kind = if count < usual { RowKind::FewerStored } else { RowKind::MoreStored };
-        let text = match self.baselines[0].topics.get(topic) {
-            Some(other) => format!("Topic names differ between runs; this one is compared with {other}."),
-            None if usual == 0 => "Passing runs store none in a topic of this name.".to_owned(),
-            None => String::new(),
-        };
+        let text =
+            match self.baselines[0].totals.get(topic).map(|it| it.name.as_str()).filter(|it| *it != topic) {
+                Some(other) => format!("Topic names differ between runs; this one is compared with {other}."),
+                None if usual == 0 => "Passing runs store none in a topic of this name.".to_owned(),
+                None => String::new(),
+            };
         Row {
             passing_count: Some(usual),
             is_distinct: count < self.total(topic, Measure::All),
-            ..Row::new(kind, Some(topic), count, Example { text, ..Example::default() })
+            ..Row::new(kind, Some(topic), count, Example::new(text, &[]))
         }
     }
 }
 
 impl<'a> Baseline<'a> {
-    fn new(run: &'a Observed, topics: Renames<'a>, actors: Renames<'a>) -> Self {
-        let key =
-            |row: &'a Row| (row.kind, row.topic.as_deref(), row.actor.as_ref().map(ToString::to_string));
-        let counts = run.rows.iter().map(|row| (key(row), row.count)).collect();
-        Self { topics, actors, totals: totals_by_name(run), counts }
+    fn new(run: &'a Observed, topics: &Renames<'a>, actors: &Renames<'a>) -> Self {
+        let counts = run.rows.iter().map(|row| {
+            let topic = row.topic.as_deref().map(|name| rename(topics, name));
+            let actor = row.actor.as_ref().map(|actor| rename(actors, &actor.to_string()).to_owned());
+            ((row.kind, topic, actor), row.count)
+        });
+        let totals = run.topics.iter().map(|topic| (rename(topics, &topic.name), topic));
+        Self { totals: totals.collect(), counts: counts.collect() }
     }
 
     fn count(&self, row: &Row) -> usize {
-        let topic = row.topic.as_deref().map(|name| rename(&self.topics, name));
-        let actor = row.actor.as_ref().map(|actor| rename(&self.actors, &actor.to_string()).to_owned());
+        let topic = row.topic.as_deref();
+        let actor = row.actor.as_ref().map(ToString::to_string);
         let count = |kind| self.counts.get(&(kind, topic, actor.clone())).copied().unwrap_or(0);
         match row.kind {
             // Whether an automatic commit follows a skip depends only on how long the test runs.
@@ -256,15 +250,11 @@ impl Measure {
     }
 }
 
-fn totals_by_name(run: &Observed) -> Totals<'_> {
-    run.topics.iter().map(|topic| (&*topic.name, topic)).collect()
-}
-
 fn rename<'a>(renames: &Renames<'a>, name: &'a str) -> &'a str {
     renames.get(name).copied().unwrap_or(name)
 }
 
-/// For each passing run, maps the failed run's random names to that run's. A name is random if only one run uses it.
+/// For each passing run, maps its random names to those of the failed run. A name is random if only one run uses it.
 /// Names with more words in common are paired first, and ties go by the order of first use.
 fn pair_names<'a>(
     failed: &'a Observed,
@@ -295,8 +285,8 @@ fn pair_names<'a>(
         let mut pairs = SortedMap::new();
         let mut taken = SortedSet::new();
         for (source, target) in candidates {
-            if !pairs.contains_key(source) && taken.insert(target) {
-                pairs.insert(source, target);
+            if !pairs.contains_key(target) && taken.insert(source) {
+                pairs.insert(target, source);
             }
         }
         pairs

@@ -75,21 +75,16 @@ pub struct Observations {
 impl Observations {
     /// Collects a test's observations from all clusters. Covers the whole run if no cluster has marked the test.
     pub fn of<'a>(clusters: impl IntoIterator<Item = &'a Details>, test: Option<&str>) -> Self {
-        let unknown = Observed::default();
-        let clusters: Vec<_> = clusters.into_iter().enumerate().collect();
-        let marked = clusters.iter().filter_map(|(index, it)| Some((*index, &it.test(test?)?.observed)));
-        let mut parts: Vec<_> = marked.collect();
-        let is_whole_run = parts.is_empty();
-        if is_whole_run {
-            parts.extend(
-                clusters
-                    .iter()
-                    .map(|(index, details)| (*index, details.observed.as_ref().unwrap_or(&unknown))),
-            );
-        }
-        let mut observed = Observed { is_complete: !parts.is_empty(), ..Observed::default() };
-        for (cluster, part) in parts {
-            observed.merge(cluster, part);
+        let clusters: Vec<_> = clusters.into_iter().collect();
+        let marked = |details: &'a Details| details.test(test?);
+        let is_whole_run = clusters.iter().copied().find_map(marked).is_none();
+        let mut observed = Observed { is_complete: !clusters.is_empty(), ..Observed::default() };
+        for (cluster, details) in clusters.into_iter().enumerate() {
+            if let Some(test) = marked(details) {
+                observed.merge(cluster, &test.observed);
+            } else if is_whole_run {
+                observed.merge(cluster, details.observed.as_ref().unwrap_or(&Observed::default()));
+            }
         }
         // Within a kind, earlier rows come first, because later ones are often their consequence.
         observed.rows.sort_by_key(|row| (row.kind, row.example.steps.first().copied()));

@@ -1,28 +1,28 @@
 //! Rows about clients: those that made no progress after an error, and the known limits of client libraries.
 
-use super::row::{Actor, RowKind};
+use super::row::{Actor, Example, RowKind, Tally};
 use super::seconds;
-use super::window::{Window, is_fault_active};
+use super::window::{Window, client_of};
+use super::writes::{WriteLedger, is_retried};
 use crate::FaultEffect::{KillNode, LoseAnswer, LoseRequest, Rebalance, Refuse};
 use crate::Request;
 use crate::faults::library::{Library, SARAMA_RETRY_MS};
 use crate::timeline::activity::{LastRequest, Session, SessionKind};
 use crate::timeline::journal::Entry;
 use crate::timeline::{Fact, Rejoin, Stored};
-use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::sorted::SortedMap;
 
 /// Idle consumers send a heartbeat or a fetch more often than this by default.
 const SILENCE_MS_MIN: u64 = 6000;
 
-pub(super) fn observe(window: &mut Window<'_>) {
+pub(super) fn observe(window: &Window<'_>, writes: &WriteLedger<'_>, tally: &mut Tally) {
     if !window.is_complete {
         return;
     }
-    count_kafkajs_restarts(window);
-    count_active_faults(window);
-    let retried = retried_writes(window);
+    count_kafkajs_restarts(window, tally);
+    count_active_faults(window, tally);
     for (session, mut failures) in unrecovered_failures(window) {
-        failures.retain(|entry| !retried.contains(&entry.step.number));
+        failures.retain(|entry| !is_retried(writes, entry));
         let last = window.activity.last_requests.get(&session);
         let is_silent = last.is_some_and(|last| last.ms + SILENCE_MS_MIN <= window.activity.end_ms);
         // A consumer can recover from a failed heartbeat or an empty fetch without any further step.
@@ -33,58 +33,29 @@ pub(super) fn observe(window: &mut Window<'_>) {
         if let Some(failed) = failures.last()
             && failures.iter().any(is_conclusive)
         {
-            count_stopped(window, &session, failed.step.number);
+            count_stopped(window, tally, &session, failed.step.number);
         }
-        failures
-            .iter()
-            .filter(|it| it.step.request != Some(Request::Produce))
-            .for_each(|it| count_limit(window, it));
+        for entry in failures.iter().filter(|it| it.step.request != Some(Request::Produce)) {
+            count_limit(window, tally, entry);
+        }
     }
     // A producer may abandon one write and continue with the next.
     for entry in window.entries.iter().filter(|it| it.step.request == Some(Request::Produce)) {
-        if entry.is_response_withheld() && !retried.contains(&entry.step.number) {
-            count_limit(window, entry);
+        if entry.is_response_withheld() && !is_retried(writes, entry) {
+            count_limit(window, tally, entry);
         }
     }
 }
 
-fn count_active_faults(window: &mut Window<'_>) {
-    let activity = window.activity;
-    for entry in window.entries.iter().filter(|entry| is_fault_active(entry, activity)) {
-        let step = entry.step.number;
-        window.count(
-            RowKind::FaultActive,
-            None,
-            Some(Actor::Client(entry.step.lane.to_string())),
-            |window| {
-                let elapsed_ms = activity.end_ms.saturating_sub(entry.step.ms);
-                window.example(
-                    format!("{} The end comes after only {elapsed_ms} ms.", window.describe(step)),
-                    &[step],
-                )
-            },
-        );
+fn count_active_faults(window: &Window<'_>, tally: &mut Tally) {
+    for entry in window.entries.iter().filter(|entry| window.is_fault_active(entry)) {
+        tally.count(RowKind::FaultActive, None, Some(&client_of(entry)), || {
+            let step = entry.step.number;
+            let elapsed_ms = window.activity.end_ms.saturating_sub(entry.step.ms);
+            let text = format!("{} The end comes after only {elapsed_ms} ms.", window.describe(step));
+            Example::new(text, &[step])
+        });
     }
-}
-
-/// The steps of the failed writes whose records were all acknowledged later through the same address. The retry
-/// may come from a new producer with another `client.id`.
-fn retried_writes(window: &Window<'_>) -> SortedSet<usize> {
-    let mut acknowledged = SortedSet::new();
-    let mut retried = SortedSet::new();
-    for entry in window.entries.iter().rev().filter(|it| it.step.request == Some(Request::Produce)) {
-        let mut records = Vec::new();
-        for fact in &entry.facts {
-            let Fact::Wrote(write) = fact else { continue };
-            records.extend(write.records.iter().map(|it| (entry.role, &write.partition.topic, it.hash)));
-        }
-        if !entry.has_failed() {
-            acknowledged.extend(records);
-        } else if !records.is_empty() && records.iter().all(|record| acknowledged.contains(record)) {
-            retried.insert(entry.step.number);
-        }
-    }
-    retried
 }
 
 /// The failed requests of each session since its last progress.
@@ -94,9 +65,7 @@ fn unrecovered_failures<'a>(window: &Window<'a>) -> SortedMap<Session, Vec<&'a E
         let Some(session) = entry.session() else { continue };
         if !entry.is_response_withheld() && entry.facts.iter().any(|fact| is_progress(entry, fact)) {
             failures.remove(&session);
-            if let Some(group) =
-                entry.group.as_ref().or_else(|| window.evidence.clients.group_at(entry.step.number))
-            {
+            if let Actor::Group(group) = &window.reader_at(entry.step.number) {
                 failures.retain(|other, _| !matches!(&other.kind, SessionKind::Group(it) if it == group));
             }
         } else if entry.has_failed() && !entry.facts.contains(&Fact::Left) {
@@ -118,7 +87,7 @@ fn is_progress(entry: &Entry, fact: &Fact) -> bool {
     }
 }
 
-fn count_stopped(window: &mut Window<'_>, session: &Session, step: usize) {
+fn count_stopped(window: &Window<'_>, tally: &mut Tally, session: &Session, step: usize) {
     let client = Actor::Client(session.client.to_string());
     let (actor, missing, role) = match &session.kind {
         SessionKind::Produce => (client, "No later write of it is acknowledged", "as a producer"),
@@ -127,23 +96,21 @@ fn count_stopped(window: &mut Window<'_>, session: &Session, step: usize) {
             (Actor::Group(id.clone()), "No assignment or confirmed commit of it follows", "to the group")
         }
     };
-    window.count(RowKind::Stopped, None, Some(actor), |window| {
-        let last = window.activity.last_requests.get(session);
-        let last = last.map(|last| {
-            format!(
-                " The last request {role} from any client with this id is {}.",
-                describe_last(window, last)
-            )
-        });
-        window.example(format!("{} {missing}.{}", window.describe(step), last.unwrap_or_default()), &[step])
+    tally.count(RowKind::Stopped, None, Some(&actor), || {
+        let mut text = format!("{} {missing}.", window.describe(step));
+        if let Some(last) = window.activity.last_requests.get(session) {
+            let last = describe_last(window, last);
+            text += &format!(" The last request {role} from any client with this id is {last}.");
+        }
+        Example::new(text, &[step])
     });
 }
 
-fn count_limit(window: &mut Window<'_>, failed: &Entry) {
+fn count_limit(window: &Window<'_>, tally: &mut Tally, failed: &Entry) {
     let Some(limit) = known_limit(failed) else { return };
     let step = failed.step.number;
-    window.count(RowKind::ClientLimit, None, Some(Actor::Client(failed.step.lane.to_string())), |window| {
-        window.example(format!("{} The client's requests match {limit}", window.describe(step)), &[step])
+    tally.count(RowKind::ClientLimit, None, Some(&client_of(failed)), || {
+        Example::new(format!("{} The client's requests match {limit}", window.describe(step)), &[step])
     });
 }
 
@@ -172,7 +139,7 @@ fn known_limit(failed: &Entry) -> Option<&'static str> {
 }
 
 /// KafkaJS restarts without leaving its group after a failed SyncGroup, or when it can reach no node.
-fn count_kafkajs_restarts(window: &mut Window<'_>) {
+fn count_kafkajs_restarts(window: &Window<'_>, tally: &mut Tally) {
     let last_of_group: SortedMap<_, _> = window.entries.iter().map(|entry| (&entry.group, entry)).collect();
     let has_outage = window.entries.iter().filter_map(Entry::fault).any(|fault| fault.effect == KillNode);
     for last in last_of_group
@@ -186,8 +153,7 @@ fn count_kafkajs_restarts(window: &mut Window<'_>) {
                 "After step {step}, the client tries to join as a new member, and is not admitted by the end. Its requests \
                  match KafkaJS, which restarts without leaving its group, and waits for sessionTimeout (30 s by default)."
             );
-            let client = Actor::Client(last.step.lane.to_string());
-            window.count(RowKind::ClientLimit, None, Some(client), |window| window.example(text, &[step]));
+            tally.count(RowKind::ClientLimit, None, Some(&client_of(last)), || Example::new(text, &[step]));
         }
     }
 }

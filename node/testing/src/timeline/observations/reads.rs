@@ -1,33 +1,47 @@
-//! Rows about deliveries and commits.
+//! A ledger of what each consumer fetched and committed, and the rows that follow from it.
 //!
 //! A fetch does not name its group. Where the group is ambiguous, a delivery counts for every group that may have
 //! received it, so that no row wrongly reports a record as undelivered. The report then says that losses are unknown.
 
 use super::progress::last_group_request;
-use super::row::{Actor, Example, RowKind};
-use super::window::{Window, assigned, is_response_pending, within};
-use crate::FaultEffect;
+use super::row::{Actor, Example, RowKind, Tally};
+use super::window::{Window, partitions, within};
 use crate::nodes::ClientRole;
 use crate::timeline::activity::SessionKind;
-use crate::timeline::journal::Event;
-use crate::timeline::traces::{RECORD_EVENTS_MAX, Trace, Transaction};
-use crate::timeline::{Fact, PartitionName, RecordEvent};
+use crate::timeline::journal::{Entry, Event};
+use crate::timeline::traces::{Delivery, RECORD_EVENTS_MAX, Trace, Transaction};
+use crate::timeline::{Fact, RecordEvent};
 use highwater_core::sorted::{SortedMap, SortedSet};
+use std::ops::Range;
 
-/// The commits and acknowledgements that each group sent for each partition, including those that failed.
+/// The consumers of each topic that were active in the window, with the partitions that they used.
+type ReadLedger<'a> = SortedMap<&'a str, SortedMap<Actor, SortedMap<i32, PartitionReads>>>;
+
+/// What one consumer did in one partition. Commits and acknowledgements include those that failed.
 #[derive(Default)]
-struct CommitAttempts<'a> {
-    commits: SortedMap<(Actor, &'a PartitionName), Vec<CommitAttempt>>,
+struct PartitionReads {
+    /// The step of each commit that went further than all earlier ones, by the offset after its last record.
+    commits: SortedMap<i64, usize>,
     /// The step of each offset's first acknowledgement. Unlike commits, acknowledgements are not cumulative.
-    acknowledgements: SortedMap<(Actor, &'a PartitionName, i64), usize>,
+    acknowledgements: SortedMap<i64, usize>,
     /// The offsets that a share group has successfully accepted or rejected.
-    settled: SortedSet<(Actor, &'a PartitionName, i64)>,
+    settled: SortedSet<i64>,
+    start: Option<LatestStart>,
 }
 
-struct CommitAttempt {
+/// A consumer's last start at the latest offset.
+struct LatestStart {
     step: usize,
-    /// The highest offset that this or an earlier attempt covers.
-    highest_offset: i64,
+    /// The offsets before the start that the consumer had not tried to commit.
+    skipped: Range<i64>,
+    assigned_at: usize,
+}
+
+/// One record as one consumer saw it.
+struct Consumption<'a> {
+    window: &'a Window<'a>,
+    trace: &'a Trace<'a>,
+    reader: &'a Actor,
 }
 
 /// Whether a consumer received a record.
@@ -38,251 +52,47 @@ enum Receipt {
     Certain,
 }
 
-pub(super) fn observe(window: &mut Window<'_>) {
-    let attempts = CommitAttempts::of(window);
-    count_redelivered(window, &attempts);
-    count_irregular_deliveries(window);
+pub(super) fn observe(window: &Window<'_>, tally: &mut Tally) {
+    let ledger = ledger(window);
+    count_delivered(window, &ledger, tally);
     if window.is_complete {
-        count_skipped(window, &attempts);
-        count_undelivered(window);
-        count_uncommitted(window, &attempts);
+        count_undelivered(window, &ledger, tally);
     }
 }
 
-fn count_redelivered<'a>(window: &mut Window<'a>, attempts: &CommitAttempts<'a>) {
-    let deaths: Vec<_> = window.entries.iter().filter(|it| it.event == Some(Event::ServiceDied)).collect();
-    let mut first_steps = SortedMap::new();
-    let mut counted = SortedSet::new();
-    for delivery in window.deliveries.clone() {
-        let trace = &window.evidence.traces.all[delivery.trace];
-        let reader = reader_at(window, delivery.step);
-        // Separate consumers without a group each read the topic in their own right.
-        let instance = matches!(reader, Actor::Client(_)).then(|| window.evidence.clients.at(delivery.step));
-        let first = *first_steps.entry((delivery.trace, reader.clone(), instance)).or_insert(delivery.step);
-        if first == delivery.step || !counted.insert((delivery.trace, reader.clone())) {
-            continue;
-        }
-        let death = match window.entry(first).role {
-            ClientRole::Service => {
-                within(&deaths, &(first..delivery.step), |entry| entry.step.number).first()
-            }
-            _ => None,
-        };
-        let attempt = attempts.first_covering(&reader, trace).filter(|step| *step < delivery.step);
-        let kind =
-            if death.is_some() && attempt.is_none() { RowKind::Refetched } else { RowKind::DeliveredTwice };
-        window.count(kind, Some(&trace.partition.topic), Some(reader), |window| {
-            let context = match (attempt, death) {
-                (Some(step), _) => window.describe(step),
-                (None, Some(death)) => {
-                    format!(
-                        "A service dies at step {}, so it may have been processed only once.",
-                        death.step.number
-                    )
-                }
-                (None, None) => "Clients fetch ahead, so it may have been processed only once.".to_owned(),
-            };
-            let text =
-                format!("{trace} is fetched at step {first} and again at step {}. {context}", delivery.step);
-            window.example(text, &[delivery.step, first])
-        });
-    }
-}
-
-/// Counts aborted records, and late records from the partitions that a fault hit.
-fn count_irregular_deliveries(window: &mut Window<'_>) {
-    let faulted: SortedSet<_> = window.entries.iter().flat_map(|it| &it.disruption.partitions).collect();
-    let mut known = SortedSet::new();
-    let mut newest = SortedMap::new();
-    for delivery in window.deliveries.clone() {
-        let trace = &window.evidence.traces.all[delivery.trace];
-        let step = delivery.step;
-        let reader = reader_at(window, step);
-        if !known.insert((delivery.trace, reader.clone())) {
-            continue;
-        }
-        if let (Transaction::Aborted { step: abort }, Some(true)) =
-            (trace.transaction, delivery.includes_aborted)
-        {
-            window.count(RowKind::AbortedRead, Some(&trace.partition.topic), Some(reader.clone()), |window| {
-                let text = format!("{trace} is fetched with read_uncommitted at step {step}, and aborted at step {abort}.");
-                window.example(text, &[step, abort])
-            });
-        }
-        let (other_step, other) = *newest.entry(reader.clone()).or_insert((step, trace));
-        // A delayed response can reach the client after those of later steps.
-        let is_other_delayed =
-            window.entry(other_step).fault().is_some_and(|it| it.effect == FaultEffect::Delay);
-        if trace.history.written.step >= other.history.written.step {
-            newest.insert(reader, (step, trace));
-        } else if other_step < step
-            && !is_other_delayed
-            && other.partition != trace.partition
-            && faulted.contains(&trace.partition)
-        {
-            window.count(
-                RowKind::DeliveredOutOfOrder,
-                Some(&trace.partition.topic),
-                Some(reader),
-                |window| {
-                    let text =
-                        format!("{trace} is written before {other}, but fetched after it, at step {step}.");
-                    window.example(text, &[step, other_step])
-                },
-            );
-        }
-    }
-}
-
-/// Ignores the records of earlier tests: skipping those is the usual reason to start at the latest offset.
-fn count_skipped<'a>(window: &mut Window<'a>, attempts: &CommitAttempts<'a>) {
+fn ledger<'a>(window: &Window<'a>) -> ReadLedger<'a> {
+    let traces = window.deliveries.iter().map(|it| &window.evidence.traces.all[it.trace]);
+    let delivered: SortedSet<_> = traces.map(|trace| (trace.partition, trace.offset)).collect();
+    let mut ledger = ReadLedger::new();
     let mut assignments = SortedMap::new();
-    let mut starts = SortedMap::<_, SortedMap<_, _>>::new();
-    for (entry, fact) in window.facts() {
-        let step = entry.step.number;
-        if !assigned(fact).is_empty() {
-            assignments.insert(window.evidence.clients.at(step), step);
-        } else if let Fact::StartedAtEnd { partition, offset } = fact {
-            let assigned_at = assignments.get(&window.evidence.clients.at(step)).copied().unwrap_or(0);
-            starts
-                .entry(partition)
-                .or_default()
-                .insert(reader_at(window, step), (step, *offset, assigned_at));
-        }
-    }
-    for trace in window.stored().chain(window.setup.clone()) {
-        for (reader, &(step, offset, assigned_at)) in starts.get(&trace.partition).into_iter().flatten() {
-            let is_passed = trace.offset < offset
-                && trace.history.written.step < step
-                && trace.incarnation == window.evidence.incarnation_at(&trace.partition.topic, step);
-            let commit = commit_by(trace, reader).map(|commit| commit.step);
-            if !is_passed
-                || commit.into_iter().chain(attempts.first_covering(reader, trace)).any(|it| it < step)
-            {
-                continue;
-            }
-            // A member discards prefetched records with its assignment, so earlier deliveries do not count.
-            let role = window.entry(step).role;
-            let received =
-                receipt(window, trace, reader, |it| it >= assigned_at && window.entry(it).role == role);
-            window.has_ambiguous_deliveries |= received == Receipt::Possible;
-            if received != Receipt::None {
-                continue;
-            }
-            window.count(RowKind::Skipped, Some(&trace.partition.topic), Some(reader.clone()), |window| {
-                let client = window.evidence.clients.name_at(step);
-                let mut text =
-                    format!("{client} fetches from the latest offset at step {step}, past {trace}.");
-                if receipt(window, trace, reader, |it| it < assigned_at) == Receipt::Certain {
-                    text += " The record was fetched before the last assignment, but not committed.";
-                }
-                window.example(text, &[step, trace.history.written.step])
-            });
-        }
-    }
-}
-
-fn count_undelivered(window: &mut Window<'_>) {
-    let readers = readers_by_topic(window);
-    for trace in window.setup.clone() {
-        for reader in readers.get(&*trace.partition.topic).into_iter().flat_map(SortedMap::keys) {
-            count_committed_past(window, trace, reader);
-        }
-    }
-    let fetches = window.entries.iter().filter(|it| it.step.request == Some(crate::Request::Fetch));
-    let faulted: SortedSet<_> = fetches.flat_map(|it| &it.disruption.partitions).collect();
-    for trace in window.stored() {
-        let topic = &*trace.partition.topic;
-        let written = trace.history.written.step;
-        let describe =
-            |window: &Window<'_>| format!("{trace} is stored {}.", window.time_before_end(written));
-        let Some(readers) = readers.get(topic) else {
-            if trace.history.delivered.iter().all(|event| !is_received_in_time(window, event.step)) {
-                window.count(RowKind::Undelivered, Some(topic), None, |it| {
-                    it.example(describe(it), &[written])
-                });
-            }
-            continue;
-        };
-        for (reader, partitions) in readers {
-            if count_committed_past(window, trace, reader)
-                || receipt(window, trace, reader, |step| is_received_in_time(window, step)) != Receipt::None
-            {
-                continue;
-            }
-            let is_unread = !partitions.contains(&trace.partition) && !faulted.contains(&trace.partition);
-            let kind = if is_unread && !is_subscriber(window, topic, reader) {
-                RowKind::UnreadPartition
-            } else {
-                RowKind::Undelivered
-            };
-            window.count(kind, Some(topic), Some(reader.clone()), |window| {
-                let example =
-                    window.example(describe(window) + &last_group_request(window, reader), &[written]);
-                Example { client: None, ..example }
-            });
-        }
-    }
-}
-
-/// Returns whether the reader committed past the record without ever receiving it.
-fn count_committed_past<'a>(window: &mut Window<'a>, trace: &'a Trace<'a>, reader: &Actor) -> bool {
-    let Some(commit) = commit_by(trace, reader).filter(|commit| window.steps.contains(&commit.step)) else {
-        return false;
-    };
-    let received = receipt(window, trace, reader, |_| true);
-    window.has_ambiguous_deliveries |= received == Receipt::Possible;
-    if received == Receipt::None {
-        window.count(
-            RowKind::CommittedUndelivered,
-            Some(&trace.partition.topic),
-            Some(reader.clone()),
-            |window| {
-                let text = format!("{} commits past {trace} at step {}.", commit.client, commit.step);
-                window.example(text, &[commit.step, trace.history.written.step])
-            },
-        );
-    }
-    received == Receipt::None
-}
-
-/// Ignores groups that sent no commit at all, as is common for a test's own consumer.
-fn count_uncommitted<'a>(window: &mut Window<'a>, attempts: &CommitAttempts<'a>) {
-    let mut committers: SortedSet<_> = attempts.commits.keys().map(|(group, _)| group.clone()).collect();
-    committers.extend(attempts.acknowledgements.keys().map(|(group, ..)| group.clone()));
-    let mut known = SortedSet::new();
-    for delivery in window.deliveries.clone() {
-        let trace = &window.evidence.traces.all[delivery.trace];
-        let reader = reader_at(window, delivery.step);
-        if !committers.contains(&reader) {
-            continue;
-        }
-        let is_acknowledged = attempts.settled.contains(&(reader.clone(), trace.partition, trace.offset));
-        let may_be_committed = commit_by(trace, &reader).is_some_and(|commit| commit.step < horizon(window))
-            || trace.history.committed.len() >= RECORD_EVENTS_MAX;
-        if !is_acknowledged && !may_be_committed && known.insert((delivery.trace, reader.clone())) {
-            window.count(
-                RowKind::Uncommitted,
-                Some(&trace.partition.topic),
-                Some(reader.clone()),
-                |window| {
-                    let text = format!("{trace} is fetched {}.", window.time_before_end(delivery.step));
-                    window.example(text + &last_group_request(window, &reader), &[delivery.step])
-                },
-            );
-        }
-    }
-}
-
-/// The consumers of each topic that were active in the window, with the partitions that they used.
-fn readers_by_topic<'a>(
-    window: &Window<'a>,
-) -> SortedMap<&'a str, SortedMap<Actor, SortedSet<&'a PartitionName>>> {
-    let mut readers = SortedMap::<&str, SortedMap<_, SortedSet<_>>>::new();
     for (entry, fact) in window.facts().filter(|(_, fact)| !matches!(fact, Fact::Wrote(_))) {
-        for partition in assigned(fact).iter().chain(fact.partition()) {
-            let reader = reader_at(window, entry.step.number);
-            readers.entry(&partition.topic).or_default().entry(reader).or_default().insert(partition);
+        let step = entry.step.number;
+        let assigned_at = assignments.entry(window.evidence.clients.at(step)).or_insert(0);
+        for partition in partitions(fact) {
+            let reader = ledger.entry(&partition.topic).or_default().entry(window.reader_at(step));
+            let reads = reader.or_default().entry(partition.index).or_default();
+            let committed = reads.commits.last_key_value().map_or(i64::MIN, |(next, _)| *next);
+            match fact {
+                Fact::Assigned(_) => *assigned_at = step,
+                Fact::StartedAtEnd { offset, .. } => {
+                    reads.start =
+                        Some(LatestStart { step, skipped: committed..*offset, assigned_at: *assigned_at });
+                }
+                Fact::Committed { next, .. } if *next > committed => {
+                    reads.commits.insert(*next, step);
+                }
+                Fact::Acknowledged { offsets, .. } if !offsets.is_empty() => {
+                    for &(_, offset) in
+                        delivered.range((partition, *offsets.start())..=(partition, *offsets.end()))
+                    {
+                        reads.acknowledgements.entry(offset).or_insert(step);
+                        if fact.is_final_acknowledgement() && entry.disruption.failure.is_none() {
+                            reads.settled.insert(offset);
+                        }
+                    }
+                }
+                _ => {}
+            }
         }
     }
     // A member that joined before the test may have sent only heartbeats since.
@@ -290,27 +100,209 @@ fn readers_by_topic<'a>(
     for topic in window.stored().map(|trace| &*trace.partition.topic).collect::<SortedSet<_>>() {
         for group in window.evidence.members.get(topic).into_iter().flat_map(SortedMap::keys) {
             if active.contains(&SessionKind::Group(group.to_string())) {
-                readers.entry(topic).or_default().entry(Actor::Group(group.to_string())).or_default();
+                ledger.entry(topic).or_default().entry(Actor::Group(group.to_string())).or_default();
             }
         }
     }
-    readers
+    ledger
 }
 
-/// The step by which pending work must be done. Work that a concurrent test finishes later is not reported.
-const fn horizon(window: &Window<'_>) -> usize {
-    if window.has_concurrent_tests { usize::MAX } else { window.steps.end }
+/// Counts the rows about the records that a consumer received.
+fn count_delivered(window: &Window<'_>, ledger: &ReadLedger<'_>, tally: &mut Tally) {
+    let deaths: Vec<_> = window.entries.iter().filter(|it| it.event == Some(Event::ServiceDied)).collect();
+    let faulted: SortedSet<_> = window.entries.iter().flat_map(|it| &it.disruption.partitions).collect();
+    // A group that sends no commit at all, as is common for a test's own consumer, leaves nothing uncommitted.
+    let has_commits = |it: &PartitionReads| !it.commits.is_empty() || !it.acknowledgements.is_empty();
+    let committers = ledger.values().flatten().filter(|(_, reads)| reads.values().any(has_commits));
+    let committers: SortedSet<_> = committers.map(|(reader, _)| reader).collect();
+    let mut first_fetches = SortedMap::<_, SortedMap<_, usize>>::new();
+    let mut redelivered = SortedSet::new();
+    let mut newest = SortedMap::new();
+    for delivery in window.deliveries.iter().filter(|it| window.has_response(it.step)) {
+        let step = delivery.step;
+        let trace = &window.evidence.traces.all[delivery.trace];
+        let reader = window.reader_at(step);
+        let reads = &ledger[&*trace.partition.topic][&reader][&trace.partition.index];
+        let record = Consumption { window, trace, reader: &reader };
+        let fetches = first_fetches.entry((delivery.trace, reader.clone())).or_default();
+        if fetches.is_empty() {
+            record.count_aborted(tally, delivery);
+            let (other_step, other) = *newest.entry(reader.clone()).or_insert((step, trace));
+            if trace.history.written.step >= other.history.written.step {
+                newest.insert(reader.clone(), (step, trace));
+            } else if faulted.contains(&trace.partition) {
+                record.count_overtaken(tally, step, other, other_step);
+            }
+            if window.is_complete && committers.contains(&reader) && !reads.settled.contains(&trace.offset) {
+                record.count_uncommitted(tally, step);
+            }
+        }
+        // Separate consumers without a group each read the topic in their own right.
+        let instance = matches!(reader, Actor::Client(_)).then(|| window.evidence.clients.at(step));
+        let first = *fetches.entry(instance).or_insert(step);
+        if first < step && redelivered.insert((delivery.trace, reader.clone())) {
+            record.count_redelivered(tally, reads, &deaths, [first, step]);
+        }
+    }
 }
 
-fn is_received_in_time(window: &Window<'_>, fetch_step: usize) -> bool {
-    window.has_concurrent_tests
-        || (fetch_step < window.steps.end && !is_response_pending(window.entry(fetch_step), window.activity))
+/// Ignores the records of earlier tests: skipping those is the usual reason to start at the latest offset.
+fn count_undelivered<'a>(window: &Window<'a>, ledger: &ReadLedger<'a>, tally: &mut Tally) {
+    let fetches = window.entries.iter().filter(|it| it.step.request == Some(crate::Request::Fetch));
+    let faulted: SortedSet<_> = fetches.flat_map(|it| &it.disruption.partitions).collect();
+    // A delivery that a concurrent test finishes later is not reported.
+    let is_in_time = |step: usize| window.has_concurrent_tests || window.has_response(step);
+    for trace in window.stored().chain(window.setup.iter().copied()) {
+        let topic = &*trace.partition.topic;
+        let written = trace.history.written.step;
+        let is_setup = written < window.steps.start;
+        let describe = || format!("{trace} is stored {}.", window.time_before_end(written));
+        let Some(readers) = ledger.get(topic) else {
+            if !is_setup && !trace.history.delivered.iter().any(|event| is_in_time(event.step)) {
+                tally.count(RowKind::Undelivered, Some(topic), None, || Example::new(describe(), &[written]));
+            }
+            continue;
+        };
+        for (reader, partitions) in readers {
+            let record = Consumption { window, trace, reader };
+            let reads = partitions.get(&trace.partition.index);
+            if let Some(start) = reads.and_then(|it| it.start.as_ref()) {
+                record.count_skipped(tally, start);
+            }
+            if let Some(commit) = record.commit().filter(|it| window.steps.contains(&it.step))
+                && record.confirm_loss(tally, |_| true)
+            {
+                record.count(tally, RowKind::CommittedUndelivered, &[commit.step, written], || {
+                    format!("{} commits past {trace} at step {}.", commit.client, commit.step)
+                });
+            } else if !is_setup && record.receipt(is_in_time) == Receipt::None {
+                let is_unread = reads.is_none()
+                    && !faulted.contains(&trace.partition)
+                    && !is_subscriber(window, topic, reader);
+                let kind = if is_unread { RowKind::UnreadPartition } else { RowKind::Undelivered };
+                record.count(tally, kind, &[written], || describe() + &last_group_request(window, reader));
+            }
+        }
+    }
 }
 
-fn reader_at(window: &Window<'_>, step: usize) -> Actor {
-    let entry = window.entry(step);
-    let group = entry.group.as_ref().or_else(|| window.evidence.clients.group_at(step));
-    group.map_or_else(|| Actor::Client(entry.step.lane.to_string()), |group| Actor::Group(group.clone()))
+impl Consumption<'_> {
+    fn count(&self, tally: &mut Tally, kind: RowKind, steps: &[usize], text: impl FnOnce() -> String) {
+        tally.count(kind, Some(&self.trace.partition.topic), Some(self.reader), || {
+            Example::new(text(), steps)
+        });
+    }
+
+    fn count_aborted(&self, tally: &mut Tally, delivery: &Delivery) {
+        let trace = self.trace;
+        let step = delivery.step;
+        if let (Transaction::Aborted { step: abort }, Some(true)) =
+            (trace.transaction, delivery.includes_aborted)
+        {
+            self.count(tally, RowKind::AbortedRead, &[step, abort], || {
+                format!(
+                    "{trace} is fetched with read_uncommitted at step {step}, and aborted at step {abort}."
+                )
+            });
+        }
+    }
+
+    fn count_overtaken(&self, tally: &mut Tally, step: usize, newer: &Trace<'_>, newer_step: usize) {
+        // A delayed response can reach the client after those of later steps.
+        if newer_step < step && !self.window.is_delayed(newer_step) && newer.partition != self.trace.partition
+        {
+            self.count(tally, RowKind::DeliveredOutOfOrder, &[step, newer_step], || {
+                format!("{} is written before {newer}, but fetched after it, at step {step}.", self.trace)
+            });
+        }
+    }
+
+    fn count_uncommitted(&self, tally: &mut Tally, step: usize) {
+        let Self { window, trace, reader } = *self;
+        let is_in_time = |commit: &RecordEvent| window.has_concurrent_tests || commit.step < window.steps.end;
+        if !self.commit().is_some_and(is_in_time) && trace.history.committed.len() < RECORD_EVENTS_MAX {
+            self.count(tally, RowKind::Uncommitted, &[step], || {
+                let last_request = last_group_request(window, reader);
+                format!("{trace} is fetched {}.{last_request}", window.time_before_end(step))
+            });
+        }
+    }
+
+    fn count_redelivered(
+        &self,
+        tally: &mut Tally,
+        reads: &PartitionReads,
+        deaths: &[&Entry],
+        steps: [usize; 2],
+    ) {
+        let Self { window, trace, .. } = *self;
+        let [first, second] = steps;
+        let deaths = if window.entry(first).role == ClientRole::Service { deaths } else { &[] };
+        let death = within(deaths, &(first..second), |it| it.step.number).first().map(|it| it.step.number);
+        let commit = reads.commits.range(trace.offset + 1..).next().map(|(_, step)| step);
+        let attempt = commit.or_else(|| reads.acknowledgements.get(&trace.offset)).filter(|it| **it < second);
+        let kind =
+            if death.is_some() && attempt.is_none() { RowKind::Refetched } else { RowKind::DeliveredTwice };
+        self.count(tally, kind, &[second, first], || {
+            let context = match (attempt, death) {
+                (Some(step), _) => window.describe(*step),
+                (None, Some(step)) => {
+                    format!("A service dies at step {step}, so it may have been processed only once.")
+                }
+                (None, None) => "Clients fetch ahead, so it may have been processed only once.".to_owned(),
+            };
+            format!("{trace} is fetched at step {first} and again at step {second}. {context}")
+        });
+    }
+
+    fn count_skipped(&self, tally: &mut Tally, start: &LatestStart) {
+        let Self { window, trace, .. } = *self;
+        let LatestStart { step, assigned_at, .. } = *start;
+        let is_passed = start.skipped.contains(&trace.offset)
+            && trace.history.written.step < step
+            && trace.incarnation == window.evidence.traces.incarnation_at(&trace.partition.topic, step)
+            && self.commit().is_none_or(|commit| commit.step >= step);
+        // A member discards prefetched records with its assignment, so earlier deliveries do not count.
+        let is_retained = |it: usize| it >= assigned_at && window.entry(it).role == window.entry(step).role;
+        if is_passed && self.confirm_loss(tally, is_retained) {
+            self.count(tally, RowKind::Skipped, &[step, trace.history.written.step], || {
+                let client = window.evidence.clients.name_at(step);
+                let mut text =
+                    format!("{client} fetches from the latest offset at step {step}, past {trace}.");
+                if self.receipt(|it| it < assigned_at) == Receipt::Certain {
+                    text += " The record was fetched before the last assignment, but not committed.";
+                }
+                text
+            });
+        }
+    }
+
+    /// Returns whether the reader certainly missed the record. If that is ambiguous, marks losses as unknown.
+    fn confirm_loss(&self, tally: &mut Tally, is_selected: impl Fn(usize) -> bool) -> bool {
+        let receipt = self.receipt(is_selected);
+        tally.has_ambiguous_deliveries |= receipt == Receipt::Possible;
+        receipt == Receipt::None
+    }
+
+    /// Whether the reader received the record at one of the steps that `is_selected` accepts.
+    fn receipt(&self, is_selected: impl Fn(usize) -> bool) -> Receipt {
+        let topic = &self.trace.partition.topic;
+        let classify = |event: &RecordEvent| match self.reader {
+            Actor::Client(id) if event.client == *id => Receipt::Certain,
+            Actor::Group(group) if event.group.as_ref() == Some(group) => Receipt::Certain,
+            Actor::Group(group) if may_be_member(self.window, topic, group, event) => Receipt::Possible,
+            _ => Receipt::None,
+        };
+        let events = &self.trace.history.delivered;
+        let unlisted = if events.len() >= RECORD_EVENTS_MAX { Receipt::Possible } else { Receipt::None };
+        events.iter().filter(|event| is_selected(event.step)).map(classify).fold(unlisted, Receipt::max)
+    }
+
+    /// The reader's first successful commit of the record.
+    fn commit(&self) -> Option<&RecordEvent> {
+        let Actor::Group(group) = self.reader else { return None };
+        self.trace.history.committed.iter().find(|event| event.group.as_ref() == Some(group))
+    }
 }
 
 /// Whether a group coordinator chooses the reader's partitions of this topic.
@@ -323,26 +315,6 @@ fn is_subscriber(window: &Window<'_>, topic: &str, reader: &Actor) -> bool {
     })
 }
 
-/// Whether the reader received the record at one of the steps that `is_selected` accepts.
-fn receipt(
-    window: &Window<'_>,
-    trace: &Trace<'_>,
-    reader: &Actor,
-    is_selected: impl Fn(usize) -> bool,
-) -> Receipt {
-    let classify = |event: &RecordEvent| match reader {
-        Actor::Client(id) if event.client == *id => Receipt::Certain,
-        Actor::Group(group) if event.group.as_ref() == Some(group) => Receipt::Certain,
-        Actor::Group(group) if may_be_member(window, &trace.partition.topic, group, event) => {
-            Receipt::Possible
-        }
-        _ => Receipt::None,
-    };
-    let events = &trace.history.delivered;
-    let unlisted = if events.len() >= RECORD_EVENTS_MAX { Receipt::Possible } else { Receipt::None };
-    events.iter().filter(|event| is_selected(event.step)).map(classify).fold(unlisted, Receipt::max)
-}
-
 fn may_be_member(window: &Window<'_>, topic: &str, group: &str, fetch: &RecordEvent) -> bool {
     let Some(members) = window.evidence.members.get(topic).and_then(|groups| groups.get(group)) else {
         return fetch.group.is_none();
@@ -351,51 +323,4 @@ fn may_be_member(window: &Window<'_>, topic: &str, group: &str, fetch: &RecordEv
     // One client can serve several groups over the same connections.
     members.instances.contains(&window.evidence.clients.at(fetch.step))
         || (fetch.group.is_none() && members.ids.contains(&(&entry.step.lane, entry.role)))
-}
-
-fn commit_by<'a>(trace: &'a Trace<'_>, reader: &Actor) -> Option<&'a RecordEvent> {
-    let Actor::Group(group) = reader else { return None };
-    trace.history.committed.iter().find(|event| event.group.as_ref() == Some(group))
-}
-
-impl<'a> CommitAttempts<'a> {
-    fn of(window: &Window<'a>) -> Self {
-        let traces = window.deliveries.iter().map(|it| &window.evidence.traces.all[it.trace]);
-        let delivered: SortedMap<_, _> =
-            traces.map(|trace| ((trace.partition, trace.offset), trace)).collect();
-        let mut all = Self::default();
-        for (entry, fact) in window.facts() {
-            let step = entry.step.number;
-            match fact {
-                Fact::Committed { partition, next, .. } => {
-                    let highest_offset = next.saturating_sub(1);
-                    let attempts = all.commits.entry((reader_at(window, step), partition)).or_default();
-                    if attempts.last().is_none_or(|last| last.highest_offset < highest_offset) {
-                        attempts.push(CommitAttempt { step, highest_offset });
-                    }
-                }
-                Fact::Acknowledged { partition, offsets, .. } if !offsets.is_empty() => {
-                    for (_, trace) in
-                        delivered.range((partition, *offsets.start())..=(partition, *offsets.end()))
-                    {
-                        let key = (reader_at(window, step), partition, trace.offset);
-                        if fact.is_final_acknowledgement() && entry.disruption.failure.is_none() {
-                            all.settled.insert(key.clone());
-                        }
-                        all.acknowledgements.entry(key).or_insert(step);
-                    }
-                }
-                _ => {}
-            }
-        }
-        all
-    }
-
-    /// The step of the reader's first attempt that covers the record.
-    fn first_covering(&self, reader: &Actor, trace: &Trace<'a>) -> Option<usize> {
-        let Some(attempts) = self.commits.get(&(reader.clone(), trace.partition)) else {
-            return self.acknowledgements.get(&(reader.clone(), trace.partition, trace.offset)).copied();
-        };
-        attempts.get(attempts.partition_point(|it| it.highest_offset < trace.offset)).map(|it| it.step)
-    }
 }

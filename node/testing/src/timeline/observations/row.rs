@@ -1,127 +1,89 @@
 //! The rows of a report. docs/test-results.md has a section for each [`RowKind`].
 
 use crate::timeline::{Cause, Finding};
+use highwater_core::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// What a row counts, ordered from the gravest kind to the mildest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum RowKind {
+/// Declares each kind once, so that `RowKind::ALL` cannot miss one.
+macro_rules! row_kinds {
+    ($($(#[$doc:meta])* $kind:ident => $label:literal,)*) => {
+        /// What a row counts, ordered from the gravest kind to the mildest.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[serde(rename_all = "kebab-case")]
+        pub enum RowKind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl RowKind {
+            /// Every kind, gravest first.
+            pub const ALL: [Self; 25] = [$(Self::$kind),*];
+
+            /// The row's title, which is also its heading in the manual.
+            pub const fn label(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $label,)*
+                }
+            }
+        }
+    };
+}
+
+row_kinds! {
     /// Every write of a record failed.
-    NeverStored,
+    NeverStored => "never stored",
     /// A record exists only in aborted transactions.
-    Aborted,
+    Aborted => "aborted and never committed",
     /// Two different records were acknowledged at one offset.
-    OffsetReused,
+    OffsetReused => "offset reused",
     /// A group committed past a record that it never received.
-    CommittedUndelivered,
+    CommittedUndelivered => "committed but never delivered",
     /// A consumer jumped to the latest offset, past uncommitted records.
-    Skipped,
+    Skipped => "skipped",
     /// A fault matches a known limit of the client's library.
-    ClientLimit,
+    ClientLimit => "known client limit",
     /// A consumer without a group read other partitions of the topic, but not this one.
-    UnreadPartition,
+    UnreadPartition => "partition not read",
     /// A `read_uncommitted` consumer received an aborted record.
-    AbortedRead,
+    AbortedRead => "aborted but delivered",
     /// Every write of a record failed, and its key was then stored in another topic.
-    StoredElsewhere,
+    StoredElsewhere => "stored in another topic",
     /// A later record overtook one whose first write failed.
-    StoredOutOfOrder,
+    StoredOutOfOrder => "stored out of order",
     /// The retry of a failed write succeeded only after the test had ended.
-    StoredLate,
+    StoredLate => "stored after the test",
     /// A client made no progress after a failed request.
-    Stopped,
+    Stopped => "no progress after an error",
     /// The journal does not show whether a record was stored.
-    Unconfirmed,
+    Unconfirmed => "outcome unknown",
     /// A failed write has no recognisable retry, yet its topic has as many records as in passing runs.
-    FailedWrite,
+    FailedWrite => "failed write",
     /// A topic received fewer records than in any passing run.
-    FewerStored,
+    FewerStored => "fewer records",
     /// A record repeats the key and value of another in its topic.
-    StoredTwice,
+    StoredTwice => "stored twice",
     /// A consumer received the same offset again.
-    DeliveredTwice,
+    DeliveredTwice => "delivered twice",
     /// A delay, hold or outage outlasted the test.
-    FaultActive,
+    FaultActive => "ended during a fault",
     /// A consumer of the topic had not received a record by the end.
-    Undelivered,
+    Undelivered => "not delivered",
     /// A consumer received a record after a newer one from another partition.
-    DeliveredOutOfOrder,
+    DeliveredOutOfOrder => "delivered out of order",
     /// A group had not committed a delivered record by the end.
-    Uncommitted,
+    Uncommitted => "left uncommitted",
     /// A topic received more records than in any passing run.
-    MoreStored,
+    MoreStored => "more records",
     /// A topic has another number of partitions than in passing runs.
-    PartitionCount,
+    PartitionCount => "different partition count",
     /// A restarted service fetched records again that it had never tried to commit.
-    Refetched,
+    Refetched => "fetched again after a restart",
     /// A failed write is followed by an equal record with another timestamp.
-    AssumedRetry,
+    AssumedRetry => "assumed retry",
 }
 
 impl RowKind {
-    /// Every kind, gravest first.
-    pub const ALL: [Self; 25] = [
-        Self::NeverStored,
-        Self::Aborted,
-        Self::OffsetReused,
-        Self::CommittedUndelivered,
-        Self::Skipped,
-        Self::ClientLimit,
-        Self::UnreadPartition,
-        Self::AbortedRead,
-        Self::StoredElsewhere,
-        Self::StoredOutOfOrder,
-        Self::StoredLate,
-        Self::Stopped,
-        Self::Unconfirmed,
-        Self::FailedWrite,
-        Self::FewerStored,
-        Self::StoredTwice,
-        Self::DeliveredTwice,
-        Self::FaultActive,
-        Self::Undelivered,
-        Self::DeliveredOutOfOrder,
-        Self::Uncommitted,
-        Self::MoreStored,
-        Self::PartitionCount,
-        Self::Refetched,
-        Self::AssumedRetry,
-    ];
-
-    /// The row's title, which is also its heading in the manual.
-    pub const fn label(self) -> &'static str {
-        match self {
-            Self::NeverStored => "never stored",
-            Self::Aborted => "aborted and never committed",
-            Self::CommittedUndelivered => "committed but never delivered",
-            Self::OffsetReused => "offset reused",
-            Self::Skipped => "skipped",
-            Self::ClientLimit => "known client limit",
-            Self::UnreadPartition => "partition not read",
-            Self::AbortedRead => "aborted but delivered",
-            Self::StoredElsewhere => "stored in another topic",
-            Self::StoredOutOfOrder => "stored out of order",
-            Self::StoredLate => "stored after the test",
-            Self::Stopped => "no progress after an error",
-            Self::Unconfirmed => "outcome unknown",
-            Self::StoredTwice => "stored twice",
-            Self::FailedWrite => "failed write",
-            Self::DeliveredTwice => "delivered twice",
-            Self::FaultActive => "ended during a fault",
-            Self::Undelivered => "not delivered",
-            Self::DeliveredOutOfOrder => "delivered out of order",
-            Self::Uncommitted => "left uncommitted",
-            Self::FewerStored => "fewer records",
-            Self::MoreStored => "more records",
-            Self::PartitionCount => "different partition count",
-            Self::Refetched => "fetched again after a restart",
-            Self::AssumedRetry => "assumed retry",
-        }
-    }
-
     /// The section of the manual that explains the row.
     pub fn link(self) -> String {
         format!("docs/test-results.md#{}", self.label().replace(' ', "-"))
@@ -201,6 +163,36 @@ pub(super) struct Example {
     /// The index of the cluster to which `steps` refer.
     pub(super) cluster: usize,
     pub(super) steps: Vec<usize>,
+}
+
+impl Example {
+    pub(super) fn new(text: String, steps: &[usize]) -> Self {
+        Self { text, steps: steps.to_vec(), ..Self::default() }
+    }
+}
+
+/// Collects the rows of one test.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub(super) rows: SortedMap<(RowKind, Option<String>, Option<Actor>), Row>,
+    pub(super) has_ambiguous_deliveries: bool,
+}
+
+impl Tally {
+    /// Counts one occurrence. Calls `example` only for the first occurrence of a row.
+    pub(super) fn count(
+        &mut self,
+        kind: RowKind,
+        topic: Option<&str>,
+        actor: Option<&Actor>,
+        example: impl FnOnce() -> Example,
+    ) -> &mut Row {
+        let entry = self.rows.entry((kind, topic.map(str::to_owned), actor.cloned()));
+        let row =
+            entry.or_insert_with(|| Row { actor: actor.cloned(), ..Row::new(kind, topic, 0, example()) });
+        row.count += 1;
+        row
+    }
 }
 
 impl Row {

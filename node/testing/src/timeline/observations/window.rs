@@ -1,14 +1,14 @@
 //! Selects the steps of one test, and collects the rows that the other modules derive from them.
 
 use super::nesting::Nesting;
-use super::row::{Actor, Example, Row, RowKind};
+use super::row::{Actor, RowKind, Tally};
 use super::{Observed, TopicTotals, progress, reads, seconds, writes};
-use crate::FaultEffect;
+use crate::FaultEffect::{Delay, Hold, KillNode, RefuseLate};
 use crate::nodes::ClientRole;
 use crate::timeline::activity::Activity;
 use crate::timeline::clients::Clients;
 use crate::timeline::details::TestDetails;
-use crate::timeline::journal::{Entry, Event, PartitionCounts};
+use crate::timeline::journal::{Entry, PartitionCounts};
 use crate::timeline::traces::{Delivery, Trace, Traces};
 use crate::timeline::{Fact, Failure, Lane, PartitionName};
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -24,11 +24,9 @@ pub(in crate::timeline) struct Evidence<'a> {
     pub(super) traces: &'a Traces<'a>,
     partition_counts: &'a PartitionCounts,
     /// The stored records by topic and content hash, in the order of their writes.
-    by_content: SortedMap<(&'a str, u64), Vec<&'a Trace<'a>>>,
+    pub(super) by_content: SortedMap<(&'a str, u64), Vec<&'a Trace<'a>>>,
     /// The groups that were ever assigned a partition of each topic.
     pub(super) members: SortedMap<&'a str, SortedMap<&'a str, Members<'a>>>,
-    /// The steps at which each topic was recreated.
-    recreations: SortedMap<&'a str, Vec<usize>>,
 }
 
 /// The past and present members of a group.
@@ -47,15 +45,10 @@ pub(super) struct Window<'a> {
     pub(super) written: &'a [Trace<'a>],
     /// The records that were stored before the test, but not by an unrelated test.
     pub(super) setup: Vec<&'a Trace<'a>>,
-    /// Excludes the responses that a fault still delays at the end.
-    pub(super) deliveries: Vec<&'a Delivery>,
+    pub(super) deliveries: &'a [Delivery],
     pub(super) activity: &'a Activity,
     pub(super) is_complete: bool,
     pub(super) has_concurrent_tests: bool,
-    pub(super) has_ambiguous_deliveries: bool,
-    rows: SortedMap<(RowKind, Option<&'a str>, Option<Actor>), Row>,
-    topics: Vec<TopicTotals>,
-    topic_indexes: SortedMap<&'a str, usize>,
 }
 
 impl<'a> Evidence<'a> {
@@ -72,15 +65,11 @@ impl<'a> Evidence<'a> {
             partition_counts,
             by_content: SortedMap::new(),
             members: SortedMap::new(),
-            recreations: SortedMap::new(),
         };
         for trace in traces.all.iter().filter(|trace| trace.is_stored()) {
             evidence.by_content.entry((&trace.partition.topic, trace.record.hash)).or_default().push(trace);
         }
         for entry in entries {
-            if let Some(Event::TopicRecreated(topic)) = &entry.event {
-                evidence.recreations.entry(topic).or_default().push(entry.step.number);
-            }
             let Some(group) = &entry.group else { continue };
             for partition in entry.facts.iter().flat_map(assigned) {
                 let groups = evidence.members.entry(&partition.topic).or_default();
@@ -125,105 +114,61 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    pub(super) fn stored_with(
-        &'a self,
-        topic: &'a str,
-        hash: u64,
-        steps: &Range<usize>,
-    ) -> &'a [&'a Trace<'a>] {
-        let all = self.by_content.get(&(topic, hash)).map_or(&[][..], Vec::as_slice);
-        within(all, steps, |trace| trace.history.written.step)
-    }
-
-    /// See [`Trace::incarnation`].
-    pub(super) fn incarnation_at(&self, topic: &str, step: usize) -> usize {
-        self.recreations.get(topic).map_or(0, |steps| steps.partition_point(|it| *it < step))
-    }
-
     fn window(&'a self, steps: Range<usize>, activity: &'a Activity, steps_left_out: u64) -> Window<'a> {
         Window {
             evidence: self,
             entries: within(self.entries, &steps, |entry| entry.step.number),
             written: within(&self.traces.all, &steps, |trace| trace.history.written.step),
-            deliveries: within(&self.traces.deliveries, &steps, |delivery| delivery.step)
-                .iter()
-                .filter(|delivery| !is_response_pending(&self.entries[delivery.step - 1], activity))
-                .collect(),
+            deliveries: within(&self.traces.deliveries, &steps, |delivery| delivery.step),
             steps,
             activity,
             is_complete: steps_left_out == 0,
             setup: Vec::new(),
             has_concurrent_tests: false,
-            has_ambiguous_deliveries: false,
-            rows: SortedMap::new(),
-            topics: Vec::new(),
-            topic_indexes: SortedMap::new(),
         }
     }
 }
 
 impl<'a> Window<'a> {
-    fn observe(mut self) -> Observed {
-        for (_, fact) in self.facts() {
-            for partition in assigned(fact).iter().chain(fact.partition()) {
-                self.totals(&partition.topic);
+    fn observe(&self) -> Observed {
+        let mut tally = Tally::default();
+        let ledger = writes::ledger(self);
+        writes::observe(self, &ledger, &mut tally);
+        reads::observe(self, &mut tally);
+        progress::observe(self, &ledger, &mut tally);
+        for row in tally.rows.values_mut() {
+            // A row about a consumer's missing record cites only the producer's step.
+            if row.actor.is_none() || !matches!(row.kind, RowKind::Undelivered | RowKind::UnreadPartition) {
+                row.example.client =
+                    row.example.steps.first().map(|it| self.entry(*it).step.lane.to_string());
             }
         }
-        writes::observe(&mut self);
-        reads::observe(&mut self);
-        progress::observe(&mut self);
-        let mut actors = Vec::new();
-        for entry in self.entries.iter().filter(|entry| entry.step.request.is_some()) {
-            actors.push(Actor::Client(entry.step.lane.to_string()).to_string());
-            actors.extend(
-                self.evidence
-                    .clients
-                    .group_at(entry.step.number)
-                    .map(|it| Actor::Group(it.clone()).to_string()),
-            );
-        }
-        let mut known = SortedSet::new();
-        actors.retain(|actor| known.insert(actor.clone()));
+        let topics = distinct(self.facts().flat_map(|(_, fact)| partitions(fact)).map(|it| &*it.topic));
+        let totals = topics
+            .map(|it| TopicTotals { partitions: self.partition_count(it), ..writes::totals(&ledger, it) });
+        let requests = self.entries.iter().filter(|entry| entry.step.request.is_some());
+        let actors = requests.flat_map(|entry| [client_of(entry), self.reader_at(entry.step.number)]);
         Observed {
-            rows: self.rows.into_values().collect(),
-            topics: self.topics,
-            actors,
+            rows: tally.rows.into_values().collect(),
+            topics: totals.collect(),
+            actors: distinct(actors).map(|actor| actor.to_string()).collect(),
             is_complete: self.is_complete,
             has_concurrent_tests: self.has_concurrent_tests,
-            has_ambiguous_deliveries: self.has_ambiguous_deliveries,
+            has_ambiguous_deliveries: tally.has_ambiguous_deliveries,
             since_fault_ms: self.activity.last_fault_ms.map(|ms| self.activity.end_ms.saturating_sub(ms)),
         }
     }
 
-    /// Counts one occurrence. Calls `example` only for the first occurrence of a row.
-    pub(super) fn count(
-        &mut self,
-        kind: RowKind,
-        topic: Option<&'a str>,
-        actor: Option<Actor>,
-        example: impl FnOnce(&Self) -> Example,
-    ) -> &mut Row {
-        let key = (kind, topic, actor.clone());
-        let example = if self.rows.contains_key(&key) { Example::default() } else { example(self) };
-        let row = self.rows.entry(key).or_insert_with(|| Row { actor, ..Row::new(kind, topic, 0, example) });
-        row.count += 1;
-        row
+    fn partition_count(&self, topic: &str) -> Option<usize> {
+        let counts = self.evidence.partition_counts.get(topic)?;
+        counts.range(0..=self.entries.last()?.serial).next_back().map(|(_, count)| *count)
     }
 
-    pub(super) fn example(&self, text: String, steps: &[usize]) -> Example {
-        let client = steps.first().map(|step| self.entry(*step).step.lane.to_string());
-        Example { text, client, steps: steps.to_vec(), ..Example::default() }
-    }
-
-    pub(super) fn totals(&mut self, topic: &'a str) -> &mut TopicTotals {
-        let index = *self.topic_indexes.entry(topic).or_insert_with(|| {
-            let end = self.entries.last().map_or(0, |entry| entry.serial);
-            let counts = self.evidence.partition_counts.get(topic);
-            let partitions = counts.and_then(|it| it.range(0..=end).last()).map(|(_, count)| *count);
-            self.topics.push(TopicTotals { name: topic.to_owned(), partitions, ..TopicTotals::default() });
-            self.topics.len() - 1
-        });
-        &mut self.topics[index]
+    /// The group of the step's client, or the client itself if its group is unknown.
+    pub(super) fn reader_at(&self, step: usize) -> Actor {
+        let entry = self.entry(step);
+        let group = entry.group.as_ref().or_else(|| self.evidence.clients.group_at(step));
+        group.map_or_else(|| client_of(entry), |group| Actor::Group(group.clone()))
     }
 
     pub(super) fn facts(&self) -> impl Iterator<Item = (&'a Entry, &'a Fact)> + use<'a> {
@@ -233,11 +178,6 @@ impl<'a> Window<'a> {
     /// The records that the window stored. See [`Trace::is_stored`].
     pub(super) fn stored(&self) -> impl Iterator<Item = &'a Trace<'a>> + use<'a> {
         self.written.iter().filter(|trace| trace.is_stored())
-    }
-
-    /// The records with this content that the window stored.
-    pub(super) fn stored_with(&self, topic: &'a str, hash: u64) -> &'a [&'a Trace<'a>] {
-        self.evidence.stored_with(topic, hash, &self.steps)
     }
 
     pub(super) const fn entry(&self, step: usize) -> &'a Entry {
@@ -266,23 +206,41 @@ impl<'a> Window<'a> {
             self.evidence.clients.name_at(number)
         )
     }
+
+    /// Whether the delay, hold or outage that began at this step is certain to last until the end.
+    pub(super) fn is_fault_active(&self, entry: &Entry) -> bool {
+        entry.fault().is_some_and(|fault| {
+            matches!(fault.effect, Delay | Hold | KillNode | RefuseLate)
+                && entry.serial >= self.activity.fault_reset_serial
+                && entry.step.ms + fault.duration().as_millis() as u64 > self.activity.end_ms
+        })
+    }
+
+    pub(super) fn is_delayed(&self, step: usize) -> bool {
+        self.entry(step).fault().is_some_and(|fault| fault.effect == Delay)
+    }
+
+    /// False for a later step, and for a response that a fault still delays at the end.
+    pub(super) fn has_response(&self, step: usize) -> bool {
+        step < self.steps.end && !(self.is_delayed(step) && self.is_fault_active(self.entry(step)))
+    }
 }
 
-/// Whether the delay, hold or outage that began at this step is certain to last until the end.
-pub(super) fn is_fault_active(entry: &Entry, end: &Activity) -> bool {
-    use FaultEffect::{Delay, Hold, KillNode, RefuseLate};
-    entry.fault().is_some_and(|fault| {
-        matches!(fault.effect, Delay | Hold | KillNode | RefuseLate)
-            && entry.serial >= end.fault_reset_serial
-            && entry.step.ms + fault.duration().as_millis() as u64 > end.end_ms
-    })
+pub(super) fn client_of(entry: &Entry) -> Actor {
+    Actor::Client(entry.step.lane.to_string())
 }
 
-pub(super) fn is_response_pending(entry: &Entry, end: &Activity) -> bool {
-    is_fault_active(entry, end) && entry.fault().is_some_and(|fault| fault.effect == FaultEffect::Delay)
+/// Keeps the first occurrence of each item.
+fn distinct<T: Clone + Ord>(items: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+    let mut known = SortedSet::new();
+    items.filter(move |item| known.insert(item.clone()))
 }
 
-pub(super) fn assigned(fact: &Fact) -> &[PartitionName] {
+pub(super) fn partitions(fact: &Fact) -> impl Iterator<Item = &PartitionName> {
+    assigned(fact).iter().chain(fact.partition())
+}
+
+fn assigned(fact: &Fact) -> &[PartitionName] {
     if let Fact::Assigned(partitions) = fact { partitions } else { &[] }
 }
 

@@ -1,21 +1,31 @@
-//! Rows about writes: records that were not stored, stored twice, or stored out of order.
+//! A ledger of each record's writes, and the rows about records that were not stored, stored twice or reordered.
 
-use super::row::{Example, RowKind};
+use super::TopicTotals;
+use super::row::{Example, RowKind, Tally};
 use super::window::{Window, within};
+use crate::nodes::ClientRole;
 use crate::timeline::journal::Entry;
 use crate::timeline::traces::{Trace, Transaction};
-use crate::timeline::{Excerpt, Fact, Stored};
+use crate::timeline::{Excerpt, Fact, Stored, Write};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// All unsuccessful writes of one key and value to one topic.
-struct FailedRecord<'a> {
+/// The writes of one test, by topic and content hash.
+pub(super) type WriteLedger<'a> = SortedMap<(&'a str, u64), RecordWrites<'a>>;
+
+/// All writes of one key and value to one topic.
+pub(super) struct RecordWrites<'a> {
     topic: &'a str,
     record: &'a Excerpt,
-    first_step: usize,
-    last_step: usize,
+    stored: &'a [&'a Trace<'a>],
+    stored_after_test: &'a [&'a Trace<'a>],
+    /// The fingerprints of the copies that each step failed to store.
+    failures: SortedMap<usize, Vec<u64>>,
+    /// Applies only if there are failures.
     outcome: WriteOutcome,
-    /// The fingerprints of the equal records in each request, by step.
-    fingerprints: SortedMap<usize, Vec<u64>>,
+    /// For each address, the last step at which a client saw the write succeed.
+    last_successes: SortedMap<ClientRole, usize>,
+    /// How many copies may be stored at an unknown offset.
+    untraced: usize,
 }
 
 /// Of several outcomes for one record, the greatest counts.
@@ -28,92 +38,93 @@ enum WriteOutcome {
     Unacknowledged,
 }
 
-type FailedRecords<'a> = SortedMap<(&'a str, u64), FailedRecord<'a>>;
-
-pub(super) fn observe(window: &mut Window<'_>) {
-    let failed = failed_records(window);
-    count_duplicates(window);
-    count_unacknowledged(window);
-    count_overtaken(window, &failed);
-    if window.is_complete {
-        count_missing(window, failed);
-    }
-}
-
-fn failed_records<'a>(window: &mut Window<'a>) -> FailedRecords<'a> {
-    let mut failed = FailedRecords::new();
-    let mut add = |topic: &'a str, record: &'a Excerpt, step: usize, outcome: WriteOutcome| {
-        let new = FailedRecord {
-            topic,
-            record,
-            first_step: step,
-            last_step: step,
-            outcome,
-            fingerprints: SortedMap::new(),
-        };
-        let known = failed.entry((topic, record.hash)).or_insert(new);
-        known.first_step = known.first_step.min(step);
-        known.last_step = known.last_step.max(step);
-        known.outcome = known.outcome.max(outcome);
-        known.fingerprints.entry(step).or_default().push(record.fingerprint);
-    };
-    let mut sent_without_acks = Vec::new();
-    for (entry, fact) in window.facts() {
-        let Fact::Wrote(write) = fact else { continue };
-        let topic = &*write.partition.topic;
-        for record in &write.records {
-            match write.stored {
-                Stored::At(_) => {}
-                Stored::No => add(topic, record, entry.step.number, WriteOutcome::Refused),
-                Stored::Unknown if entry.has_failed() => {
-                    add(topic, record, entry.step.number, WriteOutcome::Unacknowledged);
-                }
-                Stored::Unknown => sent_without_acks.push((topic, record.hash)),
+pub(super) fn ledger<'a>(window: &Window<'a>) -> WriteLedger<'a> {
+    let mut ledger = WriteLedger::new();
+    for entry in window.entries {
+        for (write, record) in records_in(entry) {
+            let topic = &*write.partition.topic;
+            let writes = ledger
+                .entry((topic, record.hash))
+                .or_insert_with(|| RecordWrites::new(window, topic, record));
+            if write.stored == Stored::No || (write.stored == Stored::Unknown && entry.has_failed()) {
+                writes.failures.entry(entry.step.number).or_default().push(record.fingerprint);
+            } else if !entry.has_failed() {
+                writes.last_successes.insert(entry.role, entry.step.number);
             }
-            if write.stored == Stored::Unknown && window.stored_with(topic, record.hash).is_empty() {
-                window.totals(topic).untraced += 1;
+            if write.stored == Stored::Unknown {
+                writes.outcome = WriteOutcome::Unacknowledged;
+                writes.untraced += 1;
             }
         }
     }
     for trace in window.written.iter().filter(|trace| !trace.is_stored()) {
-        let outcome = match (trace.transaction, trace.replaced_at) {
+        let Some(writes) = ledger.get_mut(&(&*trace.partition.topic, trace.record.hash)) else { continue };
+        writes.failures.entry(trace.history.written.step).or_default().push(trace.record.fingerprint);
+        writes.outcome = writes.outcome.max(match (trace.transaction, trace.replaced_at) {
             (Transaction::Aborted { step }, _) => WriteOutcome::Aborted { step },
             (_, Some(step)) => WriteOutcome::Replaced { step },
             _ => WriteOutcome::TransactionUnresolved,
-        };
-        add(&trace.partition.topic, trace.record, trace.history.written.step, outcome);
+        });
     }
-    for key in sent_without_acks {
-        if let Some(record) = failed.get_mut(&key) {
-            record.outcome = WriteOutcome::Unacknowledged;
-        }
-    }
-    failed
+    ledger
 }
 
-fn count_missing<'a>(window: &mut Window<'a>, failed: FailedRecords<'a>) {
+fn records_in(entry: &Entry) -> impl Iterator<Item = (&Write, &Excerpt)> {
+    let writes =
+        entry.facts.iter().filter_map(|fact| if let Fact::Wrote(it) = fact { Some(it) } else { None });
+    writes.flat_map(|write| write.records.iter().map(move |record| (write, record)))
+}
+
+pub(super) fn totals<'a>(ledger: &WriteLedger<'a>, topic: &'a str) -> TopicTotals {
+    let mut totals = TopicTotals { name: topic.to_owned(), ..TopicTotals::default() };
+    for (_, writes) in ledger.range((topic, 0)..=(topic, u64::MAX)) {
+        totals.stored += writes.stored.len();
+        totals.duplicates += duplicates(writes.stored).count();
+        if writes.stored.is_empty() {
+            totals.untraced += writes.untraced;
+        } else if writes.last_successes.is_empty() {
+            totals.unacknowledged += 1;
+        }
+    }
+    totals
+}
+
+/// Whether the step is a write whose records were all acknowledged later through the same address. The retry
+/// may come from a new producer with another `client.id`.
+pub(super) fn is_retried<'a>(ledger: &WriteLedger<'a>, failed: &'a Entry) -> bool {
+    let records = records_in(failed).map(|(write, record)| &ledger[&(&*write.partition.topic, record.hash)]);
+    let earliest = records.map(|writes| writes.last_successes.get(&failed.role)).min().flatten();
+    earliest.is_some_and(|step| *step > failed.step.number)
+}
+
+pub(super) fn observe<'a>(window: &Window<'a>, ledger: &WriteLedger<'a>, tally: &mut Tally) {
+    count_duplicates(window, ledger, tally);
+    count_overtaken(window, ledger, tally);
+    if window.is_complete {
+        count_missing(window, ledger, tally);
+    }
+}
+
+fn count_missing<'a>(window: &Window<'a>, ledger: &WriteLedger<'a>, tally: &mut Tally) {
     // For each key, the last record that each topic stored with it.
     let mut by_key = SortedMap::<u64, SortedMap<&str, &Trace<'_>>>::new();
     for (key, trace) in window.stored().filter_map(|trace| Some((trace.record.link()?, trace))) {
         by_key.entry(key).or_default().insert(&trace.partition.topic, trace);
     }
-    let mut failed: Vec<_> = failed.into_values().collect();
-    let is_key_missing = |failed: &FailedRecord<'_>| {
+    let mut failed: Vec<_> = ledger.values().filter(|it| !it.failures.is_empty()).collect();
+    failed.retain(|it| !it.is_retried_by(window, it.stored));
+    let is_key_missing = |failed: &RecordWrites<'_>| {
         failed.record.key_hash.is_some_and(|key| {
             let last = by_key.get(&key).and_then(|topics| topics.get(failed.topic));
             last.is_none_or(|it| {
-                it.history.written.step < failed.last_step && it.record.hash != failed.record.hash
+                it.history.written.step < failed.last_failure() && it.record.hash != failed.record.hash
             })
         })
     };
     // Such a record cannot have been retried with another value, so it is the better example.
-    failed.sort_by_key(|it| (!is_key_missing(it), it.first_step));
+    failed.sort_by_key(|it| (!is_key_missing(it), it.first_failure()));
     for failed in failed {
-        let equal = window.stored_with(failed.topic, failed.record.hash);
-        if failed.is_retried_by(window, equal) {
-            continue;
-        }
-        let afterwards = failed.stored_afterwards(window);
+        let afterwards = failed.stored_after_test;
         let is_late = failed.is_retried_by(window, afterwards);
         // The write may belong to a test that is still running.
         if is_late && window.has_concurrent_tests {
@@ -122,9 +133,9 @@ fn count_missing<'a>(window: &mut Window<'a>, failed: FailedRecords<'a>) {
         let same_key =
             failed.record.link().and_then(|key| by_key.get(&key)).into_iter().flat_map(SortedMap::values);
         let elsewhere = same_key.copied().filter(|it| *it.partition.topic != *failed.topic);
-        let later: Vec<_> = elsewhere.filter(|it| it.history.written.step > failed.last_step).collect();
+        let later: Vec<_> = elsewhere.filter(|it| it.history.written.step > failed.last_failure()).collect();
         let kind = match failed.outcome {
-            _ if failed.is_resent_as(window, equal) => RowKind::AssumedRetry,
+            _ if failed.is_resent(window) => RowKind::AssumedRetry,
             WriteOutcome::TransactionUnresolved | WriteOutcome::Unacknowledged => RowKind::Unconfirmed,
             _ if is_late => RowKind::StoredLate,
             _ if failed.may_be_stored(window) || (window.has_concurrent_tests && !afterwards.is_empty()) => {
@@ -135,45 +146,62 @@ fn count_missing<'a>(window: &mut Window<'a>, failed: FailedRecords<'a>) {
             WriteOutcome::Aborted { .. } => RowKind::Aborted,
             WriteOutcome::Refused => RowKind::NeverStored,
         };
-        let row =
-            window.count(kind, Some(failed.topic), None, |window| describe_missing(window, &failed, &later));
+        let row = tally.count(kind, Some(failed.topic), None, || describe_missing(window, failed, &later));
         row.count += failed.copies() - 1;
-        if is_key_missing(&failed) {
+        if is_key_missing(failed) {
             row.keys_missing += failed.copies();
         }
         row.other_topics.extend(later.iter().map(|it| it.partition.topic.to_string()));
     }
 }
 
-impl<'a> FailedRecord<'a> {
+impl<'a> RecordWrites<'a> {
+    fn new(window: &Window<'a>, topic: &'a str, record: &'a Excerpt) -> Self {
+        let all = window.evidence.by_content.get(&(topic, record.hash)).map_or(&[][..], Vec::as_slice);
+        Self {
+            topic,
+            record,
+            stored: within(all, &window.steps, |it| it.history.written.step),
+            stored_after_test: within(all, &(window.steps.end..usize::MAX), |it| it.history.written.step),
+            failures: SortedMap::new(),
+            outcome: WriteOutcome::Refused,
+            last_successes: SortedMap::new(),
+            untraced: 0,
+        }
+    }
+
+    /// The step of the first failed write. Panics if no write failed.
+    fn first_failure(&self) -> usize {
+        *self.failures.keys().next().expect("a write has failed")
+    }
+
+    fn last_failure(&self) -> usize {
+        *self.failures.keys().next_back().expect("a write has failed")
+    }
+
     /// A lower bound: equal records in separate requests may be retries, but those in one request are not.
     fn copies(&self) -> usize {
-        self.fingerprints.values().map(Vec::len).max().unwrap_or(1)
+        self.failures.values().map(Vec::len).max().unwrap_or(1)
     }
 
     /// False if every equal record had been acknowledged before this one was first sent.
     fn may_be_stored(&self, window: &Window<'a>) -> bool {
-        let mut steps =
-            window.stored_with(self.topic, self.record.hash).iter().map(|it| it.history.written.step);
-        steps.any(|step| step >= self.first_step || window.entry(step).has_failed())
-    }
-
-    fn stored_afterwards(&self, window: &Window<'a>) -> &'a [&'a Trace<'a>] {
-        window.evidence.stored_with(self.topic, self.record.hash, &(window.steps.end..usize::MAX))
+        let mut steps = self.stored.iter().map(|it| it.history.written.step);
+        steps.any(|step| step >= self.first_failure() || window.entry(step).has_failed())
     }
 
     /// Whether each failed copy was stored with its fingerprint, as after a retry by the client library.
     fn is_retried_by(&self, window: &Window<'_>, stored: &[&Trace<'_>]) -> bool {
-        let attempts = stored.iter().filter(|it| may_be_attempt(window, it, self.first_step));
+        let attempts = stored.iter().filter(|it| may_be_attempt(window, it, self.first_failure()));
         let available = histogram(attempts.map(|it| it.record.fingerprint));
-        let mut needed = self.fingerprints.values().flat_map(|it| histogram(it.iter().copied()));
+        let mut needed = self.failures.values().flat_map(|it| histogram(it.iter().copied()));
         needed.all(|(fingerprint, count)| available.get(&fingerprint) >= Some(&count))
     }
 
     /// Whether the topic has an equal record for each failed copy, as after a retry with a new timestamp.
-    fn is_resent_as(&self, window: &Window<'_>, stored: &[&Trace<'_>]) -> bool {
-        let incarnation = window.evidence.incarnation_at(self.topic, self.last_step);
-        let attempts = stored.iter().filter(|it| may_be_attempt(window, it, self.last_step));
+    fn is_resent(&self, window: &Window<'_>) -> bool {
+        let incarnation = window.evidence.traces.incarnation_at(self.topic, self.last_failure());
+        let attempts = self.stored.iter().filter(|it| may_be_attempt(window, it, self.last_failure()));
         attempts.filter(|it| it.incarnation == incarnation).nth(self.copies() - 1).is_some()
     }
 }
@@ -193,16 +221,15 @@ fn histogram(fingerprints: impl Iterator<Item = u64>) -> SortedMap<u64, usize> {
 }
 
 /// `later` holds the records with the same key that other topics stored afterwards.
-fn describe_missing<'a>(window: &Window<'a>, failed: &FailedRecord<'a>, later: &[&Trace<'_>]) -> Example {
-    let FailedRecord { topic, record, last_step: step, .. } = *failed;
-    let mut example = window.example(format!("{record}: {}", window.describe(step)), &[step]);
+fn describe_missing<'a>(window: &Window<'a>, failed: &RecordWrites<'a>, later: &[&Trace<'_>]) -> Example {
+    let record = failed.record;
+    let step = failed.last_failure();
+    let mut example = Example::new(format!("{record}: {}", window.describe(step)), &[step]);
     example.text += &match (failed.outcome, window.entry(step).error()) {
         _ if failed.may_be_stored(window) => {
             " Records with the same key and value are stored, and may or may not include a retry.".to_owned()
         }
-        _ if !window.stored_with(topic, record.hash).is_empty() => {
-            " An earlier write stored the same key and value.".to_owned()
-        }
+        _ if !failed.stored.is_empty() => " An earlier write stored the same key and value.".to_owned(),
         (WriteOutcome::Aborted { step }, _) => format!(" A transaction with it is aborted at step {step}."),
         (WriteOutcome::Replaced { step }, _) => {
             format!(" A different record gets the same offset at step {step}.")
@@ -211,7 +238,7 @@ fn describe_missing<'a>(window: &Window<'a>, failed: &FailedRecord<'a>, later: &
         (_, Some(code)) if code.is_retriable() => " The error is retriable.".to_owned(),
         _ => String::new(),
     };
-    if let Some(equal) = failed.stored_afterwards(window).first() {
+    if let Some(equal) = failed.stored_after_test.first() {
         let step = equal.history.written.step;
         example.text += &format!(" The same key and value are stored after this test, at step {step}.");
     }
@@ -229,9 +256,9 @@ fn describe_missing<'a>(window: &Window<'a>, failed: &FailedRecord<'a>, later: &
 }
 
 /// The record with the same key in another topic that was fetched through the writer's address, if there is just one.
-fn only_input<'a>(window: &Window<'a>, failed: &FailedRecord<'_>) -> Option<&'a Trace<'a>> {
+fn only_input<'a>(window: &Window<'a>, failed: &RecordWrites<'_>) -> Option<&'a Trace<'a>> {
     let link = failed.record.link()?;
-    let role = window.entry(failed.last_step).role;
+    let role = window.entry(failed.last_failure()).role;
     let mut inputs = window.stored().filter(|it| {
         *it.partition.topic != *failed.topic
             && it.record.key_hash == failed.record.key_hash
@@ -240,7 +267,7 @@ fn only_input<'a>(window: &Window<'a>, failed: &FailedRecord<'_>) -> Option<&'a 
                 .history
                 .delivered
                 .iter()
-                .any(|it| it.step < failed.last_step && window.entry(it.step).role == role)
+                .any(|it| it.step < failed.last_failure() && window.entry(it.step).role == role)
     });
     let first = inputs.next()?;
     inputs.next().is_none().then_some(first)
@@ -270,37 +297,18 @@ fn describe_commit(
     Some(format!("{} commits it{others} at step {}, {order} that write", commit.client, commit.step))
 }
 
-fn count_unacknowledged(window: &mut Window<'_>) {
-    let failed = window.stored().filter(|it| window.entry(it.history.written.step).has_failed());
-    let mut records: SortedSet<_> = failed.map(|it| (&*it.partition.topic, it.record.hash)).collect();
-    for (entry, fact) in window.facts() {
-        if let Fact::Wrote(write) = fact
-            && write.stored != Stored::No
-            && !entry.has_failed()
-        {
-            for record in &write.records {
-                records.remove(&(&*write.partition.topic, record.hash));
-            }
-        }
-    }
-    for (topic, _) in records {
-        window.totals(topic).unacknowledged += 1;
-    }
+/// Pairs each of these equal records with the previous one, unless the topic was recreated in between.
+fn duplicates<'a>(stored: &'a [&'a Trace<'a>]) -> impl Iterator<Item = (&'a Trace<'a>, &'a Trace<'a>)> {
+    stored.windows(2).filter(|pair| pair[0].incarnation == pair[1].incarnation).map(|pair| (pair[0], pair[1]))
 }
 
-fn count_duplicates(window: &mut Window<'_>) {
-    let mut latest = SortedMap::new();
-    let mut pairs = Vec::new();
-    for trace in window.stored() {
-        window.totals(&trace.partition.topic).stored += 1;
-        let content = (&trace.partition.topic, trace.incarnation, trace.record.hash);
-        pairs.extend(latest.insert(content, trace).map(|first| (first, trace)));
-    }
+fn count_duplicates(window: &Window<'_>, ledger: &WriteLedger<'_>, tally: &mut Tally) {
+    let mut pairs: Vec<_> = ledger.values().flat_map(|writes| duplicates(writes.stored)).collect();
+    pairs.sort_by_key(|(_, second)| (second.history.written.step, second.offset));
     // Tests also send equal records on purpose, so a pair with a disrupted write is the better example.
     pairs.sort_by_key(|(first, _)| window.entry(first.history.written.step).step.mishap.is_none());
     for (first, second) in pairs {
-        window.totals(&first.partition.topic).duplicates += 1;
-        window.count(RowKind::StoredTwice, Some(&first.partition.topic), None, |window| {
+        tally.count(RowKind::StoredTwice, Some(&first.partition.topic), None, || {
             let steps = [first.history.written.step, second.history.written.step];
             let mut text =
                 format!("{} and {} both hold {}.", first.history.name, second.history.name, first.record);
@@ -314,31 +322,31 @@ fn count_duplicates(window: &mut Window<'_>) {
             {
                 text += &format!(" {}", window.describe(disrupted.step.number));
             }
-            window.example(format!("{text} The second is written at step {}.", steps[1]), &steps)
+            Example::new(format!("{text} The second is written at step {}.", steps[1]), &steps)
         });
     }
 }
 
-fn count_overtaken<'a>(window: &mut Window<'a>, failed: &FailedRecords<'a>) {
+fn count_overtaken<'a>(window: &Window<'a>, ledger: &WriteLedger<'a>, tally: &mut Tally) {
     let mut known = SortedSet::new();
     // For each partition and `client.id`, the stored record whose first attempt came last.
     let mut newest = SortedMap::new();
     for trace in window.stored().filter(|it| known.insert((&it.partition.topic, it.record.hash))) {
         let written = &trace.history.written;
-        let failure = failed.get(&(&*trace.partition.topic, trace.record.hash));
-        let sent = failure.map_or(written.step, |it| it.first_step.min(written.step));
+        let failure = ledger[&(&*trace.partition.topic, trace.record.hash)].failures.first_key_value();
+        let sent = failure.map_or(written.step, |(step, _)| written.step.min(*step));
         let (other_sent, other) = *newest.entry((trace.partition, &written.client)).or_insert((sent, trace));
         if sent >= other_sent {
             newest.insert((trace.partition, &written.client), (sent, trace));
         } else if other.offset < trace.offset {
-            window.count(RowKind::StoredOutOfOrder, Some(&trace.partition.topic), None, |window| {
-                let is_assumed = failure.is_some_and(|it| it.record.fingerprint != trace.record.fingerprint);
+            tally.count(RowKind::StoredOutOfOrder, Some(&trace.partition.topic), None, || {
+                let is_assumed = failure.is_some_and(|(_, copies)| copies[0] != trace.record.fingerprint);
                 let condition = if is_assumed { "If it is a retry and not a new record, " } else { "" };
                 let text = format!(
                     "{condition}{trace} is first sent before {other}, but stored after it. {}",
                     window.describe(sent)
                 );
-                window.example(text, &[sent, other.history.written.step, written.step])
+                Example::new(text, &[sent, other.history.written.step, written.step])
             });
         }
     }
