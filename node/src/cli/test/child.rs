@@ -2,6 +2,7 @@
 
 use super::CliError;
 use highwater_broker::runtime::os::{self, ProcessSignal};
+use highwater_core::sorted::SortedMap;
 use std::fmt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -91,11 +92,16 @@ impl ProcessGroup {
         Ok(self.command.try_wait()?)
     }
 
-    /// The process ids cannot have been reused, because this signals only children that have not been reaped.
+    /// Uses the id of a child only until the child is reaped, because the id can then be reused.
     fn signal(&mut self, signal: ProcessSignal) {
         let _ = match &self.watchdog {
             Some(watchdog) => os::signal_group(watchdog.id(), signal),
-            None if matches!(self.command.try_wait(), Ok(None)) => os::signal(self.command.id(), signal),
+            None if matches!(self.command.try_wait(), Ok(None)) => {
+                for process in process_tree(self.command.id()) {
+                    let _ = os::signal(process, signal);
+                }
+                Ok(())
+            }
             None => Ok(()),
         };
     }
@@ -111,6 +117,26 @@ impl Drop for ProcessGroup {
     }
 }
 
+/// Lists `root` and its descendants, for a command without a process group. If `ps` is missing, lists only `root`.
+fn process_tree(root: u32) -> Vec<u32> {
+    let table = Command::new("ps").args(["-A", "-o", "pid=", "-o", "ppid="]).output();
+    let table = table.map(|output| output.stdout).unwrap_or_default();
+    let mut children = SortedMap::<u32, Vec<u32>>::new();
+    for line in String::from_utf8_lossy(&table).lines() {
+        let mut ids = line.split_whitespace().map(str::parse::<u32>);
+        if let (Some(Ok(child)), Some(Ok(parent))) = (ids.next(), ids.next()) {
+            children.entry(parent).or_default().push(child);
+        }
+    }
+    let mut tree = Vec::new();
+    let mut pending = vec![root];
+    while let Some(process) = pending.pop() {
+        tree.push(process);
+        pending.extend(children.remove(&process).unwrap_or_default());
+    }
+    tree
+}
+
 fn spawn(command: &mut Command) -> Result<Child, CliError> {
     let program = command.get_program().to_string_lossy().into_owned();
     let advice = if program.contains(' ') {
@@ -119,4 +145,21 @@ fn spawn(command: &mut Command) -> Result<Child, CliError> {
         ""
     };
     command.spawn().map_err(|error| CliError::usage(format!("{program} cannot be started: {error}{advice}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Command, Grouping, ProcessGroup, Stdio};
+    use std::io::{BufRead, BufReader};
+
+    #[test]
+    fn the_descendants_of_a_foreground_command_are_killed_with_it() {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "(sleep 60 & echo started; wait; echo alive) & wait"]).stdout(Stdio::piped());
+        let mut processes = ProcessGroup::start(shell, Grouping::Foreground).unwrap();
+        let mut lines = BufReader::new(processes.command.stdout.take().unwrap()).lines();
+        assert_eq!(lines.next().unwrap().unwrap(), "started");
+        drop(processes);
+        assert!(lines.next().is_none());
+    }
 }
