@@ -2,11 +2,12 @@
 
 use super::trial::{Trial, deduplicate};
 use super::verdict::Verdict;
-use super::{CliError, TestArgs};
+use super::{CliError, TestArgs, required};
 use highwater_command_support::output::note;
 use highwater_test::timeline::{self, Details, Heading};
 use highwater_test::{Fault, Setup, Timeline};
-use std::fs;
+use std::path::Path;
+use std::{fs, io};
 use tempfile::{NamedTempFile, TempPath};
 
 /// The timelines of a failed run, to render its page again after the experiment.
@@ -18,7 +19,8 @@ pub(super) struct TimelineData(TempPath);
 impl Verdict {
     /// Saves the output and the timeline of a failed run. With `--timeline`, any run gets a timeline.
     pub(super) fn save_run(&mut self, args: &TestArgs, trial: &Trial) -> Result<(), CliError> {
-        self.output = trial.failed_output().map(|text| self.save(args, "log", &text)).transpose()?;
+        let output = if self.passed { None } else { trial.captured_output() };
+        self.output = output.map(|text| self.save(args, "log", &text)).transpose()?;
         if self.passed && !args.timeline {
             return Ok(());
         }
@@ -48,11 +50,16 @@ impl Verdict {
         )
     }
 
-    pub(super) fn save_replay(&mut self, args: &TestArgs, mut replay: Setup) -> Result<(), CliError> {
+    pub(super) fn save_replay(
+        &mut self,
+        args: &TestArgs,
+        mut replay: Setup,
+        required: &[Fault],
+    ) -> Result<(), CliError> {
         // Fixtures replay this file too, and they choose their own ports and topics.
         replay.port = None;
         replay.topics.clear();
-        let path = self.save(args, "toml", &replay.to_toml().map_err(CliError::new)?)?;
+        let path = self.save(args, "toml", &required::to_toml(&replay, required)?)?;
         self.replay_command = Some(replay_command(args, &path));
         self.replay = Some(path);
         Ok(())
@@ -85,14 +92,26 @@ impl Verdict {
         let written = fs::create_dir_all(args.out())
             .and_then(|()| fs::write(&partial, text))
             .and_then(|()| fs::rename(&partial, &path));
-        written.map_err(|error| {
-            CliError::new(format!(
-                "cannot write {}: {error}\n  choose another directory with --out",
-                path.display()
-            ))
-        })?;
+        written.map_err(|error| write_error(&path, &error))?;
         Ok(path.display().to_string())
     }
+}
+
+/// Copies the replay file that an earlier sweep saved for `seed`, because the seed may never yield those faults again.
+pub(super) fn back_up_replay(args: &TestArgs, seed: u64) -> Result<(), CliError> {
+    let path = args.out().join(format!("seed-{seed}.toml"));
+    let Ok(earlier) = fs::read(&path) else { return Ok(()) };
+    let backup = (1..u64::MAX)
+        .map(|number| path.with_extension(format!("toml.{number}")))
+        .find(|backup| !backup.exists() || fs::read(backup).is_ok_and(|content| content == earlier))
+        .expect("some number is free");
+    fs::write(&backup, earlier).map_err(|error| write_error(&backup, &error))?;
+    note(format!("the earlier {} is kept as {}", path.display(), backup.display()));
+    Ok(())
+}
+
+fn write_error(path: &Path, error: &io::Error) -> CliError {
+    CliError::new(format!("cannot write {}: {error}\n  choose another directory with --out", path.display()))
 }
 
 fn replay_command(args: &TestArgs, path: &str) -> String {

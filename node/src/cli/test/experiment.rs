@@ -141,12 +141,15 @@ impl Controls {
         Self { baseline: std::mem::take(&mut controls.runs), ..controls }
     }
 
-    /// Runs the command `times` times with `setup`, but without its faults.
+    /// Runs the command `times` times with `setup`, but without its faults. Stops after a run that hangs.
     pub(super) fn run(&mut self, runner: Runner<'_>, setup: &Setup, times: u32) -> Result<(), CliError> {
         for _ in 0..times {
             let trial = runner.run_without_faults(setup)?;
             trial.log("a control run");
             self.add(&trial);
+            if trial.has_timed_out() {
+                break;
+            }
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use highwater_test::{Fault, FaultEffect};
 use serde::Serialize;
 use std::fmt;
 
+pub(super) const NOT_FIRED: &str = "Faults that did not fire";
 const FAULTS_LISTED_MAX: usize = 10;
 
 #[derive(Clone, Debug, Serialize)]
@@ -240,7 +241,7 @@ impl fmt::Display for TestFaults {
             )?;
         }
         let heading = if self.is_complete {
-            "Faults that did not fire"
+            NOT_FIRED
         } else {
             "Faults that may have fired (a cluster ended without reporting)"
         };
@@ -248,7 +249,7 @@ impl fmt::Display for TestFaults {
     }
 }
 
-fn write_faults(f: &mut fmt::Formatter<'_>, heading: &str, faults: &[Fault]) -> fmt::Result {
+pub(super) fn write_faults(f: &mut fmt::Formatter<'_>, heading: &str, faults: &[Fault]) -> fmt::Result {
     if faults.is_empty() {
         return Ok(());
     }

@@ -2,11 +2,14 @@
 
 use super::CliError;
 use super::verdict::{FailedRun, Verdict};
+use std::io::{self, Read};
 use std::path::Path;
 use std::time::Duration;
 use std::{fmt, fs};
 
 pub(super) const CLASS_NAME: &str = "highwater";
+/// How far into a file the root element of a report is expected.
+const PROLOG_BYTES_MAX: u64 = 4096;
 
 #[derive(Clone, Debug)]
 pub(super) struct Case {
@@ -37,12 +40,9 @@ impl Case {
         Self { name: name.to_owned(), duration, outcome }
     }
 
-    /// Without this case, the report of an interrupted sweep would be green.
-    pub(super) fn interrupted() -> Self {
-        let outcome = Outcome::Failed {
-            message: "interrupted".to_owned(),
-            text: "Only finished seeds count.".to_owned(),
-        };
+    /// Keeps the report from being green when a sweep fails although none of its seeds has failed.
+    pub(super) fn failed_sweep(message: &str, text: &str) -> Self {
+        let outcome = Outcome::Failed { message: message.to_owned(), text: text.to_owned() };
         Self { name: "the sweep".to_owned(), duration: Duration::ZERO, outcome }
     }
 
@@ -52,11 +52,22 @@ impl Case {
 }
 
 /// Removes an earlier run's report, which a CI server would otherwise show if this run cannot start.
+/// Refuses any other file, such as `pom.xml`.
 pub(super) fn remove_previous(path: Option<&Path>) -> Result<(), CliError> {
     // A link or a device, such as /dev/stdout, must stay.
     let Some(path) = path.filter(|path| path.is_file() && !path.is_symlink()) else { return Ok(()) };
-    fs::remove_file(path)
-        .map_err(|error| CliError::new(format!("{} cannot be replaced: {error}", path.display())))
+    let failed = |error: io::Error| CliError::new(format!("{} cannot be replaced: {error}", path.display()));
+    let mut start = Vec::new();
+    fs::File::open(path)
+        .and_then(|file| file.take(PROLOG_BYTES_MAX).read_to_end(&mut start))
+        .map_err(failed)?;
+    if !start.trim_ascii().is_empty() && !String::from_utf8_lossy(&start).contains("<testsuite") {
+        return Err(CliError::usage(format!(
+            "--junit would overwrite {}, which is not a JUnit report\n  choose another file, or delete this one",
+            path.display()
+        )));
+    }
+    fs::remove_file(path).map_err(failed)
 }
 
 pub(super) fn write(path: &Path, verdict: &Verdict) -> Result<(), CliError> {

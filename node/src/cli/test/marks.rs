@@ -1,8 +1,9 @@
 //! Checks exit code 0 against the results that fixtures have marked, since a pipe or a skip can hide a failure.
 
 use super::trial::Trial;
+use highwater_command_support::output::note;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_operations::words::abbreviated_list;
+use highwater_operations::words::{abbreviated_list, plain};
 use highwater_test::sweep::Report;
 use std::fmt;
 
@@ -20,6 +21,52 @@ enum Outcome {
 /// Marked tests whose last attempt did not pass.
 #[derive(Default)]
 pub(super) struct UnpassedTests(SortedMap<String, Outcome>);
+
+/// The outcomes of the marked tests in each run without faults.
+pub(super) struct UsualOutcomes(Vec<SortedMap<String, Outcome>>);
+
+impl UsualOutcomes {
+    pub(super) fn of(runs: &[Trial]) -> Self {
+        Self(runs.iter().map(outcomes).collect())
+    }
+
+    /// The tests that do worse in `trial`. A test that usually passes and never began counts as skipped.
+    pub(super) fn regressions_in(&self, trial: &Trial) -> UnpassedTests {
+        let mut tests = UnpassedTests::of(trial).except(self);
+        let actual = outcomes(trial);
+        for test in self.tests_with(Outcome::Passed) {
+            if trial.reports_lost == 0 && !actual.contains_key(test) {
+                tests.0.insert(test.clone(), Outcome::Skipped);
+            }
+        }
+        tests
+    }
+
+    /// Names the failures that are ignored, since a cluster cannot distinguish `#[should_panic]` from a pipe.
+    pub(super) fn warn_about_failures(&self) {
+        let tests: Vec<_> = self.tests_with(Outcome::Failed).cloned().collect();
+        if !tests.is_empty() {
+            note(format!(
+                "these tests fail without faults, and are ignored while the command exits with code 0: {}\n  \
+                 if the command has a pipe, use `set -o pipefail`",
+                plain(&abbreviated_list(&tests))
+            ));
+        }
+    }
+
+    fn tests_with(&self, outcome: Outcome) -> impl Iterator<Item = &String> {
+        self.0[0].keys().filter(move |test| self.is_usual(test, outcome))
+    }
+
+    /// A test may skip itself now and then, but an expected failure occurs in every run.
+    fn is_usual(&self, test: &str, outcome: Outcome) -> bool {
+        let mut usual = self.0.iter().map(|run| run.get(test).copied());
+        match outcome {
+            Outcome::Skipped => usual.flatten().any(|it| it != Outcome::Passed),
+            _ => usual.all(|it| it == Some(outcome)),
+        }
+    }
+}
 
 impl UnpassedTests {
     pub(super) fn of(trial: &Trial) -> Self {
@@ -40,11 +87,9 @@ impl UnpassedTests {
         (has_marks && !has_passed).then_some(Self(tests))
     }
 
-    /// Removes the tests that do not pass without faults either.
-    pub(super) fn except(mut self, usual: &[String]) -> Self {
-        for test in usual {
-            self.0.remove(test);
-        }
+    /// Removes the tests that do no better without faults.
+    pub(super) fn except(mut self, usual: &UsualOutcomes) -> Self {
+        self.0.retain(|test, outcome| !usual.is_usual(test, *outcome));
         self
     }
 

@@ -10,6 +10,7 @@ mod failure;
 mod interruption;
 mod junit;
 mod marks;
+mod required;
 mod results;
 mod search;
 mod secured;
@@ -54,37 +55,40 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3600);
   highwater test -- pytest tests/
       runs the tests against a fresh broker
   highwater test --nodes 3 --seeds 0..50 -- pytest tests/orders
-      runs them fifty times with faults, and reports each failed test with its error and the faults that it needs
+      runs the tests fifty times with faults, and reports each failed test, its error and the faults that hit it
   highwater test --replay highwater-test/seed-7.toml -- pytest tests/orders
-      runs them with those faults again
+      runs the tests again with the faults that were saved when seed 7 failed
   highwater test --seeds 0..50 --env BROKERS --service 'python billing.py' -- pytest
-      also runs a service, and kills it between two of its requests
+      also runs a service, which faults may kill between two of its requests
 
-The command finds the cluster in HIGHWATER_BOOTSTRAP, KAFKA_BOOTSTRAP_SERVERS, SPRING_KAFKA_BOOTSTRAP_SERVERS
-and KAFKA_BROKERS.
-The test's own clients can use HIGHWATER_FAULT_FREE_BOOTSTRAP, where no fault is injected.
-The schema registry is at SCHEMA_REGISTRY_URL, and the HTTP API for records at REST_PROXY_URL.
-A highwater-test.toml in your project can set defaults for the flags.
-The exit code is the command's. With --seeds it is 1 if a run fails. With --seeds or --replay it is 1 if no fault fires,
-or if the fixtures report that the tests did not pass.")]
+Your command finds the cluster's address in the environment variables HIGHWATER_BOOTSTRAP, KAFKA_BOOTSTRAP_SERVERS,
+SPRING_KAFKA_BOOTSTRAP_SERVERS and KAFKA_BROKERS.
+Clients that send test data or check results can use HIGHWATER_FAULT_FREE_BOOTSTRAP, where no fault is injected.
+The schema registry is at SCHEMA_REGISTRY_URL, and the HTTP API for records is at REST_PROXY_URL.
+A file named highwater-test.toml in your project can set defaults for the flags.
+
+The exit code is normally that of your command. It is 1 in these cases:
+  with --seeds, a run fails or no seed passes
+  with --replay, your command passes, but the file's faults did not hit the code under test
+  with either flag, your command passes, but a Highwater fixture reports that the faults made a test fail")]
 pub(super) struct TestArgs {
-    /// The number of nodes [default: 1, or the replay file's]
+    /// The number of nodes [default: 1, or the number in the replay file]
     #[arg(long, value_name = "N")]
     nodes: Option<i32>,
     /// The id of the first node [default: 1]
     #[arg(long, value_name = "ID")]
     first_node_id: Option<i32>,
-    /// The port of the first node, such as 9092; the others use the following ports [default: free ports]
+    /// The port of the first node, such as 9092; further nodes use the next higher ports [default: free ports]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
     /// Create this topic before the command starts; may be repeated
     #[arg(long = "topic", value_name = "NAME[:PARTITIONS]", value_parser = values::topic)]
     topics: Vec<(String, i32)>,
-    /// Also pass the cluster's address in this variable. A template may contain {bootstrap}, {host}, {port}
-    /// and {fault_free_bootstrap}; may be repeated
+    /// Also pass the cluster's address in this environment variable. A template may contain {bootstrap}, {host},
+    /// {port} and {fault_free_bootstrap}; may be repeated
     #[arg(long = "env", value_name = "NAME[=TEMPLATE]", value_parser = Variable::parse)]
     variables: Vec<Variable>,
-    /// Run this shell command alongside the tests. Faults may kill it, and it then restarts; may be repeated
+    /// Run this shell command alongside the tests, and restart it whenever a fault kills it; may be repeated
     #[arg(long = "service", value_name = "COMMAND", value_parser = ServiceCommand::parse)]
     services: Vec<ServiceCommand>,
     /// Require TLS, with a certificate generated for this run
@@ -96,42 +100,45 @@ pub(super) struct TestArgs {
     /// Serve the web UI of the cluster, and print its address
     #[arg(long, visible_alias = "page", conflicts_with = "seeds")]
     web_ui: bool,
-    /// Keep the cluster and its web UI after a failure, until you press Enter
+    /// Keep the cluster and its web UI running after a failure, until you press Enter
     #[arg(long, conflicts_with_all = ["seeds", "serve"])]
     keep_open: bool,
-    /// Run once for each seed in this range (B is excluded), or for a single seed
+    /// Run the command once for each seed in this range (B is excluded), or for a single seed. A seed is a number
+    /// that determines which faults are injected
     #[arg(long, alias = "seed", value_name = "A..B", value_parser = values::seeds, conflicts_with = "replay")]
     seeds: Option<Range<u64>>,
-    /// Inject no fault of this kind, such as refuse-non-retriable or more-partitions; may be repeated
+    /// Do not inject faults of this kind, such as refuse-non-retriable or more-partitions; may be repeated
     #[arg(long, value_name = "KIND", value_parser = values::kind, value_delimiter = ',', requires = "seeds")]
     without: Vec<String>,
-    /// Inject no fault into these requests, such as client=shop or request=Produce,topic=orders; may be repeated
+    /// Do not inject faults into matching requests, such as client=shop or request=Produce,topic=orders;
+    /// may be repeated
     #[arg(long, value_name = "REQUESTS", requires = "seeds")]
     spare: Vec<Selector>,
-    /// Inject faults only into these requests; may be repeated [default: all, or those of --service]
+    /// Inject faults only into matching requests; may be repeated
+    /// [default: all requests; with --service, the service's requests]
     #[arg(long, value_name = "REQUESTS", requires = "seeds")]
     only: Vec<Selector>,
-    /// Also inject faults that a client library does not survive with its default settings
+    /// Also inject faults that your client library cannot recover from with its default settings
     #[arg(long, requires = "seeds")]
     beyond_client_limits: bool,
     /// Continue with the remaining seeds after a failure
     #[arg(long, requires = "seeds")]
     keep_going: bool,
-    /// Save a failed run with all its faults, instead of replaying it to remove unneeded ones; the control runs
-    /// (without faults) still happen
+    /// Save a failed seed with all its faults, and skip the extra runs that find out which faults cause the failure.
+    /// The command is still repeated without faults, to detect flaky tests
     #[arg(long, requires = "seeds")]
     no_shrink: bool,
     /// Inject the faults saved in this file. If the run fails, repeat it with and without the faults
     #[arg(long, value_name = "FILE")]
     replay: Option<PathBuf>,
-    /// Run this many seeds in parallel; the command must share no files or ports between its runs [default: 1]
+    /// Run this many seeds in parallel; parallel runs of the command must not share files or ports [default: 1]
     #[arg(short, long, value_name = "N", requires = "seeds")]
     jobs: Option<NonZeroUsize>,
-    /// The time limit of a run, such as 90s, or none
-    /// [default: 1 hour; for a seed and its replay, 2 minutes plus 10 times the run without faults]
+    /// The time limit of one run, such as 90s, or none for no limit
+    /// [default: 1 hour; for a seed and its replay, 2 minutes plus 10 times the duration of a run without faults]
     #[arg(long, value_name = "TIME", value_parser = values::timeout)]
     timeout: Option<Timeout>,
-    /// Also write the timelines of passing runs
+    /// Write a timeline (an HTML page that shows the requests) for passing runs as well as failed runs
     #[arg(long)]
     timeline: bool,
     /// The directory for timelines, output and replay files [default: highwater-test]
@@ -143,7 +150,7 @@ pub(super) struct TestArgs {
     /// Override a broker setting; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = values::setting)]
     set: Vec<(String, String)>,
-    /// For fixtures: print the cluster's addresses as JSON, and serve until standard input ends
+    /// For test fixtures: print the cluster's addresses as JSON, and run the cluster until standard input is closed
     #[arg(long, conflicts_with_all = ["command", "seeds", "timeout", "timeline", "out", "junit", "variables", "services"])]
     serve: bool,
     /// The command and its arguments
@@ -193,7 +200,7 @@ impl TestArgs {
                 if self.should_target_services() { vec![Selector::service()] } else { self.only.clone() };
         }
         setup.check().map_err(CliError::usage)?;
-        if setup.port.is_some_and(|port| port > 0) && self.seeds.is_some() && self.jobs() > 1 {
+        if has_fixed_port(&setup) && self.seeds.is_some() && self.jobs() > 1 {
             return Err(CliError::usage(
                 "parallel clusters cannot share a port: omit --port, or use --jobs 1",
             ));
@@ -203,6 +210,10 @@ impl TestArgs {
         setup.access.has_page = self.web_ui || self.keep_open;
         Ok((setup, clients))
     }
+}
+
+fn has_fixed_port(setup: &Setup) -> bool {
+    setup.port.is_some_and(|port| port > 0)
 }
 
 pub(super) fn run(explicit: &TestArgs, output: Output) -> Result<ExitCode, CliError> {
@@ -233,7 +244,9 @@ pub(super) fn run(explicit: &TestArgs, output: Output) -> Result<ExitCode, CliEr
             let mut verdict = runner.unless_interrupted(search::run(runner, &setup, seeds))?;
             match runner.interruption.and_then(Interruption::exit_code) {
                 Some(code) => {
-                    verdict.cases.push(junit::Case::interrupted());
+                    verdict
+                        .cases
+                        .push(junit::Case::failed_sweep("interrupted", "Only finished seeds count."));
                     (Verdict { passed: false, interrupted: true, ..verdict }, code, None)
                 }
                 None => (verdict, 1, None),

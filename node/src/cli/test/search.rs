@@ -1,10 +1,11 @@
 //! A sweep: learns what the command does without faults, and then looks for seeds that make it fail.
 
 use super::CliError;
+use super::artifacts::back_up_replay;
 use super::coverage::FaultCoverage;
 use super::experiment::{Controls, REPETITIONS};
 use super::junit::Case;
-use super::marks::{NOT_PASSED, UnpassedTests};
+use super::marks::{NOT_PASSED, UnpassedTests, UsualOutcomes};
 use super::shrink::Shrinker;
 use super::summary::{GroupKey, Summary};
 use super::trial::{Runner, Trial, deduplicate};
@@ -14,7 +15,7 @@ use highwater_command_support::output::note;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_operations::words::{count, plain};
-use highwater_test::sweep::Survey;
+use highwater_test::sweep::{Survey, has_exercised_faults};
 use highwater_test::{Fault, FaultEffect, Options, Setup};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,7 +56,8 @@ pub(super) fn run(runner: Runner<'_>, base: &Setup, seeds: Range<u64>) -> Result
     let duration = baseline[0].duration.max(baseline[1].duration);
     let controls = Mutex::new(Controls::with_baseline(&baseline));
     let expected_failures = &controls.lock().expected_failures.clone();
-    let usually_unpassed = baseline.iter().flat_map(|trial| UnpassedTests::of(trial).names()).collect();
+    let usual = UsualOutcomes::of(&baseline);
+    usual.warn_about_failures();
     drop(baseline);
     note(format!(
         "it passes in {:.1} s; trying {}",
@@ -69,7 +71,7 @@ pub(super) fn run(runner: Runner<'_>, base: &Setup, seeds: Range<u64>) -> Result
     if base.sets_default_partitions() {
         without.push(FaultEffect::MorePartitions.name().to_owned());
     }
-    let sweep = Sweep { runner, base, survey: &survey, without: &without, usually_unpassed, controls };
+    let sweep = Sweep { runner, base, survey: &survey, without: &without, usual, controls };
     let verdict = sweep.conclude(sweep.search(seeds)?);
     Ok(Verdict { unfired_faults, ..verdict })
 }
@@ -176,7 +178,7 @@ struct Sweep<'a> {
     base: &'a Setup,
     survey: &'a Survey,
     without: &'a [String],
-    usually_unpassed: Vec<String>,
+    usual: UsualOutcomes,
     controls: Mutex<Controls>,
 }
 
@@ -282,7 +284,9 @@ impl Sweep<'_> {
         setup.troubles = self.survey.draw(seed, self.without);
         let legacy_options = Options { seed: Some(seed), ..self.base.nearest_options() };
         let mut trial = self.run_seed(&setup, &legacy_options)?;
-        let has_missed = trial.has_passed() && !trial.has_exercised_faults();
+        let has_missed = trial.has_passed()
+            && !trial.has_exercised_faults()
+            && !self.usual.regressions_in(&trial).has_failure();
         if has_missed && setup.troubles.iter().any(|fault| fault.nth > 1) {
             // This run batched its records into fewer requests than the baseline. Target the first, which always
             // exists.
@@ -291,23 +295,34 @@ impl Sweep<'_> {
             trial = self.run_seed(&setup, &legacy_options)?;
         }
         trial.log(&format!("seed {seed}"));
-        let unpassed = UnpassedTests::of(&trial).except(&self.usually_unpassed);
-        let verdict = if trial.has_passed() {
-            let mut verdict = Verdict::new(&trial, Some(seed));
-            if unpassed.has_failure() {
-                verdict.reject(&unpassed);
-            }
-            verdict.save_run(self.runner.args, &trial)?;
-            verdict
-        } else {
-            // Save immediately, so that Ctrl-C loses nothing.
-            self.shrinker(seed, &self.controls.lock()).save(&trial)?
-        };
+        let unpassed = self.usual.regressions_in(&trial);
+        // Save immediately, so that Ctrl-C loses nothing.
+        let verdict = self.save_seed(seed, &trial, &unpassed)?;
         if let Some(path) = verdict.replay.as_ref().or(verdict.timeline.as_ref()) {
             note(format!("it is saved as {path}"));
         }
         let skipped = UnpassedTests::if_none_passed(&trial).unwrap_or(unpassed).names();
+        if verdict.passed && !has_exercised_faults(&trial.fired_faults, &trial.reports) {
+            // At most `more-partitions` has fired, and only on the test's own writes.
+            trial.fired_faults.clear();
+        }
         Ok(SeedResult { seed, duration: trial.duration, fired: trial.fired_faults, skipped, verdict })
+    }
+
+    fn save_seed(&self, seed: u64, trial: &Trial, unpassed: &UnpassedTests) -> Result<Verdict, CliError> {
+        if trial.has_passed() && !unpassed.has_failure() {
+            let mut verdict = Verdict::new(trial, Some(seed));
+            verdict.save_run(self.runner.args, trial)?;
+            return Ok(verdict);
+        }
+        let controls = self.controls.lock();
+        let shrinker = self.shrinker(seed, &controls);
+        let mut verdict = shrinker.evaluate(trial);
+        if trial.has_passed() {
+            verdict.reject(unpassed);
+        }
+        back_up_replay(self.runner.args, seed)?;
+        shrinker.save(trial, verdict)
     }
 
     fn run_seed(&self, setup: &Setup, legacy_options: &Options) -> Result<Trial, CliError> {
@@ -345,6 +360,9 @@ impl Sweep<'_> {
             }
             cases.push(Case::new(&name, &verdict, duration));
             if verdict.passed { seeds_passed += 1 } else { failures.push(verdict) }
+        }
+        if seeds_passed == 0 && failures.is_empty() && !self.runner.is_interrupted() {
+            cases.push(Case::failed_sweep("no seed passed", "Every seed fired no fault, or skipped a test."));
         }
         // The most reproducible failure comes first. Ties stay in the order of their seeds.
         failures.sort_by_key(|failure: &Verdict| std::cmp::Reverse(failure.replays_failed));

@@ -24,10 +24,10 @@ pub(super) struct Shrinker<'a> {
 
 impl Shrinker<'_> {
     /// Saves a failed run with its replay file.
-    pub(super) fn save(&self, trial: &Trial) -> Result<Verdict, CliError> {
-        let mut verdict = self.evaluate(trial);
+    pub(super) fn save(&self, trial: &Trial, mut verdict: Verdict) -> Result<Verdict, CliError> {
         if !verdict.faults.is_empty() {
-            verdict.save_replay(self.runner.args, self.setup(verdict.faults.clone()))?;
+            let required = verdict.faults_of_failed_tests();
+            verdict.save_replay(self.runner.args, self.setup(verdict.faults.clone()), &required)?;
         }
         verdict.save_run(self.runner.args, trial)?;
         Ok(verdict)
@@ -42,6 +42,7 @@ impl Shrinker<'_> {
         note(format!("removing the faults of seed {} that its failures do not need", self.seed));
         let (flaky, expected): (Vec<_>, Vec<_>) =
             verdict.failures.iter().cloned().partition(TestFailure::is_flaky);
+        let targeted = verdict.faults_of_failed_tests();
         let started_at = Instant::now();
         let mut candidates = 0;
         let mut has_stopped = false;
@@ -51,8 +52,8 @@ impl Shrinker<'_> {
                 return Ok(None);
             }
             candidates += 1;
-            let Some(trial) = self.reproduce_twice(subset, &expected)? else { return Ok(None) };
-            *verdict = self.save(&trial)?;
+            let Some((trial, smaller)) = self.reproduce_twice(subset, &expected)? else { return Ok(None) };
+            *verdict = self.save(&trial, smaller)?;
             // A flaky test may pass by chance, and must not vanish from the report.
             for failure in &flaky {
                 if verdict.failures.iter().all(|it| it.test != failure.test) {
@@ -62,16 +63,14 @@ impl Shrinker<'_> {
             Ok::<_, CliError>(Some(verdict.faults.clone()))
         };
         // Faults of other tests are rarely needed, and a large suite has many.
-        let mut targeted = all.clone();
-        targeted.retain(|fault| {
-            expected.iter().any(|it| it.test.as_ref().is_none_or(|test| fault.may_hit_test(test)))
-        });
         let smaller = if (1..all.len()).contains(&targeted.len()) { still_fails(targeted)? } else { None };
-        minimize(smaller.unwrap_or(all), still_fails)?;
+        let needed = minimize(smaller.unwrap_or(all), still_fails)?;
         if has_stopped {
             note(format!("stopped after subset {candidates}; to remove more faults, run one test at a time"));
+            return Ok(());
         }
-        Ok(())
+        // Every remaining fault is required, including those outside the failed tests.
+        verdict.save_replay(self.runner.args, self.setup(verdict.faults.clone()), &needed)
     }
 
     /// Measures how often each test fails with the saved faults. The runs that selected them would bias the count.
@@ -83,12 +82,12 @@ impl Shrinker<'_> {
         Ok(())
     }
 
-    /// Returns a run in which all `expected` failures recur. A single such run may be chance.
+    /// Returns a run in which all `expected` failures recur, with its verdict. A single such run may be chance.
     fn reproduce_twice(
         &self,
         faults: Vec<Fault>,
         expected: &[TestFailure],
-    ) -> Result<Option<Trial>, CliError> {
+    ) -> Result<Option<(Trial, Verdict)>, CliError> {
         let setup = self.setup(faults);
         let reproduce = || {
             let trial = self.runner.run(&setup)?;
@@ -96,12 +95,12 @@ impl Shrinker<'_> {
             let actual = self.evaluate(&trial);
             let has_all =
                 expected.iter().all(|failure| actual.failures.iter().any(|it| failure.is_reproduced_by(it)));
-            Ok((has_all && !actual.faults.is_empty()).then_some(trial))
+            Ok((has_all && !actual.faults.is_empty()).then_some((trial, actual)))
         };
         if reproduce()?.is_some() { reproduce() } else { Ok(None) }
     }
 
-    fn evaluate(&self, trial: &Trial) -> Verdict {
+    pub(super) fn evaluate(&self, trial: &Trial) -> Verdict {
         let mut verdict = Verdict::new(trial, Some(self.seed));
         // A cluster that was killed with its test has not reported which faults fired.
         if trial.reports_lost > 0 {

@@ -1,15 +1,15 @@
 //! A run without `--seeds`. If it replays a file and fails, the experiment follows.
 
-use super::CliError;
-use super::child::Termination;
 use super::experiment::{Controls, REPETITIONS};
 use super::interruption::Interruption;
 use super::junit::Case;
-use super::marks::UnpassedTests;
+use super::marks::{UnpassedTests, UsualOutcomes};
 use super::trial::{Runner, Trial};
 use super::verdict::Verdict;
 use super::web_ui::WebUi;
+use super::{CliError, has_fixed_port, required};
 use highwater_command_support::output::note;
+use highwater_test::sweep::is_stale;
 use highwater_test::{Fault, Setup};
 
 const NO_FAULT_FIRED: &str = "The replay has tested nothing: none of its faults fired. \
@@ -17,30 +17,29 @@ const NO_FAULT_FIRED: &str = "The replay has tested nothing: none of its faults 
 const NO_FAULT_REPORTED: &str = "The replay may have tested nothing: no fault is known to have fired, \
                                  and a cluster ended without reporting. Close each cluster before the tests exit.";
 const FAILED_WITHOUT_FAULT: &str = "The command failed, although none of the replay's faults fired.";
-const ONLY_MORE_PARTITIONS: &str = "None of the replay's faults hit a request of the code under test. \
-                                    Check the names in the file, and the address that the service uses.";
-const NO_TEST_HIT: &str = "The replay has tested nothing: none of the faults for its tests fired. \
-                           If you have renamed a test, correct its name in the file.";
+const NOT_EXERCISED: &str = "The replay has tested nothing: its faults for the code under test did not fire. \
+                             Check the names in the file, and the address that the service uses.";
+const STALE_FAULT: &str = "A required fault of the replay names a test, topic, group or client that this run did not use. \
+                           Correct the name in the file, or remove the fault's `# required` comment.";
 const INTERRUPTED: &str = "The repetitions were interrupted, so this report covers only the first run.";
-const TIMED_OUT: &str = "No control run was made, because the replay has used up its time limit. \
-                         To make one, run the command without --replay.";
 const PORT_IN_USE: &str = "No control run was made, because --keep-open keeps the port of --port in use.";
 
 /// Returns the verdict, the exit code for a failure, and the web UI that `--keep-open` retains.
 pub(super) fn run(runner: Runner<'_>, setup: &Setup) -> Result<(Verdict, u8, Option<WebUi>), CliError> {
+    let required = required::read(runner.args.replay.as_deref())?;
     let mut trial = runner.run(setup)?;
     let mut web_ui = trial.web_ui.take().and_then(|web_ui| runner.args.keep_open.then_some(web_ui));
     let mut exit_code = trial.end.code().max(1);
     let duration = trial.duration;
     let has_faults = setup.seed.is_some() || !setup.troubles.is_empty();
-    let mut verdict = Verdict { unfired_faults: trial.unfired_faults.clone(), ..Verdict::new(&trial, None) };
+    let mut verdict = verdict_of(&trial);
     if has_faults {
-        verdict.replay_error = replay_error(&trial);
+        verdict.replay_error = replay_error(&trial, &required);
     }
     verdict.passed &= verdict.replay_error.is_none();
     if has_faults && verdict.passed {
         // The control run may need this cluster's port.
-        if setup.port.is_some_and(|port| port > 0) {
+        if has_fixed_port(setup) {
             web_ui = None;
         }
         let unpassed = unpassed_tests(runner, setup, &trial)?;
@@ -48,15 +47,11 @@ pub(super) fn run(runner: Runner<'_>, setup: &Setup) -> Result<(Verdict, u8, Opt
             verdict.reject(&unpassed);
         }
     }
-    if verdict.passed {
-        verdict.unfired_faults.iter().for_each(|fault| note(fault.unfired_warning()));
-    }
+    warn_about_unfired_faults(&verdict, &trial);
     // Save before the experiment, so that Ctrl-C loses nothing.
     verdict.save_run(runner.args, &trial)?;
     if has_faults && !verdict.passed && verdict.replay_error.is_none() {
-        if matches!(trial.end, Termination::TimedOut(_)) {
-            verdict.notes.push(TIMED_OUT.to_owned());
-        } else if web_ui.is_some() && setup.port.is_some_and(|port| port > 0) {
+        if web_ui.is_some() && has_fixed_port(setup) {
             verdict.notes.push(PORT_IN_USE.to_owned());
         } else {
             // A signal handler cannot be removed, and Ctrl-C must still end `--keep-open`.
@@ -74,19 +69,36 @@ pub(super) fn run(runner: Runner<'_>, setup: &Setup) -> Result<(Verdict, u8, Opt
     Ok((verdict, exit_code, web_ui))
 }
 
+fn verdict_of(trial: &Trial) -> Verdict {
+    Verdict { unfired_faults: trial.unfired_faults.clone(), ..Verdict::new(trial, None) }
+}
+
+/// Prints the unfired faults that the report lists neither under a replay error nor under a failed test.
+fn warn_about_unfired_faults(verdict: &Verdict, trial: &Trial) {
+    if verdict.replay_error.is_some() || (!verdict.passed && trial.reports_lost > 0) {
+        return;
+    }
+    for fault in &verdict.unfired_faults {
+        if !verdict.failures.iter().any(|failure| failure.unfired_faults().contains(fault)) {
+            note(fault.unfired_warning());
+        }
+    }
+}
+
 /// Explains why a replay says nothing about its faults.
-fn replay_error(trial: &Trial) -> Option<&'static str> {
+fn replay_error(trial: &Trial, required: &[Fault]) -> Option<&'static str> {
     if !trial.has_passed() {
         return (!trial.may_have_fired_fault()).then_some(FAILED_WITHOUT_FAULT);
     }
     if trial.fired_faults.is_empty() {
         return Some(if trial.reports_lost == 0 { NO_FAULT_FIRED } else { NO_FAULT_REPORTED });
     }
-    let has_test_fault = |faults: &[Fault]| faults.iter().any(Fault::targets_a_test);
-    if has_test_fault(&trial.planned_faults) && !has_test_fault(&trial.fired_faults) {
-        return Some(NO_TEST_HIT);
+    if !trial.has_exercised_faults() {
+        return Some(NOT_EXERCISED);
     }
-    (!trial.has_exercised_faults()).then_some(ONLY_MORE_PARTITIONS)
+    let has_stale_fault =
+        trial.reports_lost == 0 && required.iter().any(|fault| is_stale(fault, &trial.reports));
+    has_stale_fault.then_some(STALE_FAULT)
 }
 
 /// The tests because of which a replay with exit code 0 does not count as passed.
@@ -100,11 +112,16 @@ fn unpassed_tests(runner: Runner<'_>, setup: &Setup, replay: &Trial) -> Result<U
     }
     note("some tests did not pass; checking whether they pass without faults");
     let control = Runner { should_capture_output: true, ..runner }.run_without_faults(setup)?;
-    Ok(tests.except(&UnpassedTests::of(&control).names()))
+    let usual = UsualOutcomes::of(&[control]);
+    usual.warn_about_failures();
+    Ok(tests.except(&usual))
 }
 
 fn run_experiment(runner: Runner<'_>, setup: &Setup, mut first: Trial) -> Result<Verdict, CliError> {
-    note(format!("the replay fails ({}); repeating it without and with its faults", first.end));
+    // Each repetition of a run that hangs would take the whole time limit.
+    let should_repeat = !first.has_timed_out();
+    let sides = if should_repeat { "without and with" } else { "without" };
+    note(format!("the replay fails ({}); repeating it {sides} its faults", first.end));
     let mut setup = setup.clone();
     setup.access.has_page = false;
     // The controls come first, so that the test runner's own report files end up describing a replay.
@@ -115,7 +132,7 @@ fn run_experiment(runner: Runner<'_>, setup: &Setup, mut first: Trial) -> Result
     let mut replays = vec![first];
     // A run whose output went to the terminal may not name its failed tests, and cannot be counted for them.
     let mut uncounted = usize::from(replays[0].has_unknown_failures());
-    while replays.len() < uncounted + REPETITIONS as usize {
+    while should_repeat && replays.len() < uncounted + REPETITIONS as usize {
         let trial = runner.run(&setup)?;
         trial.log("a replay");
         let mut names = replays[0].results.failed.iter().filter_map(|test| test.name.as_deref());
@@ -125,8 +142,10 @@ fn run_experiment(runner: Runner<'_>, setup: &Setup, mut first: Trial) -> Result
         replays.push(trial);
     }
     let trial = most_informative(&replays);
-    let mut verdict = Verdict { unfired_faults: trial.unfired_faults.clone(), ..Verdict::new(trial, None) };
-    verdict.count_replays(&replays[uncounted..]);
+    let mut verdict = verdict_of(trial);
+    if should_repeat {
+        verdict.count_replays(&replays[uncounted..]);
+    }
     controls.apply_to(&mut verdict);
     verdict.save_run(runner.args, trial)?;
     Ok(verdict)

@@ -130,7 +130,7 @@ impl Runner<'_> {
         // Only this cluster outlives all tests.
         reports[0].fail_running_tests();
         let fired_faults = deduplicate(reports.iter().flat_map(|report| &report.fired));
-        let unfired = setup.troubles.iter().filter(|fault| !fired_faults.contains(fault));
+        let unfired = setup.troubles.iter().chain(reports.iter().flat_map(|report| &report.unfired));
         let mut trial = Trial {
             end,
             duration: started_at.elapsed(),
@@ -139,7 +139,7 @@ impl Runner<'_> {
             xml_results: self.read_xml_results(end, start_time),
             results: TestResults::default(),
             planned_faults: setup.troubles.clone(),
-            unfired_faults: deduplicate(unfired.chain(reports.iter().flat_map(|report| &report.unfired))),
+            unfired_faults: deduplicate(unfired.filter(|fault| !fired_faults.contains(fault))),
             fired_faults,
             service_notes: self.service_notes(&exits, &reports[1..]),
             service_failure: exits.iter().find_map(|it| it.failure.take()),
@@ -232,6 +232,10 @@ impl Trial {
         self.end.code() == 0
     }
 
+    pub(super) const fn has_timed_out(&self) -> bool {
+        matches!(self.end, Termination::TimedOut(_))
+    }
+
     /// Sets `results` if the command failed. Only the test runner can fail one of the `expected_failures`.
     pub(super) fn collect_results(&mut self, expected_failures: &SortedSet<String>) {
         if self.has_passed() {
@@ -255,10 +259,10 @@ impl Trial {
         self.results = results.complete(self.xml_results.clone(), self.output.as_deref().unwrap_or_default());
     }
 
-    /// The captured output of a failed run: first that of the services, then that of the command.
-    pub(super) fn failed_output(&self) -> Option<String> {
+    /// The captured output: first that of the services, then that of the command.
+    pub(super) fn captured_output(&self) -> Option<String> {
         let output = self.output.as_ref()?;
-        (!self.has_passed()).then(|| match self.service_output.trim_end() {
+        Some(match self.service_output.trim_end() {
             "" => output.clone(),
             services => format!("[output of --service]\n{services}\n[output of the command]\n{output}"),
         })

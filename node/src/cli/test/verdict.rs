@@ -2,7 +2,7 @@
 
 use super::artifacts::TimelineData;
 use super::coverage::FaultCoverage;
-use super::failure::TestFailure;
+use super::failure::{NOT_FIRED, TestFailure, write_faults};
 use super::junit::Case;
 use super::marks::{NOT_PASSED, UnpassedTests};
 use super::summary::Summary;
@@ -77,8 +77,8 @@ impl Verdict {
     pub(super) fn new(trial: &Trial, seed: Option<u64>) -> Self {
         let reports = trial.relevant_reports();
         let older: Vec<_> = reports.iter().filter(|it| !it.details.has_observations()).collect();
-        let output = trial.failed_output().unwrap_or_default();
-        let lines: Vec<_> = output.lines().collect();
+        let output = if trial.has_passed() { None } else { trial.captured_output() };
+        let lines: Vec<_> = output.as_deref().unwrap_or_default().lines().collect();
         let last_lines = &lines[lines.len().saturating_sub(LAST_LINES)..];
         let mut verdict = Self {
             passed: trial.has_passed(),
@@ -138,6 +138,14 @@ impl Verdict {
         self.failures.iter().filter(|failure| !failure.is_flaky())
     }
 
+    /// The faults that are not limited to a test that passed. Without a named failure, that is all of them.
+    pub(super) fn faults_of_failed_tests(&self) -> Vec<Fault> {
+        let tests: Vec<_> = self.stable_failures().filter_map(|failure| failure.test.as_ref()).collect();
+        let is_relevant =
+            |fault: &&Fault| tests.is_empty() || tests.iter().any(|test| fault.may_hit_test(test));
+        self.faults.iter().filter(is_relevant).cloned().collect()
+    }
+
     /// Replaces the experiment's counts by those of `replays`. The controls must be applied afterwards.
     pub(super) fn count_replays(&mut self, replays: &[Trial]) {
         self.replays_failed = Some(replays.iter().map(|trial| u32::from(!trial.has_passed())).sum());
@@ -188,9 +196,7 @@ impl fmt::Display for FailedRun<'_> {
         }
         if let Some(error) = verdict.replay_error {
             writeln!(f, "{error}")?;
-            for fault in &verdict.unfired_faults {
-                writeln!(f, "  {}", plain(&fault.to_string()))?;
-            }
+            write_faults(f, NOT_FIRED, &verdict.unfired_faults)?;
         }
         verdict.notes.iter().try_for_each(|note| writeln!(f, "{}", plain(note)))?;
         for failure in verdict.failures.iter().take(TESTS_DETAILED_MAX) {

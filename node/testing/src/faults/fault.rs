@@ -339,8 +339,7 @@ impl Fault {
     }
 
     /// Whether the fault is limited to a named test.
-    #[doc(hidden)]
-    pub fn targets_a_test(&self) -> bool {
+    pub(crate) fn targets_a_test(&self) -> bool {
         self.test.as_deref().is_some_and(|test| test != BETWEEN_TESTS)
     }
 

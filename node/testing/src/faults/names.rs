@@ -20,7 +20,7 @@ pub(crate) fn pattern(name: &str) -> String {
 }
 
 /// Whether `name` equals the filter, apart from the parts that look random. Without a filter, any name passes.
-pub(super) fn passes_filter(filter: Option<&String>, name: &str) -> bool {
+pub(crate) fn passes_filter(filter: Option<&String>, name: &str) -> bool {
     filter.is_none_or(|filter| filter == name || (filter.contains('*') && *filter == pattern(name)))
 }
 

@@ -91,7 +91,8 @@ impl FaultPlan {
                 .map(|fault| ArmedFault::new(fault.clone(), Origin::Setup))
                 .collect(),
             suspended_by: None,
-            tests_in_shared_setup: SortedSet::new(), // The test may have removed the faults that it read from the file.
+            tests_in_shared_setup: SortedSet::new(),
+            // The test may have removed the faults that it read from the file.
             replay_path: if setup.has_faults() { setup.replay_path.0.clone() } else { None },
             is_duplication_limited: setup.is_duplication_limited,
             survey_filter: setup.survey_filter.clone(),
@@ -222,9 +223,21 @@ impl FaultPlan {
         unfired.map(|armed| armed.fault.clone()).collect()
     }
 
-    /// Whether one of the `planned` faults has affected the code under test. `more-partitions` also fires on the
-    /// test's own writes, so it counts only if no other fault is planned and the code under test has sent a request.
+    /// Returns the faults of the cluster's replay file that have not fired.
+    #[cfg(not(madsim))]
+    pub(crate) fn unfired_of_replay(&self) -> Vec<Fault> {
+        self.unfired(|origin| self.replay_path.is_some() && *origin == Origin::Setup)
+    }
+
+    /// Whether one of the `planned` faults has affected the code under test.
+    ///
+    /// If some faults name a test, one of them must fire, because the others still fire after that test is renamed.
+    /// `more-partitions` also fires on the test's own writes, so it counts only if no other fault is planned and the
+    /// code under test has sent a request.
     pub(crate) fn is_exercised(planned: &[Fault], fired: &[Fault], usage: &Usage) -> bool {
+        if planned.iter().any(Fault::targets_a_test) {
+            return fired.iter().any(Fault::targets_a_test);
+        }
         let hits_request = |fault: &Fault| fault.effect != FaultEffect::MorePartitions;
         fired.iter().any(hits_request)
             || (!fired.is_empty() && !planned.iter().any(hits_request) && usage.has_requests())
@@ -239,6 +252,8 @@ impl FaultPlan {
         }
         let outcome = if self.fired.is_empty() {
             "fired, so the replay has tested nothing"
+        } else if unfired.iter().any(Fault::targets_a_test) {
+            "that names a test fired, so the replay has tested nothing"
         } else {
             "hit a request of the code under test; only more-partitions took effect"
         };

@@ -27,7 +27,7 @@ pub struct Report {
     /// The faults of the seed or the replay file that fired.
     #[serde(rename = "met")]
     pub fired: Vec<Fault>,
-    /// The faults that tests set themselves and that never fired.
+    /// The faults that never fired, of those that tests set themselves or that the cluster read from a replay file.
     #[serde(rename = "unmet")]
     pub unfired: Vec<Fault>,
     /// Every fault that fired, once for each test that was running.
@@ -64,7 +64,7 @@ impl Report {
             timeline,
             details,
             fired: plan.fired.clone(),
-            unfired: plan.unfired(Origin::is_test),
+            unfired: [plan.unfired(Origin::is_test), plan.unfired_of_replay()].concat(),
             hits: plan.hits.clone(),
             failed_tests: tests_with(TestResult::Failed),
             passed_tests: tests_with(TestResult::Passed),

@@ -5,11 +5,13 @@
 mod choices;
 mod link;
 mod spread;
+mod stale;
 mod survey;
 
 pub use crate::faults::plan::FaultHit;
 pub use choices::{kinds, parse_kind};
 pub use link::{Collector, Report, has_exercised_faults};
+pub use stale::is_stale;
 pub use survey::{Subject, Survey};
 
 pub(crate) use link::Link;

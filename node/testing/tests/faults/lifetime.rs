@@ -131,6 +131,21 @@ async fn more_partitions_does_not_make_a_stale_replay_pass() {
     }
 }
 
+#[tokio::test]
+async fn a_fault_outside_a_renamed_test_does_not_make_its_replay_pass() {
+    let faults = "fault = [{request = 'Produce', effect = 'delay', ms = 1},
+                           {request = 'Produce', test = 'orders', effect = 'delay', ms = 1}]";
+    let mut kafka = Cluster::start_from(read_replay("renamed.toml", faults)).unwrap();
+    kafka.leave_replay_check_to_fixture();
+    for (test, unfired) in [("renamed", 1), ("orders", 0)] {
+        kafka.begin_test(test);
+        write(&writer(kafka.client("shop")).await, "orders", 0).await;
+        kafka.end_test(test, false);
+        assert_eq!(kafka.replay_error().is_some(), unfired > 0);
+        assert_eq!(Report::of(&kafka).unfired.len(), unfired);
+    }
+}
+
 #[test]
 fn the_replay_check_shows_the_last_error_and_ignores_cleared_faults() {
     let mut setup = read_replay("cleared.toml", "fault = [{request = 'Fetch', effect = 'hold'}]");

@@ -78,7 +78,8 @@ fn a_sweep_reports_its_coverage_and_counts_no_idle_seed() {
     let sweep = verdict(&idle);
     assert_eq!((idle.code, &sweep["seeds_passed"]), (Some(1), &0.into()));
     assert_eq!(sweep["seeds_without_trouble"], serde_json::json!([0, 1, 2]));
-    assert!(std::fs::read_to_string(dir.path().join("out/report.xml")).unwrap().contains(r#"skipped="3""#));
+    let report = std::fs::read_to_string(dir.path().join("out/report.xml")).unwrap();
+    assert!(report.contains(r#"skipped="3""#) && report.contains(r#"failures="1""#), "{report}");
 }
 
 #[test]

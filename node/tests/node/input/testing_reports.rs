@@ -113,6 +113,8 @@ fn shrinking_keeps_every_failed_test_and_its_error() {
     let two_tests = suite("check TestOrders stored_once orders; check TestRefunds stored_once refunds");
     let report = verdict(&test(dir.path(), &flags, &two_tests));
     assert_eq!(report["failed_tests"], json!(["TestOrders", "TestRefunds"]), "{report}");
+    let replay = std::fs::read_to_string(dir.path().join("highwater-test/seed-0.toml")).unwrap();
+    assert_eq!(replay.matches("# required").count(), 2, "{replay}");
 
     let two_errors = suite(
         r"stored_once orders || error=orders; stored_once refunds || error=$error+refunds
@@ -313,4 +315,95 @@ fn a_run_that_cannot_start_leaves_no_earlier_junit_report() {
     std::fs::write(&report, "<testsuites/>").unwrap();
     assert_eq!(test(dir.path(), "--replay absent.toml --junit report.xml", "true").code, Some(2));
     assert!(!report.exists());
+}
+
+#[test]
+fn junit_does_not_replace_another_kind_of_file() {
+    let dir = directory_with_replay();
+    let output = test(dir.path(), "--junit twice.toml", "true");
+    assert!(output.code == Some(2) && output.err.contains("not a JUnit report"), "{}", output.err);
+    assert!(dir.path().join("twice.toml").exists());
+}
+
+#[test]
+fn a_saved_replay_fails_if_its_failed_test_or_topic_is_renamed() {
+    let dir = tempfile::tempdir().unwrap();
+    let topics = "--topic orders --topic mails --topic renamed";
+    let script = suite(
+        "begin other; stored_once mails; end false
+         begin shop; if stored_once orders; then end false; else end true; code=1; fi",
+    );
+    let sweep = test(dir.path(), &format!("{topics} --seeds 0 --no-shrink {ONLY_RETRIES}"), &script);
+    assert!(sweep.out.contains("Failed: shop"), "{}{}", sweep.out, sweep.err);
+    let replay = format!("{topics} --replay highwater-test/seed-0.toml");
+    for name in ["shop", "orders"] {
+        let output = test(dir.path(), &replay, &script.replace(name, "renamed"));
+        assert!(output.code == Some(1) && output.out.contains("A required fault"), "{}", output.out);
+    }
+    let fixed = test(dir.path(), &replay, &script.replace("--acks 1", "").replace("other", "renamed"));
+    assert!(
+        fixed.code == Some(0) && fixed.err.contains("never fired: In other"),
+        "{}{}",
+        fixed.out,
+        fixed.err
+    );
+}
+
+#[test]
+fn a_required_fault_needs_its_client_but_not_its_number_of_requests() {
+    let dir = tempfile::tempdir().unwrap();
+    let delay = "request = 'Produce'\ntopic = 'orders'\neffect = 'delay'\nms = 1";
+    for (field, code) in [("nth = 9", 0), ("client = 'renamed'", 1)] {
+        let faults = format!("[[fault]] # required\n{delay}\n{field}\n[[fault]]\n{delay}");
+        std::fs::write(dir.path().join("twice.toml"), faults).unwrap();
+        assert_eq!(test(dir.path(), REPLAY, "echo pizza | $0 produce orders").code, Some(code), "{field}");
+    }
+}
+
+#[test]
+fn a_replay_that_hangs_gets_controls_until_one_hangs() {
+    let dir = directory_with_replay();
+    let script = suite("count_run; [ $run = 2 ] && exit; stored_once orders; sleep 600");
+    let report = verdict(&test(dir.path(), &format!("--json --timeout 5s {REPLAY}"), &script));
+    let experiment = &report["failures"][0]["experiment"];
+    assert_eq!(experiment["with_faults"], counts(1, 1), "{report}");
+    assert_eq!(experiment["without_faults"], counts(1, 2));
+}
+
+#[test]
+fn a_seed_does_not_pass_if_the_command_exits_before_a_test() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = suite("begin a; stored_once orders || quit=exit; end false; $quit; begin audit; end false");
+    let output = test(dir.path(), &format!("--topic orders --seeds 0 {ONLY_RETRIES}"), &script);
+    assert!(output.code == Some(1) && output.out.contains("skipped audit"), "{}", output.out);
+}
+
+#[test]
+fn a_usual_skip_excuses_no_failure_and_the_seed_is_saved_next_to_the_earlier_one() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("seed-0.toml"), "earlier").unwrap();
+    let script =
+        suite("begin a; stored_once orders || bad=true; end false; begin audit; end ${bad:-false} true");
+    for flags in [format!("--seeds 0 {ONLY_RETRIES}"), "--replay seed-0.toml".to_owned()] {
+        let output = test(dir.path(), &format!("--topic orders --out . {flags}"), &script);
+        assert!(
+            output.code == Some(1) && output.out.contains("audit failed"),
+            "{}{}",
+            output.out,
+            output.err
+        );
+    }
+    assert!(dir.path().join("seed-0.log").exists());
+    assert_eq!(std::fs::read_to_string(dir.path().join("seed-0.toml.1")).unwrap(), "earlier");
+}
+
+#[test]
+fn more_partitions_on_test_data_does_not_make_a_seed_pass() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = suite(
+        "count_run; at=$HIGHWATER_BOOTSTRAP; [ $run -le 2 ] || at=$HIGHWATER_FAULT_FREE_BOOTSTRAP
+         $0 topic create orders; echo pizza | $0 produce orders -b $at",
+    );
+    let report = verdict(&test(dir.path(), "--json --seeds 1", &script));
+    assert_eq!(report["seeds_without_trouble"], json!([1]), "{report}");
 }
