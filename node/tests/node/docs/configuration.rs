@@ -192,8 +192,8 @@ fn description(definition: &SettingDefinition) -> String {
 /// Describes the type of a setting and its valid values.
 fn values(definition: &SettingDefinition) -> String {
     let kind = definition.kind.to_string().to_lowercase();
-    let code_list =
-        |code_list: &[&str]| code_list.iter().map(|word| code(word)).collect::<Vec<_>>().join(", ");
+    let format_value = |value: &&str| if value.is_empty() { "empty".to_owned() } else { code(value) };
+    let code_list = |values: &[&str]| values.iter().map(format_value).collect::<Vec<_>>().join(", ");
     match definition.valid {
         ValidValues::Any => kind,
         ValidValues::AtLeast(min) => format!("{kind} from {min}"),
