@@ -13,8 +13,8 @@ definitions! {
          directories.";
     "alter.log.dirs.replication.quota.window.size.seconds", Int, Some("1"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
-        "Length in seconds of each time window over which Kafka measures the transfer rate. The number of \
-         windows is set by alter.log.dirs.replication.quota.window.num.";
+        "Length in seconds of each time window over which Kafka measures how fast replicas move between \
+         data directories. The number of windows is set by alter.log.dirs.replication.quota.window.num.";
     "auto.leader.rebalance.enable", Boolean, Some("true"), ValidValues::Any, High, ReadOnly, Implemented,
         "Whether leadership returns to each partition's preferred (first) replica once that replica is \
          back in sync. This spreads the load evenly after restarts.";
@@ -27,11 +27,12 @@ definitions! {
          consumers read from a replica in their own rack, also set replica.selector.class.";
     "broker.session.timeout.ms", Int, Some("1800"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Milliseconds that the controller waits for a broker's heartbeat. If none arrives, the controller \
-         fences the broker (treats it as down) and elects new leaders for its partitions. A lower value \
-         speeds up failover, but causes more false alarms on busy machines.";
+         fences the broker (treats it as down) and elects new leaders for the partitions that the broker \
+         led. A lower value speeds up failover, but makes it more likely that a busy broker is fenced by \
+         mistake.";
     "controlled.shutdown.enable", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether a broker transfers its partition leaderships before it shuts down. If false, clients \
-         must wait until the controller notices that the broker has stopped.";
+        "Whether a broker transfers the leadership of its partitions to other brokers before it shuts \
+         down. If false, clients must wait until the controller notices that the broker has stopped.";
     "controller.listener.names", List, Some("CONTROLLER"), ValidValues::Any, High, ReadOnly, Implemented,
         "Names of the listeners that belong to controllers. These listeners do not serve clients. If \
          highwater.peer.listener is not set, other nodes connect to the first listener in this list.";
@@ -44,8 +45,8 @@ definitions! {
     "controller.quorum.append.linger.ms", Int, Some("25"), ValidValues::AtLeast(0), Medium, ReadOnly, Accepted,
         "Milliseconds for which Kafka's controller gathers metadata records before it writes them.";
     "controller.quorum.auto.join.enable", Boolean, Some("false"), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Whether a new Kafka controller becomes a voter automatically. Highwater uses highwater.healing \
-         for this purpose.";
+        "Whether a new Kafka controller automatically becomes a voter in the metadata quorum. Highwater \
+         uses highwater.healing for this purpose.";
     "controller.quorum.bootstrap.servers", List, Some(""), ValidValues::Any, High, ReadOnly, Implemented,
         "HOST:PORT of running controllers, separated by commas. A new node contacts them to discover its \
          cluster. If the list contains only the node's own address, the node starts a new cluster.";
@@ -53,9 +54,9 @@ definitions! {
         ValidValues::AtLeast(0), High, ReadOnly, Accepted,
         "Kafka's maximum backoff between two controller elections, in milliseconds.";
     "controller.quorum.election.timeout.ms", Int, Some("1000"), ValidValues::AtLeast(0), High, ReadOnly, Implemented,
-        "Base delay, in milliseconds, before a voter that knows of no active controller starts an \
-         election. The actual delay varies at random. The timeout for collecting votes is 25% to 50% of \
-         this value.";
+        "Base delay, in milliseconds, before a voting controller starts an election when it knows of no \
+         active controller. The actual delay varies at random. The timeout for collecting votes is 25% to \
+         50% of this value.";
     "controller.quorum.fetch.max.bytes", Int, Some("1048576"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Maximum bytes of metadata records that the active controller sends in one response. If a single \
          batch is larger, the controller sends it anyway. Values above the default are capped at the \
@@ -66,14 +67,14 @@ definitions! {
          above the default are capped at the default.";
     "controller.quorum.fetch.timeout.ms", Int, Some("1500"), ValidValues::AtLeast(0), High, ReadOnly, Implemented,
         "Milliseconds that the active controller may be silent before the other controllers elect a \
-         replacement. The active controller steps down if it loses contact with the majority for 1.5 \
-         times this value.";
+         replacement. The active controller steps down if it loses contact with the majority of the voting \
+         controllers for 1.5 times this value.";
     "controller.quorum.request.timeout.ms", Int, Some("2000"), ValidValues::AtLeast(0), Medium, ReadOnly, Accepted,
         "Milliseconds for which Kafka's controllers wait for a response from each other.";
     "controller.quorum.retry.backoff.ms", Int, Some("20"), ValidValues::AtLeast(0), Low, ReadOnly, Accepted,
         "Milliseconds after which Kafka's controllers repeat a failed request to each other.";
     "controller.quorum.voters", List, Some(""), ValidValues::Any, High, ReadOnly, Implemented,
-        "Controllers that vote in a new cluster, as ID@HOST:PORT, separated by commas. The flag \
+        "Initial voters of a new cluster's metadata quorum, as ID@HOST:PORT, separated by commas. The flag \
          --initial-controllers overrides this setting. Once the cluster exists, it maintains its own list \
          of voters.";
     "controller.quota.window.num", Int, Some("11"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
@@ -86,8 +87,8 @@ definitions! {
         "Milliseconds for which a Kafka broker waits for a response from the controller.";
     "default.replication.factor", Int, Some("1"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Default replication factor of new topics. If you do not set it, a new topic gets three replicas, \
-         or one per broker in a smaller cluster. Note that DescribeConfigs shows the unset value as 1, \
-         which is Kafka's default.";
+         or one per broker if there are fewer than three brokers. DescribeConfigs still reports Kafka's \
+         default of 1 while the setting is unset.";
     "early.start.listeners", List, None, ValidValues::Any, High, ReadOnly, Accepted,
         "Listeners that Kafka opens before its authorizer is ready.";
     "follower.replication.throttled.rate", Long, Some("9223372036854775807"),
@@ -101,16 +102,17 @@ definitions! {
          brokers or racks. `highwater cluster drain` and `undrain` change this setting.";
     "highwater.broker.replacing", Boolean, Some("false"), ValidValues::Any, Low, PerBroker, Implemented,
         "Whether the node is rejoining the metadata quorum as a voter after a disk replacement. The \
-         controller sets this flag, and clears it when the node votes again. `highwater cluster \
-         remove-voter` clears it, too.";
+         controller turns this setting on, and clears it once the node is a voter again. `highwater \
+         cluster remove-voter` also clears the setting.";
     "highwater.election.wait.ms", Int, Some("10000"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Milliseconds that a leader election waits for offline replicas to return. The wait applies when \
-         the available replica may be missing records, for example after a crash. If the offline replicas \
-         return in time, the replica with the longest log is elected.";
+        "Milliseconds that the election of a partition's leader waits for offline replicas to return. The \
+         wait applies when the replica that is online may be missing records, for example after a crash. \
+         If the offline replicas return in time, the replica with the longest log is elected.";
     "highwater.healing", String, None, ValidValues::OneOf(&["on", "advise", "off"]), High, ClusterWide, Implemented,
         "Whether the controller automatically replaces the replicas and quorum voters that were lost with \
          a failed node. With 'advise', the controller only reports what it would do. The default is 'on' \
-         for a new cluster, and 'advise' for a cluster that was upgraded or restored.";
+         for a new cluster, and 'advise' for a cluster that was restored, or upgraded from a release \
+         without this setting.";
     "highwater.healing.bytes.per.second", Long, Some("50000000"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Bytes per second at which each broker copies existing records when it recreates lost replicas. \
@@ -165,12 +167,12 @@ definitions! {
     "metadata.max.retention.ms", Long, Some("604800000"), ValidValues::Any, High, ReadOnly, Accepted,
         "Milliseconds for which Kafka keeps old files of its metadata log.";
     "node.id", Int, Some("1"), ValidValues::AtLeast(0), High, ReadOnly, Implemented,
-        "Number that identifies this node. It must be unique in the cluster. The number is tied to the \
-         data directory and cannot be changed later.";
+        "Number that identifies this node. It must be unique in the cluster. Once the node has initialized \
+         its data directory, the number cannot be changed.";
     "num.replica.alter.log.dirs.threads", Int, None, ValidValues::Any, High, ReadOnly, Accepted,
         "Number of threads with which Kafka moves replicas between data directories.";
     "num.replica.fetchers", Int, Some("1"), ValidValues::AtLeast(1), High, ClusterWide, Accepted,
-        "Number of threads with which a Kafka broker copies from each leader. In Highwater, one \
+        "Number of threads with which a Kafka broker fetches records from each leader. In Highwater, one \
          connection to each leader serves all partitions.";
     "process.roles", List, Some("broker,controller"),
         ValidValues::OneOf(&["broker", "controller"]), High, ReadOnly, Implemented,
@@ -181,10 +183,10 @@ definitions! {
         ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
         "Maximum bytes per second that Kafka moves between its data directories.";
     "replica.fetch.backoff.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Maximum backoff of a follower after failed fetches, in milliseconds.";
+        "Maximum time, in milliseconds, that a follower waits before it retries a failed fetch.";
     "replica.fetch.max.bytes", Int, Some("1048576"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Maximum bytes per partition in a fetch response to a follower. A single larger batch is still \
-         sent.";
+        "Maximum bytes per partition in a fetch response to a follower. If a single batch exceeds this \
+         limit, the leader sends it anyway.";
     "replica.fetch.min.bytes", Int, Some("1"), ValidValues::Any, High, ReadOnly, Accepted,
         "Minimum bytes in a fetch response to a Kafka follower.";
     "replica.fetch.response.max.bytes", Int, Some("10485760"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
@@ -205,9 +207,9 @@ definitions! {
         ]), Medium, ReadOnly, Implemented,
         "Which replica a consumer reads from. By default, consumers read from the leader. With \
          org.apache.kafka.common.replica.RackAwareReplicaSelector, a consumer reads from a replica in its \
-         own rack, which it specifies in client.rack.";
+         own rack. The consumer specifies its rack in client.rack.";
     "replica.socket.receive.buffer.bytes", Int, Some("65536"), ValidValues::Any, High, ReadOnly, Accepted,
-        "Size in bytes of the receive buffer with which a Kafka follower copies from its leader.";
+        "Size in bytes of the receive buffer that a Kafka follower uses to fetch records from its leader.";
     "replica.socket.timeout.ms", Int, Some("30000"), ValidValues::Any, High, ReadOnly, Accepted,
         "Milliseconds for which a Kafka follower waits for a response from its leader.";
     "replication.quota.window.num", Int, Some("11"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,

@@ -7,7 +7,8 @@ definitions! {
     GROUP_COORDINATOR:
 
     "errors.deadletterqueue.auto.create.topics.enable", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the broker creates the dead-letter topic of a share group when it is needed.";
+        "Whether the broker automatically creates a share group's dead-letter topic if the group needs the \
+         topic and it does not exist.";
     "errors.deadletterqueue.topic.name.prefix", String, Some("dlq."), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Required prefix of the names of dead-letter topics. An empty value allows any name.";
     "group.consumer.assignment.interval.ms", Int, Some("1000"),
@@ -33,8 +34,8 @@ definitions! {
         "Maximum number of members that a KIP-848 consumer group may have.";
     "group.consumer.migration.policy", String, Some("bidirectional"),
         ValidValues::OneOfIgnoringCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]), Medium, ReadOnly, Implemented,
-        "Whether a consumer group with members can change between the classic protocol and KIP-848, \
-         and in which direction.";
+        "Whether a consumer group with members can switch from the classic protocol to the KIP-848 \
+         protocol (upgrade), back (downgrade), or both ways (bidirectional).";
     "group.consumer.min.assignment.interval.ms", Int, Some("0"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Lowest value allowed for the group setting consumer.assignment.interval.ms.";
@@ -46,7 +47,8 @@ definitions! {
         "Lowest value allowed for the group setting consumer.session.timeout.ms.";
     "group.consumer.regex.refresh.interval.ms", Int, Some("600000"),
         ValidValues::AtLeast(10000), Medium, ReadOnly, Accepted,
-        "Milliseconds between checks for new topics that match the patterns of a KIP-848 consumer group.";
+        "Milliseconds between checks for new topics that match the subscription patterns of a KIP-848 \
+         consumer group.";
     "group.consumer.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member. A group \
          can override this setting with consumer.session.timeout.ms.";
@@ -61,8 +63,8 @@ definitions! {
          write.";
     "group.coordinator.rebalance.protocols", List, Some("classic,consumer,streams"),
         ValidValues::OneOf(&["consumer", "classic", "share", "streams"]), Medium, ReadOnly, Accepted,
-        "Group protocols that Kafka's coordinator offers to clients. In Highwater, the features \
-         group.version, share.version and streams.version determine which protocols are offered.";
+        "Group protocols that Kafka's coordinator offers to clients. In Highwater, the cluster's feature \
+         flags group.version, share.version and streams.version determine which protocols are offered.";
     "group.coordinator.threads", Int, Some("4"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Number of threads with which Kafka's group coordinator handles requests.";
     "group.initial.rebalance.delay.ms", Int, Some("3000"), ValidValues::Any, Medium, ReadOnly, Implemented,
@@ -141,8 +143,9 @@ definitions! {
         "Milliseconds without a heartbeat after which a share group removes a member. A group can \
          override this setting with share.session.timeout.ms.";
     "group.streams.acceptable.recovery.lag", Long, Some("10000"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Number of records by which a copy of a task's state may lag and still count as caught up. A task \
-         can move to another member of the streams group once that member's copy has caught up.";
+        "Number of records by which a copy of a Kafka Streams task's state may lag behind the changelog \
+         and still count as caught up. A task can move to another member of the streams group once that \
+         member's copy has caught up.";
     "group.streams.assignment.interval.ms", Int, Some("1000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Minimum time, in milliseconds, between successive assignments of tasks in a streams group. A \
@@ -184,8 +187,8 @@ definitions! {
          of the task's state, kept by another member. A group can override this setting with \
          streams.num.standby.replicas.";
     "group.streams.num.warmup.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Maximum number of warm-up replicas in a streams group. A warm-up replica copies a task's state \
-         to another member before the task moves there. With 0, tasks move immediately.";
+        "Maximum number of warm-up replicas in a streams group. A warm-up replica is a copy of a task's \
+         state that a member builds before it takes over the task. With 0, tasks move immediately.";
     "group.streams.rack.aware.assignment.tags", List, Some(""), ValidValues::Any, Low, ReadOnly, Accepted,
         "Client tags that Kafka uses to spread standby tasks over racks. Highwater uses client.rack for \
          this purpose.";
@@ -201,28 +204,28 @@ definitions! {
         "Maximum length of the metadata that a client may store with a committed offset, in characters.";
     "offsets.commit.timeout.ms", Int, Some("5000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds that the broker waits for an offset commit to be replicated in the topic \
-         __consumer_offsets. After this time, the client receives an error.";
+         __consumer_offsets. If replication takes longer, the client receives an error.";
     "offsets.load.buffer.size", Int, Some("5242880"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Bytes that Kafka reads at a time when it loads committed offsets.";
     "offsets.retention.check.interval.ms", Long, Some("600000"),
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds between checks for committed offsets that have expired.";
     "offsets.retention.minutes", Int, Some("10080"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Minutes for which committed offsets are retained after the last member has left their group. \
-         Raise it if consumers may be offline for longer. A group whose offsets have expired starts \
+        "Minutes for which a group's committed offsets are retained after its last member has left. Raise \
+         this value if consumers may be offline for longer. A group whose offsets have expired starts \
          reading as if it were new.";
     "offsets.topic.compression.codec", Int, Some("0"), ValidValues::Any, High, ReadOnly, Accepted,
-        "Codec in which Kafka stores committed offsets, as a number.";
+        "Numeric id of the codec that Kafka uses to compress committed offsets.";
     "offsets.topic.num.partitions", Int, Some("50"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Number of partitions of the topic __consumer_offsets. The broker creates that topic when the \
          first consumer group appears, so set this value beforehand.";
     "offsets.topic.replication.factor", Short, Some("3"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Number of replicas of the topic __consumer_offsets, which the broker creates for the first \
-         consumer group. If the cluster has fewer brokers than this value, the topic gets one replica per \
-         broker.";
+        "Number of replicas of the topic __consumer_offsets, which the broker creates when the first \
+         consumer group appears. If the cluster has fewer brokers than this value, the topic gets one \
+         replica per broker.";
     "offsets.topic.segment.bytes", Int, Some("104857600"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Size in bytes of each segment of the topic __consumer_offsets. Smaller segments are compacted \
-         sooner, so that another broker can take over groups faster.";
+         sooner, so a broker that takes over as group coordinator loads the offsets faster.";
     "share.coordinator.append.linger.ms", Int, Some("-1"), ValidValues::AtLeast(-1), Medium, ReadOnly, Accepted,
         "Milliseconds for which Kafka's share coordinator gathers records before it writes them. With -1, \
          the coordinator chooses the delay.";
@@ -232,7 +235,7 @@ definitions! {
          write.";
     "share.coordinator.cold.partition.snapshot.interval.ms", Int, Some("300000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
-        "Milliseconds after which Kafka writes the state of an idle share group in full again.";
+        "Milliseconds after which Kafka writes a new full snapshot of an idle share group's state.";
     "share.coordinator.load.buffer.size", Int, Some("5242880"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Bytes that Kafka reads at a time when it loads the state of share groups.";
     "share.coordinator.snapshot.update.records.per.snapshot", Int, Some("500"),
@@ -240,7 +243,7 @@ definitions! {
         "Number of changes to a share group's state after which Kafka writes a full snapshot of that \
          state.";
     "share.coordinator.state.topic.compression.codec", Int, Some("0"), ValidValues::Any, High, ReadOnly, Accepted,
-        "Codec in which Kafka stores the state of share groups, as a number.";
+        "Numeric id of the codec that Kafka uses to compress the state of share groups.";
     "share.coordinator.state.topic.min.isr", Short, Some("2"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Number of replicas of the topic __share_group_state that must be in sync for share groups to \
          make progress. The value is capped at the topic's number of replicas.";
@@ -251,21 +254,21 @@ definitions! {
          beforehand.";
     "share.coordinator.state.topic.prune.interval.ms", Int, Some("300000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
-        "Milliseconds between removals of outdated state of share groups.";
+        "Milliseconds between Kafka's cleanups of outdated share group state.";
     "share.coordinator.state.topic.replication.factor", Short, Some("3"),
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Number of replicas of the topic __share_group_state, which the broker creates for the first \
-         share group. If the cluster has fewer brokers than this value, the topic gets one replica per \
-         broker.";
+        "Number of replicas of the topic __share_group_state, which the broker creates when the first \
+         share group appears. If the cluster has fewer brokers than this value, the topic gets one replica \
+         per broker.";
     "share.coordinator.state.topic.segment.bytes", Int, Some("104857600"),
         ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Size in bytes of each segment of the topic __share_group_state. Smaller segments are compacted \
-         sooner, so that another broker can take over share groups faster.";
+         sooner, so a broker that takes over a share group loads the group's state faster.";
     "share.coordinator.threads", Int, Some("1"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Number of threads with which Kafka's share coordinator handles requests.";
     "share.coordinator.write.timeout.ms", Int, Some("5000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Milliseconds that a member of a share group waits for its progress to be replicated in the topic \
-         __share_group_state. After this time, the member receives an error.";
+         __share_group_state. If replication takes longer, the member receives an error.";
     "share.fetch.purgatory.purge.interval.requests", Int, Some("1000"),
         ValidValues::Any, Medium, ReadOnly, Accepted,
         "Number of fetches by share groups after which Kafka cleans up its list of delayed requests.";

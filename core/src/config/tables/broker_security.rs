@@ -14,7 +14,7 @@ definitions! {
          every node, controllers included.";
     "connection.failed.authentication.delay.ms", Int, Some("100"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
         "Milliseconds by which the response to a failed authentication is delayed. The delay doubles with \
-         repeated failures for the same address and user, up to 16 times this value.";
+         repeated failures for the same client address and user, up to 16 times this value.";
     "connections.max.reauth.ms", Long, Some("0"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Milliseconds after which a client must authenticate again. With 0, clients never have to \
          reauthenticate. A password change affects open connections only when they reauthenticate.";
@@ -30,18 +30,19 @@ definitions! {
         "Secret that signs delegation tokens. All nodes must have the same secret. If it is not set, \
          delegation tokens are disabled.";
     "highwater.admin.tls", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the web UI, metrics and health are served over HTTPS. To configure TLS for this port, \
-         use the listener name 'admin', as in `listener.name.admin.ssl.keystore.location`.";
+        "Whether the web UI, metrics and health checks are served over HTTPS. To configure TLS for their \
+         port, use the listener name 'admin', as in `listener.name.admin.ssl.keystore.location`.";
     "highwater.http.origins", List, Some(""), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Origins whose web pages may use the HTTP port for records, such as https://app.example.com, or * \
-         for all. Requests from other origins are refused.";
+        "Origins whose web pages may produce and consume records over HTTP. List origins such as \
+         https://app.example.com, or use * to allow all. Requests from other origins are refused.";
     "highwater.http.tls", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the HTTP port for records is served over HTTPS. To configure TLS for this port, use the \
-         listener name 'http', as in `listener.name.http.ssl.keystore.location`.";
+        "Whether the HTTP port for producing and consuming records uses HTTPS. To configure TLS for this \
+         port, use the listener name 'http', as in `listener.name.http.ssl.keystore.location`.";
     "highwater.oauth.bound.users", String, Some(""), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Users whose OAuth tokens must contain the claim `highwater_key`. Separate the users with \
-         semicolons, or use * for all users. If one of these users presents a token without the claim, \
-         the node refuses the token on every port. Set this value on all brokers.";
+        "Users whose OAuth tokens must contain the claim `highwater_key`, which restricts a token to one \
+         record key. Separate the users with semicolons, or use * for all users. If one of these users \
+         presents a token without the claim, the node refuses the token on every port. Set this value on \
+         all brokers.";
     "highwater.peer.login", String, None, ValidValues::OneOf(&["none", "accepted", "preferred", "required"]), High, ReadOnly, Implemented,
         "Authentication between nodes, using the username and password from sasl.jaas.config. To enable \
          it in a running cluster, go from 'none' to 'accepted', then 'preferred', then 'required', with a \
@@ -58,16 +59,16 @@ definitions! {
         "JAAS file whose KafkaServer section defines the users for SASL/PLAIN. You can also specify the \
          file with -Djava.security.auth.login.config in KAFKA_OPTS.";
     "highwater.schemas.tls", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the schema registry is served over HTTPS. To configure TLS for this port, use the \
-         listener name 'schemas', as in `listener.name.schemas.ssl.keystore.location`.";
+        "Whether the schema registry is served over HTTPS. To configure TLS for the registry's port, use \
+         the listener name 'schemas', as in `listener.name.schemas.ssl.keystore.location`.";
     "principal.builder.class", Class, None, ValidValues::Any, Medium, PerBroker, Refused,
         "Java class that turns SASL credentials or a certificate into the name of a user. Highwater runs \
          no Java plug-ins.";
     "sasl.client.callback.handler.class", Class, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "Java class that supplies credentials when a broker authenticates to another broker with SASL.";
     "sasl.enabled.mechanisms", List, Some("GSSAPI"), ValidValues::Any, Medium, PerBroker, Implemented,
-        "Mechanisms by which clients authenticate: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. A \
-         SASL listener needs this setting, because the default, GSSAPI, is not supported.";
+        "Mechanisms by which clients authenticate: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. You \
+         must set this value if any listener uses SASL, because the default, GSSAPI, is not supported.";
     "sasl.jaas.config", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
         "SASL credentials, written as one JAAS entry. Each option of the form user_NAME=PASSWORD defines \
          a user for SASL/PLAIN. A node uses the options 'username' and 'password' to authenticate to \
@@ -106,20 +107,19 @@ definitions! {
     "sasl.login.retry.backoff.ms", Long, Some("100"), ValidValues::Any, Low, ReadOnly, Accepted,
         "Initial backoff in milliseconds after a failed login at the OAuth provider.";
     "sasl.mechanism.controller.protocol", String, Some("GSSAPI"), ValidValues::Any, High, ReadOnly, Implemented,
-        "Selects the credentials with which nodes authenticate to each other: they use the username and \
-         password in this SASL mechanism's JAAS entry. The setting applies if the controller listener \
-         uses SASL.";
+        "SASL mechanism whose JAAS entry holds the username and password that nodes use to authenticate to \
+         each other. The setting applies if the controller listener uses SASL.";
     "sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), ValidValues::Any, Medium, PerBroker, Implemented,
-        "Selects the credentials with which nodes authenticate to each other: they use the username and \
-         password in this SASL mechanism's JAAS entry. The setting applies if the inter-broker listener \
-         uses SASL and the controller listener is plaintext. Nodes read the setting when they start.";
+        "SASL mechanism whose JAAS entry holds the username and password that nodes use to authenticate to \
+         each other. The setting applies if the inter-broker listener uses SASL and the controller \
+         listener is plaintext. Nodes read the setting when they start.";
     "sasl.oauthbearer.allow.unverified.audience", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether the node accepts OAuth tokens regardless of their audience. This setting applies only if \
          sasl.oauthbearer.expected.audience is not set.";
     "sasl.oauthbearer.allow.unverified.issuer", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether to suppress the warning about unchecked OAuth issuers. If \
          sasl.oauthbearer.expected.issuer is not set, the node accepts tokens from any issuer, and warns \
-         about this in its log and its health findings.";
+         about this in its log and its health report.";
     "sasl.oauthbearer.assertion.algorithm", String, Some("RS256"),
         ValidValues::OneOfIgnoringCase(&["ES256", "RS256"]), Medium, ReadOnly, Accepted,
         "Algorithm used to sign the assertion that Kafka presents to the OAuth provider.";
@@ -132,7 +132,7 @@ definitions! {
         "Issuer (iss) in the assertion that Kafka presents to the OAuth provider.";
     "sasl.oauthbearer.assertion.claim.jti.include", Boolean, Some("false"),
         ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Whether the assertion that Kafka presents to the OAuth provider has an id of its own (jti).";
+        "Whether the assertion that Kafka presents to the OAuth provider has a unique id (jti).";
     "sasl.oauthbearer.assertion.claim.nbf.seconds", Int, Some("60"),
         ValidValues::Between(0, 3600), Low, ReadOnly, Accepted,
         "Seconds by which Kafka backdates its assertion for the OAuth provider, to allow for clock \
@@ -147,7 +147,7 @@ definitions! {
          provider.";
     "sasl.oauthbearer.assertion.private.key.passphrase", Password, None,
         ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Password of the file in sasl.oauthbearer.assertion.private.key.file.";
+        "Password of the file specified by sasl.oauthbearer.assertion.private.key.file.";
     "sasl.oauthbearer.assertion.template.file", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
         "JSON file with further headers and claims for the assertion that Kafka presents to the OAuth \
          provider.";
@@ -155,12 +155,13 @@ definitions! {
         "Client id with which a broker asks for an OAuth token.";
     "sasl.oauthbearer.client.credentials.client.secret", Password, None,
         ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Secret that belongs to sasl.oauthbearer.client.credentials.client.id.";
+        "OAuth client secret for the client id in sasl.oauthbearer.client.credentials.client.id.";
     "sasl.oauthbearer.clock.skew.seconds", Int, Some("30"), ValidValues::Any, Low, ReadOnly, Implemented,
         "Seconds by which the clocks of the broker and the OAuth provider may differ.";
     "sasl.oauthbearer.expected.audience", List, Some(""), ValidValues::Any, High, ReadOnly, Implemented,
-        "Accepted audiences: a client's OAuth token must specify one of them. If the list is empty, a \
-         token must have no audience.";
+        "Accepted audiences: a client's OAuth token must specify one of them. If the list is empty, the \
+         node accepts only tokens without an audience, unless sasl.oauthbearer.allow.unverified.audience \
+         is true.";
     "sasl.oauthbearer.expected.issuer", String, None, ValidValues::Any, High, ReadOnly, Implemented,
         "Issuer that a client's OAuth token must specify. If it is not set, the node accepts any issuer.";
     "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Some("3600000"), ValidValues::Any, Low, ReadOnly, Implemented,
@@ -227,10 +228,10 @@ definitions! {
         "File with the node's private key and certificates for TLS. The node reloads the file whenever \
          the file changes.";
     "ssl.keystore.password", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
-        "Password of the file in ssl.keystore.location.";
+        "Password of the file specified by ssl.keystore.location.";
     "ssl.keystore.type", String, Some("JKS"), ValidValues::Any, Medium, PerBroker, Implemented,
-        "Format of the file in ssl.keystore.location: JKS, PKCS12 or PEM. The node detects the actual \
-         format from the file's content.";
+        "Format of the file specified by ssl.keystore.location: JKS, PKCS12 or PEM. The node detects the \
+         format from the file's content, whichever of these values you set.";
     "ssl.principal.mapping.rules", String, Some("DEFAULT"), ValidValues::Any, Low, ReadOnly, Implemented,
         "Rules that shorten the names in client certificates (mTLS) to user names; the first matching \
          rule applies.";
@@ -248,10 +249,10 @@ definitions! {
         "File with the certificates that the node trusts. The node reloads the file whenever the file \
          changes.";
     "ssl.truststore.password", Password, None, ValidValues::Any, Medium, PerBroker, Implemented,
-        "Password of the file in ssl.truststore.location.";
+        "Password of the file specified by ssl.truststore.location.";
     "ssl.truststore.type", String, Some("JKS"), ValidValues::Any, Medium, PerBroker, Implemented,
-        "Format of the file in ssl.truststore.location: JKS, PKCS12 or PEM. The node detects the actual \
-         format from the file's content.";
+        "Format of the file specified by ssl.truststore.location: JKS, PKCS12 or PEM. The node detects the \
+         format from the file's content, whichever of these values you set.";
     "super.users", String, Some(""), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Principals that may do everything regardless of ACLs, separated by semicolons. For example: \
          User:admin;User:CN=ops,O=Example.";

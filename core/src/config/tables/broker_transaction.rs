@@ -16,12 +16,12 @@ definitions! {
          response must list these transactions, so the broker stops reading at this limit to keep the \
          list short.";
     "highwater.transaction.epoch.max", Short, Some("32766"), ValidValues::Between(1, 32_766), Low, ReadOnly, Implemented,
-        "Highest epoch of a transactional producer. After this epoch, the producer is given a new \
-         producer id. Lower the value only to test the switch to a new id.";
+        "Highest epoch of a transactional producer. A producer whose epoch would exceed this value is \
+         given a new producer id. Lower the value only to test the switch to a new id.";
     "highwater.transaction.large.partitions.min", Int, Some("16"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Number of partitions at which a transaction counts as large. When a producer adds partitions to \
-         a large transaction, the coordinator collects the additions for a few milliseconds and writes \
-         them as one record.";
+        "Number of partitions at which a transaction counts as large. When a producer adds partitions to a \
+         large transaction, the transaction coordinator waits a few milliseconds for more partitions, and \
+         then stores them all in one record.";
     "transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds between Kafka's checks for transactions that took too long. Highwater aborts each \
@@ -40,10 +40,10 @@ definitions! {
         "Bytes that Kafka reads at a time when it loads the state of transactions.";
     "transaction.state.log.min.isr", Int, Some("2"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Number of replicas of the topic __transaction_state that must be in sync for transactions to \
-         begin and end. It is capped at the topic's number of replicas.";
+         begin and end. The value is capped at the topic's number of replicas.";
     "transaction.state.log.num.partitions", Int, Some("50"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
-        "Number of partitions of the topic __transaction_state. The broker creates that topic for the \
-         first transactional producer.";
+        "Number of partitions of the topic __transaction_state. The broker creates that topic when the \
+         first transactional producer appears.";
     "transaction.state.log.replication.factor", Short, Some("3"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Number of replicas of each partition of the topic __transaction_state, capped at the number of \
          brokers.";

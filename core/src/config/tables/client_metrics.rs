@@ -10,10 +10,10 @@ definitions! {
         "Interval, in milliseconds, at which clients should send their metrics. Highwater stores this \
          value, but does not request metrics from clients.";
     "match", List, Some(""), ValidValues::ClientMatch, Medium, ClusterWide, Accepted,
-        "Selects the clients that the subscription applies to. Each entry has the form PARAMETER=PATTERN, \
-         where PATTERN is a regular expression, as in client_id=rider-.*. An empty list matches all \
-         clients.";
+        "Selects the clients that this metrics subscription applies to. Each entry has the form \
+         PARAMETER=PATTERN, where PATTERN is a regular expression, as in client_id=rider-.*. An empty list \
+         matches all clients.";
     "metrics", List, Some(""), ValidValues::Any, Medium, ClusterWide, Accepted,
-        "Names of the metrics that clients send, or their prefixes, separated by commas. '*' selects all \
-         metrics.";
+        "Names or name prefixes of the metrics that clients should send, separated by commas. '*' selects \
+         all metrics.";
 }
