@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// A filter for dead letters. A dead letter must match all flags.
 #[derive(Debug, Default, Args)]
 pub struct Selection {
-    /// Select only the dead-letter records of this group
+    /// Select only the dead-letter records of this share group
     #[arg(short, long, value_name = "GROUP")]
     group: Option<String>,
     /// Select only records that originally came from this topic

@@ -44,7 +44,7 @@ pub struct Redrive {
     /// Send back at most N records per second
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// Skip records that have already been redriven N times
+    /// Skip records that have already been sent back N times and have failed again
     #[arg(long, value_name = "N", default_value_t = REDRIVES_MAX)]
     redrives_max: u32,
 }

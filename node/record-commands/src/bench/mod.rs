@@ -48,7 +48,7 @@ pub struct BenchArgs {
     /// Run only these workloads (rows of the report); may be repeated
     #[arg(long = "row", value_enum)]
     rows: Vec<Row>,
-    /// How long each workload runs in each round
+    /// How long each workload runs in each round (see --rounds)
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
     /// How many times each workload runs; the report shows the medians
@@ -57,10 +57,12 @@ pub struct BenchArgs {
     /// The size of each record's value, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..1 << 20))]
     record_bytes: u32,
-    /// The number of records in a large batch or in a transaction
+    /// The number of records per batch in the `batches` and `fetch` workloads, and per transaction in the
+    /// `transactions` and `read-committed` workloads
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..100_000))]
     batch_records: u32,
-    /// The number of partitions in the topic; single-record workloads use only the first partition
+    /// The number of partitions in the benchmark's topic. Workloads that send one record per request use only the first
+    /// partition
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=100))]
     partitions: i32,
     /// The number of replicas of each partition
@@ -73,7 +75,7 @@ pub struct BenchArgs {
     /// Stop the `batches` and `fetch` workloads after this many MB or after --seconds, whichever comes first
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 30))]
     megabytes: Option<u64>,
-    /// The compression codec for large batches
+    /// The compression codec for the `batches`, `fetch`, `transactions` and `read-committed` workloads
     #[arg(short = 'z', long, value_enum, default_value_t)]
     compression: CodecArg,
     /// Report the CPU time of the broker with this process id. For a cluster, list the process ids of all nodes,
@@ -86,8 +88,9 @@ pub struct BenchArgs {
     /// The process id of the broker given in --against. For a cluster, list the process ids of all nodes
     #[arg(long, value_name = "PID", value_delimiter = ',', requires = "against")]
     against_pid: Vec<u32>,
-    /// Also measure a baseline, called the floor. The floor is a minimal server that receives the same bytes as the
-    /// broker, appends them to files, and serves them from those files. It uses TLS if the broker does
+    /// Also measure a minimal server, called the floor, as a baseline for the broker's results. This server receives
+    /// the same bytes as the broker, appends them to files, and serves them from those files. It uses TLS if the broker
+    /// does
     #[arg(long)]
     floor: bool,
     /// The directory in which the baseline server (see --floor) writes its files. Choose a directory on the broker's

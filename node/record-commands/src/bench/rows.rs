@@ -28,13 +28,13 @@ pub(super) enum Row {
     /// One record per request, 32 requests in flight
     #[value(name = "produce-32")]
     Produce32,
-    /// Reading back large batches
+    /// Reading the records that the `batches` workload writes
     Fetch,
     /// The time from sending a record until a waiting fetch receives it
     Latency,
     /// Transactions whose size is set by --batch-records; the report shows how long the commits take
     Transactions,
-    /// Reading back transactions, one in ten of which was aborted
+    /// Reading the records of transactions, when one transaction in ten was aborted
     ReadCommitted,
 }
 

@@ -93,7 +93,7 @@ pub struct ConsumeArgs {
     /// be out of order, so the command reads to the end of the log
     #[arg(long, conflicts_with_all = ["group", "tail"])]
     by_timestamp: bool,
-    /// Begin N records before the end of each partition
+    /// Start with the last N records of each partition
     #[arg(long, value_name = "N", conflicts_with_all = ["from", "group"])]
     tail: Option<u32>,
     /// At the end of the log, wait for new records instead of exiting
@@ -105,24 +105,27 @@ pub struct ConsumeArgs {
     /// Read only these partitions
     #[arg(short, long, value_name = "N", value_delimiter = ',', conflicts_with = "group")]
     partition: Vec<i32>,
-    /// Read as a member of this group
+    /// Read as a member of this consumer group
     #[arg(short, long)]
     group: Option<String>,
-    /// How to read transactions. `read_committed` skips the records of aborted transactions, and stops before the first
-    /// open transaction
+    /// Whether to read records whose transaction has not committed. `read_committed` skips the records of aborted
+    /// transactions, and stops before the first open transaction
     #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted", value_parser = ["read_uncommitted", "read_committed"])]
     isolation_level: String,
     /// Skip records that cannot be read because they are damaged on a broker's disk, or were deleted while the command
     /// was running. The command prints the skipped offsets on standard error
     #[arg(long)]
     skip_lost: bool,
-    /// Print each record in this format
+    /// Print each record using this template, in which `%k` stands for the key and `%v` for the value.
+    /// `highwater consume --help` lists all placeholders
     #[arg(long, value_name = "FORMAT", default_value = "%v\\n")]
     format: Format,
-    /// Print and filter keys and values as they are stored, even if they are encoded with a schema
+    /// Do not decode schema-encoded keys and values. The command prints the stored bytes, and filters such as
+    /// --contains search those bytes
     #[arg(long, conflicts_with_all = ["decode", "schema_registry", "key_format", "value_format", "avro_json"])]
     raw: bool,
-    /// Decode schema-encoded keys and values to JSON, even if the output is not a terminal
+    /// Decode schema-encoded keys and values to JSON, even if the output goes to a pipe or a file. Without this flag,
+    /// such output is not always decoded; `highwater consume --help` lists the exceptions
     #[arg(long)]
     decode: bool,
     #[command(flatten)]

@@ -88,13 +88,14 @@ pub struct ProduceArgs {
     /// partition
     #[arg(long, conflicts_with_all = ["raw", "key", "key_separator", "delimiter", "empty_as_null"])]
     from_json: bool,
-    /// With --from-json, partition by key instead of keeping each record's partition
+    /// With --from-json, choose each record's partition from its key, and ignore the partition number in the input
     #[arg(long, requires = "from_json", conflicts_with = "partition")]
     repartition: bool,
-    /// Skip the first N lines or records of the input
+    /// Skip the first N records of the input. By default, each line is one record
     #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "raw", hide_default_value = true)]
     skip: u64,
-    /// Send empty values as null. In a compacted topic, a null value deletes the record's key
+    /// Send empty values as null. In a compacted topic, a null value is a tombstone: it marks earlier records with the
+    /// same key for deletion
     #[arg(short = 'Z', long)]
     empty_as_null: bool,
     /// Send at most N records per second

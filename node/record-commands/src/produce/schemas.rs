@@ -13,7 +13,7 @@ use serde::de::IgnoredAny;
 /// The flags of `highwater produce` that name schemas.
 #[derive(Debug, Args)]
 pub(super) struct SchemaArgs {
-    /// Parse each value as JSON, and encode it with the schema of this subject
+    /// Parse each value as JSON, and encode it with the schema stored under this subject in the schema registry
     #[arg(long, value_name = "SUBJECT")]
     schema: Option<String>,
     /// Use this version of the subject given in --schema [default: the latest]
@@ -22,7 +22,7 @@ pub(super) struct SchemaArgs {
     /// If the value schema is Protobuf, encode values as this message type [default: the first in the schema]
     #[arg(long, value_name = "NAME", requires = "schema")]
     message: Option<String>,
-    /// Parse each key as JSON, and encode it with the schema of this subject
+    /// Parse each key as JSON, and encode it with the schema stored under this subject in the schema registry
     #[arg(long, value_name = "SUBJECT")]
     key_schema: Option<String>,
     /// Use this version of the subject given in --key-schema [default: the latest]
@@ -31,12 +31,12 @@ pub(super) struct SchemaArgs {
     /// If the key schema is Protobuf, encode keys as this message type [default: the first in the schema]
     #[arg(long, value_name = "NAME", requires = "key_schema")]
     key_message: Option<String>,
-    /// With --from-json, encode the JSON fields `key_decoded` and `value_decoded` with each record's original schema.
-    /// Use this flag if you have edited those fields
+    /// With --from-json, encode the input's `key_decoded` and `value_decoded` fields with the schemas that the record
+    /// was originally written with. Use this flag if you have edited those fields in the output of `consume --json`
     #[arg(long, requires = "from_json")]
     pub(super) keep_schemas: bool,
-    /// Send records even if the schema defines rules, such as for validation or encryption. Highwater does not apply
-    /// those rules to the records
+    /// Send records even if their schema defines rules, such as validation or encryption rules. Highwater does not
+    /// apply those rules to the records
     #[arg(long)]
     pub(super) skip_rules: bool,
     #[command(flatten)]

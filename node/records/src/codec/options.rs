@@ -15,8 +15,8 @@ pub struct CodecOptions {
     /// The data format of record values
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
     pub value_format: DataFormat,
-    /// How Avro data is represented as JSON. `standard` is the encoding in the Avro specification, which Confluent's
-    /// tools use
+    /// How Avro data is represented as JSON. `standard` follows the Avro specification's JSON encoding, as Confluent's
+    /// tools do
     #[arg(long, value_name = "DIALECT", value_enum, default_value_t)]
     pub avro_json: AvroJson,
 }

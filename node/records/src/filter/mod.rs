@@ -20,7 +20,7 @@ use serde::{Deserialize, Deserializer};
 #[derive(Clone, Debug, Default, Args, Deserialize)]
 #[serde(default)]
 pub struct Filter {
-    /// Print only records with this text in key, value or headers, ignoring case
+    /// Print only records with this text in the key, value or headers, ignoring case
     #[arg(long = "contains", id = "contains", value_name = "TEXT", allow_hyphen_values = true)]
     text: Option<SearchText>,
     /// Print only records with this text in the key

@@ -24,7 +24,7 @@ pub(super) enum DlqCommand {
     /// List the groups that have a dead-letter queue, and the number of records in each queue
     #[command(alias = "ls")]
     List(list::ListArgs),
-    /// Print dead-letter records with their origin and the reason for their failure
+    /// Print dead-letter records, showing where each one came from and why processing it failed
     Show(show::ShowArgs),
     /// Redrive dead-letter records: send them back to their original partitions
     Redrive(redrive::RedriveArgs),

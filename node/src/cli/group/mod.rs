@@ -29,7 +29,7 @@ pub(super) enum GroupCommand {
     Explain(explain::ExplainArgs),
     /// Change the settings of a group
     Alter(settings::AlterArgs),
-    /// Delete empty groups and their offsets
+    /// Delete groups that have no members, along with their offsets
     #[command(alias = "rm")]
     Delete(delete::DeleteArgs),
     /// Delete a group's offsets for a topic that the group no longer reads

@@ -33,15 +33,17 @@ already processed.")]
 pub(in crate::cli) struct ResetArgs {
     /// Name of the group
     group: String,
-    /// Move the offsets of this topic, or of some of its partitions; may be repeated
+    /// Move the group's offsets for this topic. To select partitions, list them after a colon, as in `orders:0,2`. May
+    /// be repeated
     #[arg(long = "topic", value_name = "TOPIC[:N,N]", group = "scope", value_parser = Scope::parse)]
     topics: Vec<Scope>,
-    /// Move all offsets of the group
+    /// Move the group's offsets in every topic for which it has offsets
     #[arg(long, group = "scope")]
     all_topics: bool,
     #[command(flatten)]
     target: TargetArgs,
-    /// If the group does not exist yet, create it as a share group
+    /// If the group does not exist yet, create it as a share group (Kafka's group type for queues) instead of a
+    /// consumer group
     #[arg(long)]
     share: bool,
     /// Print only the new offsets, in the format that --from-file reads

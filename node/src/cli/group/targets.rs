@@ -11,13 +11,14 @@ use std::path::PathBuf;
 /// The flags that select the target of a reset.
 #[derive(Debug, Args)]
 pub(super) struct TargetArgs {
-    /// Move to the first record in the log
+    /// Move to the first record of each partition
     #[arg(long, group = "target")]
     to_earliest: bool,
-    /// Move past the last record in the log
+    /// Move to the end of each partition, so that the group reads only new records
     #[arg(long, group = "target")]
     to_latest: bool,
-    /// Keep the committed offsets. In a partition that has no committed offset, move past the last record
+    /// Keep the committed offsets. If the group has no committed offset for a partition, move to the end of that
+    /// partition
     #[arg(long, group = "target")]
     to_current: bool,
     /// Move to this offset
@@ -26,7 +27,8 @@ pub(super) struct TargetArgs {
     /// Move to the first record at or after this time, such as 2026-11-22T19:30:00Z, '1h ago' or @1763840000
     #[arg(long, value_name = "TIME", group = "target", allow_hyphen_values = true, value_parser = datetime::parse)]
     to_datetime: Option<Timestamp>,
-    /// Move to a time in the past, given as a duration before now, such as 1h or P1DT2H
+    /// Move to the first record that is no older than this duration, such as 1h or P1DT2H (ISO 8601 for 1 day and 2
+    /// hours)
     #[arg(long, value_name = "DURATION", group = "target", value_parser = datetime::parse_ago)]
     by_duration: Option<Timestamp>,
     /// Move forward by N records, or backward if N is negative

@@ -25,7 +25,7 @@ pub(in crate::cli) struct CreateArgs {
     /// Keep each partition on N brokers [default: the broker's default.replication.factor setting]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// Change a setting of the topic; may be repeated
+    /// Create the topic with this setting; may be repeated
     #[arg(short, long = "config", value_name = "NAME=VALUE", value_parser = parse_setting)]
     configs: Vec<(String, String)>,
     /// Succeed and change nothing if the topic exists

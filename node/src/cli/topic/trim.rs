@@ -25,7 +25,7 @@ use highwater_operations::topics::trim::{Before, Trim, trim};
 The topic keeps its settings, and the remaining records keep their offsets. The command calculates the number of \
 deleted records from offsets. That number therefore includes transaction markers and any records that compaction has \
 already removed.")]
-#[command(mut_arg("execute", |arg| arg.help("Delete the records")))]
+#[command(mut_arg("execute", |arg| arg.help("Delete the records, instead of only showing what would be deleted")))]
 pub(in crate::cli) struct TrimArgs {
     /// The topic to trim. To trim only some partitions, add their numbers, as in `orders:0,2`
     #[arg(value_name = "TOPIC[:N,N]", value_parser = Scope::parse)]

@@ -29,7 +29,7 @@ pub(in crate::cli) struct AbortArgs {
     #[arg(value_name = "ID", required_unless_present = "hanging")]
     id: Option<String>,
     /// Abort the hanging transactions in this topic, or in the listed partitions. A transaction is hanging if it is
-    /// open in a partition but unknown to any coordinator
+    /// open in a partition but no transaction coordinator knows about it
     #[arg(long, value_name = "TOPIC[:N,N]", conflicts_with = "id", value_parser = Scope::parse)]
     hanging: Option<Scope>,
     #[command(flatten)]

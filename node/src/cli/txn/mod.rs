@@ -16,9 +16,9 @@ pub(super) enum TxnCommand {
     /// List open transactions, the oldest first
     #[command(alias = "ls")]
     List(list::ListArgs),
-    /// Show a transaction's producer, its age, and the partitions that it blocks
+    /// Show a transaction's age and producer, and the partitions in which it blocks `read_committed` consumers
     Describe(describe::DescribeArgs),
-    /// Abort a transaction, so that consumers can continue
+    /// Abort an open transaction, so that `read_committed` consumers can read past it
     Abort(abort::AbortArgs),
 }
 

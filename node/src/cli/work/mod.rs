@@ -67,19 +67,20 @@ pub(super) struct WorkArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
     topic: String,
-    /// Consume as a member of this share group
+    /// Consume as a member of this share group (Kafka's group type for queues)
     #[arg(short, long, value_name = "GROUP")]
     group: String,
-    /// Run up to N commands in parallel
+    /// Run your command for up to N records in parallel
     #[arg(short = 'n', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     workers: u32,
-    /// Reject a record when its command fails, instead of retrying it
+    /// If your command fails, reject the record instead of retrying it. Rejected records go to the group's dead-letter
+    /// queue, if the group has one. Exit codes 75, 126 and 127 still cause a retry
     #[arg(long)]
     reject: bool,
     /// If the group is new, start at the first record of the topic. Requires the alter-configs permission on the group
     #[arg(long)]
     from_beginning: bool,
-    /// Exit after this many seconds without a record
+    /// Exit when no record has arrived for this many seconds
     #[arg(long, value_name = "SECONDS", value_parser = highwater_input::datetime::parse_positive_seconds)]
     idle: Option<u64>,
     /// The command to run for each record, and its arguments
