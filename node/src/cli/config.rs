@@ -24,7 +24,7 @@ pub(super) enum ConfigCommand {
     Get(running::GetArgs),
     /// Change settings of running brokers, of a topic or of a group
     Set(running::SetArgs),
-    /// Reset settings that were changed for running brokers, a topic or a group
+    /// Undo `config set`: reset settings of running brokers, of a topic or of a group
     Unset(running::UnsetArgs),
 }
 
@@ -53,7 +53,7 @@ pub(super) struct ExplainArgs {
     /// Show the settings of groups
     #[arg(long, conflicts_with = "topics")]
     groups: bool,
-    /// Show only settings of this class
+    /// Show only settings with this level of support in Highwater
     #[arg(long, value_enum)]
     class: Option<ClassFilter>,
     /// Show only the settings changed by the settings file, an environment variable or a flag

@@ -51,7 +51,7 @@ pub(super) struct FormatArgs {
     /// The directory to format [default: ./highwater-data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The id of the cluster. With --standalone, you can omit this flag to generate a new id
+    /// The id of the cluster. With --standalone, the command generates a new id if you omit --cluster-id
     #[arg(
         long,
         short = 't',
@@ -70,10 +70,12 @@ pub(super) struct FormatArgs {
     /// cluster's nodes [default: controller.quorum.voters]
     #[arg(long, value_name = "ID@HOST:PORT[:DIRECTORY-ID]", value_delimiter = ',')]
     initial_controllers: Vec<InitialController>,
-    /// Format a node that will join a cluster later. You specify the cluster when you run `highwater serve`
+    /// Format a node that will join a cluster later. When you start the node, list that cluster's nodes in
+    /// `highwater serve --initial-controllers`
     #[arg(long)]
     no_initial_controllers: bool,
-    /// Create this SCRAM user in a new cluster; may be repeated. Specify the same users on every controller
+    /// Create this SCRAM user in a new cluster; may be repeated. Pass the same --add-scram values when you format each
+    /// controller
     #[arg(long, short = 'S', value_name = "SCRAM-SHA-512=[name=NAME,password=PASSWORD]")]
     add_scram: Vec<String>,
     /// Succeed and change nothing if the directory is formatted already

@@ -46,20 +46,20 @@ pub(super) struct HealthArgs {
     config_file: Option<PathBuf>,
     #[command(flatten)]
     settings: SettingsArgs,
-    /// Check only that the process responds
+    /// Check only that the node's process responds
     #[arg(long, conflicts_with = "sync")]
     live: bool,
     /// Check that the node's partitions and the metadata quorum are in sync, and print what would stop working if a
     /// node or rack failed
     #[arg(long)]
     sync: bool,
-    /// Run the checks of --sync, and also require that the cluster can survive the loss of any one node or rack. The
-    /// check also fails if a node reports a problem, or if the cluster's health cannot be determined
+    /// Run the checks of --sync, and also require that the cluster can survive the loss of any one node or rack. With
+    /// --strict, the command also fails if any node reports a problem, or if the cluster's health cannot be determined
     #[arg(long, conflicts_with = "live")]
     strict: bool,
-    /// Wait up to this many seconds for the node's partitions and the metadata quorum to be in sync. They must stay in
-    /// sync for ten seconds. If the node is not serving clients, the command stops waiting. Use this flag in a pre-stop
-    /// hook
+    /// Wait up to this many seconds for the node's partitions and the metadata quorum to be in sync. The command
+    /// succeeds once both have stayed in sync for ten seconds. If the node is not serving clients, the command stops
+    /// waiting and succeeds. Use this flag before you stop the node, for example in a Kubernetes pre-stop hook
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["live", "sync", "strict"])]
     before_stop: Option<u32>,
 }

@@ -80,7 +80,7 @@ enum Command {
     RandomUuid,
     /// Run a cluster on this machine
     Dev(dev::DevArgs),
-    /// Run your tests against a fresh cluster, with injected faults that can be replayed
+    /// Run your tests against a fresh cluster, and inject faults that you can replay later
     Test(test::TestArgs),
     /// Watch a cluster survive node failures without losing records
     #[command(subcommand)]
@@ -103,7 +103,7 @@ enum Command {
     /// List, describe and abort transactions
     #[command(subcommand, aliases = ["transaction", "transactions"])]
     Txn(txn::TxnCommand),
-    /// Run a command for each record of a topic, with retries and a dead-letter queue
+    /// Run your own command for each record of a topic, with retries and a dead-letter queue
     Work(work::WorkArgs),
     /// Inspect the dead-letter queues of share groups, and retry the failed records
     #[command(subcommand)]
@@ -120,7 +120,7 @@ enum Command {
     /// Manage the ACLs that control what users may do
     #[command(subcommand, alias = "acls")]
     Acl(acl::AclCommand),
-    /// Copy another cluster with its offsets, for migration or disaster recovery
+    /// Copy another cluster's topics, preserving offsets, for migration or disaster recovery
     #[command(subcommand, alias = "mirrors")]
     Mirror(mirror::MirrorCommand),
     /// Show the backups in the object store, or take a backup now

@@ -36,8 +36,9 @@ pub(crate) struct SettingsArgs {
     /// The node's data directory [default: ./highwater-data]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// The data directory to use when log.dirs is not set. If this directory already contains the node's data, it takes
-    /// precedence over log.dirs. If both directories contain a node's data, the node refuses to start
+    /// The data directory to use when log.dirs is not set. If DIR already contains the node's data, the node uses DIR
+    /// and ignores log.dirs. If DIR and log.dirs are different directories and both contain node data, the node
+    /// refuses to start
     #[arg(long, value_name = "DIR", conflicts_with = "data_dir")]
     pub(crate) default_data_dir: Option<String>,
     /// The address on which the node listens for clients [default: 127.0.0.1:9092]. Port 0 selects a free port
@@ -46,13 +47,14 @@ pub(crate) struct SettingsArgs {
     /// The address that the node advertises to clients [default: the address on which it listens]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
-    /// The address on which the node listens for the other nodes of the cluster. By default, the node uses the peer
-    /// address already recorded for it. If there is none, it picks a free port on 127.0.0.1
+    /// The address on which the node listens for the other nodes of the cluster. By default, the node uses its own
+    /// address from the list of initial controllers or from the cluster's metadata. If neither lists an address for the
+    /// node, the node picks a free port on 127.0.0.1
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) peer_listen: Option<String>,
-    /// The address that serves the web UI, /metrics, /livez and /readyz, or `none` to disable them. The default is
-    /// 127.0.0.1:9697 for client port 9092, 9698 for 9093, and so on up to client port 9191. For any other client
-    /// port, or if the default port is in use, the node picks a free port
+    /// The address on which the node serves the web UI, /metrics, /livez and /readyz, or `none` to disable them. If the
+    /// client port is between 9092 and 9191, the default admin port is 605 higher: client port 9092 gives
+    /// 127.0.0.1:9697. For any other client port, or if the default admin port is in use, the node picks a free port
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) admin: Option<String>,
     /// Let users of the web UI make changes without logging in. They can send records and change topics, groups and

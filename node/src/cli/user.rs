@@ -34,7 +34,7 @@ pub(super) enum UserCommand {
     /// List the users that have a SCRAM password
     #[command(alias = "ls", after_help = "Examples:\n  highwater user list --json")]
     List(ConnectArgs),
-    /// Remove a user's passwords, but keep the user's ACLs
+    /// Remove a user's SCRAM passwords, but keep the user's ACLs
     #[command(aliases = ["delete", "rm"])]
     Remove(RemoveArgs),
 }
@@ -53,7 +53,7 @@ pub(super) struct AddArgs {
     /// Read the password from standard input instead of generating a password
     #[arg(long)]
     password_stdin: bool,
-    /// Write the user's client settings, with the password, into this directory
+    /// Write client settings files for the user into this directory. The files contain the password
     #[arg(long, value_name = "DIR")]
     save: Option<PathBuf>,
     /// If the user already exists, replace the password. With --save, also overwrite the user's client settings files

@@ -33,15 +33,15 @@ pub(super) enum AclCommand {
     /// Deny a user a permission. A deny rule overrides any allow rule
     #[command(after_help = "Examples:\n  highwater acl deny --user '*' --operation delete --topic orders")]
     Deny(AddArgs),
-    /// List all rules, or those that apply to a user or a resource
+    /// List all ACL rules, or those that apply to a user or a resource
     #[command(alias = "ls", after_help = "Examples:\n  highwater acl list --topic orders")]
     List(AclArgs),
-    /// Remove the rules for a given user or resource
+    /// Remove the ACL rules for a given user or resource
     #[command(aliases = ["delete", "rm"], after_help = "Examples:
   highwater acl remove --user ada
   highwater acl remove --user bob --topic orders --permission deny --dry-run")]
     Remove(RemoveArgs),
-    /// Show whether a user may perform an operation, and which rule allows or denies it
+    /// Show whether a user may perform an operation, and which ACL rule allows or denies the operation
     #[command(after_help = "Examples:\n  highwater acl explain --user ada --operation read --topic orders")]
     Explain(AclArgs),
 }

@@ -25,7 +25,7 @@ const UNKNOWN: &str = "unknown";
 The command changes nothing. The setting highwater.healing controls whether the controller restores lost replicas \
 automatically.")]
 pub(in crate::cli) struct HealingArgs {
-    /// Show what the controller would do if this broker were lost
+    /// Show how the controller would recreate this broker's replicas if the broker failed
     #[arg(long, value_name = "NODE")]
     without: Option<i32>,
     #[command(flatten)]

@@ -50,13 +50,13 @@ use highwater_operations::CliError;
 pub(super) enum ClusterCommand {
     /// List the nodes of the cluster
     Nodes(nodes::NodesArgs),
-    /// Show the metadata quorum: its leader, its voters and their lag
+    /// Show the metadata quorum: its leader, its voters and each voter's lag
     Quorum(quorum::QuorumArgs),
-    /// Show how leaders are spread over the brokers
+    /// Show how partition leaders are spread over the brokers
     Leaders(leaders::LeadersArgs),
     /// List partitions that have out-of-sync replicas or no leader
     UnderReplicated(partitions::UnderReplicatedArgs),
-    /// Show which lost replicas the controller is restoring, and why any others cannot be restored
+    /// Show which replicas of failed nodes the controller is recreating on other nodes, and what blocks the rest
     Healing(healing::HealingArgs),
     /// Move partition leadership away from a broker, and stop placing new replicas on that broker
     Drain(drain::DrainArgs),
@@ -64,9 +64,11 @@ pub(super) enum ClusterCommand {
     Undrain(drain::UndrainArgs),
     /// Move all replicas off a broker, and unregister the broker after you have stopped it
     Decommission(drain::DecommissionArgs),
-    /// After replacing a node's disk, wait until the node is a voter again and its replicas are in sync
+    /// After you replace a node's disk, wait until the node's replicas are in sync. If the node was a voter in the
+    /// metadata quorum, also restore its vote
     Replace(voters::ReplaceArgs),
-    /// Rebuild the metadata quorum from one stopped node, after a majority of the voters is lost
+    /// Rebuild the metadata quorum from a surviving node's data directory, after a majority of the voters is
+    /// permanently lost. Stop the surviving node first
     RecoverQuorum(recover_quorum::RecoverQuorumArgs),
     /// List, recover or delete stray logs: partition logs that are on a broker's disk but not in the cluster's
     /// metadata

@@ -46,7 +46,8 @@ pub(in crate::cli) struct ReassignArgs {
     /// Reassign only this partition; may be repeated
     #[arg(long, value_name = "N")]
     partition: Vec<i32>,
-    /// Place the replicas on these brokers [default: all active brokers that are not drained]
+    /// Place the replicas on these brokers. The default is all active brokers, except those drained with
+    /// `highwater cluster drain`
     #[arg(long, value_name = "NODES", value_delimiter = ',', conflicts_with = "file")]
     to: Vec<i32>,
     /// The number of replicas per partition [default: unchanged]
@@ -58,15 +59,15 @@ pub(in crate::cli) struct ReassignArgs {
     /// Show the reassignments in progress
     #[arg(long, conflicts_with_all = ["topics", "file", "to", "replication_factor", "cancel"])]
     list: bool,
-    /// Cancel the reassignments of the given topics, and remove their throttle. If you give no topic, this applies to
-    /// all topics
+    /// Cancel the reassignments of the given topics, and remove the rate limit set by --throttle. If you name no topic,
+    /// the command cancels all reassignments
     #[arg(long, conflicts_with_all = ["file", "to", "replication_factor"])]
     cancel: bool,
     /// Limit the traffic for moving replicas: each broker sends and receives at most this many bytes per second
     #[arg(long, value_name = "BYTES", conflicts_with_all = ["list", "cancel"])]
     throttle: Option<u64>,
-    /// Remove the throttle from the given topics, so that their reassignments continue at full speed. If you give no
-    /// topic, this applies to all topics
+    /// Remove the rate limit set by --throttle, so that the given topics' reassignments continue at full speed. If you
+    /// name no topic, the command removes the limit from all topics
     #[arg(long, conflicts_with_all = ["file", "to", "replication_factor", "list", "cancel", "throttle"])]
     unthrottle: bool,
     #[command(flatten)]

@@ -42,10 +42,10 @@ that metadata. After the recovery, you can start each former voter with its old 
 voter again once it has caught up.")]
 #[command(mut_arg("execute", |arg| arg.help("Make this node the only voter, which may lose metadata")))]
 pub(in crate::cli) struct RecoverQuorumArgs {
-    /// The data directory of a stopped node
+    /// The data directory of the node to rebuild the quorum from. The node must be stopped
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// The node's settings file. The command uses the TLS and authentication settings in it to connect to the other
+    /// The node's settings file. The command uses this file's TLS and authentication settings to connect to the other
     /// nodes
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -54,9 +54,9 @@ pub(in crate::cli) struct RecoverQuorumArgs {
     set: Vec<String>,
     #[command(flatten)]
     execute: ExecuteArgs,
-    /// Override the safety checks. Normally the command stops if anything responds at another voter's address. It
-    /// also stops if it cannot read a running node's metadata, or if the recovery would discard that metadata. Requires
-    /// --execute
+    /// Override the safety checks. Without --force, the command refuses to rebuild the quorum if any process responds
+    /// at another voter's address. It also refuses if a node that is still running has metadata that the command cannot
+    /// read or would discard. Requires --execute
     #[arg(long, requires = "execute", conflicts_with = "dry_run")]
     force: bool,
 }

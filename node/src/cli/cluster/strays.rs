@@ -56,10 +56,10 @@ with the highest leader epoch becomes the leader, and the other copies become fo
 the longest log wins. An adopted topic has unlimited retention, because its original settings are lost.")]
 #[command(mut_arg("execute", |arg| arg.help("Carry out `adopt` or `delete` instead of only previewing it")))]
 pub(in crate::cli) struct StraysArgs {
-    /// What to do with the stray logs
+    /// What to do with the stray logs (partition logs that are on disk but not in the cluster's metadata)
     #[arg(value_enum, default_value = "list")]
     action: StrayAction,
-    /// The names or ids of the topics
+    /// The topics whose stray logs you want to select, by name or id
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
     /// Apply `adopt` or `delete` to the stray logs of all topics
@@ -69,7 +69,7 @@ pub(in crate::cli) struct StraysArgs {
     #[arg(long = "as", value_name = "NAME")]
     new_name: Option<String>,
     /// Continue even if some brokers do not respond. If no log is found for a partition, `adopt` recreates that
-    /// partition empty
+    /// partition with no records
     #[arg(long)]
     allow_incomplete: bool,
     #[command(flatten)]

@@ -65,8 +65,8 @@ pub(super) struct RidersArgs {
     /// The first node's client port [default: 9092, or another port if 9092 is in use]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=64_000))]
     port: Option<u16>,
-    /// Kill the nodes in turn, with this many seconds between kills. A killed node stays down for half of that time,
-    /// and then restarts
+    /// Kill the nodes in turn, with this many seconds between kills. A killed node stays down for half of that
+    /// interval, and then restarts
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(2..))]
     kill_every: Option<u64>,
     /// Exit after this many seconds

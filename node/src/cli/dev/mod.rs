@@ -61,7 +61,7 @@ pub(super) struct DevArgs {
     /// The number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=20))]
     nodes: u16,
-    /// The first node's client port; the other nodes use the next ports
+    /// The first node's client port; the other nodes use PORT+1, PORT+2 and so on
     #[arg(long, default_value_t = 9092, value_parser = clap::value_parser!(u16).range(1..=65_400))]
     port: u16,
     /// The directory for the data of all nodes

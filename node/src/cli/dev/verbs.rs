@@ -47,7 +47,7 @@ All subcommands act on the cluster that `highwater dev` created in the directory
 pub(in crate::cli) struct NodeArgs {
     #[command(subcommand)]
     verb: Verb,
-    /// The cluster's data directory
+    /// The data directory of the `highwater dev` cluster
     #[arg(long, global = true, value_name = "DIR", default_value = DATA_DIR)]
     data_dir: PathBuf,
 }

@@ -33,7 +33,7 @@ pub(in crate::cli) struct DumpArgs {
     /// Also print the records
     #[arg(short, long)]
     records: bool,
-    /// Begin with the batch that has this offset
+    /// Begin with the batch that contains this offset
     #[arg(long, value_name = "OFFSET", default_value_t = 0, value_parser = highwater_input::number::parse_integer)]
     from: i64,
     /// Stop after this many batches

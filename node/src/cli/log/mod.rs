@@ -12,9 +12,9 @@ use highwater_operations::CliError;
 /// What to do with data on the disk.
 #[derive(Debug, Subcommand)]
 pub(super) enum LogCommand {
-    /// Print the batches of a segment, of a partition's directory, or of a data directory
+    /// Print the record batches in a segment file, a partition's directory or a data directory
     Dump(dump::DumpArgs),
-    /// Check for damaged or missing batches, and exit with 1 if the data is corrupt
+    /// Check for damaged or missing record batches, and exit with code 1 if the data is corrupt
     Verify(verify::VerifyArgs),
 }
 

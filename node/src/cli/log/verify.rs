@@ -37,7 +37,8 @@ pub(in crate::cli) struct VerifyArgs {
     /// Also decompress the batches and read every record
     #[arg(short, long)]
     records: bool,
-    /// Verify even if a broker is using the directory; unflushed data is not checked
+    /// Verify the logs even if a running broker is using the directory. Data that the broker has not yet flushed to
+    /// disk is not checked
     #[arg(long)]
     live: bool,
 }

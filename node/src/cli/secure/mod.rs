@@ -62,8 +62,8 @@ pub(super) struct InitArgs {
     /// Generate a certificate for this client; may be repeated
     #[arg(long = "client", value_name = "NAME", value_parser = parse_client)]
     clients: Vec<String>,
-    /// The system account that will own the nodes' files, such as the user of the systemd service. To use this flag,
-    /// run the command as root
+    /// The system account that will own the nodes' files, such as the account that runs the systemd service. To use
+    /// this flag, run the command as root
     #[arg(long, value_name = "USER")]
     owner: Option<String>,
     /// How many days the node and client certificates remain valid

@@ -92,9 +92,10 @@ pub struct ServeArgs {
     /// when its parent process exits. If you start it in the background (&, nohup, setsid), it outlives its parent
     #[arg(long, conflicts_with_all = ["data_dir", "default_data_dir"])]
     ephemeral: bool,
-    /// The controllers of the cluster. For a new cluster, give every node the same list. To join an existing cluster,
-    /// list any of its nodes. The default is the list that the data directory was formatted with. If there is no
-    /// list, this node is the only controller
+    /// The cluster's controllers, as a comma-separated list. For a new cluster, give every node the same list. To join
+    /// an existing cluster, list one or more nodes of that cluster. The default is `controller.quorum.voters` or, if
+    /// that is not set, the list stored when the data directory was formatted. If you specify no controllers anywhere,
+    /// this node is the only controller
     #[arg(long, value_name = "ID@HOST:PORT", value_delimiter = ',')]
     initial_controllers: Vec<InitialController>,
     /// The web UI address that `highwater dev` prefers; used if none is configured and the port is free
