@@ -14,9 +14,9 @@ definitions! {
         "Level at which Kafka compresses with lz4. Highwater's lz4 has only one level.";
     "compression.type", String, Some("producer"),
         ValidValues::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), High, ClusterWide, Implemented,
-        "Codec in which records are stored. 'producer' keeps what each producer sent. With any other \
-         value, the broker recompresses batches that arrive in a different codec, which costs processor \
-         time.";
+        "Codec in which records are stored. 'producer' keeps the codec that each producer used. With any \
+         other value, the broker recompresses batches that arrive in a different codec, which costs \
+         processor time.";
     "compression.zstd.level", Int, Some("3"), ValidValues::Between(-131072, 22), Medium, ClusterWide, Implemented,
         "Compression level that the broker uses when compression.type is 'zstd'. Higher levels compress \
          better but are slower. Negative levels are the fastest.";
@@ -27,28 +27,29 @@ definitions! {
         "Number of DeleteRecords requests after which Kafka cleans up its list of delayed requests.";
     "highwater.acks.durable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether the broker waits until records are on the disks of the in-sync replicas before it \
-         acknowledges a write with acks=all. Turn it on if records must survive when all replicas lose \
-         power at the same time. A topic setting of the same name overrides this value.";
+         acknowledges a write with acks=all. Turn this setting on if records must survive when all \
+         replicas lose power at the same time. A topic setting of the same name overrides this value.";
     "highwater.checkpoint.grown.bytes", Long, Some("1048576"), ValidValues::AtLeast(1024), Low, ReadOnly, Implemented,
         "Threshold, in bytes, for flushing a log to disk in the background. The broker flushes an idle \
-         log once it holds this much new data. For a busy log, the threshold is 64 times as high. These \
-         flushes shorten crash recovery, which reads only the data written since the last flush.";
+         log once the log holds this much unflushed data. For a log that is still receiving writes, the \
+         threshold is 64 times as high. These flushes shorten crash recovery, which reads only the data \
+         written since the last flush.";
     "highwater.checkpoint.rolled.interval.ms", Long, Some("1000"), ValidValues::AtLeast(1), Low, ClusterWide, Implemented,
         "Minimum time, in milliseconds, between background flushes. The broker flushes a log in the \
-         background when a segment is finished, or when enough new data has accumulated (see \
-         highwater.checkpoint.grown.bytes). A longer interval reduces disk load. A log counts as idle \
-         after one interval without writes.";
+         background when the log starts a new segment, or when enough unflushed data has accumulated (see \
+         highwater.checkpoint.grown.bytes). A longer interval reduces disk load. After one interval \
+         without writes, a log counts as idle, so less data is needed to trigger a flush.";
     "highwater.cleaner.step.bytes", Int, Some("1048576"), ValidValues::AtLeast(1024), Low, ClusterWide, Implemented,
-        "Bytes that compaction reads in one step.";
+        "Bytes of a log that compaction reads at a time.";
     "highwater.cleaner.steps.per.turn", Int, Some("32"), ValidValues::Between(1, 1024), Low, ClusterWide, Implemented,
         "Number of compaction steps that the broker runs before it turns to other work, such as \
-         retention. Each step reads highwater.cleaner.step.bytes. A shutdown waits for at most this many \
-         steps.";
+         retention. Each step reads the number of bytes given by highwater.cleaner.step.bytes. A shutdown \
+         waits for at most this many steps.";
     "highwater.clock.jump.wait.ms", Long, Some("3600000"), ValidValues::AtLeast(0), Low, ClusterWide, Implemented,
         "Milliseconds that a node waits before it trusts its system clock again, after the clock has \
-         jumped by more than a minute. During the wait, records, tombstones, producer ids and offsets \
-         expire as if the clock had not jumped. Downtime of more than about ten minutes counts as a jump. \
-         0 turns the wait off.";
+         jumped by more than a minute. During the wait, records, tombstones, producer ids and committed \
+         offsets expire as if the clock had not jumped. A node that was down for more than about ten \
+         minutes treats that downtime as a clock jump. 0 turns the wait off.";
     "highwater.disk.free.bytes.min", Long, Some("1073741824"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Bytes of free disk space below which the broker logs a warning; 0 turns the warning off.";
@@ -58,38 +59,40 @@ definitions! {
         "Bytes of disk space held in reserve. If the disk fills up, the broker uses this space to finish \
          the batches that it is writing. The broker never reserves more than 1/32 of the disk.";
     "highwater.disk.stall.ms", Long, Some("10000"), ValidValues::AtLeast(1000), Low, ClusterWide, Implemented,
-        "Milliseconds that a write or sync may block before the broker gives up its partition \
-         leaderships. The broker counts as healthy again once its disk has responded promptly for the \
-         same period.";
+        "Milliseconds that a disk write or disk sync may block before the broker gives up its partition \
+         leaderships. The broker counts as healthy again once its disk has responded promptly for this \
+         many milliseconds.";
     "highwater.journal.append.bytes.max", Int, Some("32768"), ValidValues::Between(1, 1_048_576), Low, ReadOnly, Implemented,
         "Maximum bytes that one partition may write to the shared journal for a single disk sync (see \
          highwater.journal.bytes). Larger writes bypass the journal, and the broker syncs the partition's \
-         own files. This avoids writing bulk data twice.";
+         own files. Bulk data is therefore written only once.";
     "highwater.journal.bytes", Int, Some("33554432"), ValidValues::Between(0, 268_435_456), Low, ReadOnly, Implemented,
-        "Size of the journal in bytes. The journal collects small writes from all topics that use \
-         highwater.acks.durable, so that one disk sync covers them all. The broker creates the journal on \
-         first use, and limits it to 1/32 of the free disk space. A value below 4096 turns the journal \
-         off.";
+        "Size of the journal in bytes. The journal collects small writes from all topics that have \
+         highwater.acks.durable=true, so that one disk sync makes all those writes durable. The broker \
+         creates the journal on first use, and limits it to 1/32 of the free disk space. A value below \
+         4096 turns the journal off.";
     "highwater.journal.checkpoint.interval.ms", Long, Some("15000"), ValidValues::Between(1, 3_600_000), Low, ReadOnly, Implemented,
         "Milliseconds after which the broker syncs the files of partitions that have written to the \
-         shared journal (see highwater.journal.bytes). The broker syncs them earlier if the journal is \
-         half full.";
+         shared journal (see highwater.journal.bytes). The broker syncs those files earlier if the \
+         journal is half full.";
     "highwater.log.step.bytes", Int, Some("1048576"), ValidValues::Between(1024, 1_048_576), Low, ReadOnly, Implemented,
         "Bytes of a log that the broker handles in one step of a long task. The broker works in steps \
          when it loads a coordinator's state, recovers a log, writes a compacted segment, calculates lag \
          or reads dead-letter records. Lower the value only for tests.";
     "highwater.metadata.spare.bytes", Int, Some("262144"), ValidValues::AtLeast(1024), Low, ReadOnly, Implemented,
-        "Bytes that are reserved for the metadata log, so that topics can be deleted on a full disk.";
+        "Bytes of disk space reserved for the metadata log, so that you can still delete topics when the \
+         disk is full.";
     "highwater.scrub.bytes.per.second", Long, Some("4194304"),
         ValidValues::AtLeast(0), Low, ClusterWide, Implemented,
-        "Bytes per second at which the broker scrubs (rereads) finished segments. Scrubbing aims to find \
-         damaged records while another replica still has an intact copy. 0 turns scrubbing off.";
+        "Bytes per second at which the broker scrubs (rereads) the segments that no longer receive \
+         writes. Scrubbing aims to find damaged records while another replica still has an intact copy. 0 \
+         turns scrubbing off.";
     "highwater.scrub.initial.delay.ms", Long, Some("300000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Milliseconds that the broker waits after startup before it first scrubs its finished segments \
-         (rereads them to find damage).";
+        "Milliseconds that the broker waits after startup before it first scrubs its logs. Scrubbing \
+         looks for damage in the segments that no longer receive writes.";
     "highwater.scrub.interval.ms", Long, Some("86400000"), ValidValues::AtLeast(1000), Low, ReadOnly, Implemented,
-        "Minimum milliseconds between the starts of two scrub passes. In each pass, the broker rereads \
-         its finished segments to find damage.";
+        "Minimum milliseconds between the starts of two scrub passes. In each pass, the broker looks for \
+         damage in the segments that no longer receive writes.";
     "highwater.scrub.read.bytes.max", Int, Some("1048576"), ValidValues::AtLeast(1024), Low, ClusterWide, Implemented,
         "Maximum bytes per read when the broker scrubs its segments (rereads them to find damage).";
     "highwater.segment.bytes.min", Int, Some("1048576"),
@@ -100,15 +103,15 @@ definitions! {
     "log.cleaner.backoff.ms", Long, Some("15000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds between rounds of compaction. Lower it to make compacted topics shrink sooner.";
     "log.cleaner.dedupe.buffer.size", Long, Some("134217728"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Bytes of memory in which compaction remembers keys. With more memory, a large log needs fewer \
-         passes.";
+        "Bytes of memory in which compaction tracks record keys. With more memory, compaction needs fewer \
+         passes over a large log.";
     "log.cleaner.delete.retention.ms", Long, Some("86400000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which a compacted topic retains a tombstone, the record that marks a key as \
          deleted. A consumer that is offline for longer can miss deletions, so choose a value above your \
          consumers' longest downtime. A topic can override this setting with delete.retention.ms.";
     "log.cleaner.enable", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the broker compacts topics whose cleanup.policy includes 'compact'. Without compaction \
+        "Whether the broker compacts topics whose cleanup.policy includes 'compact'. Without compaction, \
          these topics, including __consumer_offsets, grow without limit.";
     "log.cleaner.io.buffer.load.factor", Double, Some("0.9"), ValidValues::Any, Medium, ClusterWide, Accepted,
         "How full Kafka's key buffer (log.cleaner.dedupe.buffer.size) may become in one compaction pass, \
@@ -121,16 +124,16 @@ definitions! {
     "log.cleaner.max.compaction.lag.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Maximum time, in milliseconds, before a record is due for compaction, no matter how little new \
-         data the log has. Set it if deleted data must be gone by a deadline. A topic can override this \
-         setting with max.compaction.lag.ms.";
+         data the log has. Use this setting if deleted data must be gone by a deadline. A topic can \
+         override this setting with max.compaction.lag.ms.";
     "log.cleaner.min.cleanable.ratio", Double, Some("0.5"),
         ValidValues::Fraction(1.0), Medium, ClusterWide, Implemented,
-        "Fraction of a log, from 0 to 1, that must be new data before the log is compacted again. Lower \
-         values save disk space but cause more reading and writing. A topic can override this setting \
-         with min.cleanable.dirty.ratio.";
+        "Threshold for compaction, from 0 to 1. The broker compacts a log once uncompacted data makes up \
+         this fraction of the log. Lower values save disk space but cause more reading and writing. A \
+         topic can override this setting with min.cleanable.dirty.ratio.";
     "log.cleaner.min.compaction.lag.ms", Long, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds for which compaction leaves a new record alone, so that consumers can see every \
-         value of a key. A topic can override this setting with min.compaction.lag.ms.";
+        "Milliseconds for which a new record is protected from compaction, so that consumers can see \
+         every value of a key. A topic can override this setting with min.compaction.lag.ms.";
     "log.cleaner.threads", Int, Some("1"), ValidValues::AtLeast(0), Medium, ClusterWide, Accepted,
         "Number of threads with which Kafka compacts logs. Highwater always uses one thread.";
     "log.cleanup.policy", List, Some("delete"),
@@ -141,7 +144,8 @@ definitions! {
     "log.dir", List, Some("./highwater-data"), ValidValues::Any, High, ReadOnly, Implemented,
         "Data directory of the broker, used if log.dirs is not set.";
     "log.dir.failure.timeout.ms", Long, Some("30000"), ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
-        "Milliseconds after which a Kafka broker stops if it cannot report a failed data directory.";
+        "Milliseconds after which a Kafka broker stops if it cannot report a failed data directory to the \
+         controller.";
     "log.dirs", List, None, ValidValues::Any, High, ReadOnly, Implemented,
         "Data directory of the broker. Kafka accepts a list, but Highwater accepts only one directory.";
     "log.flush.interval.messages", Long, Some("9223372036854775807"),
@@ -158,33 +162,35 @@ definitions! {
          shorter interval makes the next start faster.";
     "log.flush.scheduler.interval.ms", Long, Some("9223372036854775807"),
         ValidValues::Any, High, ReadOnly, Implemented,
-        "Flush interval in milliseconds, used if log.flush.interval.ms is not set. Highwater applies it \
-         as a separate deadline for each log, whereas Kafka checks all logs at this interval.";
+        "Flush interval in milliseconds, used if log.flush.interval.ms is not set. Highwater times this \
+         interval separately for each log, whereas Kafka checks all logs at this interval.";
     "log.flush.start.offset.checkpoint.interval.ms", Int, Some("60000"),
         ValidValues::AtLeast(0), High, ReadOnly, Accepted,
         "Milliseconds between Kafka's checkpoints of log start offsets.";
     "log.index.interval.bytes", Int, Some("4096"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Bytes of records after which the broker adds another entry to a log's index. A smaller value \
-         makes the first read at an offset faster and the index larger. A topic can override this setting \
-         with index.interval.bytes.";
+         lets the broker find an offset faster, but makes the index larger. A topic can override this \
+         setting with index.interval.bytes.";
     "log.index.size.max.bytes", Int, Some("10485760"), ValidValues::AtLeast(4), Medium, ClusterWide, Implemented,
-        "Index size in bytes at which a new segment begins, even if the current segment is not full. A \
-         topic can override this setting with segment.index.bytes.";
+        "Maximum size in bytes of a segment's index. When the index reaches this size, the partition \
+         begins a new segment, even if the current segment is not full. A topic can override this setting \
+         with segment.index.bytes.";
     "log.initial.task.delay.ms", Long, Some("30000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
         "Milliseconds from the start of the broker until it first deletes or compacts old records.";
     "log.local.retention.bytes", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
         "Bytes of a tiered partition that stay on the local disk. With -2, the broker uses the value of \
-         retention.bytes. With -1, there is no limit. The broker deletes only whole segments that have \
-         already been uploaded. A topic can override this setting with local.retention.bytes.";
+         retention.bytes. With -1, there is no limit. The broker deletes local data in whole segments, \
+         and only after they have been uploaded to the object store. A topic can override this setting \
+         with local.retention.bytes.";
     "log.local.retention.ms", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
         "Milliseconds for which the records of a tiered topic stay on the local disk. With -2, the broker \
-         uses the value of retention.ms. With -1, there is no limit. The broker deletes only whole \
-         segments that have already been uploaded. A topic can override this setting with \
-         local.retention.ms.";
+         uses the value of retention.ms. With -1, there is no limit. The broker deletes local data in \
+         whole segments, and only after they have been uploaded to the object store. A topic can override \
+         this setting with local.retention.ms.";
     "log.message.timestamp.after.max.ms", Long, Some("3600000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds by which a record's timestamp may be ahead of the broker's clock. The broker \
-         refuses records with later timestamps. A topic can override this setting with \
+         refuses records whose timestamps are further ahead. A topic can override this setting with \
          message.timestamp.after.max.ms.";
     "log.message.timestamp.before.max.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
@@ -195,18 +201,18 @@ definitions! {
         "Which clock sets a record's timestamp: the producer's with 'CreateTime', the broker's with \
          'LogAppendTime'. A topic can override this setting with message.timestamp.type.";
     "log.preallocate", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether a segment reserves disk space before records fill it. This makes flushes faster, but \
-         partitions with little data use more disk space than they need. A topic can override this \
-         setting with 'preallocate'.";
+        "Whether the broker reserves disk space for a segment in advance. Reserving space makes flushes \
+         faster, but partitions with little data use more disk space than they need. A topic can override \
+         this setting with 'preallocate'.";
     "log.remote.copy.lag.bytes", Long, Some("-1"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
-        "Upload delay, measured in bytes. A finished segment is uploaded to the object store once this \
-         many bytes have been written after it. With -1, the broker uses the value of \
+        "Upload delay, measured in bytes. A segment is uploaded to the object store once this many bytes \
+         have been written to the partition's later segments. With -1, the broker uses the value of \
          local.retention.bytes. If either this value or remote.copy.lag.ms is 0, there is no delay. A \
          topic can override this setting with remote.copy.lag.bytes.";
     "log.remote.copy.lag.ms", Long, Some("0"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
-        "Milliseconds that the broker waits before it uploads a finished segment to the object store. \
-         With -1, the broker uses the value of local.retention.ms. With 0, there is no delay. A topic can \
-         override this setting with remote.copy.lag.ms.";
+        "Milliseconds that the broker waits before it uploads a finished segment (one that no longer \
+         receives writes) to the object store. With -1, the broker uses the value of local.retention.ms. \
+         With 0, there is no delay. A topic can override this setting with remote.copy.lag.ms.";
     "log.retention.bytes", Long, Some("-1"), ValidValues::Any, High, ClusterWide, Implemented,
         "Bytes that each partition may hold before its oldest segments are deleted; -1 sets no limit. A \
          topic can override this setting with retention.bytes.";
@@ -229,9 +235,9 @@ definitions! {
         "The same as log.roll.jitter.ms, but in hours. This setting applies only if log.roll.jitter.ms is \
          not set.";
     "log.roll.jitter.ms", Long, None, ValidValues::Any, High, ClusterWide, Implemented,
-        "Milliseconds by which a partition may begin a new segment early. This keeps partitions from all \
-         starting new segments at the same moment. If you set no value, log.roll.jitter.hours applies. A \
-         topic can override this setting with segment.jitter.ms.";
+        "Milliseconds by which a partition may begin a new segment earlier than log.roll.ms requires. \
+         This variation keeps partitions from all starting new segments at the same moment. If you set no \
+         value, log.roll.jitter.hours applies. A topic can override this setting with segment.jitter.ms.";
     "log.roll.ms", Long, None, ValidValues::Any, High, ClusterWide, Implemented,
         "Maximum age of a partition's current segment, in milliseconds. Once the segment is older, the \
          next record starts a new segment, even if the current one is not full. If you set no value, \
@@ -246,8 +252,8 @@ definitions! {
          file.delete.delay.ms.";
     "max.decompressed.message.bytes", Int, Some("2147483639"),
         ValidValues::Between(1, 2147483639), Medium, ClusterWide, Implemented,
-        "Size in bytes of the largest record that the broker accepts in a compressed batch, after \
-         decompression. A topic setting of the same name overrides this value.";
+        "Maximum decompressed size, in bytes, of a single record in a compressed batch. A topic setting \
+         of the same name overrides this value.";
     "message.max.bytes", Int, Some("1048588"), ValidValues::AtLeast(0), High, ClusterWide, Implemented,
         "Size in bytes of the largest record batch that the broker accepts. For a compressed batch, the \
          limit applies to the compressed size. A topic can override this setting with max.message.bytes.";
@@ -256,7 +262,7 @@ definitions! {
          three replicas and a value of 2, one replica can fail without causing lost records or refused \
          writes. A topic setting of the same name overrides this value.";
     "num.recovery.threads.per.data.dir", Int, Some("2"), ValidValues::AtLeast(1), High, ClusterWide, Accepted,
-        "Number of threads with which Kafka recovers the logs of a data directory at its start.";
+        "Number of threads with which Kafka recovers the logs of a data directory during broker startup.";
     "producer.id.expiration.check.interval.ms", Int, Some("600000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Milliseconds between checks for producers that have been idle for producer.id.expiration.ms.";

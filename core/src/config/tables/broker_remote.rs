@@ -10,8 +10,9 @@ definitions! {
         ValidValues::Any, Medium, ClusterWide, Accepted,
         "Whether a new replica in Kafka skips the records that are already in tiered storage.";
     "remote.fetch.max.wait.ms", Int, Some("500"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
-        "Milliseconds for which a consumer's fetch may wait for the object store. A read that takes \
-         longer continues in the background, and the next fetch receives its result.";
+        "Milliseconds for which a consumer's fetch may wait for the object store. If reading from the \
+         store takes longer, the read continues in the background, and the consumer's next fetch receives \
+         the records.";
     "remote.list.offsets.request.timeout.ms", Long, Some("30000"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds for which an offset lookup may wait for the object store.";
@@ -29,11 +30,11 @@ definitions! {
         "Maximum bytes per second that a node uploads to the object store.";
     "remote.log.manager.copy.quota.window.num", Int, Some("11"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Number of time windows over which Kafka measures its copying to tiered storage.";
+        "Number of time windows over which Kafka measures the rate of uploads to tiered storage.";
     "remote.log.manager.copy.quota.window.size.seconds", Int, Some("1"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Length in seconds of each time window over which Kafka measures the transfer rate. The number of \
-         windows is set by remote.log.manager.copy.quota.window.num.";
+        "Length in seconds of each time window over which Kafka measures the rate of uploads to tiered \
+         storage. The number of windows is set by remote.log.manager.copy.quota.window.num.";
     "remote.log.manager.expiration.thread.pool.size", Int, Some("10"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Accepted,
         "Number of threads with which Kafka deletes old segments from tiered storage.";
@@ -42,16 +43,17 @@ definitions! {
         "Maximum bytes per second that a node reads from the object store for consumers.";
     "remote.log.manager.fetch.quota.window.num", Int, Some("11"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Number of time windows over which Kafka measures its reading from tiered storage.";
+        "Number of time windows over which Kafka measures the rate of reads from tiered storage.";
     "remote.log.manager.fetch.quota.window.size.seconds", Int, Some("1"),
         ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Length in seconds of each time window over which Kafka measures the transfer rate. The number of \
-         windows is set by remote.log.manager.fetch.quota.window.num.";
+        "Length in seconds of each time window over which Kafka measures the rate of reads from tiered \
+         storage. The number of windows is set by remote.log.manager.fetch.quota.window.num.";
     "remote.log.manager.follower.thread.pool.size", Int, Some("2"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Accepted,
         "Number of threads with which followers in Kafka keep track of the data in tiered storage.";
     "remote.log.manager.task.interval.ms", Long, Some("30000"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Milliseconds between checks for data that a partition needs to upload or delete.";
+        "Milliseconds between checks for data that the broker needs to upload to the object store or \
+         delete.";
     "remote.log.manager.task.retry.backoff.max.ms", Long, Some("30000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
         "Maximum backoff between failed requests to the object store, in milliseconds.";
@@ -71,26 +73,28 @@ definitions! {
     "remote.log.metadata.manager.class.name", String, None, ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
         "Java class that keeps the list of segments in tiered storage.";
     "remote.log.metadata.manager.class.path", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Where Kafka finds the class in remote.log.metadata.manager.class.name.";
+        "Where Kafka finds the Java class named by remote.log.metadata.manager.class.name.";
     "remote.log.metadata.manager.impl.prefix", String, Some("rlmm.config."),
         ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
-        "Prefix of the names of settings for the class in remote.log.metadata.manager.class.name.";
+        "Prefix that marks the settings that Kafka passes to the Java class named by \
+         remote.log.metadata.manager.class.name.";
     "remote.log.metadata.manager.listener.name", String, None, ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
         "Listener that Kafka's metadata plug-in for tiered storage uses to connect to the local broker. \
          See remote.log.metadata.manager.class.name.";
     "remote.log.reader.max.pending.tasks", Int, Some("100"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
-        "Maximum number of reads from tiered storage that may wait for one of the threads in \
-         remote.log.reader.threads.";
+        "Maximum number of reads from tiered storage that may wait for a free reader thread (see \
+         remote.log.reader.threads).";
     "remote.log.reader.threads", Int, Some("10"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Maximum number of concurrent reads from the object store that a node performs for consumers.";
     "remote.log.storage.manager.class.name", String, None, ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
         "Java class that reads and writes tiered storage.";
     "remote.log.storage.manager.class.path", String, None, ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Where Kafka finds the class in remote.log.storage.manager.class.name.";
+        "Where Kafka finds the Java class named by remote.log.storage.manager.class.name.";
     "remote.log.storage.manager.impl.prefix", String, Some("rsm.config."),
         ValidValues::NonEmpty, Medium, ReadOnly, Accepted,
-        "Prefix of the names of settings for the class in remote.log.storage.manager.class.name.";
+        "Prefix that marks the settings that Kafka passes to the Java class named by \
+         remote.log.storage.manager.class.name.";
     "remote.log.storage.system.enable", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether the node refuses to start without an object store. You do not need this setting to turn \
-         tiered storage on: highwater.tiering.url is enough.";
+        "Whether the node refuses to start if no object store is configured. You do not need this setting \
+         to turn tiered storage on: setting highwater.tiering.url is enough.";
 }

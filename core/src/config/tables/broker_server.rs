@@ -8,14 +8,14 @@ definitions! {
     SERVER:
 
     "advertised.listeners", List, None, ValidValues::Any, High, ReadOnly, Implemented,
-        "Addresses that the broker advertises to clients, as NAME://HOST:PORT. Set it if clients cannot \
-         reach the addresses that the broker listens on, for example from outside a container or a \
-         private network.";
+        "Addresses that the broker advertises to clients, as NAME://HOST:PORT. Use this setting if \
+         clients cannot reach the addresses that the broker listens on, for example from outside a \
+         container or a private network.";
     "alter.config.policy.class.name", Class, None, ValidValues::Any, Low, ReadOnly, Refused,
         "Java class that approves changes of settings in Kafka. Highwater runs no Java plug-ins.";
     "auto.create.topics.enable", Boolean, Some("true"), ValidValues::Any, High, ReadOnly, Implemented,
-        "Whether the broker automatically creates a missing topic when a client requests it. Turn it off \
-         to prevent a misspelt name from creating a topic.";
+        "Whether the broker automatically creates a missing topic when a client requests it. Turn this \
+         setting off to prevent a misspelt name from creating a topic.";
     "background.threads", Int, Some("10"), ValidValues::AtLeast(1), High, ClusterWide, Accepted,
         "Number of threads for Kafka's background work.";
     "client.quota.callback.class", Class, None, ValidValues::Any, Low, ReadOnly, Refused,
@@ -23,97 +23,105 @@ definitions! {
     "config.providers", List, Some(""), ValidValues::Any, Low, ClusterWide, Refused,
         "Java plug-ins from which Kafka reads values such as passwords. Highwater runs no Java plug-ins.";
     "connections.max.idle.ms", Long, Some("600000"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Milliseconds after which the broker closes a connection that carries no data; -1 keeps it \
-         open.";
+        "Milliseconds after which the broker closes a connection that carries no data; -1 keeps idle \
+         connections open.";
     "create.topic.policy.class.name", Class, None, ValidValues::Any, Low, ReadOnly, Refused,
         "Java class that approves new topics in Kafka. Highwater runs no Java plug-ins.";
     "delete.topic.enable", Boolean, Some("true"), ValidValues::Any, High, ReadOnly, Implemented,
         "Whether clients can delete topics.";
     "fetch.max.bytes", Int, Some("57671680"), ValidValues::AtLeast(1024), Medium, ReadOnly, Implemented,
-        "Maximum bytes of records in one fetch response, even if the consumer requests more. A single \
-         larger batch is still sent.";
+        "Maximum bytes of records in one fetch response, even if the consumer requests more. If a single \
+         batch exceeds this limit, the broker still sends that batch.";
     "fetch.purgatory.purge.interval.requests", Int, Some("1000"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Number of fetches after which Kafka cleans up its list of delayed requests.";
     "highwater.admin.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "HOST:PORT at which the node serves its web UI (/), metrics (/metrics) and health (/livez, \
          /readyz) over HTTP. The value 'none' turns this port off. By default, the port accepts only \
-         local connections. The default port is 9697 for a broker on port 9092, 9698 for a broker on \
-         9093, and so on up to broker port 9191. For any other broker port, or if the default port is in \
-         use, the node picks a free port.";
+         local connections. The default HTTP port is 9697 if the broker's client port is 9092, 9698 if it \
+         is 9093, and so on up to client port 9191. For any other client port, or if the default HTTP \
+         port is in use, the node picks a free port.";
     "highwater.admin.password", Password, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Password that gives access to all pages of the web UI, with any user name. If it is not set, \
-         anyone who connects from another machine must log in as a user of the cluster. Metrics and \
-         health checks need no password.";
+        "Password that gives access to all pages of the web UI, with any user name. If you set no \
+         password, anyone who connects from another machine must log in as a user of the cluster. Metrics \
+         and health checks need no password.";
     "highwater.admin.schema.registry.config", String, None, ValidValues::Any, Low, ReadOnly, Implemented,
-        "File with the credentials and the trust store for the web UI's schema registry. The file has the \
-         format of client.properties, with keys such as basic.auth.user.info, bearer.auth.token and \
+        "File with the credentials and the trust store that the web UI uses to connect to the schema \
+         registry at highwater.admin.schema.registry.url. The file has the format of a Kafka client's \
+         properties file, with keys such as basic.auth.user.info, bearer.auth.token and \
          schema.registry.ssl.truststore.location.";
     "highwater.admin.schema.registry.url", Password, None, ValidValues::Any, Low, ReadOnly, Implemented,
-        "Address of a schema registry that the web UI uses instead of the cluster's own, to show schemas \
-         and decode records. The address may include USER:PASSWORD@ before the host.";
+        "Address of an external schema registry. The web UI uses this registry instead of the built-in \
+         one to show schemas and decode records. The address may include USER:PASSWORD@ before the host.";
     "highwater.admin.write", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether visitors to the web UI can send records and change topics, groups and schemas without \
          logging in as a user of the cluster. Users who do log in can do whatever their ACLs allow.";
     "highwater.busy.poll.us", Long, Some("100"), ValidValues::Between(0, 1000), Medium, ReadOnly, Implemented,
-        "Microseconds that the broker polls for a client's next request before it sleeps. This speeds up \
-         clients that send one small request after another. Polling uses at most half of the processor \
-         cores. A value of 0 turns polling off.";
+        "Microseconds for which a broker thread keeps polling for a client's next request before the \
+         thread sleeps. Polling speeds up clients that send one small request after another. Polling uses \
+         at most half of the processor cores. A value of 0 turns polling off.";
     "highwater.cluster.color", String, None,
         ValidValues::OneOf(&["red", "orange", "yellow", "green", "blue", "purple", "gray"]), Low, ClusterWide, Implemented,
         "Colour of the cluster's name in the web UI, so that production looks different from staging.";
     "highwater.cluster.name", String, None, ValidValues::Any, Low, ClusterWide, Implemented,
-        "Cluster name that the web UI shows in its header, in confirmations and on the login form. \
+        "Cluster name that the web UI shows in its header, in confirmation prompts and on the login form. \
          Anybody who can reach the login form can read the name. By default, the web UI shows the \
          cluster's id.";
     "highwater.delete.internal.topic.enable", Boolean, Some("false"), ValidValues::Any, Low, ClusterWide, Implemented,
         "Whether clients can delete internal topics such as __consumer_offsets. Deleting such a topic \
-         destroys all the state that it stores. This setting does not apply to __schemas.";
+         destroys all the state that it stores. This setting does not apply to __schemas, the schema \
+         registry's topic.";
     "highwater.fetch.pacing", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Obsolete. Earlier Highwater releases used this setting to slow down responses to librdkafka \
-         consumers, which pause when their queue is full. To shorten those pauses, set \
+         consumers, which pause when their queue of fetched records is full. To shorten those pauses, set \
          fetch.queue.backoff.ms=10 in the consumer.";
     "highwater.http.connections.max.idle.ms", Int, Some("75000"), ValidValues::AtLeast(100), Low, ReadOnly, Implemented,
-        "Milliseconds after which the HTTP port closes an idle connection. Keep it above the keep-alive \
-         timeout of your load balancer. On Google Cloud, for example, that timeout is 600 seconds.";
+        "Milliseconds after which the node closes an idle connection to the HTTP port (see \
+         highwater.http.listener). Keep this value above the keep-alive timeout of your load balancer. On \
+         Google Cloud, for example, the keep-alive timeout is 600 seconds.";
     "highwater.http.consumer.idle.ms", Int, Some("300000"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Milliseconds that an HTTP consumer instance may go without a request before the node deletes it.";
+        "Milliseconds that an HTTP consumer instance may go without a request before the node deletes the \
+         instance. An instance is a Kafka consumer that the node runs for an HTTP client.";
     "highwater.http.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "HOST:PORT at which the node serves records over HTTP, usually at port 8082. If it is not set or \
-         is 'none', the node does not open this port.";
+        "HOST:PORT at which the node serves records over HTTP, usually at port 8082. If you set no value, \
+         or set 'none', the node does not open this port.";
     "highwater.http.max.consumers", Int, Some("1000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Maximum number of HTTP consumer instances on one node. A low limit on open files (`ulimit -n`) \
-         reduces this maximum.";
+        "Maximum number of HTTP consumer instances (Kafka consumers that run on behalf of HTTP clients) \
+         on one node. A low limit on open files (`ulimit -n`) reduces this maximum.";
     "highwater.http.max.consumers.per.user", Int, Some("100"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Maximum number of HTTP consumer instances that one authenticated user may have on one node.";
+        "Maximum number of HTTP consumer instances (Kafka consumers that run on behalf of HTTP clients) \
+         that one authenticated user may have on one node.";
     "highwater.http.max.request.bytes", Int, Some("16777216"),
         ValidValues::Between(1024, 268_435_456), Low, ReadOnly, Implemented,
-        "Maximum size in bytes of a request body sent to the HTTP port. A compressed body must also fit \
-         this limit after decompression.";
+        "Maximum size in bytes of a request body sent to the HTTP port (see highwater.http.listener). A \
+         compressed body must also fit this limit after decompression.";
     "highwater.http.max.streams", Int, Some("20000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Maximum number of event streams that may be open at the HTTP port of one node. A low limit on \
-         open files (`ulimit -n`) reduces this maximum.";
+        "Maximum number of server-sent event streams that may be open at the HTTP port of one node. A low \
+         limit on open files (`ulimit -n`) reduces this maximum.";
     "highwater.http.max.streams.per.user", Int, Some("10000"), ValidValues::AtLeast(0), Low, ReadOnly, Implemented,
-        "Maximum number of event streams that one authenticated user may have open on one node.";
+        "Maximum number of server-sent event streams that one authenticated user may have open on one \
+         node.";
     "highwater.http.request.timeout.ms", Int, Some("15000"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
-        "Milliseconds for which a request to the HTTP port waits for the cluster. After this time, the \
-         node responds with status 503.";
+        "Milliseconds for which the node waits for the cluster while handling a request to the HTTP port \
+         (see highwater.http.listener). After this time, the node responds with status 503.";
     "highwater.http.stream.heartbeat.ms", Int, Some("15000"), ValidValues::AtLeast(10), Low, ReadOnly, Implemented,
-        "Milliseconds between heartbeats of an idle event stream. Keep it below the idle timeout of \
-         proxies.";
+        "Milliseconds between the heartbeats that the node sends on an idle server-sent event stream. \
+         Keep this value below the idle timeout of any proxy between the node and its clients.";
     "highwater.peer.advertised.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "HOST:PORT that this node advertises to other nodes. The default is the address in \
          highwater.peer.listener.";
     "highwater.peer.listener", String, Some("127.0.0.1:0"), ValidValues::Any, High, ReadOnly, Implemented,
-        "HOST:PORT at which other nodes of the cluster connect. Port 0 selects a free port. Anyone who \
-         can reach this address can act as a node, unless highwater.peer.tls is set to 'required'.";
+        "HOST:PORT at which this node listens for connections from the cluster's other nodes. Port 0 \
+         selects a free port. Anyone who can reach this address can act as a node, unless \
+         highwater.peer.tls is set to 'required'.";
     "highwater.schemas.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "HOST:PORT at which the node serves the schema registry over HTTP, usually at port 8081. If it is \
-         not set or is 'none', the node does not open this port. In that case, `highwater` commands that \
-         connect to this node can read schemas but cannot change them.";
+        "HOST:PORT at which the node serves the schema registry over HTTP, usually at port 8081. If you \
+         set no value, or set 'none', the node does not open this port. In that case, `highwater` \
+         commands that connect to this node can read schemas but cannot change them.";
     "highwater.time.slice.us", Long, Some("100"), ValidValues::Between(0, 100_000), Low, ReadOnly, Implemented,
         "Scheduler time slice of the request threads in microseconds, on Linux 6.12 and later. A short \
-         slice wakes them sooner on a busy machine, without increasing their share of CPU time. The \
-         kernel's minimum slice is 100 microseconds. A value of 0 keeps the kernel's default slice.";
+         slice lets those threads wake sooner on a busy machine, without increasing their share of CPU \
+         time. The kernel's minimum slice is 100 microseconds. A value of 0 keeps the kernel's default \
+         slice.";
     "kafka.metrics.polling.interval.secs", Int, Some("10"), ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Seconds between readings of metrics by the plug-ins in kafka.metrics.reporters.";
     "kafka.metrics.reporters", List, Some(""), ValidValues::Any, Low, ReadOnly, Accepted,
@@ -138,13 +146,13 @@ definitions! {
         "Maximum number of open connections from one IP address. The broker closes any further \
          connections from that address.";
     "max.connections.per.ip.overrides", String, Some(""), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Exceptions to max.connections.per.ip, as ADDRESS:COUNT, separated by commas. Host names are \
-         refused.";
+        "Exceptions to max.connections.per.ip, as ADDRESS:COUNT, separated by commas. ADDRESS must be an \
+         IP address, not a host name.";
     "max.incremental.fetch.session.cache.slots", Int, Some("1000"),
         ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
-        "Maximum number of fetch sessions that the broker caches. A session saves a consumer from listing \
-         all its partitions in every request. Raise this value if the broker has more consumers than \
-         sessions. 0 turns sessions off.";
+        "Maximum number of fetch sessions that the broker caches. With a session, a consumer does not \
+         have to list all its partitions in every request. Raise this value if the broker has more \
+         consumers than sessions. 0 turns sessions off.";
     "max.request.partition.size.limit", Int, Some("2000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Maximum number of partitions in one DescribeTopicPartitions response. Clients send further \
          requests for the remaining partitions.";
@@ -168,8 +176,8 @@ definitions! {
     "producer.purgatory.purge.interval.requests", Int, Some("1000"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Number of produce requests after which Kafka cleans up its list of delayed requests.";
     "queued.max.request.bytes", Long, Some("268435456"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Maximum bytes of requests queued in memory. At the limit, the broker stops reading until it \
-         has completed some requests. -1 sets no limit.";
+        "Maximum bytes of requests queued in memory. At the limit, the broker stops reading new requests \
+         until it has completed some queued ones. -1 sets no limit.";
     "queued.max.requests", Int, Some("500"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Number of waiting requests at which Kafka stops reading requests.";
     "quota.window.num", Int, Some("11"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,
@@ -184,25 +192,27 @@ definitions! {
         ValidValues::AtLeast(0), Medium, ReadOnly, Accepted,
         "Milliseconds that a Kafka broker may take to start.";
     "socket.connection.setup.timeout.max.ms", Long, Some("30000"), ValidValues::Any, Medium, ReadOnly, Accepted,
-        "Upper limit, in milliseconds, for socket.connection.setup.timeout.ms, which Kafka increases \
-         after failed connection attempts.";
+        "Upper limit, in milliseconds, for socket.connection.setup.timeout.ms. Kafka increases that \
+         timeout after failed connection attempts.";
     "socket.connection.setup.timeout.ms", Long, Some("10000"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Milliseconds for which Kafka waits for a new connection to another node.";
     "socket.listen.backlog.size", Int, Some("50"), ValidValues::AtLeast(1), Medium, ReadOnly, Accepted,
         "Number of connections that the operating system holds until Kafka accepts them.";
     "socket.receive.buffer.bytes", Int, Some("1048576"), ValidValues::Any, High, ReadOnly, Implemented,
         "Size in bytes of the receive buffer of each client connection; -1 leaves the size to the \
-         operating system. A larger buffer helps producers that are far away.";
+         operating system. A larger buffer helps producers on high-latency connections.";
     "socket.request.max.bytes", Int, Some("104857600"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Size in bytes of the largest request that the broker reads. If a client sends a larger request, \
          the broker closes the connection.";
     "socket.send.buffer.bytes", Int, Some("262144"), ValidValues::Any, High, ReadOnly, Implemented,
         "Size in bytes of the send buffer of each client connection; -1 leaves the size to the operating \
-         system. A larger buffer helps consumers that are far away.";
+         system. A larger buffer helps consumers on high-latency connections.";
     "telemetry.max.bytes", Int, Some("1048576"), ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Bytes of metrics that a client may push to Kafka in one request.";
     "unstable.api.versions.enable", Boolean, Some("false"), ValidValues::Any, High, ReadOnly, Refused,
-        "Whether clients may use versions of requests that are not final. Highwater has no such versions.";
+        "Whether clients may use Kafka API versions that are still in development. Highwater has no such \
+         versions.";
     "unstable.feature.versions.enable", Boolean, Some("false"), ValidValues::Any, High, ReadOnly, Refused,
-        "Whether the cluster may use feature levels that are not final. Highwater has no such levels.";
+        "Whether the cluster may use feature levels that are still in development. Highwater has no such \
+         levels.";
 }

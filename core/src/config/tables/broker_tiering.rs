@@ -17,8 +17,8 @@ definitions! {
         "Size in bytes of the blocks in which a node reads uploaded records from the object store. Each \
          request reads one block. Larger blocks need fewer requests but more memory.";
     "highwater.tiering.ca.file", String, None, ValidValues::Any, Low, ClusterWide, Implemented,
-        "PEM file with the certificates to trust at the object store's endpoint, instead of those of the \
-         operating system.";
+        "PEM file with the CA certificates that the node uses to verify the object store's server. If you \
+         set a file, the node does not use the operating system's CA certificates.";
     "highwater.tiering.delete.delay.ms", Long, Some("86400000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which the object store retains objects that the cluster no longer needs. This \
@@ -31,12 +31,13 @@ definitions! {
         "Key of a service account for Google Cloud Storage: the path of its JSON file, or that file's \
          text.";
     "highwater.tiering.interval.ms", Long, Some("900000"), ValidValues::AtLeast(1), High, ClusterWide, Implemented,
-        "Milliseconds that a leader waits for a full chunk of records (highwater.tiering.piece.bytes). \
-         After this time, the leader uploads the records that it has collected so far. Records cannot be \
-         restored from the object store until they have been uploaded.";
+        "Milliseconds that a partition leader waits to collect enough records for a full-size upload (see \
+         highwater.tiering.piece.bytes). After this time, the leader uploads the records that it has \
+         collected so far. Records cannot be restored from the object store until they have been \
+         uploaded.";
     "highwater.tiering.kms.key.id", String, None, ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Id, alias or ARN of the KMS key with which S3 encrypts each new object. Without it, the \
-         bucket's own encryption applies.";
+        "Id, alias or ARN of the KMS key with which S3 encrypts each new object. If you set no key, the \
+         bucket's default encryption applies.";
     "highwater.tiering.metadata.interval.ms", Long, Some("60000"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds between backups of the cluster's metadata to the object store. The backup is \
@@ -47,7 +48,8 @@ definitions! {
          of records in the object store.";
     "highwater.tiering.path.style", Boolean, None, ValidValues::Any, Low, ClusterWide, Implemented,
         "Whether requests to S3 put the bucket name in the URL's path rather than in the host name. By \
-         default, the path is used if you set a custom endpoint or if the bucket name contains a dot.";
+         default, the bucket name goes in the path if you set a custom endpoint or if the bucket name \
+         contains a dot.";
     "highwater.tiering.piece.bytes", Int, Some("16777216"),
         ValidValues::Between(1, 268_435_456), Medium, ClusterWide, Implemented,
         "Bytes of records that a leader collects before it uploads them to the object store as one chunk, \
@@ -60,8 +62,8 @@ definitions! {
         "Bytes of memory for all of a node's reads from the object store, regardless of the number of \
          clients.";
     "highwater.tiering.region", String, None, ValidValues::Any, High, ClusterWide, Implemented,
-        "Region of the bucket in S3. If it is not set, the node uses the variable AWS_REGION, or else \
-         us-east-1.";
+        "Region of the bucket in S3. If it is not set, the node uses the environment variable AWS_REGION. \
+         If neither is set, the region is us-east-1.";
     "highwater.tiering.request.timeout.ms", Long, Some("30000"),
         ValidValues::AtLeast(1), Low, ClusterWide, Implemented,
         "Milliseconds after which a node abandons a request to the object store and tries again. The \
@@ -69,8 +71,9 @@ definitions! {
     "highwater.tiering.secret.access.key", Password, None, ValidValues::Any, High, ClusterWide, Implemented,
         "Secret of the access key for S3, or the key of the storage account for Azure.";
     "highwater.tiering.stop.timeout.ms", Long, Some("5000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds for which a graceful shutdown, or the deletion of a topic, waits for the backup to \
-         catch up. A deletion waits 5 seconds at most.";
+        "Milliseconds for which a graceful shutdown, or the deletion of a topic, waits for the newest \
+         records to be backed up to the object store. A topic deletion waits 5 seconds at most, even if \
+         this value is higher.";
     "highwater.tiering.storage.class", String, None, ValidValues::Any, Low, ClusterWide, Implemented,
         "Storage class for newly uploaded records, such as STANDARD_IA. On Azure, this is the access \
          tier. Archive classes are refused, because archived objects cannot be read immediately.";
@@ -82,8 +85,9 @@ definitions! {
          az://CONTAINER/PREFIX. Once it is set, topics can use tiered storage, and the cluster backs up \
          its metadata to the store.";
     "rsm.config.encryption.enabled", Boolean, Some("false"), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Whether Aiven's plug-in encrypts what it uploads. Highwater does not implement this encryption, \
-         so it refuses the value true if rsm.config.storage.s3.bucket.name is also set.";
+        "Whether Aiven's tiered storage plug-in for Kafka encrypts what it uploads. Highwater does not \
+         implement this encryption, so it refuses the value true if rsm.config.storage.s3.bucket.name is \
+         also set.";
     "rsm.config.key.prefix", String, None, ValidValues::Any, Low, ReadOnly, Implemented,
         "Prefix for object names in the bucket given by rsm.config.storage.s3.bucket.name.";
     "rsm.config.storage.aws.access.key.id", Password, None, ValidValues::Any, Low, ReadOnly, Implemented,

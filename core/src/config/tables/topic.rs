@@ -17,9 +17,9 @@ definitions! {
         "Level at which Kafka compresses with lz4. Highwater's lz4 has only one level.";
     "compression.type", String, Some("producer"),
         ValidValues::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), Medium, ClusterWide, Implemented,
-        "Codec in which records are stored. 'producer' keeps what each producer sent. With any other \
-         value, the broker recompresses batches that arrive in a different codec, which costs processor \
-         time.";
+        "Codec in which records are stored. 'producer' keeps the codec that each producer used. With any \
+         other value, the broker recompresses batches that arrive in a different codec, which costs \
+         processor time.";
     "compression.zstd.level", Int, Some("3"), ValidValues::Between(-131072, 22), Medium, ClusterWide, Implemented,
         "Compression level that the broker uses when compression.type is 'zstd'. Higher levels compress \
          better but are slower. Negative levels are the fastest.";
@@ -28,8 +28,8 @@ definitions! {
          deleted. A consumer that is offline for longer can miss deletions, so choose a value above your \
          consumers' longest downtime.";
     "errors.deadletterqueue.group.enable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether share groups may use this topic as a dead-letter queue. It is on for the dead-letter \
-         topics that the broker creates.";
+        "Whether share groups may use this topic as a dead-letter queue. When the broker itself creates a \
+         dead-letter topic, it turns this setting on.";
     "file.delete.delay.ms", Long, Some("60000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds for which the files of deleted segments stay on the disk, so that reads in progress \
          can finish.";
@@ -45,11 +45,11 @@ definitions! {
          List them as PARTITION:BROKER pairs, or use '*' for all replicas.";
     "highwater.acks.durable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether the broker waits until records are on the disks of the in-sync replicas before it \
-         acknowledges a write with acks=all. Turn it on if records must survive when all replicas lose \
-         power at the same time.";
+         acknowledges a write with acks=all. Turn this setting on if records must survive when all \
+         replicas lose power at the same time.";
     "index.interval.bytes", Int, Some("4096"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Bytes of records after which the broker adds another entry to a log's index. A smaller value \
-         makes the first read at an offset faster and the index larger.";
+         lets the broker find an offset faster, but makes the index larger.";
     "leader.replication.throttled.replicas", List, Some(""),
         ValidValues::ThrottledReplicas, Medium, ClusterWide, Implemented,
         "Leader replicas that are limited to leader.replication.throttled.rate when they send to \
@@ -57,27 +57,27 @@ definitions! {
          replicas.";
     "local.retention.bytes", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
         "Bytes of a tiered partition that stay on the local disk. With -2, the broker uses the value of \
-         retention.bytes. With -1, there is no limit. The broker deletes only whole segments that have \
-         already been uploaded.";
+         retention.bytes. With -1, there is no limit. The broker deletes local data in whole segments, \
+         and only after they have been uploaded to the object store.";
     "local.retention.ms", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
         "Milliseconds for which the records of a tiered topic stay on the local disk. With -2, the broker \
-         uses the value of retention.ms. With -1, there is no limit. The broker deletes only whole \
-         segments that have already been uploaded.";
+         uses the value of retention.ms. With -1, there is no limit. The broker deletes local data in \
+         whole segments, and only after they have been uploaded to the object store.";
     "max.compaction.lag.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Maximum time, in milliseconds, before a record is due for compaction, no matter how little new \
-         data the log has. Set it if deleted data must be gone by a deadline.";
+         data the log has. Use this setting if deleted data must be gone by a deadline.";
     "max.decompressed.message.bytes", Int, Some("2147483639"),
         ValidValues::Between(1, 2147483639), Medium, ClusterWide, Implemented,
-        "Size in bytes of the largest record that the topic accepts in a compressed batch, after \
-         decompression. Stored records are not affected.";
+        "Maximum decompressed size, in bytes, of a single record in a compressed batch. The limit does \
+         not apply to records that are already stored.";
     "max.message.bytes", Int, Some("1048588"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Size in bytes of the largest record batch that the topic accepts. For a compressed batch, the \
          limit applies to the compressed size.";
     "message.timestamp.after.max.ms", Long, Some("3600000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds by which a record's timestamp may be ahead of the broker's clock. The broker \
-         refuses records with later timestamps.";
+         refuses records whose timestamps are further ahead.";
     "message.timestamp.before.max.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds by which a record's timestamp may be behind the broker's clock; the broker \
@@ -87,36 +87,38 @@ definitions! {
         "Which clock sets a record's timestamp: the producer's with 'CreateTime', the broker's with \
          'LogAppendTime'.";
     "min.cleanable.dirty.ratio", Double, Some("0.5"), ValidValues::Fraction(1.0), Medium, ClusterWide, Implemented,
-        "Fraction of a log, from 0 to 1, that must be new data before the log is compacted again. Lower \
-         values save disk space but cause more reading and writing.";
+        "Threshold for compaction, from 0 to 1. The broker compacts a log once uncompacted data makes up \
+         this fraction of the log. Lower values save disk space but cause more reading and writing.";
     "min.compaction.lag.ms", Long, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds for which compaction leaves a new record alone, so that consumers can see every \
-         value of a key.";
+        "Milliseconds for which a new record is protected from compaction, so that consumers can see \
+         every value of a key.";
     "min.insync.replicas", Int, Some("1"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Number of replicas that must be in sync for a write with acks=all to succeed. For example, with \
          three replicas and a value of 2, one replica can fail without causing lost records or refused \
          writes.";
     "preallocate", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether a segment reserves disk space before records fill it. This makes flushes faster, but \
-         partitions with little data use more disk space than they need.";
+        "Whether the broker reserves disk space for a segment in advance. Reserving space makes flushes \
+         faster, but partitions with little data use more disk space than they need.";
     "remote.copy.lag.bytes", Long, Some("-1"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
-        "Upload delay, measured in bytes. A finished segment is uploaded to the object store once this \
-         many bytes have been written after it, or once remote.copy.lag.ms has passed, whichever comes \
-         first. With -1, the broker uses the value of local.retention.bytes. If either this value or \
-         remote.copy.lag.ms is 0, there is no delay.";
+        "Upload delay, measured in bytes. A segment is uploaded to the object store once this many bytes \
+         have been written to the partition's later segments, or once remote.copy.lag.ms has passed, \
+         whichever comes first. With -1, the broker uses the value of local.retention.bytes. If either \
+         this value or remote.copy.lag.ms is 0, there is no delay.";
     "remote.copy.lag.ms", Long, Some("0"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
-        "Milliseconds that the broker waits before it uploads a finished segment to the object store. \
-         With -1, the broker uses the value of local.retention.ms. With 0, there is no delay. A segment \
-         cannot be restored from the object store until it has been uploaded.";
+        "Milliseconds that the broker waits before it uploads a finished segment (one that no longer \
+         receives writes) to the object store. With -1, the broker uses the value of local.retention.ms. \
+         With 0, there is no delay. A segment cannot be restored from the object store until it has been \
+         uploaded.";
     "remote.log.copy.disable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether a tiered topic stops uploading. Uploaded data stays readable until retention deletes \
-         it.";
+        "Whether a tiered topic stops uploading records to the object store. Uploaded data stays readable \
+         until retention deletes it.";
     "remote.log.delete.on.disable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether remote.storage.enable may be turned off. Turning it off deletes the records that exist \
-         only in the object store.";
+        "Whether remote.storage.enable may be turned off. Turning remote.storage.enable off deletes the \
+         records that exist only in the object store.";
     "remote.storage.enable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether the topic's records are uploaded to the object store, so that old ones can be deleted \
-         from the disk. A compacted topic is uploaded, too, but keeps all its records on the local disk.";
+        "Whether the topic's records are uploaded to the object store, so that old records can be deleted \
+         from the local disk. A compacted topic is uploaded, too, but keeps all its records on the local \
+         disk.";
     "retention.bytes", Long, Some("-1"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Bytes that each partition may hold before its oldest segments are deleted; -1 sets no limit. \
          This setting applies only if cleanup.policy includes 'delete'.";
@@ -127,10 +129,11 @@ definitions! {
         "Size in bytes at which a partition begins a new segment file. Retention deletes only whole \
          segments, so smaller segments free disk space sooner.";
     "segment.index.bytes", Int, Some("10485760"), ValidValues::AtLeast(4), Medium, ClusterWide, Implemented,
-        "Index size in bytes at which a new segment begins, even if the current segment is not full.";
+        "Maximum size in bytes of a segment's index. When the index reaches this size, the partition \
+         begins a new segment, even if the current segment is not full.";
     "segment.jitter.ms", Long, Some("0"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds by which a partition may begin a new segment early. This keeps partitions from all \
-         starting new segments at the same moment.";
+        "Milliseconds by which a partition may begin a new segment earlier than segment.ms requires. This \
+         variation keeps partitions from all starting new segments at the same moment.";
     "segment.ms", Long, Some("604800000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Maximum age of a partition's current segment, in milliseconds. Once the segment is older, the \
          next record starts a new segment, even if the current one is not full. Retention deletes only \

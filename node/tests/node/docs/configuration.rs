@@ -53,7 +53,7 @@ const INTRODUCTION: &str = "
 Use this page to look up the meaning and default of any setting. Settings have the same names and types as in Apache
 Kafka, and nearly all have the same defaults.
 
-A broker reads its settings from three sources. A later source overrides an earlier source:
+A broker reads its settings from three sources. Each source overrides the ones listed above it:
 
 1. a file, as in `highwater serve --config server.properties`
 2. environment variables, such as `HIGHWATER_LOG_RETENTION_MS=3600000`
@@ -74,8 +74,8 @@ Kafka settings that have [no effect in Highwater](#settings-without-effect) are 
 ";
 
 const TOPICS: &str = "
-You can change a topic's settings at any time with `highwater topic alter`. If a topic has no value of its own, the
-setting in the column *Broker setting* applies.
+You can change a topic's settings at any time with `highwater topic alter`. If you have not set a value on the topic,
+the topic uses the value of the setting named in the column *Broker setting*.
 ";
 
 const GROUPS: &str = "
@@ -84,8 +84,8 @@ Each group has its own settings. You can change them at any time with `highwater
 
 const WITHOUT_EFFECT: &str = "
 Highwater accepts these Kafka settings, but they have no effect. The broker warns about each one that you set. The
-descriptions say what the settings do in Kafka. A few settings would be unsafe to ignore. For those, the broker accepts
-only the default value.
+descriptions say what the settings do in Kafka. Where ignoring your value would be unsafe, the broker accepts only the
+setting's default.
 ";
 
 const SUBSCRIPTIONS: &str = "
