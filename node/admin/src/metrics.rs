@@ -76,9 +76,8 @@ impl Collector for Metrics {
                 writer.build()?;
                 writer.process(process)?;
                 let Some(Running { node, server, viewer }) = self.stage.running() else { return Ok(()) };
-                let help = "Time since this node last collected the metrics that a slow disk can delay, \
-                    such as partition metrics. The node omits those metrics once they are more \
-                    than 120 seconds old";
+                let help = "Age of this node's partition metrics, and of other metrics that a slow disk can delay. The node \
+                    omits those metrics once they are more than 120 seconds old";
                 writer.gauge("highwater_metrics_age_seconds", help, partitions_age.as_secs_f64())?;
                 writer.requests(node)?;
                 writer.latencies(node)?;
@@ -120,7 +119,7 @@ impl MetricsWriter<'_> {
         let info = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         let metric = self.encoder.encode_descriptor(
             "highwater_build",
-            "Version of this program",
+            "Highwater version that this node runs",
             None,
             MetricType::Info,
         )?;
@@ -129,7 +128,7 @@ impl MetricsWriter<'_> {
 
     fn process(&mut self, process: &Process) -> fmt::Result {
         let started = process.start_time_seconds();
-        self.gauge("process_start_time_seconds", "Start of the process, in seconds since 1970", started)?;
+        self.gauge("process_start_time_seconds", "When the process started, in seconds since 1970", started)?;
         if let Some(bytes) = process.resident_bytes() {
             self.gauge("process_resident_memory_bytes", "Memory that the process uses", as_gauge(bytes))?;
         }
@@ -139,7 +138,8 @@ impl MetricsWriter<'_> {
         if let Some(count) = process.open_fds() {
             self.gauge("process_open_fds", "Files and sockets that are open", as_gauge(count))?;
         }
-        let help = "Log lines that were dropped because the node's standard error was not read fast enough";
+        let help =
+            "Log lines that the node dropped because the program reading its standard error was too slow";
         self.counter("highwater_log_lines_lost", help, process.log_lines_lost())
     }
 
@@ -154,7 +154,11 @@ impl MetricsWriter<'_> {
             by_api,
         )?;
         let produced = counters.bytes_in.load(Relaxed);
-        self.counter("highwater_produced_bytes", "Bytes of record batches that producers sent", produced)?;
+        self.counter(
+            "highwater_produced_bytes",
+            "Bytes of record batches that producers sent to this broker",
+            produced,
+        )?;
         let fetched = counters.bytes_out.load(Relaxed);
         self.counter("highwater_fetched_bytes", "Bytes of record batches that consumers read", fetched)?;
         let refused = counters.produce_errors.load(Relaxed);
@@ -566,8 +570,8 @@ impl MetricsWriter<'_> {
         let help = "Whether the disk is full. While the disk is full, this node rejects new records from \
             producers";
         self.gauge("highwater_disk_full", help, i64::from(is_full))?;
-        let help = "Percentage of the journal that is in use. The journal speeds up durable writes, and \
-            checkpoints free its space. At 100%, durable writes bypass the journal and are slower";
+        let help = "Percentage of the journal that is in use. The journal speeds up writes that must be synced to \
+            disk, and checkpoints free its space. At 100%, such writes bypass the journal and are slower";
         let used_percent = node.data_dir().journal().used_percent();
         self.gauge("highwater_journal_used_percent", help, used_percent.cast_signed())?;
         let is_stalled = node.counters().is_disk_stalled.load(Relaxed);

@@ -9,8 +9,8 @@ impl MetricsWriter<'_> {
     pub(super) fn healing(&mut self, node: &Node) -> fmt::Result {
         let status = node.healing().last_status();
         let totals = status.as_ref().map(|status| status.totals).unwrap_or_default();
-        let help = "Number of replica moves for healing, which automatically restores the redundancy of \
-            partitions. Nodes other than the active controller always report 0";
+        let help = "Number of automatic replica moves to restore the redundancy of partitions. Nodes other than the \
+            active controller always report 0";
         let by_state =
             [("running", totals.running), ("planned", totals.planned), ("blocked", totals.blocked)];
         self.gauges("highwater_healing_moves", help, "state", by_state)?;

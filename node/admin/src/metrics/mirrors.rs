@@ -23,8 +23,8 @@ impl MetricsWriter<'_> {
         let help = "Number of offsets whose records were deleted at the source before the mirror could \
             copy them";
         self.by_mirror_topic("highwater_mirror_missed_offsets", help, &mirrors, |topic| Some(topic.missed))?;
-        let help = "Number of offsets written at the source after a promotion or failover switched the \
-            topic to this cluster";
+        let help = "Number of offsets written to the topic on the source cluster since `mirror promote` or `mirror \
+            failover` made the copy on this cluster writable";
         self.by_mirror_topic("highwater_mirror_source_grown_offsets", help, &mirrors, |topic| {
             Some(topic.source_grown)
         })

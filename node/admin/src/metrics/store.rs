@@ -82,8 +82,8 @@ impl MetricsWriter<'_> {
         self.gauges("highwater_store_upload_lag_bytes", help, "topic", named)?;
 
         let name = "highwater_store_upload_lag_seconds";
-        let help = "How long the oldest pending data has been waiting to be uploaded, or 0 if nothing is \
-            waiting";
+        let help = "How long the oldest pending data has been waiting to be uploaded to the object store, or 0 if \
+            nothing is waiting";
         let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (topic, ms) in highest(waited_ms).0 {
             line(&mut metric, ("topic", &topic), |line| line.encode_gauge(&(ms as f64 / 1000.0)))?;
@@ -93,7 +93,7 @@ impl MetricsWriter<'_> {
 
     fn cold_reads(&mut self, node: &Node) -> fmt::Result {
         let cold = node.shell().cold.stats();
-        let help = "Bytes read from the object store for clients";
+        let help = "Bytes read from the object store to serve client reads";
         self.counter("highwater_store_cold_read_bytes", help, cold.read_bytes)?;
         let help = "Number of client reads that are waiting for the object store or for free memory";
         self.gauge("highwater_store_cold_reads_waiting", help, as_gauge(cold.waiting_reads))?;

@@ -28,7 +28,7 @@ impl MetricsWriter<'_> {
             *by_topic.entry(partition.topic().clone()).or_default() += bytes;
             producer_ids += producers;
         }
-        let help = "Bytes of record batches on the disk";
+        let help = "Bytes of a topic's record batches on this node's disk";
         let (mut named, others) = highest(by_topic);
         named.extend(others.map(|bytes| (OTHERS.into(), bytes)));
         self.gauges("highwater_log_bytes", help, "topic", named)?;

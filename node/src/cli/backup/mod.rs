@@ -36,7 +36,7 @@ pub(super) enum BackupCommand {
     List(list::ListArgs),
     /// Back up now, and wait until that is done
     Now(now::NowArgs),
-    /// Make this cluster the owner of its object store again
+    /// Take back ownership of this cluster's object store, so that the cluster can write to it again
     Reclaim(reclaim::ReclaimArgs),
 }
 

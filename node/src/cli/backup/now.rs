@@ -35,11 +35,11 @@ pub(in crate::cli) struct NowArgs {
     /// Back up only these topics
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Upload all local data again, even if the store appears to have it
+    /// Upload all data from the brokers' disks again, even if the object store appears to have that data
     #[arg(long)]
     anew: bool,
-    /// Continue even if the store has lost a partition's manifest (its list of objects). The cluster then abandons that
-    /// partition's tiered records
+    /// Continue even if the object store has lost the manifest that lists a partition's objects. That partition then
+    /// loses the records that exist only in the store
     #[arg(long)]
     force: bool,
     /// Do not fail if records are missing from the backup because the cluster had already lost them
@@ -48,7 +48,7 @@ pub(in crate::cli) struct NowArgs {
     /// Only show which topics would be uploaded
     #[arg(long)]
     dry_run: bool,
-    /// Fail if the backup is not complete after this time. The uploads continue in the background
+    /// Fail if the backup is not complete after this time. After a timeout, the uploads continue in the background
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_positive_duration)]
     timeout: Duration,
     #[command(flatten)]

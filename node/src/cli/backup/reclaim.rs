@@ -25,8 +25,8 @@ pub(in crate::cli) struct ReclaimArgs {
     /// Take ownership of the store; without this flag the command only shows the owner
     #[arg(long)]
     execute: bool,
-    /// Take ownership even if another cluster is still renewing its lease on the store. Also proceed if the newest
-    /// backup has records that might be missing from this cluster
+    /// Take ownership even if another cluster is still renewing its lease (its claim to own the object store). Also
+    /// proceed if the newest backup has records that might be missing from this cluster
     #[arg(long, requires = "execute")]
     force: bool,
     #[command(flatten)]

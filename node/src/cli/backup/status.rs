@@ -34,7 +34,7 @@ pub(in crate::cli) struct StatusArgs {
     /// Show only these topics
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Fail if a restore would lose more records than this
+    /// Fail if restoring from the backup now would lose more than N records
     #[arg(long, value_name = "N")]
     max_records: Option<u64>,
     /// Fail if any partition has had no upload for this long, such as 20m. Partitions whose records are all backed up

@@ -27,8 +27,8 @@ pub(in crate::cli) struct AttachArgs {
     /// Names of the groups
     #[arg(value_name = "GROUP", required = true)]
     groups: Vec<String>,
-    /// Replace the groups' committed offsets on this cluster with their offsets at the source. Without this flag, the
-    /// command only shows the offsets
+    /// Replace the groups' committed offsets on this cluster with the offsets that they committed on the source
+    /// cluster. Without this flag, the command only shows the offsets
     #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
     #[command(flatten)]

@@ -35,8 +35,8 @@ Nothing changes at the source.")]
 pub(in crate::cli) struct DeleteArgs {
     /// Name of the mirror
     name: String,
-    /// Also delete the copied topics that have not been promoted, including their records. Takes effect only with
-    /// --execute
+    /// Also delete the copied topics that have not been promoted (made writable), including their records. Takes effect
+    /// only with --execute
     #[arg(long)]
     delete_topics: bool,
     /// With --delete-topics, carry out the deletion. Without this flag, --delete-topics only lists the topics

@@ -27,10 +27,12 @@ pub(in crate::cli) struct ForgetArgs {
     /// Cluster id of the source
     #[arg(allow_hyphen_values = true)]
     cluster_id: String,
-    /// Clear only this group's saved offsets from the history. You can do this even while mirrors of the source exist
+    /// Clear only this group's offsets from the history that this cluster keeps about the source cluster. You can do
+    /// this even while mirrors of that source exist
     #[arg(long)]
     group: Option<String>,
-    /// Clear the history of what was copied from the source. Without this flag, the command only shows the effects
+    /// Clear the history of what was copied from the source. Without this flag, the command only shows what clearing
+    /// the history would change
     #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
     #[command(flatten)]

@@ -35,7 +35,7 @@ use highwater_operations::CliError;
 pub(super) enum MirrorCommand {
     /// Show what a mirror would copy, and what it cannot copy
     Check(check::CheckArgs),
-    /// Start copying a cluster, or change a mirror's options
+    /// Create a mirror that copies another cluster into this one, or change a mirror's options
     Create(create::CreateArgs),
     /// Show the state and the lag of mirrors
     #[command(aliases = ["list", "ls", "describe"])]
@@ -44,15 +44,15 @@ pub(super) enum MirrorCommand {
     Pause(pause::PauseArgs),
     /// Resume copying after a pause, or after an error
     Resume(pause::ResumeArgs),
-    /// Resume copying a group's offsets after you have tested its consumers on this cluster
+    /// Resume copying a group's offsets from the source, after a trial run of the group on this cluster
     Attach(attach::AttachArgs),
-    /// Compare both clusters: topics, records, offsets, settings, ACLs and schemas
+    /// Compare this cluster with a mirror's source: topics, records, offsets, settings, ACLs and schemas
     Verify(verify::VerifyArgs),
-    /// Wait until the copy is complete, then make its topics writable
+    /// Wait until a mirror has caught up, then make its topics writable on this cluster
     Promote(promote::PromoteArgs),
-    /// Make the topics writable immediately, and report what was not copied
+    /// Make a mirror's topics writable on this cluster immediately, and report what was not copied
     Failover(failover::FailoverArgs),
-    /// Delete a mirror, but keep its promoted topics
+    /// Delete a mirror, but keep the topics that you promoted (made writable)
     #[command(alias = "rm")]
     Delete(delete::DeleteArgs),
     /// Clear the history of what earlier mirrors copied from a source cluster

@@ -41,11 +41,12 @@ pub(in crate::cli) struct ResumeArgs {
     /// copying. Takes effect only with --execute
     #[arg(long)]
     truncate: bool,
-    /// With --truncate, delete the records. Without this flag, --truncate only shows what would be deleted
+    /// With --truncate, delete the records that prevent further copying. Without --execute, --truncate only shows what
+    /// would be deleted
     #[arg(long, requires = "truncate", conflicts_with = "dry_run")]
     execute: bool,
-    /// Clear the alert that appears when the source deletes records before the mirror has copied them. Nothing else
-    /// changes
+    /// Clear the alert that appears when the source deletes records before the mirror has copied them. The flag has no
+    /// other effect
     #[arg(long, conflicts_with = "truncate")]
     accept_missed: bool,
     #[command(flatten)]

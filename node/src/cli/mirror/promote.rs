@@ -41,8 +41,8 @@ compares only those topics.")]
 pub(in crate::cli) struct PromoteArgs {
     #[command(flatten)]
     scope: ScopeArgs,
-    /// Before promoting, add an ACL at the source that denies writes to the topics. The mirror's user needs the alter
-    /// permission on the source cluster
+    /// Before promoting, add an ACL at the source that denies writes to the topics. The user that the mirror logs in as
+    /// needs the alter permission on the source cluster
     #[arg(long)]
     fence: bool,
     /// Give up after this time

@@ -31,7 +31,7 @@ pub(super) struct SelectionArgs {
     /// cluster
     #[arg(long, alias = "exclude-setting", value_name = "NAME", value_delimiter = ',')]
     exclude_settings: Vec<String>,
-    /// Clear all exclusions that were set on the mirror earlier
+    /// Clear all exclusions that you set on the mirror earlier with flags such as --exclude-topics
     #[arg(long)]
     no_exclusions: bool,
     /// Enable tiered storage for the copied topics, so that old records do not have to fit on this cluster's disks.
@@ -41,7 +41,7 @@ pub(super) struct SelectionArgs {
     /// Do not copy ACLs and quotas
     #[arg(long)]
     no_acls: bool,
-    /// Resume copying ACLs and quotas, if you turned that off with --no-acls
+    /// Resume copying ACLs and quotas, if you stopped copying them with --no-acls
     #[arg(long, conflicts_with = "no_acls")]
     acls: bool,
 }

@@ -70,7 +70,7 @@ pub(super) struct RestoreArgs {
     /// Restore from this branch (a sequence of backups). `highwater backup list` shows the branch numbers
     #[arg(long, value_name = "N")]
     branch: Option<u32>,
-    /// Restore only this topic into the running cluster
+    /// Restore only this topic, instead of the whole cluster. The topic is added to the running cluster
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
     /// Select the topic by its id, if several topics have had the name given in --topic
@@ -79,16 +79,17 @@ pub(super) struct RestoreArgs {
     /// Restore the topic given in --topic without its schemas
     #[arg(long, requires = "topic")]
     skip_schemas: bool,
-    /// If a deleted topic had deny ACLs that no longer exist, restore those ACLs along with the topic
+    /// If you restore a deleted topic whose deny ACLs have been removed, bring back those ACLs along with the topic
     #[arg(long, requires = "topic")]
     restore_removed_denials: bool,
-    /// If a deleted topic had deny ACLs that no longer exist, restore the topic without those ACLs
+    /// If you restore a deleted topic whose deny ACLs have been removed, continue without those ACLs
     #[arg(long, requires = "topic", conflicts_with = "restore_removed_denials")]
     skip_removed_denials: bool,
     /// Give the restored topic this new name, so that you can restore it even while the original topic exists
     #[arg(long = "as", value_name = "NEW", requires = "topic")]
     new_name: Option<String>,
-    /// Do not write to the object store that holds the backup. Copy the records into this cluster's own object store
+    /// Leave the object store that holds the backup unchanged, and copy the records into this cluster's own object
+    /// store
     #[arg(long, conflicts_with = "dry_run")]
     read_only: bool,
     /// With --read-only, read the URL and access keys of this cluster's own object store from a node's settings file
@@ -108,11 +109,12 @@ pub(super) struct RestoreArgs {
     /// are downloaded
     #[arg(long)]
     download: bool,
-    /// Skip damaged or missing objects, and the records in them. You also need this flag to download a topic whose
-    /// backup has gaps because records were lost before their upload
+    /// Skip damaged or missing objects, and the records in them. If records were lost before they could be backed up,
+    /// you also need this flag to download the rest of their topic
     #[arg(long)]
     skip_damaged: bool,
-    /// Continue even if the old cluster might still be writing to the store, or if nodes of the new cluster are down
+    /// Continue even if the cluster that made the backup might still be writing to the object store, or if nodes are
+    /// down in the cluster that you are restoring into
     #[arg(long, conflicts_with_all = ["dry_run", "topic"])]
     force: bool,
     #[command(flatten)]

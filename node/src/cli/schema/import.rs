@@ -37,7 +37,7 @@ pub(in crate::cli) struct ImportArgs {
     /// input
     #[arg(long, value_name = "URL|FILE")]
     from: String,
-    /// Keep copying the source's changes until Ctrl-C
+    /// Keep copying changes from the --from registry until you press Ctrl-C
     #[arg(short, long, conflicts_with = "dry_run")]
     follow: bool,
     /// Import all subjects into this context. A context is a namespace in the registry with its own schema ids

@@ -47,14 +47,14 @@ pub(super) enum SchemaCommand {
     Check(check::CheckArgs),
     /// Delete a subject or one of its versions
     Delete(delete::DeleteArgs),
-    /// Show or set the compatibility level
+    /// Show or set the compatibility level of the registry or a subject
     #[command(aliases = ["compatibility", "compatibility-level"])]
     Level(level::LevelArgs),
-    /// Show or set the mode of the registry or a subject, such as read-only
+    /// Show or set the mode (such as read-only) of the registry or a subject
     Mode(level::ModeArgs),
     /// Copy schemas from another registry or an export file, preserving their ids
     Import(import::ImportArgs),
-    /// Print the contents of a registry, as JSON that `import` reads
+    /// Print the contents of a registry as JSON for `highwater schema import`
     Export(export::ExportArgs),
 }
 

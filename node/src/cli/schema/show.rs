@@ -30,8 +30,8 @@ pub(in crate::cli) struct ShowArgs {
     /// Look up the schema by its id or GUID, which is stored in each record that uses the schema
     #[arg(long, conflicts_with = "subject", value_parser = parse_id)]
     id: Option<SchemaId>,
-    /// Show what has changed since this version, and whether the changes are compatible. If you omit the number,
-    /// compare with the previous version
+    /// Show what has changed since the version given to --diff, and whether the changes are compatible. Without a
+    /// number, --diff compares with the previous version
     #[arg(long, value_name = "VERSION", num_args = 0..=1)]
     diff: Option<Option<i32>>,
     #[command(flatten)]
