@@ -26,13 +26,15 @@ class RunningTest {
    * @param {() => Outcome} outcome Reads the outcome so far from the test runner.
    */
   constructor(file, titles, outcome) {
-    this.name = [relative(process.cwd(), file), ...titles].join(NAME_SEPARATOR);
+    /** Unlike `name`, several tests may share it. */
+    this.path = [relative(process.cwd(), file), ...titles].join(NAME_SEPARATOR);
+    this.name = this.path;
     this.outcome = outcome;
   }
 
   /** @param {RunningTest} other */
   encloses(other) {
-    return other.name.startsWith(this.name + NAME_SEPARATOR);
+    return other.path.startsWith(this.path + NAME_SEPARATOR);
   }
 
   /** @param {string} url */
@@ -91,6 +93,8 @@ class RunningTest {
 class Tracker {
   /** @type {Map<object, RunningTest>} The running tests by their runner's context object, oldest first. */
   #tests = new Map();
+  /** @type {Map<string, WeakRef<object>>} The context of the test that has taken each name. */
+  #nameOwners = new Map();
   /** The control URLs of the clusters on which every test is marked. */
   #sharedUrls = new Set(process.env.HIGHWATER_TEST_URL ? [process.env.HIGHWATER_TEST_URL] : []);
   /** @type {Map<string, () => Promise<void>>} The replay checks of the open shared clusters, by control URL. */
@@ -124,8 +128,25 @@ class Tracker {
   async begin(context, test) {
     this.#tests.set(context, test);
     const parents = [...this.#tests.values()].filter((other) => other.encloses(test));
+    // Clusters recognize a subtest by its parent's name, which may have a number.
+    const nearest = parents.at(-1);
+    test.name = this.#claimName(context, nearest ? nearest.name + test.path.slice(nearest.path.length) : test.path);
     const inheritedUrls = parents.flatMap((parent) => [...parent.ownClusters.keys()]);
     for (const url of [...this.#sharedUrls, ...inheritedUrls]) await test.beginOn(url);
+  }
+
+  /**
+   * Numbers the tests that share a title, because clusters treat a repeated name as a retry. A real retry has the
+   * same context, and keeps its name.
+   * @param {object} context
+   * @param {string} path
+   */
+  #claimName(context, path) {
+    for (let number = 1; ; number++) {
+      const name = number === 1 ? path : `${path} (${number})`;
+      if (!this.#nameOwners.has(name)) this.#nameOwners.set(name, new WeakRef(context));
+      if (this.#nameOwners.get(name)?.deref() === context) return name;
+    }
   }
 
   /**

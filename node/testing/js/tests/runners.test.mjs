@@ -7,15 +7,17 @@ import { test } from "node:test";
 
 const SUITES = resolve(import.meta.dirname, "suites");
 const RUNNERS = [
-  { file: "node.cjs", command: "node --import highwater-test/node-test --test node.cjs", summary: /fail 5/ },
-  { file: "jest.cjs", command: "jest", summary: /5 failed, 2 passed/ },
-  { file: "vitest.mjs", command: "vitest run", summary: /5 failed \| 2 passed/ },
+  { file: "node.cjs", command: "node --import highwater-test/node-test --test node.cjs", summary: /fail 7/ },
+  { file: "jest.cjs", command: "jest", summary: /7 failed, 3 passed/ },
+  { file: "vitest.mjs", command: "vitest run", summary: /7 failed \| 3 passed/ },
 ];
 const ERRORS = {
   body: /^RangeError: wrong total/,
   replay: /refunds/,
   "setup > fails": /^RangeError: no database/,
   "teardown > fails": /^RangeError: still connected/,
+  twin: /first twin/,
+  "twin (2)": /second twin/,
   unawaited: /missing await/,
 };
 

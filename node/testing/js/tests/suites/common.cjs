@@ -37,6 +37,10 @@ module.exports = function defineSuite({ describe, test, beforeAll, afterAll, bef
 
   test("body", () => Promise.reject(new RangeError("wrong total")));
 
+  test("twin", () => Promise.reject(new RangeError("first twin")));
+  test("twin", () => Promise.reject(new RangeError("second twin")));
+  test("twin", () => {});
+
   test("unawaited", async () => {
     const kafka = await Cluster.forTest();
     kafka.assertAtLeastOnce("orders", { values: ["pizza"] }).catch(() => {});
