@@ -6,6 +6,8 @@ const { request } = require("node:http");
 
 /** Exceeds the time for which a cluster waits for its own recovery. */
 const TIMEOUT_MS = 90_000;
+/** @type {Record<string, string | undefined>} The methods that errors name in place of these commands. */
+const METHODS = { "assert-delivered": "assertAtLeastOnce", "wait-for": "waitFor" };
 
 /**
  * Posts the fields, or sends GET without them. Returns the body of the response.
@@ -15,12 +17,13 @@ const TIMEOUT_MS = 90_000;
  * @param {number} [waitMs] How long the command itself may wait.
  */
 async function callForText(url, command, fields, waitMs = 0) {
+  const name = METHODS[command] ?? command;
   const json = JSON.stringify(fields, rejectNonFinite);
   const options = { method: fields ? "POST" : "GET", agent: false, timeout: TIMEOUT_MS + waitMs };
   /** @type {{ status?: number, body: string }} */
   const { status, body } = await new Promise((resolve, reject) => {
     /** @param {Error} cause */
-    const fail = (cause) => reject(new Error(`${command}: the cluster does not respond: ${cause.message}`, { cause }));
+    const fail = (cause) => reject(new Error(`${name}: the cluster does not respond: ${cause.message}`, { cause }));
     const outgoing = request(`${url}/${command}`, options, (response) => {
       let body = "";
       response.setEncoding("utf8").on("data", (chunk) => (body += chunk));
@@ -30,7 +33,7 @@ async function callForText(url, command, fields, waitMs = 0) {
     outgoing.end(json);
   });
   // Thrown outside of the callbacks, so that the stack trace includes the test's line.
-  if (status !== 200) throw new Error(body.trim());
+  if (status !== 200) throw new Error(body.trim().replace(new RegExp(`^${command}:`), `${name}:`));
   return body;
 }
 

@@ -117,6 +117,7 @@ class Cluster {
 
   /** @type {Api["failNext"]} */
   async failNext(request, times = 1, fields = {}) {
+    if (typeof times !== "number") throw new TypeError(`times must be a number, as in failNext("${request}", 3)`);
     await this.fault(request, "refuse", { times, ...fields });
   }
 
@@ -211,6 +212,9 @@ class Cluster {
     for (const [name, value] of Object.entries(expected)) {
       if (["count", "values", "keys"].includes(name) && (value === undefined || value === null)) {
         throw new TypeError(`${name} is ${value}: pass a value, or omit the option`);
+      }
+      if (["values", "keys"].includes(name) && !Array.isArray(value)) {
+        throw new TypeError(`${name} must be an array, such as ["a"] or [...set]`);
       }
     }
     // Among concurrent tests, the oldest one's records include those of the real caller.

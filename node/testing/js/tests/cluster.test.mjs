@@ -35,7 +35,8 @@ test("faults hit only the main address until they end", async () => {
   await kafka.endFaults();
   await produce(kafka.brokers, "pizza");
   assert.equal((await kafka.assertAtLeastOnce("orders", { values: ["pizza"] })).length, 2);
-  await assert.rejects(kafka.assertAtLeastOnce("orders", { values: ["pizza", "salad"], timeoutMs: 50 }), /salad/);
+  const assertion = kafka.assertAtLeastOnce("orders", { values: ["pizza", "salad"], timeoutMs: 50 });
+  await assert.rejects(assertion, /^Error: assertAtLeastOnce: .*salad/s);
 });
 
 test("another node takes over", async () => {
@@ -72,6 +73,10 @@ test("invalid arguments are reported", async () => {
   await assert.rejects(kafka.waitFor("orders", 3), /pass an object/);
   // @ts-expect-error
   await assert.rejects(kafka.send("orders", [1]), /JSON\.stringify/);
+  // @ts-expect-error
+  await assert.rejects(kafka.waitFor("orders", { keys: new Set("a") }), /keys must be an array/);
+  // @ts-expect-error
+  await assert.rejects(kafka.failNext("Produce", { times: 3 }), /times must be a number/);
 });
 
 test("an open cluster does not keep its process alive, and warns if the runner does not mark tests", () => {
@@ -94,6 +99,16 @@ test("subtests on their parent's cluster have their own records and faults", asy
   }
   await kafka.assertAtLeastOnce("orders", { values: ["first", "second"] });
 });
+
+for (const value of ["first", "second"]) {
+  test("a test with a repeated title sees the records of its subtests", async (context) => {
+    const kafka = await Cluster.forTest();
+    await context.test("sends", async () => {
+      await kafka.send("orders", value);
+    });
+    await kafka.assertAtLeastOnce("orders", { values: [value] });
+  });
+}
 
 test("an argument that JSON would drop is refused", async () => {
   const kafka = await Cluster.forTest();
