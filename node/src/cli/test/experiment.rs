@@ -192,7 +192,8 @@ impl Controls {
                 .iter()
                 .chain(&self.runs)
                 .filter(|run| matches!(Outcome::of(&run.results, test), Outcome::Passed));
-            let passing: Vec<_> = passing.map(|run| Observations::of(&run.clusters, test)).collect();
+            let passing: Vec<_> =
+                passing.map(|run| Observations::of(&run.clusters, failure.observed_test())).collect();
             failure.compare_with(&passing);
         }
         verdict.update_diagnosis();

@@ -1,7 +1,7 @@
 //! The report on one failed test: its error, its faults, the experiment, and what the brokers observed.
 
 use super::experiment::Experiment;
-use super::results::{FailedTest, TestError};
+use super::results::{FailedTest, TestError, marked_ancestor};
 use super::trial::Trial;
 use highwater_core::sorted::SortedSet;
 use highwater_operations::words::{count, plain};
@@ -18,6 +18,9 @@ const FAULTS_LISTED_MAX: usize = 10;
 pub(super) struct TestFailure {
     /// `None` stands for the whole command.
     pub(super) test: Option<String>,
+    /// The enclosing test that the faults and the observations cover, for a Go subtest without a mark of its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    marked_ancestor: Option<String>,
     /// Whether the command ended while this test was running.
     #[serde(rename = "unfinished")]
     pub(super) is_unfinished: bool,
@@ -53,7 +56,11 @@ struct TestFaults {
 impl TestFailure {
     pub(super) fn new(trial: &Trial, reports: &[&Report], test: &FailedTest) -> Self {
         let name = test.name.as_deref();
-        let mut observations = Observations::of(reports.iter().map(|it| &it.details), name);
+        let marked: Vec<_> = reports.iter().flat_map(|it| it.details.test_names()).collect();
+        let ancestor =
+            name.filter(|name| !marked.contains(name)).and_then(|name| marked_ancestor(name, &marked));
+        let observed_test = ancestor.or(name);
+        let mut observations = Observations::of(reports.iter().map(|it| &it.details), observed_test);
         if trial.reports_lost > 0 {
             observations.mark_incomplete();
         }
@@ -63,12 +70,13 @@ impl TestFailure {
         experiment.record_faulty_run(trial, name);
         Self {
             test: test.name.clone(),
+            marked_ancestor: ancestor.map(str::to_owned),
             is_unfinished: test
                 .name
                 .as_ref()
                 .is_some_and(|name| trial.reports[0].running_tests.contains(name)),
             error: test.error.clone(),
-            faults: TestFaults::new(trial, if is_marked { name } else { None }),
+            faults: TestFaults::new(trial, if is_marked { observed_test } else { None }),
             experiment,
             observations: has_observations.then(|| observations.clone()),
             uncompared: (has_observations || reports.is_empty()).then_some(observations),
@@ -77,6 +85,11 @@ impl TestFailure {
 
     pub(super) fn name(&self) -> &str {
         self.test.as_deref().unwrap_or("the command")
+    }
+
+    /// The name under which clusters know the test.
+    pub(super) fn observed_test(&self) -> Option<&str> {
+        self.marked_ancestor.as_deref().or(self.test.as_deref())
     }
 
     pub(super) const fn is_flaky(&self) -> bool {
@@ -111,7 +124,7 @@ impl TestFailure {
         for trial in replays {
             if needs_own_hit
                 && trial.reports_lost == 0
-                && trial.injected_hits().all(|hit| hit.test != self.test)
+                && trial.injected_hits().all(|hit| hit.test.as_deref() != self.observed_test())
             {
                 self.experiment.runs_without_fired_fault += 1;
             } else {
@@ -186,6 +199,13 @@ impl fmt::Display for TestFailure {
         }
         self.write_error(f)?;
         if !self.is_flaky() {
+            if let Some(ancestor) = &self.marked_ancestor {
+                writeln!(
+                    f,
+                    "This subtest is not marked, so the faults and differences cover all of {}.",
+                    plain(ancestor)
+                )?;
+            }
             self.faults.fmt(f)?;
         }
         if let Some(experiment) = self.experiment.describe() {

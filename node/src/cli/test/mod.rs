@@ -28,6 +28,7 @@ mod web_ui;
 use artifacts::shell_quote;
 use clap::Args;
 use highwater_command_support::Output;
+use highwater_command_support::output::note;
 use highwater_core::sorted::SortedSet;
 use highwater_operations::CliError;
 use highwater_test::access::Account;
@@ -186,6 +187,19 @@ impl TestArgs {
         all.map(|(flag, value)| format!("{flag} {}", shell_quote(&value))).chain(tls).collect()
     }
 
+    /// Call this before the defaults are applied, since they serve sweeps too.
+    fn warn_about_ignored_flags(&self) {
+        let Some(replay) = &self.replay else { return };
+        let flags =
+            [("--spare", self.spare.len()), ("--only", self.only.len()), ("--without", self.without.len())];
+        for (flag, _) in flags.into_iter().filter(|(_, values)| *values > 0) {
+            note(format!(
+                "warning: --replay ignores {flag}: to leave out a fault, remove it from {}, or use {flag} with --seeds",
+                replay.display()
+            ));
+        }
+    }
+
     /// The flags override the replay file.
     fn setup(&self, mut setup: Setup) -> Result<(Setup, ClientSettings), CliError> {
         setup.nodes = self.nodes.unwrap_or(setup.nodes);
@@ -219,6 +233,7 @@ fn has_fixed_port(setup: &Setup) -> bool {
 pub(super) fn run(explicit: &TestArgs, output: Output) -> Result<ExitCode, CliError> {
     junit::remove_previous(explicit.junit.as_deref())?;
     let replay = explicit.replay.as_ref().map(Setup::read).transpose().map_err(CliError::usage)?;
+    explicit.warn_about_ignored_flags();
     if explicit.serve {
         let (setup, clients) = explicit.setup(replay.unwrap_or_default())?;
         return serve::run(setup, &clients).map(|()| ExitCode::SUCCESS);

@@ -80,3 +80,25 @@ fn a_go_panic_keeps_the_first_frame_of_the_test() {
     let found = failures(dir.path(), "cat recorded");
     assert!(found[1]["error"]["text"].as_str().unwrap().ends_with("shop_test.go:5"), "{found:?}");
 }
+
+#[test]
+fn an_unmarked_go_subtest_replaces_its_parent_and_has_only_the_parents_faults() {
+    let dir = tempfile::tempdir().unwrap();
+    let faults = "fault = [{request = 'Produce', topic = 'orders', effect = 'duplicate'}]";
+    fs::write(dir.path().join("twice.toml"), faults).unwrap();
+    let script = r#"
+        control() { curl -sSf --noproxy '*' $HIGHWATER_TEST_URL/$1 -d "$2" >/dev/null; }
+        control begin-test '{"test": "a.io/shop.TestA"}'; $0 topic create orders
+        control end-test '{"test": "a.io/shop.TestA", "failed": true}'
+        echo pizza | $0 produce orders --acks 1
+        printf '%s\n' '--- FAIL: TestA (0s)' '    --- FAIL: TestA/case (0s)' '        a_test.go:1: wrong'"#;
+    // A compiled test binary does not print its package.
+    for (end, name) in [("true", "TestA/case"), (r"printf 'FAIL\ta.io/shop\t0s\n'", "a.io/shop.TestA/case")] {
+        let found =
+            verdict(&test(dir.path(), "--json --replay twice.toml", &format!("{script}; {end}; false")));
+        let [failure] = found["failures"].as_array().unwrap().as_slice() else { panic!("{found}") };
+        assert_eq!(failure["test"], name);
+        assert_eq!(failure["marked_ancestor"], "a.io/shop.TestA");
+        assert_eq!(failure["faults"]["fired_outside"].as_array().unwrap().len(), 1, "{failure}");
+    }
+}

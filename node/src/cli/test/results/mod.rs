@@ -47,8 +47,7 @@ impl TestResults {
 
     /// Whether the failure of a Go test is listed under its subtests, which only the output names.
     pub(super) fn has_only_failed_subtests(&self, parent: &str) -> bool {
-        let prefix = format!("{parent}/");
-        self.failure_of(parent).is_none() && self.indexes.keys().any(|name| name.starts_with(&prefix))
+        self.failure_of(parent).is_none() && self.indexes.keys().any(|name| is_subtest_of(name, parent))
     }
 
     /// Completes the fixtures' results for a failed run. Afterwards there is at least one failure.
@@ -92,16 +91,41 @@ impl TestResults {
     /// Go fails `TestA` whenever `TestA/case` fails. Without an error of its own, the parent adds nothing.
     fn remove_parents(&mut self) {
         let names = self.failed.iter().filter_map(|test| test.name.as_deref());
-        let parents = names.flat_map(|name| name.match_indices('/').map(|(end, _)| &name[..end]));
+        let parents: SortedSet<_> = names.flat_map(ancestors).map(str::to_owned).collect();
         // The fixture's names have a package, but a test binary that runs without `go test` prints none.
-        let parents: SortedSet<_> = parents.flat_map(|it| [it, short_name(it)]).map(str::to_owned).collect();
+        let short_parents: SortedSet<_> = parents.iter().map(|it| short_name(it).to_owned()).collect();
+        let is_parent =
+            |name: &str| short_parents.contains(name) || spellings(name).any(|it| parents.contains(it));
         self.indexes.clear();
         for test in std::mem::take(&mut self.failed) {
-            if test.error.is_some() || test.name.as_ref().is_none_or(|name| !parents.contains(name)) {
+            if test.error.is_some() || !test.name.as_deref().is_some_and(is_parent) {
                 self.insert(test);
             }
         }
     }
+}
+
+/// The nearest of the `marked` tests that encloses a Go subtest, unless its name occurs in several packages.
+pub(super) fn marked_ancestor<'a>(name: &str, marked: &[&'a str]) -> Option<&'a str> {
+    ancestors(name).find_map(|ancestor| {
+        let mut matches = marked.iter().copied().filter(|test| spellings(test).any(|it| it == ancestor));
+        let first = matches.next()?;
+        matches.all(|other| other == first).then_some(first)
+    })
+}
+
+fn is_subtest_of(name: &str, parent: &str) -> bool {
+    ancestors(name).any(|ancestor| spellings(parent).any(|it| it == ancestor))
+}
+
+/// The names that may enclose a Go subtest, nearest first.
+fn ancestors(name: &str) -> impl Iterator<Item = &str> {
+    name.rmatch_indices('/').map(move |(end, _)| &name[..end])
+}
+
+/// A Go test's name with and without its package.
+fn spellings(name: &str) -> impl Iterator<Item = &str> {
+    std::iter::once(name).chain(name.find(".Test").map(|dot| &name[dot + 1..]))
 }
 
 /// A test's name without its file, package, class or suite.
