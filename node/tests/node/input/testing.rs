@@ -46,6 +46,20 @@ fn a_failing_seed_shrinks_to_a_replay() {
 }
 
 #[test]
+fn a_replay_warns_about_the_flags_that_it_ignores_but_not_about_defaults() {
+    let dir = tempfile::tempdir().unwrap();
+    let faults = "fault = [{request = 'Produce', effect = 'duplicate'}]";
+    std::fs::write(dir.path().join("twice.toml"), faults).unwrap();
+    std::fs::write(dir.path().join("highwater-test.toml"), "spare = ['client=bank']").unwrap();
+    for (flag, value) in [("--spare", "client=shop"), ("--only", "client=shop"), ("--without", "delay")] {
+        let flags = format!("--topic orders --replay twice.toml {flag} {value}");
+        let output = test(dir.path(), &flags, "echo pizza | $0 produce orders");
+        assert!(output.err.contains(&format!("--replay ignores {flag}")), "{}", output.err);
+        assert_eq!((output.code, output.err.matches("--replay ignores").count()), (Some(0), 1));
+    }
+}
+
+#[test]
 fn the_command_and_its_children_end_with_a_killed_runner() {
     let mut runner = command(&["test", "--", "sh", "-c", "(sleep 100; echo alive) & echo started; wait"]);
     let mut runner = runner.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
