@@ -52,6 +52,10 @@ pub(super) struct ArmedFault {
     pub(super) origin: Origin,
     /// The number of selected requests that have succeeded, for `nth`.
     pub(super) succeeded: u32,
+    /// The number of selected requests that faults have made fail, which `nth` skips.
+    pub(super) failed: u32,
+    /// See [`FaultHit::position`](super::plan::FaultHit::position). Zero until the first hit.
+    pub(super) position: u32,
     hits: u32,
     /// The tests that were running at the latest hit.
     hit_tests: Owners,
@@ -75,6 +79,8 @@ impl ArmedFault {
             fault,
             origin,
             succeeded: 0,
+            failed: 0,
+            position: 0,
             hits: 0,
             hit_tests: Owners::default(),
             first_hit_at: None,
@@ -129,6 +135,9 @@ impl ArmedFault {
     pub(super) fn fire(&mut self, info: RequestInfo<'_>, usage: &Usage) -> Injection {
         self.hit_tests = Owners::innermost(usage);
         let is_first = !self.has_fired();
+        if is_first {
+            self.position = self.succeeded.saturating_add(self.failed).saturating_add(1);
+        }
         self.hits = self.hits.saturating_add(1);
         self.first_hit_at.get_or_insert_with(Instant::now);
         Injection {

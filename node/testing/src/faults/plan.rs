@@ -30,12 +30,26 @@ pub struct FaultHit {
     pub is_set_by_test: bool,
     /// The topic or group that [`Fault::which`] selected.
     pub resolved_name: Option<String>,
+    /// The number of the first request that was hit. Unlike `nth`, it counts those that other faults made fail.
+    #[serde(default)]
+    pub position: u32,
 }
 
 #[cfg(not(madsim))]
 impl FaultHit {
-    /// A sentence that ties the fault's pattern to the name that it matched.
+    /// Names what the fault really hit, if its own sentence has a pattern or an earlier number.
     pub fn describe_name(&self) -> Option<String> {
+        let sentences: Vec<_> = self.describe_match().into_iter().chain(self.describe_position()).collect();
+        (!sentences.is_empty()).then(|| sentences.join(" "))
+    }
+
+    fn describe_position(&self) -> Option<String> {
+        let is_later = self.position > self.fault.nth && self.fault.effect != FaultEffect::MorePartitions;
+        let observed = Fault { nth: self.position, established: false, ..self.fault.clone() };
+        is_later.then(|| format!("Renumbered to count the requests that other faults hit: {observed}"))
+    }
+
+    fn describe_match(&self) -> Option<String> {
         let name = crate::timeline::printable(self.resolved_name.as_ref()?);
         let kind = if self.fault.group.is_some() { "group" } else { "topic" };
         Some(format!("In this run, {kind} {} was {name}.", self.fault.subject()?))
@@ -148,9 +162,17 @@ impl FaultPlan {
                 test,
                 is_set_by_test,
                 resolved_name: armed.resolved_name(),
+                position: armed.position,
             };
             if !self.hits.contains(&hit) {
                 self.hits.push(hit);
+            }
+        }
+        if injection.fault.effect.withholds_response() {
+            for armed in &mut self.armed {
+                if exposure.includes(armed) && armed.selects(info, &self.usage) {
+                    armed.failed = armed.failed.saturating_add(1);
+                }
             }
         }
         Some(injection)

@@ -81,6 +81,22 @@ async fn a_fault_finds_its_topic_by_test_and_order() {
 }
 
 #[tokio::test]
+async fn faults_with_the_same_nth_report_which_request_each_hit() {
+    let kafka = start(
+        "fault = [{request = 'Produce', effect = 'delay', ms = 1},
+                  {request = 'Produce', effect = 'lose-response'},
+                  {request = 'Produce', effect = 'duplicate'}]",
+    );
+    let shop = writer(kafka.client("shop")).await;
+    write(&shop, "orders", 0).await;
+    write(&shop, "orders", 0).await;
+    let hits = Report::of(&kafka).hits;
+    assert_eq!(Vec::from_iter(hits.iter().map(|hit| hit.position)), [1, 2, 3]);
+    assert_eq!(hits[0].describe_name(), None);
+    assert!(hits[2].describe_name().unwrap().contains("The 3rd write arrives twice"));
+}
+
+#[tokio::test]
 async fn a_test_is_warned_of_its_own_unfired_fault() {
     let kafka = start("");
     kafka.begin_test("first");
