@@ -16,6 +16,8 @@ type Totals<'a> = SortedMap<&'a str, &'a TopicTotals>;
 enum Measure {
     All,
     Distinct,
+    /// Also those that may be stored at an unknown offset, as with `acks=0`.
+    WithUntraced,
 }
 
 /// A passing run, addressed by the names of the failed run.
@@ -167,11 +169,13 @@ impl<'a> Comparison<'a> {
 
     /// Rows for the topics whose totals differ by more than `rows` account for.
     fn total_rows(&self, rows: &[Row]) -> Vec<Row> {
-        use RowKind::{FewerStored, MoreStored, NeverStored, OffsetReused, StoredLate, StoredTwice};
+        use RowKind::{
+            FewerStored, MoreStored, NeverStored, OffsetReused, StoredElsewhere, StoredLate, StoredTwice,
+        };
         let mut explained = SortedMap::<_, usize>::new();
         for row in rows {
             let kind = match row.kind {
-                NeverStored | OffsetReused | StoredLate => FewerStored,
+                NeverStored | OffsetReused | StoredElsewhere | StoredLate => FewerStored,
                 StoredTwice => MoreStored,
                 _ => continue,
             };
@@ -184,12 +188,15 @@ impl<'a> Comparison<'a> {
         let names: SortedSet<_> =
             self.totals.keys().chain(self.baselines[0].totals.keys()).copied().collect();
         let row = |topic| {
+            let deficit = |measure| Some(self.total_row(topic, measure)).filter(|it| it.kind == FewerStored);
+            if self.total(topic, Measure::WithUntraced) > self.total(topic, Measure::All) {
+                return deficit(Measure::WithUntraced).filter(is_unexplained);
+            }
             // Duplicates can make up for missing records in the plain total.
-            let distinct = Some(self.total_row(topic, Measure::Distinct)).filter(|it| it.kind == FewerStored);
-            distinct.into_iter().chain([self.total_row(topic, Measure::All)]).find(is_unexplained)
+            let exact = deficit(Measure::Distinct).into_iter().chain([self.total_row(topic, Measure::All)]);
+            exact.chain(deficit(Measure::WithUntraced)).find(is_unexplained)
         };
-        let is_traced = |topic: &&str| self.totals.get(*topic).is_none_or(|it| it.untraced == 0);
-        names.into_iter().filter(is_traced).filter_map(row).collect()
+        names.into_iter().filter_map(row).collect()
     }
 
     fn partition_row(&self, topic: &TopicTotals) -> Option<Row> {
@@ -210,6 +217,9 @@ impl<'a> Comparison<'a> {
         let text =
             match self.baselines[0].totals.get(topic).map(|it| it.name.as_str()).filter(|it| *it != topic) {
                 Some(other) => format!("Topic names differ between runs; this one is compared with {other}."),
+                None if measure == Measure::WithUntraced => {
+                    "The totals include unacknowledged writes, as with acks=0.".to_owned()
+                }
                 None if usual == 0 => "Passing runs store none in a topic of this name.".to_owned(),
                 None => String::new(),
             };
@@ -246,7 +256,11 @@ impl<'a> Baseline<'a> {
 
 impl Measure {
     fn count(self, totals: &Totals<'_>, topic: &str) -> usize {
-        totals.get(topic).map_or(0, |it| if self == Self::Distinct { it.distinct() } else { it.stored })
+        totals.get(topic).map_or(0, |it| match self {
+            Self::All => it.stored,
+            Self::Distinct => it.distinct(),
+            Self::WithUntraced => it.stored + it.untraced,
+        })
     }
 }
 

@@ -176,7 +176,7 @@ impl Observations {
 
     /// The line about losses. `None` if the first row already reports one.
     pub(super) fn loss_summary(&self) -> Option<&'static str> {
-        use RowKind::{AssumedRetry, FailedWrite, FewerStored, StoredElsewhere, Unconfirmed};
+        use RowKind::{AssumedRetry, FailedWrite, FewerStored, Unconfirmed};
         let has = |kind| self.rows().any(|row| row.kind == kind);
         Some(if self.gravest().is_some_and(RowKind::is_loss) {
             return None;
@@ -188,7 +188,7 @@ impl Observations {
             "Lost: unknown. Some writes were never acknowledged, as with acks=0, and cannot be traced."
         } else if self.observed.has_ambiguous_deliveries {
             "Lost: unknown. Some fetches cannot be attributed to a group, as when consumers share a client.id."
-        } else if has(FewerStored) && !has(StoredElsewhere) {
+        } else if has(FewerStored) {
             "Lost: unknown. Passing runs store more, and brokers cannot see a record that was never sent."
         } else if self.has_usual_losses {
             "Lost in Kafka: no more than in passing runs. Brokers cannot see a service's database."

@@ -46,7 +46,7 @@ fn a_dead_letter_is_not_a_loss_but_a_routine_second_topic_hides_none() {
             it.write(Plain(5), "dead-letters", "a=error", OK);
         }
     });
-    check(&diverted, &[StoredElsewhere, FewerStored, MoreStored], "then stored in dead-letters-0@0");
+    check(&diverted, &[StoredElsewhere, MoreStored], "then stored in dead-letters-0@0");
     let fanned_out = compare(DENIED, |it, fault| {
         it.write(Plain(5), "invoices", "a=due", fault);
         it.write(Plain(5), "audit", "a=billed", OK);
@@ -237,6 +237,30 @@ fn write_all(it: &mut Scenario, topic: &str, keys: &str, fault: Injection) {
 }
 
 #[test]
+fn a_dead_letter_does_not_hide_a_record_that_was_never_sent() {
+    let observations = compare(DENIED, |it, fault| {
+        write_all(it, "invoices", fault.map_or("ab", |_| "a"), fault);
+        write_all(it, "dead-letters", fault.map_or("", |_| "a"), OK);
+    });
+    check(&observations, &[StoredElsewhere, FewerStored, MoreStored], "Lost: unknown");
+}
+
+#[test]
+fn writes_without_acks_that_never_arrive_are_missing_from_the_total() {
+    for arrived in 0..2 {
+        let observations = compare(DENIED, |it, fault| {
+            for key in 0..fault.map_or(4, |_| arrived) {
+                it.send_as(Plain(5), "orders", &it.record(&format!("{key}=1")), Stored::Unknown, OK);
+            }
+            write_all(it, "orders", fault.map_or("", |_| "x"), fault);
+        });
+        for phrase in ["(passing runs: at least 4)", "as with acks=0", "see no later write of it succeed"] {
+            check(&observations, &[NeverStored, Stopped, FewerStored], phrase);
+        }
+    }
+}
+
+#[test]
 fn a_duplicate_does_not_cancel_a_missing_record() {
     let script =
         |it: &mut Scenario, fault: Injection| write_all(it, "orders", fault.map_or("abc", |_| "aac"), OK);
@@ -327,7 +351,7 @@ fn only_new_records_in_other_topics_count_as_diverted() {
         write_all(it, "audit", fault.map_or("abc", |_| "abcc"), OK);
         write_all(it, "dead-letters", fault.map_or("", |_| "b"), OK);
     });
-    let kinds = [NeverStored, StoredElsewhere, FewerStored, StoredTwice, MoreStored];
+    let kinds = [NeverStored, StoredElsewhere, StoredTwice, MoreStored];
     check(&observations, &kinds, "Never stored: 2 records");
 }
 
