@@ -5,7 +5,7 @@ use super::results::{FailedTest, TestError, marked_ancestor};
 use super::trial::Trial;
 use highwater_core::sorted::SortedSet;
 use highwater_operations::words::{count, plain};
-use highwater_test::sweep::Report;
+use highwater_test::sweep::{FaultHit, Report};
 use highwater_test::timeline::{FailureSummary, Observations, RowKind};
 use highwater_test::{Fault, FaultEffect};
 use serde::Serialize;
@@ -48,9 +48,9 @@ struct TestFaults {
     /// Control runs have these faults too.
     set_by_tests: Vec<Fault>,
     not_fired: Vec<Fault>,
-    /// Sentences that give the real names behind the patterns in the fired faults.
+    /// The requests, topics and groups that the fired faults really hit.
     #[serde(skip)]
-    real_names: SortedSet<String>,
+    hits: Vec<FaultHit>,
 }
 
 impl TestFailure {
@@ -234,20 +234,31 @@ impl TestFaults {
             fired_outside,
             set_by_tests: hits.iter().filter(|hit| hit.is_set_by_test).map(|hit| hit.fault.clone()).collect(),
             not_fired,
-            real_names: hits.iter().filter_map(|hit| hit.describe_name()).collect(),
+            hits: hits.into_iter().cloned().collect(),
         }
+    }
+
+    /// Numbers each fault by the request that it hit. Faults with the same `nth` hit consecutive requests.
+    fn observed(&self, faults: &[Fault]) -> Vec<Fault> {
+        let observe = |fault: &Fault| {
+            let hit = self.hits.iter().find(|hit| hit.fault == *fault);
+            hit.map_or_else(|| fault.clone(), FaultHit::observed_fault)
+        };
+        faults.iter().map(observe).collect()
     }
 }
 
 impl fmt::Display for TestFaults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scope = if self.is_per_test { "during this test" } else { "in this run" };
-        write_faults(f, &format!("Faults that fired {scope}"), &self.fired)?;
-        write_faults(f, &format!("Faults that test code set, and that fired {scope}"), &self.set_by_tests)?;
-        self.real_names
-            .iter()
-            .take(FAULTS_LISTED_MAX)
-            .try_for_each(|name| writeln!(f, "  {}", plain(name)))?;
+        write_faults(f, &format!("Faults that fired {scope}"), &self.observed(&self.fired))?;
+        write_faults(
+            f,
+            &format!("Faults that test code set, and that fired {scope}"),
+            &self.observed(&self.set_by_tests),
+        )?;
+        let real_names: SortedSet<_> = self.hits.iter().filter_map(FaultHit::describe_name).collect();
+        real_names.iter().take(FAULTS_LISTED_MAX).try_for_each(|name| writeln!(f, "  {}", plain(name)))?;
         let (run_wide, outside): (Vec<_>, Vec<_>) =
             self.fired_outside.iter().cloned().partition(|it| it.effect == FaultEffect::MorePartitions);
         write_faults(f, "Faults that apply to the whole run", &run_wide)?;

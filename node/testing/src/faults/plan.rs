@@ -37,19 +37,15 @@ pub struct FaultHit {
 
 #[cfg(not(madsim))]
 impl FaultHit {
-    /// Names what the fault really hit, if its own sentence has a pattern or an earlier number.
-    pub fn describe_name(&self) -> Option<String> {
-        let sentences: Vec<_> = self.describe_match().into_iter().chain(self.describe_position()).collect();
-        (!sentences.is_empty()).then(|| sentences.join(" "))
-    }
-
-    fn describe_position(&self) -> Option<String> {
+    /// The fault with the number of the request that it really hit. For display only: a replay needs `fault`.
+    pub fn observed_fault(&self) -> Fault {
         let is_later = self.position > self.fault.nth && self.fault.effect != FaultEffect::MorePartitions;
-        let observed = Fault { nth: self.position, established: false, ..self.fault.clone() };
-        is_later.then(|| format!("Renumbered to count the requests that other faults hit: {observed}"))
+        let fault = self.fault.clone();
+        if is_later { Fault { nth: self.position, established: false, ..fault } } else { fault }
     }
 
-    fn describe_match(&self) -> Option<String> {
+    /// A sentence that ties the fault's pattern to the name that it matched.
+    pub fn describe_name(&self) -> Option<String> {
         let name = crate::timeline::printable(self.resolved_name.as_ref()?);
         let kind = if self.fault.group.is_some() { "group" } else { "topic" };
         Some(format!("In this run, {kind} {} was {name}.", self.fault.subject()?))

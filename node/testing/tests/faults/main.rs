@@ -92,8 +92,8 @@ async fn faults_with_the_same_nth_report_which_request_each_hit() {
     write(&shop, "orders", 0).await;
     let hits = Report::of(&kafka).hits;
     assert_eq!(Vec::from_iter(hits.iter().map(|hit| hit.position)), [1, 2, 3]);
-    assert_eq!(hits[0].describe_name(), None);
-    assert!(hits[2].describe_name().unwrap().contains("The 3rd write arrives twice"));
+    assert_eq!(hits[0].observed_fault(), hits[0].fault);
+    assert!(hits[2].observed_fault().to_string().contains("The 3rd write arrives twice"));
 }
 
 #[tokio::test]

@@ -90,7 +90,9 @@ fn is_progress(entry: &Entry, fact: &Fact) -> bool {
 fn count_stopped(window: &Window<'_>, tally: &mut Tally, session: &Session, step: usize) {
     let client = Actor::Client(session.client.to_string());
     let (actor, missing, role) = match &session.kind {
-        SessionKind::Produce => (client, "The brokers see no later write of it succeed", "as a producer"),
+        SessionKind::Produce => {
+            (client, "The brokers see no later successful write from it", "as a producer")
+        }
         SessionKind::Fetch => (client, "It receives no further record before the end", "for records"),
         SessionKind::Group(id) => {
             (Actor::Group(id.clone()), "No assignment or confirmed commit of it follows", "to the group")

@@ -254,7 +254,7 @@ fn writes_without_acks_that_never_arrive_are_missing_from_the_total() {
             }
             write_all(it, "orders", fault.map_or("", |_| "x"), fault);
         });
-        for phrase in ["(passing runs: at least 4)", "as with acks=0", "see no later write of it succeed"] {
+        for phrase in ["(passing runs: at least 4)", "as with acks=0", "no later successful write"] {
             check(&observations, &[NeverStored, Stopped, FewerStored], phrase);
         }
     }
