@@ -113,7 +113,8 @@ fn help_text(arg: &Arg) -> String {
         write!(text, " Default: {}.", defaults.join(" ")).expect(INFALLIBLE_WRITE);
     }
     if let Some(variable) = arg.get_env() {
-        write!(text, " Variable: {}.", code(&variable.to_string_lossy())).expect(INFALLIBLE_WRITE);
+        write!(text, " Environment variable: {}.", code(&variable.to_string_lossy()))
+            .expect(INFALLIBLE_WRITE);
     }
     text
 }
