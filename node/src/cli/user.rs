@@ -3,11 +3,11 @@
 use super::secure::files::{self, Folder, Identity};
 use clap::{Args, Subcommand};
 use highwater_broker::config::text::{EncodingFallback, decode};
-use highwater_client::random_text;
+use highwater_client::{Dial, Login, random_text};
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
-use highwater_command_support::output::{table, text};
+use highwater_command_support::output::{note, table, text};
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::{Hash, ITERATIONS};
 use highwater_operations::CliError;
@@ -24,6 +24,8 @@ use std::path::PathBuf;
 
 const PASSWORD_BYTES_MAX: u64 = 4096;
 const REPEAT: &str = "repeat the command with --replace";
+const PLAIN_ADVICE: &str = "to change or remove a PLAIN password, edit sasl.jaas.config on every node; \
+                            the admin of `highwater secure init` also has it in highwater.admin.password";
 
 /// What to do with users.
 #[derive(Debug, Subcommand)]
@@ -94,6 +96,37 @@ fn strip_principal_prefix(name: &str) -> &str {
     name.strip_prefix("User:").unwrap_or(name)
 }
 
+/// Whether this command logs in as `user` with PLAIN. Brokers do not list their PLAIN users, so this is the only
+/// way to learn that `user` has such a password.
+fn is_own_plain_login(connect: &ConnectArgs, user: &str) -> Result<bool, CliError> {
+    Ok(matches!(connect.dial()?.login(), Some(Login::Plain(name, _)) if name == user))
+}
+
+fn warn_about_plain_password(connect: &ConnectArgs, user: &str) -> Result<(), CliError> {
+    if is_own_plain_login(connect, user)? {
+        note(format!("warning: the PLAIN password of {user} stays valid\n  {PLAIN_ADVICE}"));
+    }
+    Ok(())
+}
+
+/// Refuses to overwrite a password without `--replace`, and to pretend that `--replace` has revoked a PLAIN password.
+async fn check_existing_password(args: &AddArgs, cluster: &Client, user: &str) -> Result<(), CliError> {
+    if args.replace && !is_own_plain_login(&args.connect, user)? {
+        return Ok(());
+    }
+    let has_scram_password = users(cluster).await?.contains_key(user);
+    if has_scram_password && !args.replace {
+        return Err(CliError::new(format!("user {user} exists\n  --replace gives it a new password")));
+    }
+    if args.replace && !has_scram_password {
+        return Err(CliError::new(format!(
+            "user {user} has a PLAIN password, which this command cannot replace\n  {PLAIN_ADVICE}\n  \
+             to add a SCRAM password as well, omit --replace and --save"
+        )));
+    }
+    warn_about_plain_password(&args.connect, user)
+}
+
 /// Sends one credential change. Kafka accepts only one per user and request.
 async fn alter(
     cluster: &Client,
@@ -161,9 +194,7 @@ fn add(args: &AddArgs, output: Output) -> Result<(), CliError> {
         )));
     }
     args.connect.run(|cluster| async move {
-        if !args.replace && users(&cluster).await?.contains_key(user) {
-            return Err(CliError::new(format!("user {user} exists\n  --replace gives it a new password")));
-        }
+        check_existing_password(args, &cluster, user).await?;
         if mode.is_dry_run() {
             return permissions::check_alter_cluster(&cluster).await;
         }
@@ -231,7 +262,7 @@ fn remove(args: &RemoveArgs, output: Output) -> Result<(), CliError> {
         let found = users(&cluster).await?.remove_entry(user);
         let found = found.ok_or_else(|| {
             CliError::not_found(format!(
-                "there is no user {user}\n  `highwater user list` shows who there is"
+                "there is no user {user} with a SCRAM password; `highwater user list` lists those users\n  {PLAIN_ADVICE}"
             ))
         })?;
         if mode.is_dry_run() {
@@ -251,6 +282,7 @@ fn remove(args: &RemoveArgs, output: Output) -> Result<(), CliError> {
         }
         Ok(User::of(found))
     })?;
+    warn_about_plain_password(&args.connect, user)?;
     let verb = mode.wording("removed", "would remove");
     let advice = format!("`highwater acl remove --user {user}` revokes its permissions");
     output

@@ -98,6 +98,16 @@ fn risks_name_only_the_topics_that_the_reader_may_describe() {
 }
 
 #[test]
+fn user_commands_do_not_pretend_to_revoke_a_plain_password() {
+    let secured = SecuredBroker::start(|serve| serve);
+    secured.run("admin", "user remove admin", &["no user admin with a SCRAM password", "sasl.jaas.config"]);
+    secured.run("admin", "user add admin --save . --replace", &["cannot replace", "sasl.jaas.config"]);
+    secured.run("admin", "user list", &["no users of SCRAM"]);
+    secured.run("admin", "user add admin", &["added user admin", "PLAIN password of admin stays valid"]);
+    secured.run("admin", "user remove admin", &["removed user admin", "PLAIN password of admin stays valid"]);
+}
+
+#[test]
 fn users_and_acls_are_enforced_and_survive_a_kill() {
     let secured = SecuredBroker::start(|serve| serve);
     secured.run("admin", "topic create orders payroll --config retention.ms=900000", &["payroll"]);
