@@ -28,8 +28,9 @@ definitions! {
     "broker.session.timeout.ms", Int, Some("1800"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Milliseconds that the controller waits for a broker's heartbeat. If none arrives, the controller \
          fences the broker (treats it as down) and elects new leaders for the partitions that the broker \
-         led. A lower value speeds up failover, but makes it more likely that a busy broker is fenced by \
-         mistake.";
+         led. If the broker refuses connections, for example because its process has died, the controller \
+         waits only a third of this time. A lower value speeds up failover, but makes it more likely that \
+         a busy broker is fenced by mistake.";
     "controlled.shutdown.enable", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Whether a broker transfers the leadership of its partitions to other brokers before it shuts \
          down. If false, clients must wait until the controller notices that the broker has stopped.";
@@ -87,8 +88,8 @@ definitions! {
         "Milliseconds for which a Kafka broker waits for a response from the controller.";
     "default.replication.factor", Int, Some("1"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Default replication factor of new topics. If you do not set it, a new topic gets three replicas, \
-         or one per broker if there are fewer than three brokers. DescribeConfigs still reports Kafka's \
-         default of 1 while the setting is unset.";
+         or one per broker if there are fewer than three brokers. While the setting is unset, \
+         DescribeConfigs reports the number of replicas that a new topic would get.";
     "early.start.listeners", List, None, ValidValues::Any, High, ReadOnly, Accepted,
         "Listeners that Kafka opens before its authorizer is ready.";
     "follower.replication.throttled.rate", Long, Some("9223372036854775807"),

@@ -68,13 +68,13 @@ definitions! {
     "group.coordinator.threads", Int, Some("4"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Number of threads with which Kafka's group coordinator handles requests.";
     "group.initial.rebalance.delay.ms", Int, Some("3000"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Milliseconds for which a new consumer group waits for more members before it assigns partitions. \
-         In production, the wait avoids extra rebalances. A value of 0 makes tests faster.";
+        "Milliseconds for which a new classic consumer group waits for more members before it assigns \
+         partitions. In production, the wait avoids extra rebalances. A value of 0 makes tests faster.";
     "group.max.session.timeout.ms", Int, Some("1800000"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Longest session.timeout.ms that a consumer may ask for, in milliseconds.";
     "group.max.size", Int, Some("2147483647"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
-        "Maximum number of members that a consumer group may have. Once the group is full, it refuses new \
-         members.";
+        "Maximum number of members that a classic consumer group may have. Once the group is full, it \
+         refuses new members. For KIP-848 consumer groups, see group.consumer.max.size.";
     "group.min.session.timeout.ms", Int, Some("6000"), ValidValues::Any, Medium, ReadOnly, Implemented,
         "Shortest session.timeout.ms that a consumer may ask for, in milliseconds. A shorter timeout \
          detects failed consumers sooner, but requires more heartbeats.";
@@ -213,7 +213,8 @@ definitions! {
     "offsets.retention.minutes", Int, Some("10080"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Minutes for which a group's committed offsets are retained after its last member has left. Raise \
          this value if consumers may be offline for longer. A group whose offsets have expired starts \
-         reading as if it were new.";
+         reading as if it were new. A group that still has members can also lose offsets after this time, \
+         but only for topics that it no longer subscribes to.";
     "offsets.topic.compression.codec", Int, Some("0"), ValidValues::Any, High, ReadOnly, Accepted,
         "Numeric id of the codec that Kafka uses to compress committed offsets.";
     "offsets.topic.num.partitions", Int, Some("50"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
@@ -222,10 +223,11 @@ definitions! {
     "offsets.topic.replication.factor", Short, Some("3"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Number of replicas of the topic __consumer_offsets, which the broker creates when the first \
          consumer group appears. If the cluster has fewer brokers than this value, the topic gets one \
-         replica per broker.";
+         replica per broker. The setting also applies to __schemas, the schema registry's topic.";
     "offsets.topic.segment.bytes", Int, Some("104857600"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,
         "Size in bytes of each segment of the topic __consumer_offsets. Smaller segments are compacted \
-         sooner, so a broker that takes over as group coordinator loads the offsets faster.";
+         sooner, so a broker that takes over as group coordinator loads the offsets faster. The setting \
+         also applies to __schemas, the schema registry's topic.";
     "share.coordinator.append.linger.ms", Int, Some("-1"), ValidValues::AtLeast(-1), Medium, ReadOnly, Accepted,
         "Milliseconds for which Kafka's share coordinator gathers records before it writes them. With -1, \
          the coordinator chooses the delay.";

@@ -157,13 +157,14 @@ definitions! {
          log.flush.scheduler.interval.ms applies. A topic can override this setting with flush.ms.";
     "log.flush.offset.checkpoint.interval.ms", Int, Some("60000"),
         ValidValues::AtLeast(0), High, ReadOnly, Implemented,
-        "Milliseconds between recovery checkpoints. A checkpoint stores how far each log has been \
-         flushed. After a crash, the broker verifies the records written since the last checkpoint, so a \
-         shorter interval makes the next start faster.";
+        "Milliseconds between recovery checkpoints. A checkpoint stores how far each log has been flushed. \
+         After a crash, the broker verifies the records written since the last checkpoint, so a shorter \
+         interval makes the next start faster. Values above one hour are capped at one hour.";
     "log.flush.scheduler.interval.ms", Long, Some("9223372036854775807"),
         ValidValues::Any, High, ReadOnly, Implemented,
-        "Flush interval in milliseconds, used if log.flush.interval.ms is not set. Highwater times this \
-         interval separately for each log, whereas Kafka checks all logs at this interval.";
+        "Milliseconds after which new records are flushed to the disk, if log.flush.interval.ms is not \
+         set. The time counts from the arrival of a partition's oldest unflushed record. In Kafka, this \
+         setting also determines how often the broker looks for logs to flush.";
     "log.flush.start.offset.checkpoint.interval.ms", Int, Some("60000"),
         ValidValues::AtLeast(0), High, ReadOnly, Accepted,
         "Milliseconds between Kafka's checkpoints of log start offsets.";
@@ -179,23 +180,25 @@ definitions! {
         "Milliseconds from the start of the broker until it first deletes or compacts old records.";
     "log.local.retention.bytes", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
         "Bytes of a tiered partition that stay on the local disk. With -2, the broker uses the value of \
-         retention.bytes. With -1, there is no limit. The broker deletes local data in whole segments, \
-         and only after they have been uploaded to the object store. A topic can override this setting \
-         with local.retention.bytes.";
+         retention.bytes. With -1, there is no limit. The broker deletes local data in whole segments, and \
+         only after they have been uploaded to the object store. If the disk is nearly full, the broker \
+         deletes uploaded segments early. A topic can override this setting with local.retention.bytes.";
     "log.local.retention.ms", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
         "Milliseconds for which the records of a tiered topic stay on the local disk. With -2, the broker \
          uses the value of retention.ms. With -1, there is no limit. The broker deletes local data in \
-         whole segments, and only after they have been uploaded to the object store. A topic can override \
-         this setting with local.retention.ms.";
+         whole segments, and only after they have been uploaded to the object store. If the disk is nearly \
+         full, the broker deletes uploaded segments early. A topic can override this setting with \
+         local.retention.ms.";
     "log.message.timestamp.after.max.ms", Long, Some("3600000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds by which a record's timestamp may be ahead of the broker's clock. The broker \
-         refuses records whose timestamps are further ahead. A topic can override this setting with \
-         message.timestamp.after.max.ms.";
+        "Milliseconds by which a record's timestamp may be ahead of the broker's clock. The broker refuses \
+         records whose timestamps are further ahead. The limit applies only if message.timestamp.type is \
+         'CreateTime'. A topic can override this setting with message.timestamp.after.max.ms.";
     "log.message.timestamp.before.max.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds by which a record's timestamp may be behind the broker's clock; the broker refuses \
-         older records. A topic can override this setting with message.timestamp.before.max.ms.";
+         older records. The limit applies only if message.timestamp.type is 'CreateTime'. A topic can \
+         override this setting with message.timestamp.before.max.ms.";
     "log.message.timestamp.type", String, Some("CreateTime"),
         ValidValues::OneOf(&["CreateTime", "LogAppendTime"]), Medium, ClusterWide, Implemented,
         "Which clock sets a record's timestamp: the producer's with 'CreateTime', the broker's with \
@@ -206,13 +209,15 @@ definitions! {
          this setting with 'preallocate'.";
     "log.remote.copy.lag.bytes", Long, Some("-1"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
         "Upload delay, measured in bytes. A segment is uploaded to the object store once this many bytes \
-         have been written to the partition's later segments. With -1, the broker uses the value of \
-         local.retention.bytes. If either this value or remote.copy.lag.ms is 0, there is no delay. A \
-         topic can override this setting with remote.copy.lag.bytes.";
+         have been written to the partition's later segments, or once remote.copy.lag.ms has passed, \
+         whichever comes first. With -1, the broker uses the value of local.retention.bytes. If either \
+         this value or remote.copy.lag.ms is 0, there is no delay. With highwater.tiering.backup=true, the \
+         broker ignores this setting. A topic can override this setting with remote.copy.lag.bytes.";
     "log.remote.copy.lag.ms", Long, Some("0"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
         "Milliseconds that the broker waits before it uploads a finished segment (one that no longer \
          receives writes) to the object store. With -1, the broker uses the value of local.retention.ms. \
-         With 0, there is no delay. A topic can override this setting with remote.copy.lag.ms.";
+         With 0, there is no delay. With highwater.tiering.backup=true, the broker ignores this setting. A \
+         topic can override this setting with remote.copy.lag.ms.";
     "log.retention.bytes", Long, Some("-1"), ValidValues::Any, High, ClusterWide, Implemented,
         "Bytes that each partition may hold before its oldest segments are deleted; -1 sets no limit. A \
          topic can override this setting with retention.bytes.";
@@ -240,8 +245,9 @@ definitions! {
          value, log.roll.jitter.hours applies. A topic can override this setting with segment.jitter.ms.";
     "log.roll.ms", Long, None, ValidValues::Any, High, ClusterWide, Implemented,
         "Maximum age of a partition's current segment, in milliseconds. Once the segment is older, the \
-         next record starts a new segment, even if the current one is not full. If you set no value, \
-         log.roll.hours applies. A topic can override this setting with segment.ms.";
+         next record starts a new segment, even if the current one is not full. The age is measured with \
+         the records' timestamps. If you set no value, log.roll.hours applies. A topic can override this \
+         setting with segment.ms.";
     "log.segment.bytes", Int, Some("1073741824"), ValidValues::SegmentBytes, High, ClusterWide, Implemented,
         "Size in bytes at which a partition begins a new segment file. Retention deletes only whole \
          segments, so smaller segments free disk space sooner. A topic can override this setting with \
@@ -260,7 +266,8 @@ definitions! {
     "min.insync.replicas", Int, Some("1"), ValidValues::AtLeast(1), High, ClusterWide, Implemented,
         "Number of replicas that must be in sync for a write with acks=all to succeed. For example, with \
          three replicas and a value of 2, one replica can fail without causing lost records or refused \
-         writes. A topic setting of the same name overrides this value.";
+         writes. The value is capped at the partition's number of replicas. A topic setting of the same \
+         name overrides this value.";
     "num.recovery.threads.per.data.dir", Int, Some("2"), ValidValues::AtLeast(1), High, ClusterWide, Accepted,
         "Number of threads with which Kafka recovers the logs of a data directory during broker startup.";
     "producer.id.expiration.check.interval.ms", Int, Some("600000"),

@@ -16,8 +16,9 @@ definitions! {
         "Milliseconds by which the response to a failed authentication is delayed. The delay doubles with \
          repeated failures for the same client address and user, up to 16 times this value.";
     "connections.max.reauth.ms", Long, Some("0"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Milliseconds after which a client must authenticate again. With 0, clients never have to \
-         reauthenticate. A password change affects open connections only when they reauthenticate.";
+        "Milliseconds after which a client must authenticate again. A value of 0 sets no limit. A client \
+         that logs in with a token must always authenticate again before the token expires. A password \
+         change affects open Kafka connections only when they reauthenticate.";
     "delegation.token.expiry.check.interval.ms", Long, Some("3600000"),
         ValidValues::AtLeast(1), Low, ReadOnly, Accepted,
         "Milliseconds between checks for expired delegation tokens.";

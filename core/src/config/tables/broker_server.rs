@@ -53,8 +53,9 @@ definitions! {
         "Address of an external schema registry. The web UI uses this registry instead of the built-in \
          one to show schemas and decode records. The address may include USER:PASSWORD@ before the host.";
     "highwater.admin.write", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Whether visitors to the web UI can send records and change topics, groups and schemas without \
-         logging in as a user of the cluster. Users who do log in can do whatever their ACLs allow.";
+        "Whether the web UI accepts changes from visitors who have not logged in as a user of the cluster, \
+         including visitors who use the admin password. If true, these visitors can send records and \
+         change topics, groups and schemas. Users of the cluster can do whatever their ACLs allow.";
     "highwater.busy.poll.us", Long, Some("100"), ValidValues::Between(0, 1000), Medium, ReadOnly, Implemented,
         "Microseconds for which a broker thread keeps polling for a client's next request before the \
          thread sleeps. Polling speeds up clients that send one small request after another. Polling uses \
@@ -107,12 +108,14 @@ definitions! {
         "Milliseconds between the heartbeats that the node sends on an idle server-sent event stream. \
          Keep this value below the idle timeout of any proxy between the node and its clients.";
     "highwater.peer.advertised.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
-        "HOST:PORT that this node advertises to other nodes. The default is the address in \
-         highwater.peer.listener.";
+        "HOST:PORT that this node advertises to other nodes. By default, the node advertises the address \
+         at which it listens for other nodes. If advertised.listeners or controller.quorum.voters gives an \
+         address for that listener, the node advertises the given address.";
     "highwater.peer.listener", String, Some("127.0.0.1:0"), ValidValues::Any, High, ReadOnly, Implemented,
         "HOST:PORT at which this node listens for connections from the cluster's other nodes. Port 0 \
-         selects a free port. Anyone who can reach this address can act as a node, unless \
-         highwater.peer.tls is set to 'required'.";
+         selects a free port. If you set no value and the node has a controller listener (see \
+         controller.listener.names), the node uses the address of that listener. Anyone who can reach the \
+         port can act as a node, unless highwater.peer.tls or highwater.peer.login is set to 'required'.";
     "highwater.schemas.listener", String, None, ValidValues::Any, Medium, ReadOnly, Implemented,
         "HOST:PORT at which the node serves the schema registry over HTTP, usually at port 8081. If you \
          set no value, or set 'none', the node does not open this port. In that case, `highwater` \
@@ -140,8 +143,8 @@ definitions! {
          wait. To limit a single listener, set listener.name.NAME.max.connection.creation.rate.";
     "max.connections", Int, Some("2147483647"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Maximum number of open connections on the broker. At the limit, a new connection must wait until \
-         an existing connection closes. To limit a single listener, set \
-         listener.name.NAME.max.connections.";
+         an existing connection closes. A low limit on open files (`ulimit -n`) reduces this maximum. To \
+         limit a single listener, set listener.name.NAME.max.connections.";
     "max.connections.per.ip", Int, Some("2147483647"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Maximum number of open connections from one IP address. The broker closes any further \
          connections from that address.";
@@ -176,8 +179,9 @@ definitions! {
     "producer.purgatory.purge.interval.requests", Int, Some("1000"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Number of produce requests after which Kafka cleans up its list of delayed requests.";
     "queued.max.request.bytes", Long, Some("268435456"), ValidValues::Any, Medium, ReadOnly, Implemented,
-        "Maximum bytes of requests queued in memory. At the limit, the broker stops reading new requests \
-         until it has completed some queued ones. -1 sets no limit.";
+        "Maximum total bytes of memory for incoming requests that are larger than 128 KiB. At the limit, \
+         further large requests wait until memory is free. Smaller requests do not count toward the limit. \
+         -1 sets no limit.";
     "queued.max.requests", Int, Some("500"), ValidValues::AtLeast(1), High, ReadOnly, Accepted,
         "Number of waiting requests at which Kafka stops reading requests.";
     "quota.window.num", Int, Some("11"), ValidValues::AtLeast(1), Low, ReadOnly, Implemented,

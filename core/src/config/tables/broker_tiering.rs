@@ -31,10 +31,10 @@ definitions! {
         "Key of a service account for Google Cloud Storage: the path of its JSON file, or that file's \
          text.";
     "highwater.tiering.interval.ms", Long, Some("900000"), ValidValues::AtLeast(1), High, ClusterWide, Implemented,
-        "Milliseconds that a partition leader waits to collect enough records for a full-size upload (see \
-         highwater.tiering.piece.bytes). After this time, the leader uploads the records that it has \
-         collected so far. Records cannot be restored from the object store until they have been \
-         uploaded.";
+        "Milliseconds after a partition's last upload at which the leader uploads any new records to the \
+         object store. The leader uploads sooner if a segment is closed, or if the new records fill a \
+         chunk (see highwater.tiering.piece.bytes). Records cannot be restored from the object store until \
+         they have been uploaded.";
     "highwater.tiering.kms.key.id", String, None, ValidValues::Any, Medium, ClusterWide, Implemented,
         "Id, alias or ARN of the KMS key with which S3 encrypts each new object. If you set no key, the \
          bucket's default encryption applies.";
@@ -62,8 +62,8 @@ definitions! {
         "Bytes of memory for all of a node's reads from the object store, regardless of the number of \
          clients.";
     "highwater.tiering.region", String, None, ValidValues::Any, High, ClusterWide, Implemented,
-        "Region of the bucket in S3. If it is not set, the node uses the environment variable AWS_REGION. \
-         If neither is set, the region is us-east-1.";
+        "Region of the bucket in S3. If it is not set, the node uses the environment variable AWS_REGION, \
+         or else AWS_DEFAULT_REGION. If none of these is set, the region is us-east-1.";
     "highwater.tiering.request.timeout.ms", Long, Some("30000"),
         ValidValues::AtLeast(1), Low, ClusterWide, Implemented,
         "Milliseconds after which a node abandons a request to the object store and tries again. The \
@@ -75,8 +75,8 @@ definitions! {
          records to be backed up to the object store. A topic deletion waits 5 seconds at most, even if \
          this value is higher.";
     "highwater.tiering.storage.class", String, None, ValidValues::Any, Low, ClusterWide, Implemented,
-        "Storage class for newly uploaded records, such as STANDARD_IA. On Azure, this is the access \
-         tier. Archive classes are refused, because archived objects cannot be read immediately.";
+        "Storage class for newly uploaded records, such as STANDARD_IA. On Azure, this is the access tier. \
+         The node refuses classes whose objects cannot be read immediately, such as GLACIER.";
     "highwater.tiering.upload.memory.bytes", Long, Some("50331648"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Bytes of memory for the records that a node is uploading to the object store.";

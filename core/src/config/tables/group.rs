@@ -15,8 +15,8 @@ definitions! {
     "consumer.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a KIP-848 consumer group removes a member.";
     "errors.deadletterqueue.copy.record.enable", Boolean, Some("true"), ValidValues::Any, Medium, ClusterWide, Implemented,
-        "Whether a dead-letter record of a share group holds the original record, with its key, headers \
-         and timestamp. If false, the dead-letter record contains only a reference to the original.";
+        "Whether a dead-letter record of a share group holds a copy of the original record's key, value \
+         and headers. If false, the dead-letter record contains only a reference to the original.";
     "errors.deadletterqueue.topic.name", String, Some(""), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Dead-letter topic, which receives the records that a share group has given up delivering. If the \
          value is empty, the group drops those records.";

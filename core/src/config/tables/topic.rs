@@ -57,12 +57,14 @@ definitions! {
          replicas.";
     "local.retention.bytes", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
         "Bytes of a tiered partition that stay on the local disk. With -2, the broker uses the value of \
-         retention.bytes. With -1, there is no limit. The broker deletes local data in whole segments, \
-         and only after they have been uploaded to the object store.";
+         retention.bytes. With -1, there is no limit. The broker deletes local data in whole segments, and \
+         only after they have been uploaded to the object store. If the disk is nearly full, the broker \
+         deletes uploaded segments early.";
     "local.retention.ms", Long, Some("-2"), ValidValues::AtLeast(-2), Medium, ClusterWide, Implemented,
         "Milliseconds for which the records of a tiered topic stay on the local disk. With -2, the broker \
          uses the value of retention.ms. With -1, there is no limit. The broker deletes local data in \
-         whole segments, and only after they have been uploaded to the object store.";
+         whole segments, and only after they have been uploaded to the object store. If the disk is nearly \
+         full, the broker deletes uploaded segments early.";
     "max.compaction.lag.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Maximum time, in milliseconds, before a record is due for compaction, no matter how little new \
@@ -76,12 +78,13 @@ definitions! {
          limit applies to the compressed size.";
     "message.timestamp.after.max.ms", Long, Some("3600000"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds by which a record's timestamp may be ahead of the broker's clock. The broker \
-         refuses records whose timestamps are further ahead.";
+        "Milliseconds by which a record's timestamp may be ahead of the broker's clock. The broker refuses \
+         records whose timestamps are further ahead. The limit applies only if message.timestamp.type is \
+         'CreateTime'.";
     "message.timestamp.before.max.ms", Long, Some("9223372036854775807"),
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds by which a record's timestamp may be behind the broker's clock; the broker \
-         refuses older records.";
+        "Milliseconds by which a record's timestamp may be behind the broker's clock; the broker refuses \
+         older records. The limit applies only if message.timestamp.type is 'CreateTime'.";
     "message.timestamp.type", String, Some("CreateTime"),
         ValidValues::OneOf(&["CreateTime", "LogAppendTime"]), Medium, ClusterWide, Implemented,
         "Which clock sets a record's timestamp: the producer's with 'CreateTime', the broker's with \
@@ -95,7 +98,7 @@ definitions! {
     "min.insync.replicas", Int, Some("1"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Number of replicas that must be in sync for a write with acks=all to succeed. For example, with \
          three replicas and a value of 2, one replica can fail without causing lost records or refused \
-         writes.";
+         writes. The value is capped at the partition's number of replicas.";
     "preallocate", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether the broker reserves disk space for a segment in advance. Reserving space makes flushes \
          faster, but partitions with little data use more disk space than they need.";
@@ -103,12 +106,13 @@ definitions! {
         "Upload delay, measured in bytes. A segment is uploaded to the object store once this many bytes \
          have been written to the partition's later segments, or once remote.copy.lag.ms has passed, \
          whichever comes first. With -1, the broker uses the value of local.retention.bytes. If either \
-         this value or remote.copy.lag.ms is 0, there is no delay.";
+         this value or remote.copy.lag.ms is 0, there is no delay. With highwater.tiering.backup=true, the \
+         broker ignores this setting.";
     "remote.copy.lag.ms", Long, Some("0"), ValidValues::AtLeast(-1), Medium, ClusterWide, Implemented,
         "Milliseconds that the broker waits before it uploads a finished segment (one that no longer \
          receives writes) to the object store. With -1, the broker uses the value of local.retention.ms. \
          With 0, there is no delay. A segment cannot be restored from the object store until it has been \
-         uploaded.";
+         uploaded. With highwater.tiering.backup=true, the broker ignores this setting.";
     "remote.log.copy.disable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether a tiered topic stops uploading records to the object store. Uploaded data stays readable \
          until retention deletes it.";
@@ -136,8 +140,9 @@ definitions! {
          variation keeps partitions from all starting new segments at the same moment.";
     "segment.ms", Long, Some("604800000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Maximum age of a partition's current segment, in milliseconds. Once the segment is older, the \
-         next record starts a new segment, even if the current one is not full. Retention deletes only \
-         whole segments, and compaction skips the current segment.";
+         next record starts a new segment, even if the current one is not full. The age is measured with \
+         the records' timestamps. Retention deletes only whole segments, and compaction skips the current \
+         segment.";
     "unclean.leader.election.enable", Boolean, Some("false"), ValidValues::Any, Medium, ClusterWide, Implemented,
         "Whether an out-of-sync replica may become leader when no replica with all records is available. \
          The partition becomes available sooner, but loses any acknowledged records that the new leader \
