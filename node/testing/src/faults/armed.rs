@@ -36,6 +36,8 @@ pub(crate) struct Injection {
     pub(crate) partitions: Vec<PartitionName>,
     /// False if the fault has also hit an earlier request.
     pub(crate) is_first: bool,
+    /// The number of the first request that the fault hit.
+    pub(crate) position: u32,
     end_signal: Arc<Semaphore>,
 }
 
@@ -144,6 +146,7 @@ impl ArmedFault {
             fault: self.fault.clone(),
             partitions: self.selected_partitions(info).cloned().collect(),
             is_first,
+            position: self.position,
             end_signal: self.end_signal.clone(),
         }
     }

@@ -200,6 +200,13 @@ impl Fault {
         if has_later_field { None } else { self.nearest_trouble() }
     }
 
+    /// Renumbers the fault for display, given the number of the first request that it hit.
+    pub(crate) fn observed_at(&self, position: u32) -> Self {
+        let is_later = position > self.nth && self.effect != FaultEffect::MorePartitions;
+        let fault = self.clone();
+        if is_later { Self { nth: position, established: false, ..fault } } else { fault }
+    }
+
     /// Converts to a [`Trouble`], dropping `test`, `which` and `established`. Returns `None` if [`Effect`] lacks
     /// the effect.
     pub(crate) fn nearest_trouble(&self) -> Option<Trouble> {

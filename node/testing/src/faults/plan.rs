@@ -39,9 +39,7 @@ pub struct FaultHit {
 impl FaultHit {
     /// The fault with the number of the request that it really hit. For display only: a replay needs `fault`.
     pub fn observed_fault(&self) -> Fault {
-        let is_later = self.position > self.fault.nth && self.fault.effect != FaultEffect::MorePartitions;
-        let fault = self.fault.clone();
-        if is_later { Fault { nth: self.position, established: false, ..fault } } else { fault }
+        self.fault.observed_at(self.position)
     }
 
     /// A sentence that ties the fault's pattern to the name that it matched.

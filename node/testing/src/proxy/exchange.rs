@@ -75,6 +75,7 @@ impl Exchange<'_> {
             self.displayed_injection().map(|injection| injection.partitions.clone()).unwrap_or_default();
         Disruption {
             fault: self.displayed_injection().map(|injection| Box::new(injection.fault.clone())),
+            position: self.injection.as_ref().map_or(0, |injection| injection.position),
             partitions,
             failure,
         }

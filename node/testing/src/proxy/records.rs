@@ -62,18 +62,20 @@ impl ObservedRequest for wire::ProduceRequest {
                 };
                 let partition = context.partition_name(&topic.name, topic.topic_id, it.index);
                 let batch = batches.remove(&partition).and_then(Option::as_ref);
-                summary.add(it.error_code, batch.and_then(|batch| write(partition, stored, batch)));
+                summary
+                    .add(it.error_code, batch.and_then(|batch| write(partition, stored, self.acks, batch)));
             }
         }
         summary
     }
 }
 
-fn write(partition: PartitionName, stored: Stored, batch: &Bytes) -> Option<Fact> {
+fn write(partition: PartitionName, stored: Stored, acks: i16, batch: &Bytes) -> Option<Fact> {
     let records = records(batch).ok()?;
     let header = records.batch();
     let is_idempotent = header.has_producer_id();
     Some(Fact::Wrote(Write {
+        acks,
         partition,
         stored,
         is_idempotent,

@@ -7,8 +7,9 @@ use crate::faults::usage::{CountsByRequest, NamedRequests, RequestCounts, ScopeU
 use crate::{Fault, FaultEffect, Request};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-const NO_NON_RETRIABLE_REFUSALS: &str = "seeds omit non-retriable refusals, because no targeted producer starts writing \
-    after a group's fetch from another topic; to try one, --replay a refusal with error = \"UNKNOWN_SERVER_ERROR\"";
+const NO_NON_RETRIABLE_REFUSALS: &str = "seeds omit non-retriable refusals, because within a single test, \
+    no targeted producer starts writing after a group's fetch from another topic; \
+    to try one, --replay a refusal with error = \"UNKNOWN_SERVER_ERROR\"";
 
 /// The requests that faults can hit.
 #[derive(Debug, Default)]

@@ -2,6 +2,7 @@
 
 use super::observations::{Observations, Observed};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The summary of a run at the top of the HTML page.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +47,9 @@ pub struct Details {
     /// The number of each step that a fault hit, with the fault's description.
     #[serde(rename = "troubles")]
     pub(super) faults: Vec<(usize, String)>,
+    /// The same faults as a [`Heading`] describes them: by `nth`, not by the request that they hit.
+    #[serde(default)]
+    pub(super) declared_faults: BTreeSet<String>,
     pub(super) clients: Vec<ClientDetails>,
     /// For each step that is a request, an index into `clients`.
     pub(super) client_of_step: Vec<Option<usize>>,

@@ -1,7 +1,7 @@
 //! Injected faults and broker errors, as they affect one request.
 
-use super::PartitionName;
 use super::journal::Entry;
+use super::{Fact, PartitionName};
 use crate::{Fault, FaultEffect};
 use highwater_protocol::ErrorCode;
 
@@ -10,6 +10,8 @@ use highwater_protocol::ErrorCode;
 pub(crate) struct Disruption {
     /// The injected fault that hit the request.
     pub(crate) fault: Option<Box<Fault>>,
+    /// The number of the first request that the fault hit.
+    pub(crate) position: u32,
     /// The partitions that the fault selected.
     pub(crate) partitions: Vec<PartitionName>,
     pub(crate) failure: Option<Failure>,
@@ -51,6 +53,16 @@ impl Entry {
     /// The injected fault that hit the request.
     pub(super) fn fault(&self) -> Option<&Fault> {
         self.disruption.fault.as_deref()
+    }
+
+    /// Describes the fault with the number of the request that it really hit.
+    pub(super) fn describe_fault(&self) -> Option<String> {
+        Some(self.fault()?.observed_at(self.disruption.position).to_string())
+    }
+
+    /// Whether the request is a write with `acks=0`.
+    pub(super) fn is_without_acks(&self) -> bool {
+        self.facts.iter().any(|fact| matches!(fact, Fact::Wrote(write) if write.acks == 0))
     }
 
     /// Whether an injected fault withheld the broker's response, or replaced it with an error.

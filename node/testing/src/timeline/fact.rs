@@ -58,6 +58,7 @@ pub(crate) enum Stored {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Write {
+    pub(crate) acks: i16,
     pub(crate) partition: PartitionName,
     pub(crate) stored: Stored,
     pub(crate) records: Vec<Excerpt>,

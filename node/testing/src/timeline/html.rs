@@ -163,11 +163,16 @@ impl HtmlPage<'_> {
         let mut positions = SortedMap::new();
         let mut sentences: Vec<&str> = self.heading.faults.iter().map(String::as_str).collect();
         for (cluster, (_, details)) in self.clusters.iter().enumerate() {
+            // A renumbered fault is listed with the sentence of its step instead.
+            sentences.retain(|it| {
+                !details.declared_faults.contains(*it)
+                    || details.faults.iter().any(|(_, sentence)| sentence == *it)
+            });
             for (step, sentence) in &details.faults {
                 positions.entry(sentence.as_str()).or_insert((cluster, *step));
             }
         }
-        // The heading omits the faults that tests injected themselves.
+        // The heading omits renumbered faults, and those that tests injected themselves.
         let mut own: Vec<_> =
             positions.iter().filter(|(sentence, _)| !sentences.contains(sentence)).collect();
         own.sort_by_key(|(_, position)| *position);

@@ -264,8 +264,9 @@ impl Journal {
             ..Timeline::default()
         };
         let (clients, client_of_step) = clients.into_details();
-        let faults = self.entries.iter().filter_map(|it| Some((it.step.number, it.fault()?.to_string())));
-        (timeline, Details { clients, client_of_step, faults: faults.collect(), ..analysis })
+        let faults = self.entries.iter().filter_map(|it| Some((it.step.number, it.describe_fault()?)));
+        let declared_faults = self.entries.iter().filter_map(Entry::fault).map(ToString::to_string).collect();
+        (timeline, Details { clients, client_of_step, faults: faults.collect(), declared_faults, ..analysis })
     }
 
     /// Computes the observations of the whole run and of each test.

@@ -205,11 +205,14 @@ fn write_page(path: &Path, page: &str) -> Result<(), Error> {
         .map_err(|error| Error(format!("{} cannot be written: {error}", path.display())))
 }
 
+/// Stands in for an empty `client.id`.
+const UNNAMED_CLIENT: &str = "a client without an id";
+
 impl fmt::Display for Lane {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Test => f.write_str("the test"),
-            Self::Client(id) if id.is_empty() => f.write_str("a client without an id"),
+            Self::Client(id) if id.is_empty() => f.write_str(UNNAMED_CLIENT),
             Self::Client(id) => f.write_str(id),
             Self::Group(id) => write!(f, "group {id}"),
             Self::Node(id) => write!(f, "node {id}"),

@@ -45,8 +45,20 @@ impl Observations {
         }
         let mut rows = std::mem::take(&mut self.observed.rows);
         let comparison = Comparison::new(&self.observed, &runs);
+        let committed = rows.iter().filter(|row| row.kind == RowKind::CommittedUndelivered);
+        let committed: SortedMap<_, _> =
+            committed.map(|row| ((row.topic.clone(), row.actor.clone()), row.count)).collect();
         rows.retain_mut(|row| {
-            row.passing_count = comparison.baselines.iter().map(|baseline| baseline.count(row)).max();
+            let counts = comparison.baselines.iter().map(|baseline| {
+                // Within a test, only commits count the setup's records, so the two kinds are not comparable.
+                if row.kind == RowKind::Undelivered && self.is_whole_run {
+                    let committed = committed.get(&(row.topic.clone(), row.actor.clone()));
+                    baseline.count_undelivered(row, committed.copied().unwrap_or(0))
+                } else {
+                    baseline.count(row)
+                }
+            });
+            row.passing_count = counts.max();
             let is_usual = comparison.is_usual(row);
             self.has_usual_losses |= is_usual && row.kind.is_loss();
             !is_usual
@@ -242,10 +254,18 @@ impl<'a> Baseline<'a> {
         Self { totals: totals.collect(), counts: counts.collect() }
     }
 
-    fn count(&self, row: &Row) -> usize {
-        let topic = row.topic.as_deref();
+    fn count_kind(&self, row: &Row, kind: RowKind) -> usize {
         let actor = row.actor.as_ref().map(ToString::to_string);
-        let count = |kind| self.counts.get(&(kind, topic, actor.clone())).copied().unwrap_or(0);
+        self.counts.get(&(kind, row.topic.as_deref(), actor)).copied().unwrap_or(0)
+    }
+
+    /// Includes the undelivered records that this run commits past, beyond the `committed` ones of the failed run.
+    fn count_undelivered(&self, row: &Row, committed: usize) -> usize {
+        self.count(row) + self.count_kind(row, RowKind::CommittedUndelivered).saturating_sub(committed)
+    }
+
+    fn count(&self, row: &Row) -> usize {
+        let count = |kind| self.count_kind(row, kind);
         match row.kind {
             // Whether an automatic commit follows a skip depends only on how long the test runs.
             RowKind::CommittedUndelivered => count(row.kind).max(count(RowKind::Skipped)),

@@ -167,11 +167,12 @@ impl Observations {
 
     pub(super) fn title(&self) -> String {
         let scope = if self.is_whole_run { "the whole run" } else { "this test" };
-        match self.passing_runs {
+        let title = match self.passing_runs {
             0 => format!("What the brokers saw in {scope} (not compared with a passing run)"),
             1 => format!("How {scope} differs from 1 passing run"),
             runs => format!("How {scope} differs from {runs} passing runs"),
-        }
+        };
+        if self.is_whole_run { title + "; rows may come from other tests" } else { title }
     }
 
     /// The line about losses. `None` if the first row already reports one.
@@ -183,7 +184,7 @@ impl Observations {
         } else if !self.observed.is_complete {
             "Lost: unknown, because the timeline is incomplete."
         } else if has(Unconfirmed) || has(FailedWrite) || has(AssumedRetry) {
-            "Lost: unknown. The brokers cannot tell whether every record below was stored in some form."
+            "Lost: unknown. This report cannot match every write below to a stored record."
         } else if self.observed.topics.iter().any(|topic| topic.untraced > 0) {
             "Lost: unknown. Some writes were never acknowledged, as with acks=0, and cannot be traced."
         } else if self.observed.has_ambiguous_deliveries {

@@ -1,6 +1,6 @@
 //! The rows of a report. docs/test-results.md has a section for each [`RowKind`].
 
-use crate::timeline::{Cause, Finding};
+use crate::timeline::{Cause, Finding, UNNAMED_CLIENT};
 use highwater_core::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -131,6 +131,7 @@ impl fmt::Display for Actor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Group(id) => write!(f, "group {id}"),
+            Self::Client(id) if id.is_empty() || id == UNNAMED_CLIENT => f.write_str(UNNAMED_CLIENT),
             Self::Client(id) => write!(f, "client {id}"),
         }
     }

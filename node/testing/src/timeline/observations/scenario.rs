@@ -40,6 +40,9 @@ pub(super) struct Scenario {
     pub(super) client: &'static str,
     /// How many equal records each write holds.
     pub(super) copies: usize,
+    pub(super) acks: i16,
+    /// See [`Disruption::position`].
+    pub(super) fault_position: u32,
     pub(super) library: Library,
     pub(super) includes_aborted: bool,
     pub(super) group: &'static str,
@@ -62,6 +65,8 @@ impl Scenario {
             role: ClientRole::Default,
             client: "rdkafka",
             copies: 1,
+            acks: -1,
+            fault_position: 1,
             library: Library::Other,
             includes_aborted: false,
             group: "billing",
@@ -128,6 +133,7 @@ impl Scenario {
         | Producer::Idempotent(connection)
         | Producer::Transactional(connection)) = producer;
         let write = Write {
+            acks: self.acks,
             partition: parse_partition(partition),
             stored,
             records: vec![record.clone(); self.copies],
@@ -233,7 +239,12 @@ impl Scenario {
         let partitions = facts.iter().filter_map(Fact::partition).cloned().collect();
         let facts = if injection == HELD { Vec::new() } else { facts };
         let failure = injection.and_then(|(_, error)| error).map(Failure::Error);
-        self.journal.request(info, 1, facts, Disruption { fault, partitions, failure });
+        self.journal.request(
+            info,
+            1,
+            facts,
+            Disruption { fault, position: self.fault_position, partitions, failure },
+        );
         self.wait(1);
     }
 

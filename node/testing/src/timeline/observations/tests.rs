@@ -261,6 +261,45 @@ fn writes_without_acks_that_never_arrive_are_missing_from_the_total() {
 }
 
 #[test]
+fn a_refusal_without_acks_is_not_called_retriable() {
+    let observations = run(|it| {
+        it.acks = 0;
+        it.write(Plain(5), "orders", "a=1", REFUSED);
+    });
+    let text = observations.to_string();
+    assert!(text.contains("“a: 1”: The producer uses acks=0"), "{text}");
+    assert!(!text.contains("retriable"), "{text}");
+}
+
+#[test]
+fn a_client_without_an_id_is_called_a_client_once() {
+    let actor = super::row::Actor::Client(Lane::Client(String::new()).to_string());
+    assert_eq!(actor.to_string(), "a client without an id");
+}
+
+#[test]
+fn a_record_that_passing_runs_commit_without_delivery_is_no_difference() {
+    let observations = compare(DENIED, |it, fault| {
+        it.feed(2);
+        it.join_and_fetch(1, 1..=1);
+        if fault.is_none() {
+            it.commit(1, 2, OK);
+        }
+    });
+    check(&observations, &[], "rows may come from other tests");
+}
+
+#[test]
+fn a_step_numbers_its_fault_by_the_request_that_it_hit() {
+    let mut scenario = Scenario::new();
+    scenario.fault_position = 2;
+    scenario.write(Plain(5), "orders", "a=1", REFUSED);
+    let (_, details) = scenario.journal.snapshot();
+    assert!(details.faults[0].1.contains("2nd write"));
+    assert!(details.declared_faults.iter().any(|it| it.contains("1st write")));
+}
+
+#[test]
 fn a_duplicate_does_not_cancel_a_missing_record() {
     let script =
         |it: &mut Scenario, fault: Injection| write_all(it, "orders", fault.map_or("abc", |_| "aac"), OK);

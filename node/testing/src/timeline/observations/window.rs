@@ -201,8 +201,13 @@ impl<'a> Window<'a> {
             }
             _ => String::new(),
         };
+        let acks = if entry.is_without_acks() && entry.has_failed() {
+            "The producer uses acks=0, so no response tells it whether a write failed. "
+        } else {
+            ""
+        };
         format!(
-            "The {request} of {} at step {number} {outcome}{error}.",
+            "{acks}The {request} of {} at step {number} {outcome}{error}.",
             self.evidence.clients.name_at(number)
         )
     }

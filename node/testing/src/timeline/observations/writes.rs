@@ -235,7 +235,9 @@ fn describe_missing<'a>(window: &Window<'a>, failed: &RecordWrites<'a>, later: &
             format!(" A different record gets the same offset at step {step}.")
         }
         (WriteOutcome::TransactionUnresolved, _) => " No end of its transaction is confirmed.".to_owned(),
-        (_, Some(code)) if code.is_retriable() => " The error is retriable.".to_owned(),
+        (_, Some(code)) if code.is_retriable() && !window.entry(step).is_without_acks() => {
+            " The error is retriable.".to_owned()
+        }
         _ => String::new(),
     };
     if let Some(equal) = failed.stored_after_test.first() {
