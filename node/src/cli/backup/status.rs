@@ -74,6 +74,9 @@ pub(super) struct TopicRow {
     /// The longest time since the last upload of a partition with unsaved records. Unknown if such a partition was
     /// never uploaded.
     unsaved_for_ms: Option<i64>,
+    /// Whether the next backup will omit records of the newest one, as happens after backups are turned off.
+    #[serde(skip)]
+    is_leaving_backup: bool,
 }
 
 pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
@@ -139,6 +142,7 @@ async fn logs_of(client: &Client, topics: &[TopicBackupStatus]) -> Result<Offset
 impl TopicRow {
     fn of(topic: &TopicBackupStatus, status: &BackupOverview, logs: &OffsetRanges, now: Timestamp) -> Self {
         let (mut records, mut waited) = (Some(0), Some(0));
+        let mut is_leaving_backup = false;
         for ((partition, saved), uploaded) in
             partition_names(topic).zip(&topic.backup_ends).zip(&topic.uploaded_ends)
         {
@@ -148,6 +152,7 @@ impl TopicRow {
                 break;
             };
             let saved_end = saved.map_or(log.start, |(end, _)| end.0.max(log.start));
+            is_leaving_backup |= saved_end > log.start && uploaded.is_none_or(|(end, _)| end.0 < saved_end);
             let unsaved = u64::try_from(log.end - saved_end).unwrap_or(0);
             if unsaved > 0 {
                 records = records.map(|sum| sum + unsaved);
@@ -160,6 +165,7 @@ impl TopicRow {
             is_uploaded: topic.is_upload_enabled,
             unsaved_records: records,
             unsaved_for_ms: waited,
+            is_leaving_backup,
         }
     }
 }
@@ -221,14 +227,16 @@ impl Report {
 
     /// Fails if some topics have records, and are not uploaded at all.
     pub(super) fn check_all_are_uploaded(&self) -> Result<(), CliError> {
-        let left_out = self.topics.iter().filter(|row| !row.is_uploaded && row.unsaved_records != Some(0));
+        let stays_complete = |row: &TopicRow| row.unsaved_records == Some(0) && !row.is_leaving_backup;
+        let left_out = self.topics.iter().filter(|row| !row.is_uploaded && !stays_complete(row));
         let left_out = Vec::from_iter(left_out.map(|row| row.topic.clone()));
         if left_out.is_empty() {
             return Ok(());
         }
         Err(CliError::new(format!(
             "these topics are not uploaded: {}\n  \
-             `highwater config set highwater.tiering.backup=true` uploads all topics; or name only those that matter",
+             `highwater config set highwater.tiering.backup=true` uploads all topics, except those with \
+             remote.log.copy.disable=true; or name only those that matter",
             format_name_list(&left_out)
         )))
     }

@@ -276,6 +276,23 @@ fn backup_status_and_backup_now_fail_if_a_restore_would_be_incomplete() {
 }
 
 #[test]
+fn backup_status_fails_before_a_topic_leaves_the_newest_backup() {
+    let fixture = Fixture::new();
+    let broker = fixture
+        .broker("data")
+        .set("highwater.tiering.interval.ms=3600000")
+        .set("highwater.tiering.metadata.interval.ms=3600000")
+        .start();
+    let bootstrap = address(&broker);
+    fixture.fill(&bootstrap, "orders");
+    fixture.run_ok(&bootstrap, "backup now");
+    fixture.run_ok(&bootstrap, "config set highwater.tiering.backup=false");
+    fixture.until(&bootstrap, "backup status", "these topics are not uploaded: orders");
+    let (_, report, _) = fixture.run(&bootstrap, "backup status --json");
+    assert!(report.contains("\"unsaved_records\":0"), "the newest backup has changed: {report}");
+}
+
+#[test]
 fn rolled_back_disks_do_not_overwrite_a_newer_backup() {
     let fixture = Fixture::new();
     let (data, snapshot) = (fixture.dir.path().join("data"), fixture.dir.path().join("snapshot"));
