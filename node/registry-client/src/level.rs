@@ -5,12 +5,14 @@ use highwater_schema::CompatibilityLevel;
 
 const LEVEL: &str = "compatibilityLevel";
 
+/// The text names no compatibility level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the levels are NONE, BACKWARD, FORWARD and FULL, and the last three with _TRANSITIVE after them")]
+pub struct ParseLevelError;
+
 /// Parses a level, also accepting spellings such as `full-transitive` for `FULL_TRANSITIVE`.
-pub fn parse_level(text: &str) -> Result<CompatibilityLevel, String> {
-    text.trim().to_ascii_uppercase().replace('-', "_").parse().map_err(|_| {
-        "the levels are NONE, BACKWARD, FORWARD and FULL, and the last three with _TRANSITIVE after them"
-            .to_owned()
-    })
+pub fn parse_level(text: &str) -> Result<CompatibilityLevel, ParseLevelError> {
+    text.trim().to_ascii_uppercase().replace('-', "_").parse().map_err(|_| ParseLevelError)
 }
 
 /// Returns the effective level, and whether the scope sets it itself.

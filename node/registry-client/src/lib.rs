@@ -38,6 +38,6 @@ pub use error::RegistryError;
 pub use highwater_codec::{Definition, Reference, Version, subject};
 pub use highwater_schema::frame::RecordPart;
 pub use registry::Registry;
-pub use remote::{REGISTRY_SETTINGS, Remote, URL_SETTING};
+pub use remote::{REGISTRY_SETTINGS, Remote, RemoteConfigError, URL_SETTING};
 pub use resolver::SchemaResolver;
 pub use routes::{Config, Deleted, SubjectVersion, in_parallel};

@@ -180,7 +180,7 @@ impl Registry {
                 let request_timeout = self.request_timeout;
                 let sent =
                     self.on_thread(move || remote.send(method, &target, body.as_bytes(), request_timeout));
-                sent.await?.map_err(|reason| self.unreachable(reason))
+                sent.await?.map_err(|error| self.unreachable(error.to_string()))
             }
         }
     }

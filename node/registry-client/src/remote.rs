@@ -6,6 +6,7 @@ use highwater_core::security::{Secret, jaas};
 use highwater_security::HttpClient;
 use percent_encoding::percent_decode_str;
 use std::fmt;
+use std::io;
 use std::time::Duration;
 
 /// The setting that names a registry.
@@ -46,6 +47,29 @@ struct Server {
     login: Option<Secret>,
 }
 
+/// Why a registry's address or client settings are invalid. No variant holds a password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RemoteConfigError {
+    /// The scheme is neither HTTP nor HTTPS.
+    #[error("the address must begin with http:// or https://")]
+    UnsupportedScheme,
+    /// The host, port or path is invalid.
+    #[error("the address must look like http://HOST:8081 or https://USER:PASSWORD@HOST")]
+    MalformedAddress,
+    /// The settings select bearer authentication without a token.
+    #[error("bearer.auth.credentials.source needs bearer.auth.token: no token is fetched")]
+    MissingBearerToken,
+    /// The settings inherit SASL credentials that do not exist.
+    #[error("SASL_INHERIT needs a username and a password in the settings of SASL")]
+    MissingSaslCredentials,
+    /// `sasl.jaas.config` does not parse.
+    #[error("{0}")]
+    InvalidJaasConfig(#[source] jaas::JaasError),
+    /// The HTTP client rejected the address or the TLS settings.
+    #[error("{0}")]
+    HttpClient(String),
+}
+
 /// A parsed registry URL.
 struct Address {
     base: String,
@@ -57,7 +81,7 @@ impl Remote {
     /// Parses the comma-separated `urls`. Errors never quote them, because they may contain a password.
     ///
     /// If `settings` name a registry, their credentials go only to that registry. Otherwise they apply to all `urls`.
-    pub fn new(urls: &str, settings: &ConfigMap) -> Result<Self, String> {
+    pub fn new(urls: &str, settings: &ConfigMap) -> Result<Self, RemoteConfigError> {
         let named = settings.get(URL_SETTING).filter(|urls| !urls.trim().is_empty());
         let owners = named.map(|urls| addresses(urls).unwrap_or_default());
         let trust: ConfigMap = settings
@@ -72,7 +96,9 @@ impl Remote {
                 None if owns_login => login(settings)?,
                 None => None,
             };
-            servers.push(Server { client: HttpClient::new(&base, &trust)?, login });
+            let client = HttpClient::new(&base, &trust)
+                .map_err(|error| RemoteConfigError::HttpClient(error.to_string()))?;
+            servers.push(Server { client, login });
         }
         Ok(Self { servers })
     }
@@ -84,7 +110,7 @@ impl Remote {
         target: &str,
         body: &[u8],
         timeout: Duration,
-    ) -> Result<(u16, Vec<u8>), String> {
+    ) -> io::Result<(u16, Vec<u8>)> {
         let mut failure = String::new();
         for Server { client, login } in &self.servers {
             let login = login.as_ref().map(|login| String::from_utf8_lossy(&login.0));
@@ -92,10 +118,10 @@ impl Remote {
             headers.extend(login.as_deref().map(|login| ("Authorization", login)));
             match client.send(method, target, &headers, body, timeout) {
                 Ok(response) => return Ok(response),
-                Err(reason) => failure = reason,
+                Err(error) => failure = error.to_string(),
             }
         }
-        Err(failure)
+        Err(io::Error::other(failure))
     }
 }
 
@@ -105,18 +131,18 @@ impl fmt::Display for Remote {
     }
 }
 
-fn addresses(urls: &str) -> Result<Vec<Address>, String> {
+fn addresses(urls: &str) -> Result<Vec<Address>, RemoteConfigError> {
     // A comma may also be part of a password, so the next address has to begin with its scheme.
     let urls = urls.replace(", ", ",").replace(",http://", "\nhttp://").replace(",https://", "\nhttps://");
     urls.split('\n').map(address).collect()
 }
 
-fn address(url: &str) -> Result<Address, String> {
+fn address(url: &str) -> Result<Address, RemoteConfigError> {
     let url = url.trim().trim_end_matches(',');
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let scheme = scheme.to_ascii_lowercase();
     if scheme != "http" && scheme != "https" {
-        return Err("the address must begin with http:// or https://".to_owned());
+        return Err(RemoteConfigError::UnsupportedScheme);
     }
     // Secrets of hosted registries have slashes, and people paste them unescaped.
     let (user_info, location) = match rest.rsplit_once('@') {
@@ -127,7 +153,7 @@ fn address(url: &str) -> Result<Address, String> {
     let port = authority.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
     let has_bad_port = port.is_some_and(|port| port.parse::<u16>().is_err());
     if authority.is_empty() || has_bad_port || location.contains(['?', '#', ' ', ',']) {
-        return Err("the address must look like http://HOST:8081 or https://USER:PASSWORD@HOST".to_owned());
+        return Err(RemoteConfigError::MalformedAddress);
     }
     Ok(Address { base: format!("{scheme}://{}", location.trim_end_matches('/')), user_info })
 }
@@ -136,7 +162,7 @@ fn basic(user_info: &[u8]) -> Secret {
     Secret::from(format!("Basic {}", BASE64_STANDARD.encode(user_info)).as_str())
 }
 
-fn login(settings: &ConfigMap) -> Result<Option<Secret>, String> {
+fn login(settings: &ConfigMap) -> Result<Option<Secret>, RemoteConfigError> {
     let setting = |name: &str| {
         let value = settings.get(&format!("{PREFIX}{name}")).or_else(|| settings.get(name));
         value.map(|value| value.trim()).filter(|value| !value.is_empty())
@@ -145,13 +171,14 @@ fn login(settings: &ConfigMap) -> Result<Option<Secret>, String> {
         return Ok(Some(Secret::from(format!("Bearer {token}").as_str())));
     }
     if setting("bearer.auth.credentials.source").is_some() {
-        return Err("bearer.auth.credentials.source needs bearer.auth.token: no token is fetched".to_owned());
+        return Err(RemoteConfigError::MissingBearerToken);
     }
     if setting("basic.auth.credentials.source").is_some_and(|source| source == "SASL_INHERIT") {
-        let options = jaas::options(setting("sasl.jaas.config").unwrap_or_default())?;
+        let options = jaas::options(setting("sasl.jaas.config").unwrap_or_default())
+            .map_err(RemoteConfigError::InvalidJaasConfig)?;
         let part = |name: &str| setting(&format!("sasl.{name}")).or(options.get(name).map(String::as_str));
         let (Some(user), Some(password)) = (part("username"), part("password")) else {
-            return Err("SASL_INHERIT needs a username and a password in the settings of SASL".to_owned());
+            return Err(RemoteConfigError::MissingSaslCredentials);
         };
         return Ok(Some(basic(format!("{user}:{password}").as_bytes())));
     }
@@ -162,7 +189,7 @@ fn login(settings: &ConfigMap) -> Result<Option<Secret>, String> {
 mod tests {
     use super::*;
 
-    fn remote(urls: &str, settings: &[(&str, &str)]) -> Result<Remote, String> {
+    fn remote(urls: &str, settings: &[(&str, &str)]) -> Result<Remote, RemoteConfigError> {
         let settings = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         Remote::new(urls, &settings.collect())
     }
@@ -188,7 +215,7 @@ mod tests {
         for typed in
             ["ftp://ann:secret@a", "http://ann:secret", "http://ann:secret@", "http://ann:secret@a b", ""]
         {
-            let reason = remote(typed, &[]).expect_err(typed);
+            let reason = remote(typed, &[]).expect_err(typed).to_string();
             assert!(!reason.contains("secret"), "{reason}");
         }
         let displayed = format!("{:?}", remote("http://ann:secret@a", &[]).unwrap());

@@ -150,18 +150,27 @@ impl Contents {
     }
 
     /// Reads what [`Contents::to_json`] has written.
-    pub fn from_json(text: &str) -> Result<Self, String> {
-        let no_export = |error| format!("it is not a file of `highwater schema export`: {error}");
+    pub fn from_json(text: &str) -> Result<Self, CliError> {
+        let no_export = |error: serde_json::Error| {
+            CliError::usage(format!("it is not a file of `highwater schema export`: {error}"))
+                .with_source(error)
+        };
         let mut contents: Self = serde_json::from_str(text).map_err(no_export)?;
         if contents.format != FORMAT {
-            return Err(format!("it has format {}, and this release reads format {FORMAT}", contents.format));
+            return Err(CliError::usage(format!(
+                "it has format {}, and this release reads format {FORMAT}",
+                contents.format
+            )));
         }
         for (name, subject) in &mut contents.subjects {
             subject.versions.sort_by_key(|it| it.version);
             if let Some(duplicates) =
                 subject.versions.windows(2).find(|pair| pair[0].version == pair[1].version)
             {
-                return Err(format!("it has version {} of {name} twice", duplicates[0].version));
+                return Err(CliError::usage(format!(
+                    "it has version {} of {name} twice",
+                    duplicates[0].version
+                )));
             }
         }
         Ok(contents)

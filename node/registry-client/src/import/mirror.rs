@@ -24,7 +24,7 @@ pub fn open_registry(
     own: LocalRegistry,
 ) -> Result<Box<dyn SchemaCopier>, String> {
     Ok(Box::new(Copier {
-        source: Registry::at(Remote::new(urls, settings)?),
+        source: Registry::at(Remote::new(urls, settings).map_err(|error| error.to_string())?),
         import: Import::new(Registry::of_node(own)),
         contents: Contents::default(),
         seen: Fingerprint::default(),

@@ -82,9 +82,9 @@ pub(super) fn run(args: &ImportArgs, output: Output) -> Result<(), CliError> {
     block_on(async {
         if is_file {
             let contents = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Reject)
-                .and_then(|it| Contents::from_json(&it));
-            let contents =
-                contents.map_err(|reason| CliError::usage(format!("--from {}: {reason}", args.from)))?;
+                .map_err(CliError::usage)
+                .and_then(|it| Contents::from_json(&it))
+                .map_err(|error| error.context(format!("--from {}", args.from)))?;
             return once(args, contents, target(args).await?, output).await;
         }
         let source = registry::remote("--from", &args.from, &args.connect)?;
