@@ -140,7 +140,7 @@ pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
         codec: args.compression.codec(),
     };
     for &pid in args.pid.iter().chain(&args.against_pid) {
-        report::cpu_ms(pid).map_err(|error| CliError::usage(format!("--pid {pid}: {error}")))?;
+        report::cpu_ms(pid).map_err(|error| error.context(format!("--pid {pid}")))?;
     }
     let rows = if args.rows.is_empty() { Row::USUAL.to_vec() } else { args.rows.clone() };
     let dial = args.connect.dial()?;

@@ -2,6 +2,7 @@
 
 use super::rows::Row;
 use highwater_command_support::output::{align_right, table, text};
+use highwater_operations::CliError;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -86,13 +87,15 @@ fn cpu_ms_of_all(pids: &[u32]) -> Option<u64> {
 }
 
 /// The CPU time of a process, in ms.
-pub(super) fn cpu_ms(pid: u32) -> Result<u64, String> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))
-        .map_err(|error| format!("{error}; the flag needs a running process, and Linux"))?;
+pub(super) fn cpu_ms(pid: u32) -> Result<u64, CliError> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).map_err(|error| {
+        CliError::usage(format!("{error}; the flag needs a running process, and Linux")).with_source(error)
+    })?;
     // The name in parentheses may contain spaces. User and system time are the 12th and 13th fields after it.
     let fields: Vec<_> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |at: usize| fields.get(at).and_then(|field| field.parse::<u64>().ok());
-    let (user, system) = ticks(11).zip(ticks(12)).ok_or("its /proc/stat does not parse")?;
+    let (user, system) =
+        ticks(11).zip(ticks(12)).ok_or_else(|| CliError::usage("its /proc/stat does not parse"))?;
     // Linux reports them in hundredths of a second, regardless of its tick rate.
     Ok((user + system) * 10)
 }

@@ -5,6 +5,7 @@ use highwater_command_support::escapes::escape;
 use highwater_command_support::output::plain;
 use highwater_core::batch::Header;
 use highwater_input::datetime;
+use highwater_operations::CliError;
 use highwater_records::codec::{DecodedRecord, RecordPart};
 use std::io::{self, Write};
 use std::str::FromStr;
@@ -34,9 +35,9 @@ enum FormatItem {
 }
 
 impl FromStr for Format {
-    type Err = String;
+    type Err = CliError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, CliError> {
         if text.trim().eq_ignore_ascii_case("json") {
             return Ok(Self { items: Vec::new(), is_json: true });
         }
@@ -51,10 +52,10 @@ impl FromStr for Format {
                         continue;
                     }
                     Some(c) => placeholder(c)?,
-                    None => return Err("a % at the end; %% is a percent sign".to_owned()),
+                    None => return Err(CliError::usage("a % at the end; %% is a percent sign")),
                 },
                 '\\' => {
-                    literal.push(escape(&mut chars)?);
+                    literal.push(escape(&mut chars).map_err(CliError::usage)?);
                     continue;
                 }
                 c => {
@@ -74,7 +75,7 @@ impl FromStr for Format {
     }
 }
 
-fn placeholder(c: char) -> Result<FormatItem, String> {
+fn placeholder(c: char) -> Result<FormatItem, CliError> {
     Ok(match c {
         't' => FormatItem::Topic,
         'p' => FormatItem::Partition,
@@ -88,7 +89,9 @@ fn placeholder(c: char) -> Result<FormatItem, String> {
         'R' => FormatItem::ValueLengthBytes,
         'h' => FormatItem::Headers,
         other => {
-            return Err(format!("%{other} is nothing; there are %t %p %o %T %D %k %v %s %h %K %S %R %%"));
+            return Err(CliError::usage(format!(
+                "%{other} is nothing; there are %t %p %o %T %D %k %v %s %h %K %S %R %%"
+            )));
         }
     })
 }

@@ -170,12 +170,12 @@ impl<R: Read> Records<R> {
 mod tests {
     use super::*;
 
-    fn records(input: &'static [u8], framing: Framing) -> Result<Vec<Bytes>, String> {
+    fn records(input: &'static [u8], framing: Framing) -> Result<Vec<Bytes>, CliError> {
         let input = Input { name: "input".into(), reader: Box::new(input), len: None };
         let mut chunks = input.records(framing);
         let mut records = Vec::new();
         while let Some(chunk) = chunks.blocking_recv() {
-            records.extend(chunk.map_err(|error| error.to_string())?);
+            records.extend(chunk?);
         }
         Ok(records)
     }
@@ -192,9 +192,10 @@ mod tests {
         ] {
             assert_eq!(records(input, Framing::Lines).expect("it is text"), expect, "{input:x?}");
         }
-        assert_eq!(records(b"", Framing::Lines), Ok(vec![]));
+        assert!(records(b"", Framing::Lines).unwrap().is_empty());
         assert_eq!(records(b"\xff\n", Framing::Lines).expect("bytes are values, too"), [&b"\xff"[..]]);
-        let refused = records(b"a\0b\0\n\0", Framing::Lines).expect_err("half of it would be zeros");
+        let refused =
+            records(b"a\0b\0\n\0", Framing::Lines).expect_err("half of it would be zeros").to_string();
         assert!(refused.contains("UTF-16LE") && refused.contains("iconv"), "{refused}");
     }
 

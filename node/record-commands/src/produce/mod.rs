@@ -163,8 +163,8 @@ impl CodecArg {
     }
 }
 
-fn parse_header(text: &str) -> Result<Header, String> {
-    let (name, value) = text.split_once('=').ok_or("a header is NAME=VALUE")?;
+fn parse_header(text: &str) -> Result<Header, CliError> {
+    let (name, value) = text.split_once('=').ok_or_else(|| CliError::usage("a header is NAME=VALUE"))?;
     Ok(Header { key: name.to_owned().into(), value: Some(value.to_owned().into()) })
 }
 
@@ -441,7 +441,7 @@ impl Pipeline<'_> {
         }
         let size_bytes = record.size_bytes();
         let outcome = match self.limit.refusal(&record, args.compression.codec()) {
-            Some(detail) => Err(detail),
+            Some(detail) => Err(CliError::new(detail)),
             None => match self.producer.send(&args.topic, partition, record).await {
                 Ok(sent) => Ok(sent),
                 Err(error) => {

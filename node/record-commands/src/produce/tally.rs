@@ -4,6 +4,7 @@ use highwater_client::{InFlight, SendError};
 use highwater_command_support::output::count;
 use highwater_core::client::producer::FailureCause;
 use highwater_core::sorted::SortedMap;
+use highwater_operations::CliError;
 use highwater_operations::error::send_error_text;
 use serde::Serialize;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 /// A record that was submitted for delivery.
 pub(super) struct Sent {
     /// The pending delivery, or the reason why this record cannot be sent. That does not stop the other records.
-    pub(super) outcome: Result<InFlight, String>,
+    pub(super) outcome: Result<InFlight, CliError>,
     pub(super) size_bytes: usize,
     /// The record's position in the input, starting at 1.
     pub(super) number: u64,
