@@ -17,6 +17,31 @@ const ANY: i8 = 1;
 const MATCH: i8 = 2;
 const TEXT_BYTES_MAX: usize = 1000;
 
+/// The reason why an ACL or a filter in a request is invalid. The broker sends the message to the client.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AclError {
+    /// A field has a wire code that no ACL can have.
+    #[error("A rule cannot have the {field} {code}.")]
+    UnknownCode {
+        /// The field's description, such as "operation".
+        field: &'static str,
+        /// The code in the request.
+        code: i8,
+    },
+    /// The resource name is empty.
+    #[error("A rule needs the name of a resource, or * for all.")]
+    EmptyName,
+    /// An ACL on the cluster has a resource name other than [`CLUSTER_NAME`].
+    #[error("In a rule, the name of the cluster is always {CLUSTER_NAME}.")]
+    WrongClusterName,
+    /// This principal lacks a prefix such as `User:`.
+    #[error("The principal {} lacks its type: write User:NAME.", quoted(.0))]
+    UntypedPrincipal(String),
+    /// The resource name, the principal or the host exceeds the length limit.
+    #[error("Name, principal and host of a rule can have {TEXT_BYTES_MAX} bytes each.")]
+    TooLong,
+}
+
 /// Declares an ACL enum with each variant's Kafka wire code and display name. The metadata log stores a variant
 /// by its index, so add new variants at the end.
 macro_rules! acl_enum {
@@ -33,9 +58,9 @@ macro_rules! acl_enum {
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// Converts a wire code from a request. Fails with a message for the client if the code is unknown.
-            pub fn from_code(code: i8) -> Result<Self, String> {
+            pub fn from_code(code: i8) -> Result<Self, AclError> {
                 let found = Self::ALL.iter().copied().find(|known| *known as i8 == code);
-                found.ok_or_else(|| format!("A rule cannot have the {} {code}.", $description))
+                found.ok_or(AclError::UnknownCode { field: $description, code })
             }
 
             /// Returns the name of this operation, resource type, pattern type or permission in CLI commands
@@ -180,7 +205,7 @@ pub struct Acl {
 impl Acl {
     /// Converts an entry of a CreateAcls request into an ACL. Fails with a message for the client if the entry
     /// is invalid.
-    pub fn from_creation(creation: AclCreation) -> Result<Self, String> {
+    pub fn from_creation(creation: AclCreation) -> Result<Self, AclError> {
         let acl = Self {
             resource_type: ResourceType::from_code(creation.resource_type)?,
             pattern: PatternType::from_code(creation.resource_pattern_type)?,
@@ -191,13 +216,13 @@ impl Acl {
             permission: Permission::from_code(creation.permission_type)?,
         };
         if acl.name.is_empty() {
-            Err("A rule needs the name of a resource, or * for all.".to_owned())
+            Err(AclError::EmptyName)
         } else if acl.resource_type == ResourceType::Cluster && acl.name != CLUSTER_NAME {
-            Err(format!("In a rule, the name of the cluster is always {CLUSTER_NAME}."))
+            Err(AclError::WrongClusterName)
         } else if !acl.principal.contains(':') {
-            Err(format!("The principal {} lacks its type: write User:NAME.", quoted(&acl.principal)))
+            Err(AclError::UntypedPrincipal(acl.principal))
         } else if [&acl.name, &acl.principal, &acl.host].iter().any(|text| text.len() > TEXT_BYTES_MAX) {
-            Err(format!("Name, principal and host of a rule can have {TEXT_BYTES_MAX} bytes each."))
+            Err(AclError::TooLong)
         } else {
             Ok(acl)
         }
@@ -320,7 +345,7 @@ impl AclFilter {
     }
 
     /// Validates a filter of a DeleteAcls request. Fails with a message that names any unknown wire code.
-    pub(crate) fn from_delete_filter(filter: DeleteAclsFilter) -> Result<Self, String> {
+    pub(crate) fn from_delete_filter(filter: DeleteAclsFilter) -> Result<Self, AclError> {
         let specific = |code| (code != ANY).then_some(code);
         specific(filter.resource_type_filter).map(ResourceType::from_code).transpose()?;
         specific(filter.pattern_type_filter)
@@ -333,7 +358,7 @@ impl AclFilter {
     }
 
     /// Validates the filter of a DescribeAcls request. Fails with a message that names any unknown wire code.
-    pub fn from_describe_request(request: DescribeAclsRequest) -> Result<Self, String> {
+    pub fn from_describe_request(request: DescribeAclsRequest) -> Result<Self, AclError> {
         Self::from_delete_filter(DeleteAclsFilter {
             resource_type_filter: request.resource_type_filter,
             resource_name_filter: request.resource_name_filter,

@@ -3,7 +3,7 @@
 //! separated by semicolons. Error messages never include a password.
 
 use super::sasl::Mechanism;
-use super::scram::{self, Hash, ITERATIONS, SALT_BYTES, ScramCredential};
+use super::scram::{self, Hash, ITERATIONS, SALT_BYTES, ScramCredential, UserNameError};
 use super::{is_placeholder, jaas};
 use crate::config::ConfigMap;
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
@@ -28,11 +28,35 @@ pub struct FirstUser {
 
 /// The error for an invalid entry in the list of initial SCRAM users.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("user {entry}: {reason}")]
+#[error("user {entry}: {source}")]
 pub struct FirstUserError {
     /// The position of the invalid entry in the list of initial users, counted from 1.
     entry: usize,
-    reason: String,
+    source: EntryError,
+}
+
+/// The reason why an entry in the list of initial SCRAM users is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+enum EntryError {
+    #[error("a cluster begins with at most {USERS_MAX}; add others when it runs")]
+    TooManyUsers,
+    #[error("{SYNTAX_HINT}")]
+    Syntax,
+    #[error("it has an unknown field; {SYNTAX_HINT}, with quotes around a password that has a comma")]
+    UnknownField,
+    #[error(transparent)]
+    Name(#[from] UserNameError),
+    /// Omits the decoder's error, which quotes a byte of the secret.
+    #[error("{field} is not base64")]
+    NotBase64 { field: &'static str },
+    #[error("the credential is damaged")]
+    DamagedCredential(#[source] postcard::Error),
+    #[error("iterations must be between {} and {}", ITERATIONS.start(), ITERATIONS.end())]
+    Iterations,
+    #[error("the password is empty, or a placeholder that nothing has filled")]
+    UnusablePassword,
+    #[error("it needs a password, or a salt and a saltedpassword of {bytes} bytes")]
+    MissingSecret { bytes: usize },
 }
 
 /// Formats an entry of `highwater.sasl.first.users`, the list of a cluster's initial SCRAM users, with the
@@ -65,13 +89,11 @@ pub fn parse(text: &str, random: &str) -> Result<Vec<FirstUser>, FirstUserError>
         if rest.is_empty() {
             return Ok(users);
         }
-        let to_error = |reason: String| FirstUserError { entry: users.len() + 1, reason };
+        let to_error = |source| FirstUserError { entry: users.len() + 1, source };
         if users.len() == USERS_MAX {
-            return Err(to_error(format!(
-                "a cluster begins with at most {USERS_MAX}; add others when it runs"
-            )));
+            return Err(to_error(EntryError::TooManyUsers));
         }
-        let (hash, fields, after) = split_entry(rest).ok_or_else(|| to_error(SYNTAX_HINT.to_owned()))?;
+        let (hash, fields, after) = split_entry(rest).ok_or_else(|| to_error(EntryError::Syntax))?;
         let user = parse_user(hash, &fields, random).map_err(to_error)?;
         users.push(user);
         rest = after;
@@ -101,32 +123,30 @@ fn split_entry(text: &str) -> Option<(Hash, ConfigMap, &str)> {
     }
 }
 
-fn parse_user(hash: Hash, fields: &ConfigMap, random: &str) -> Result<FirstUser, String> {
+fn parse_user(hash: Hash, fields: &ConfigMap, random: &str) -> Result<FirstUser, EntryError> {
     const FIELDS: [&str; 6] = ["name", "password", "salt", "saltedpassword", "iterations", "credential"];
     if fields.keys().any(|field| !FIELDS.contains(&field.as_str())) {
-        return Err(format!(
-            "it has an unknown field; {SYNTAX_HINT}, with quotes around a password that has a comma"
-        ));
+        return Err(EntryError::UnknownField);
     }
-    let name = fields.get("name").ok_or(SYNTAX_HINT)?.clone();
+    let name = fields.get("name").ok_or(EntryError::Syntax)?.clone();
     scram::check_user_name(&name)?;
-    let bytes = |field: &str| {
+    let bytes = |field: &'static str| {
         let decoded = fields.get(field).map(|text| BASE64.decode(text));
-        decoded.transpose().map_err(|_| format!("{field} is not base64"))
+        decoded.transpose().map_err(|_| EntryError::NotBase64 { field })
     };
     if let Some(encoded) = bytes("credential")? {
-        let credential = postcard::from_bytes(&encoded).map_err(|_| "the credential is damaged")?;
+        let credential = postcard::from_bytes(&encoded).map_err(EntryError::DamagedCredential)?;
         return Ok(FirstUser { name, hash, credential });
     }
     let iterations = match fields.get("iterations") {
         None => *ITERATIONS.start(),
-        Some(text) => text.parse().ok().filter(|count| ITERATIONS.contains(count)).ok_or_else(|| {
-            format!("iterations must be between {} and {}", ITERATIONS.start(), ITERATIONS.end())
-        })?,
+        Some(text) => {
+            text.parse().ok().filter(|count| ITERATIONS.contains(count)).ok_or(EntryError::Iterations)?
+        }
     };
     let (salt, salted) = match (fields.get("password"), bytes("salt")?, bytes("saltedpassword")?) {
         (Some(password), _, _) if password.is_empty() || is_placeholder(password) => {
-            return Err("the password is empty, or a placeholder that nothing has filled".to_owned());
+            return Err(EntryError::UnusablePassword);
         }
         (Some(password), salt, None) => {
             let derive_salt = || {
@@ -139,10 +159,7 @@ fn parse_user(hash: Hash, fields: &ConfigMap, random: &str) -> Result<FirstUser,
         }
         (None, Some(salt), Some(salted)) if salted.len() == hash.bytes() => (salt, salted),
         _ => {
-            return Err(format!(
-                "it needs a password, or a salt and a saltedpassword of {} bytes",
-                hash.bytes()
-            ));
+            return Err(EntryError::MissingSecret { bytes: hash.bytes() });
         }
     };
     Ok(FirstUser { name, hash, credential: ScramCredential::new(hash, salt, iterations, &salted) })

@@ -13,10 +13,14 @@ mod state;
 mod token;
 
 pub use acl::{
-    Acl, AclFilter, CLUSTER_NAME, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD,
+    Acl, AclError, AclFilter, CLUSTER_NAME, Operation, PatternType, Permission, Resource, ResourceType,
+    WILDCARD,
 };
 pub use authorizer::{AclDecision, AclSubject, Acls, Authorizer};
-pub use settings::{ClientAuth, ListenerSettings, SecurityProtocol, affects_authentication, is_per_listener};
+pub use settings::{
+    ClientAuth, ListenerSettings, SaslSettingsError, SecurityProtocol, affects_authentication,
+    is_per_listener,
+};
 pub use state::{SecurityMetadata, SecurityRecord};
 pub use token::{DelegationToken, TokenSettings};
 

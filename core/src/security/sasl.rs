@@ -42,12 +42,17 @@ impl Mechanism {
     }
 
     /// Looks up a mechanism by name, ignoring case. The error message lists the supported names.
-    pub fn from_name(name: &str) -> Result<Self, String> {
+    pub fn from_name(name: &str) -> Result<Self, UnknownMechanism> {
         let found = Self::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(name));
-        found.ok_or_else(|| {
-            format!("Highwater has no mechanism {name}; it has {}", Self::ALL.map(Self::name).join(", "))
-        })
+        found.ok_or_else(|| UnknownMechanism { name: name.to_owned() })
     }
+}
+
+/// The error for a name that matches no supported SASL mechanism.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("Highwater has no mechanism {name}; it has {}", Mechanism::ALL.map(Mechanism::name).join(", "))]
+pub struct UnknownMechanism {
+    name: String,
 }
 
 /// The name of the OAuth claim that restricts a token to one record key.

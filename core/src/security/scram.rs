@@ -130,15 +130,30 @@ impl ScramCredential {
     }
 }
 
-/// Checks that `user` is a valid name for a SCRAM user. The error is a message for the client.
-pub(crate) fn check_user_name(user: &str) -> Result<(), String> {
-    const BYTES_MAX: usize = 255;
-    if !(1..=BYTES_MAX).contains(&user.len()) {
-        Err(format!("The name of a user has 1 to {BYTES_MAX} characters."))
+const USER_NAME_BYTES_MAX: usize = 255;
+
+/// The reason why a SCRAM user cannot have a name. The broker sends the message to the client.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum UserNameError {
+    #[error("The name of a user has 1 to {USER_NAME_BYTES_MAX} characters.")]
+    Length,
+    #[error(
+        "The name of a SCRAM user can have only printable ASCII characters: clients do not agree on how to \
+         send others."
+    )]
+    NotPrintableAscii,
+    #[error("{0} has a meaning in ACLs, so no user can have this name.")]
+    Reserved(String),
+}
+
+/// Checks that `user` is a valid name for a SCRAM user.
+pub(crate) fn check_user_name(user: &str) -> Result<(), UserNameError> {
+    if !(1..=USER_NAME_BYTES_MAX).contains(&user.len()) {
+        Err(UserNameError::Length)
     } else if !user.chars().all(|c| c.is_ascii_graphic() || c == ' ') {
-        Err("The name of a SCRAM user can have only printable ASCII characters: clients do not agree on how to send others.".to_owned())
+        Err(UserNameError::NotPrintableAscii)
     } else if matches!(user, "*" | "ANONYMOUS") {
-        Err(format!("{user} has a meaning in ACLs, so no user can have this name."))
+        Err(UserNameError::Reserved(user.to_owned()))
     } else {
         Ok(())
     }

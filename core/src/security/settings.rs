@@ -1,7 +1,8 @@
 //! Resolves and validates the security settings of one listener (KIP-103).
 
-use super::sasl::Mechanism;
-use super::{is_placeholder, jaas};
+use super::is_placeholder;
+use super::jaas::{self, JaasError};
+use super::sasl::{Mechanism, UnknownMechanism};
 use crate::config::{BROKER, ConfigLayers, ConfigMap, parse_long, split_list};
 
 /// A listener's security protocol, which determines whether its connections use TLS, SASL, both or neither.
@@ -68,6 +69,50 @@ pub fn is_per_listener(setting: &str) -> bool {
     ["ssl.", "sasl.", "connections.max.reauth.ms", "connection.failed."]
         .iter()
         .any(|prefix| setting.starts_with(prefix))
+}
+
+/// The reason why a listener's SASL settings are unusable.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SaslSettingsError {
+    /// The listener enables no mechanism.
+    #[error("SASL needs sasl.enabled.mechanisms, such as SCRAM-SHA-512")]
+    NoMechanism,
+    /// The listener enables an unsupported mechanism.
+    #[error("{setting}: {source}")]
+    Mechanism {
+        /// The setting's name, including any listener prefix.
+        setting: String,
+        /// The error that names the mechanism.
+        source: UnknownMechanism,
+    },
+    /// The setting with this name selects a Java class that is not part of Kafka.
+    #[error("{0} names a Java class that authenticates clients, and this broker runs no Java plug-ins")]
+    JavaPlugin(String),
+    /// The listener's JAAS entry is malformed.
+    #[error("{setting}: {source}")]
+    Jaas {
+        /// The setting's name, including any listener prefix.
+        setting: String,
+        /// The syntax error.
+        source: JaasError,
+    },
+    /// The value of a JAAS option is an unfilled placeholder.
+    #[error("{setting}: the JAAS option {option} is a placeholder that nothing has filled")]
+    Placeholder {
+        /// The setting's name, including any listener prefix.
+        setting: String,
+        /// The option's name.
+        option: String,
+    },
+    /// PLAIN is enabled without users. Holds the name of the setting that should list them.
+    #[error(
+        "PLAIN has no users: set {0}=org.apache.kafka.common.security.plain.PlainLoginModule required \
+         user_NAME=\"PASSWORD\";"
+    )]
+    NoPlainUsers(String),
+    /// OAUTHBEARER is enabled without the URL of the provider's keys.
+    #[error("OAUTHBEARER needs sasl.oauthbearer.jwks.endpoint.url: this broker takes no unsigned tokens")]
+    NoKeySetUrl,
 }
 
 /// A view of a node's settings for one listener. For a security setting that a listener can override, a lookup
@@ -180,42 +225,41 @@ impl<'a> ListenerSettings<'a> {
 
     /// Checks that the listener enables at least one SASL mechanism and configures each one correctly. The
     /// error describes the first problem.
-    pub fn check_sasl(self) -> Result<(), String> {
+    pub fn check_sasl(self) -> Result<(), SaslSettingsError> {
         let enabled = self.find("sasl.enabled.mechanisms").filter(|(_, names)| !names.is_empty());
-        let (setting, names) = enabled.ok_or("SASL needs sasl.enabled.mechanisms, such as SCRAM-SHA-512")?;
+        let (setting, names) = enabled.ok_or(SaslSettingsError::NoMechanism)?;
         split_list(names).try_for_each(|name| {
-            let mechanism = Mechanism::from_name(name).map_err(|reason| format!("{setting}: {reason}"))?;
+            let mechanism = Mechanism::from_name(name)
+                .map_err(|source| SaslSettingsError::Mechanism { setting: setting.to_owned(), source })?;
             self.with_mechanism(mechanism).check_mechanism(mechanism)
         })
     }
 
-    fn check_mechanism(self, mechanism: Mechanism) -> Result<(), String> {
+    fn check_mechanism(self, mechanism: Mechanism) -> Result<(), SaslSettingsError> {
         let classes = ["sasl.server.callback.handler.class", "sasl.oauthbearer.jwt.validator.class"];
         if let Some((setting, _)) = classes
             .iter()
             .filter_map(|name| self.find(name))
             .find(|(_, class)| !class.starts_with("org.apache.kafka."))
         {
-            return Err(format!(
-                "{setting} names a Java class that authenticates clients, and this broker runs no Java plug-ins"
-            ));
+            return Err(SaslSettingsError::JavaPlugin(setting.to_owned()));
         }
         let (setting, text) = self.find("sasl.jaas.config").unwrap_or_default();
-        let options = jaas::options(text).map_err(|reason| format!("{setting}: {reason}"))?;
+        let options = jaas::options(text)
+            .map_err(|source| SaslSettingsError::Jaas { setting: setting.to_owned(), source })?;
         if let Some((option, _)) = options.iter().find(|(_, value)| is_placeholder(value)) {
-            return Err(format!(
-                "{setting}: the JAAS option {option} is a placeholder that nothing has filled"
-            ));
+            return Err(SaslSettingsError::Placeholder {
+                setting: setting.to_owned(),
+                option: option.clone(),
+            });
         }
         match mechanism {
-            Mechanism::Plain if !options.keys().any(|name| name.starts_with("user_")) => Err(format!(
-                "PLAIN has no users: set {}=org.apache.kafka.common.security.plain.PlainLoginModule required user_NAME=\"PASSWORD\";",
-                self.override_name("sasl.jaas.config")
-            )),
-            Mechanism::OAuthBearer if self.text("sasl.oauthbearer.jwks.endpoint.url").is_none() => Err(
-                "OAUTHBEARER needs sasl.oauthbearer.jwks.endpoint.url: this broker takes no unsigned tokens"
-                    .to_owned(),
-            ),
+            Mechanism::Plain if !options.keys().any(|name| name.starts_with("user_")) => {
+                Err(SaslSettingsError::NoPlainUsers(self.override_name("sasl.jaas.config")))
+            }
+            Mechanism::OAuthBearer if self.text("sasl.oauthbearer.jwks.endpoint.url").is_none() => {
+                Err(SaslSettingsError::NoKeySetUrl)
+            }
             _ => Ok(()),
         }
     }

@@ -270,7 +270,7 @@ fn jaas_is_parsed_as_in_java_and_errors_do_not_leak_passwords() {
         "a.B required user_a hunter2;",
         "a.B required user_a=“hunter2”;",
     ] {
-        assert!(!jaas::options(malformed).unwrap_err().contains("hunter2"));
+        assert!(!jaas::options(malformed).unwrap_err().to_string().contains("hunter2"));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Parses X.509 certificates, and formats their names, hosts and validity for principals and error messages.
 
+use crate::error::DamagedCertificate;
 use highwater_core::security::quoted;
 use std::net::IpAddr;
 use x509_parser::asn1_rs::{Class, Tag, ToDer};
@@ -20,10 +21,10 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
-pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
+pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, DamagedCertificate> {
     X509Certificate::from_der(der)
         .map(|(_, parsed)| parsed)
-        .map_err(|_| "a certificate is damaged".to_owned())
+        .map_err(|error| DamagedCertificate(Box::new(error.into())))
 }
 
 /// Formats a distinguished name as Java does (RFC 2253). The principals in existing Kafka ACLs use this format.

@@ -1,11 +1,12 @@
 //! Builds a client's connector, with TLS and SASL, from its settings. Accepts the setting names of both Kafka's
 //! Java client and librdkafka.
 
+use crate::error::OAuthError;
 use crate::oauth::TokenEndpoint;
 use crate::{MaybeTlsStream, TlsContext, TlsRole};
 use highwater_client::{Dial, Login, TcpDial};
 use highwater_core::config::{ConfigMap, properties};
-use highwater_core::security::sasl::Mechanism;
+use highwater_core::security::sasl::{Mechanism, UnknownMechanism};
 use highwater_core::security::{ListenerSettings, SecurityProtocol, jaas};
 use std::io;
 use std::sync::Arc;
@@ -66,10 +67,10 @@ impl SecureDial {
         let settings = ListenerSettings::from_static_config(settings, "");
         let protocol = SecurityProtocol::of(settings.text("security.protocol").unwrap_or("PLAINTEXT"));
         let protocol = protocol.map_err(|reason| format!("security.protocol: {reason}"))?;
-        Ok(Self {
-            tls: protocol.has_tls.then(|| TlsContext::load(settings, TlsRole::Client)).transpose()?,
-            login: protocol.has_sasl.then(|| login(settings)).transpose()?,
-        })
+        let tls = protocol.has_tls.then(|| TlsContext::load(settings, TlsRole::Client)).transpose();
+        let tls = tls.map_err(|error| error.to_string())?;
+        let login = protocol.has_sasl.then(|| login(settings)).transpose();
+        Ok(Self { tls, login: login.map_err(|error| error.to_string())? })
     }
 
     /// Returns the security protocol of this connector: whether its connections use TLS, SASL or both.
@@ -78,18 +79,29 @@ impl SecureDial {
     }
 }
 
-fn login(settings: ListenerSettings<'_>) -> Result<Login, String> {
+/// The reason why a client's SASL settings are unusable.
+#[derive(Debug, thiserror::Error)]
+enum LoginSettingsError {
+    #[error("SASL needs sasl.mechanism, such as SCRAM-SHA-512")]
+    NoMechanism,
+    #[error(transparent)]
+    Mechanism(#[from] UnknownMechanism),
+    #[error("sasl.jaas.config: {0}")]
+    Jaas(#[from] jaas::JaasError),
+    #[error("{} needs a {option}: in sasl.jaas.config, or as sasl.{option}", .mechanism.name())]
+    MissingCredential { mechanism: Mechanism, option: &'static str },
+    #[error(transparent)]
+    OAuth(#[from] OAuthError),
+}
+
+fn login(settings: ListenerSettings<'_>) -> Result<Login, LoginSettingsError> {
     let mechanism = settings.text("sasl.mechanism").or_else(|| settings.text("sasl.mechanisms"));
-    let mechanism =
-        Mechanism::from_name(mechanism.ok_or("SASL needs sasl.mechanism, such as SCRAM-SHA-512")?)?;
-    let options = jaas::options(settings.text("sasl.jaas.config").unwrap_or_default())
-        .map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
-    let credential = |option: &str| {
+    let mechanism = Mechanism::from_name(mechanism.ok_or(LoginSettingsError::NoMechanism)?)?;
+    let options = jaas::options(settings.text("sasl.jaas.config").unwrap_or_default())?;
+    let credential = |option: &'static str| {
         let found =
             settings.text(&format!("sasl.{option}")).or_else(|| options.get(option).map(String::as_str));
-        found.ok_or_else(|| {
-            format!("{} needs a {option}: in sasl.jaas.config, or as sasl.{option}", mechanism.name())
-        })
+        found.ok_or(LoginSettingsError::MissingCredential { mechanism, option })
     };
     let is_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     Ok(match mechanism {

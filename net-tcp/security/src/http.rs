@@ -1,5 +1,6 @@
 //! A blocking HTTP and HTTPS client whose trust store is configured through Kafka's `ssl.*` settings.
 
+use crate::error::{CertificateStoreError, HttpClientError};
 use crate::store::{CertificateStore, TRUST_STORE};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::ListenerSettings;
@@ -14,7 +15,7 @@ const BODY_BYTES_MAX: u64 = 64 << 20;
 
 /// Builds a TLS configuration that trusts the trust store in `settings`, or the system's certificate
 /// authorities if none is set.
-pub(crate) fn tls_config(settings: &ConfigMap) -> Result<TlsConfig, String> {
+pub(crate) fn tls_config(settings: &ConfigMap) -> Result<TlsConfig, CertificateStoreError> {
     let store = CertificateStore::load(ListenerSettings::from_static_config(settings, ""), &TRUST_STORE)?;
     let trusted =
         store.map_or_else(|| rustls_native_certs::load_native_certs().certs, |store| store.certificates);
@@ -34,8 +35,8 @@ pub struct HttpClient {
 impl HttpClient {
     /// Creates a client for the HTTP server at `base`, a URL without credentials and without a trailing slash.
     /// For HTTPS, the `ssl.*` entries in `settings` specify the trust store; the default is the system's.
-    pub fn new(base: &str, settings: &ConfigMap) -> Result<Self, String> {
-        let uri: Uri = base.parse().map_err(|error| format!("it is no address: {error}"))?;
+    pub fn new(base: &str, settings: &ConfigMap) -> Result<Self, HttpClientError> {
+        let uri: Uri = base.parse()?;
         let mut config = ureq::Agent::config_builder().http_status_as_error(false).max_redirects(0);
         if uri.scheme_str() == Some("https") {
             config = config.tls_config(tls_config(settings)?);
@@ -62,7 +63,7 @@ impl HttpClient {
         headers: &[(&str, &str)],
         body: &[u8],
         timeout: Duration,
-    ) -> Result<(u16, Vec<u8>), String> {
+    ) -> Result<(u16, Vec<u8>), HttpClientError> {
         let mut request = Request::builder().method(method).uri(format!("{}{target}", self.base));
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -72,10 +73,10 @@ impl HttpClient {
         } else {
             request.body(body).map(|request| self.run(request, timeout))
         };
-        response.map_err(|error| error.to_string())?.map_err(|error| match error {
-            ureq::Error::Timeout(_) => format!("no answer within {} s", timeout.as_secs()),
-            ureq::Error::Io(error) => error.to_string(),
-            other => other.to_string(),
+        response?.map_err(|error| match error {
+            ureq::Error::Timeout(_) => HttpClientError::TimedOut { timeout },
+            ureq::Error::Io(error) => HttpClientError::Io(error),
+            other => HttpClientError::Transport(other),
         })
     }
 

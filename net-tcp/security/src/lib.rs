@@ -21,6 +21,8 @@ mod authority;
 mod blocking;
 mod certificate;
 mod dial;
+#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+pub mod error;
 mod expiry;
 mod http;
 mod jwt;
@@ -50,6 +52,7 @@ pub use store::inline_stores;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use tls::{NodeTrustPolicy, ReloadableTls, TlsContext, TlsRole};
 
+use error::KeyFileError;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
@@ -72,26 +75,24 @@ fn new_ticketer() -> Result<Arc<dyn rustls::server::ProducesTickets>, rustls::Er
 const STORE_BYTES_MAX: usize = 4 << 20;
 
 /// Reads a file of keys or certificates. Fails if the file is empty or reaches `STORE_BYTES_MAX`.
-fn read_file(path: impl AsRef<Path>) -> Result<Vec<u8>, String> {
+fn read_file(path: impl AsRef<Path>) -> Result<Vec<u8>, KeyFileError> {
     let mut bytes = Vec::new();
     let read =
         std::fs::File::open(path).and_then(|file| file.take(STORE_BYTES_MAX as u64).read_to_end(&mut bytes));
     match read {
-        Ok(0) => Err("the file is empty".to_owned()),
-        Ok(STORE_BYTES_MAX) => {
-            Err("the file has more than 4 MiB, too much for keys and certificates".to_owned())
-        }
+        Ok(0) => Err(KeyFileError::Empty),
+        Ok(STORE_BYTES_MAX) => Err(KeyFileError::TooLarge),
         Ok(_) => Ok(bytes),
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(format!(
-            "{error}: the account of this process must be able to enter the directory and to read the file"
-        )),
-        Err(error) => Err(error.to_string()),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            Err(KeyFileError::PermissionDenied(error))
+        }
+        Err(error) => Err(KeyFileError::Io(error)),
     }
 }
 
 /// Reads a key store or trust store from `path`. If `path` is a directory, as librdkafka's `ssl.ca.location`
 /// allows, concatenates all PEM certificate files in it.
-fn read_store(path: &str) -> Result<Vec<u8>, String> {
+fn read_store(path: &str) -> Result<Vec<u8>, KeyFileError> {
     let Ok(entries) = std::fs::read_dir(path) else { return read_file(path) };
     // `openssl rehash` adds a symlink to each file. Canonicalize the paths to read each certificate only once.
     let mut files = Vec::from_iter(entries.filter_map(|entry| entry.ok()?.path().canonicalize().ok()));
@@ -105,11 +106,11 @@ fn read_store(path: &str) -> Result<Vec<u8>, String> {
             certificates.extend(bytes);
         }
         if certificates.len() > STORE_BYTES_MAX {
-            return Err("the directory has more than 4 MiB of certificates".to_owned());
+            return Err(KeyFileError::DirectoryTooLarge);
         }
     }
     if certificates.is_empty() {
-        return Err("the directory has no PEM file with a certificate that can be read".to_owned());
+        return Err(KeyFileError::DirectoryWithoutCertificates);
     }
     Ok(certificates)
 }

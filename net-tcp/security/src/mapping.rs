@@ -1,6 +1,7 @@
 //! Implements `ssl.principal.mapping.rules`, which maps a certificate's distinguished name to a user name
 //! (KIP-371).
 
+use crate::error::MappingRuleError;
 use highwater_core::pattern::{Pattern, PatternLimits};
 
 #[derive(Clone, Debug)]
@@ -13,11 +14,11 @@ enum MappingRule {
 pub(crate) struct MappingRules(Vec<MappingRule>);
 
 impl MappingRules {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, MappingRuleError> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
         while !rest.is_empty() {
-            let malformed = || format!("'{rest}' is neither DEFAULT nor RULE:PATTERN/REPLACEMENT/[LU]");
+            let malformed = || MappingRuleError::Malformed { rest: rest.to_owned() };
             let (rule, after_rule) = match rest.strip_prefix("DEFAULT") {
                 Some(after) => (MappingRule::Default, after),
                 None => {
@@ -25,8 +26,9 @@ impl MappingRules {
                     let (pattern, after) = split_at_slash(fields).ok_or_else(malformed)?;
                     let (replacement, after) = split_at_slash(after).ok_or_else(malformed)?;
                     let (case, after) = split_case(after);
-                    let pattern = Pattern::compile(pattern, PatternLimits::OPERATOR)
-                        .map_err(|error| format!("'{pattern}' is not a valid pattern: {error}"))?;
+                    let pattern = Pattern::compile(pattern, PatternLimits::OPERATOR).map_err(|source| {
+                        MappingRuleError::Pattern { pattern: pattern.to_owned(), source }
+                    })?;
                     (MappingRule::Replace { pattern, replacement: replacement.to_owned(), case }, after)
                 }
             };

@@ -1,6 +1,7 @@
 //! SASL OAUTHBEARER with an identity provider (KIP-768). Brokers validate tokens with the provider's keys, and
 //! clients request tokens from the provider.
 
+use crate::error::{OAuthError, ProviderError};
 use crate::jwt::{self, JsonWebKey, SignedToken};
 use crate::{ascii_text, read_file};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -37,14 +38,12 @@ impl ProviderEndpoint {
     /// Parses the `file:`, `http://` or `https://` URL of an OAuth identity provider's key set or token
     /// endpoint. `options` holds the options of `sasl.jaas.config`. As in Kafka, they specify the trust store
     /// for HTTPS connections to the provider.
-    fn from_url(url: &str, options: &ConfigMap) -> Result<Self, String> {
+    fn from_url(url: &str, options: &ConfigMap) -> Result<Self, OAuthError> {
         if let Some(path) = url.strip_prefix("file:") {
             return Ok(Self::File(path.strip_prefix("//").unwrap_or(path).to_owned()));
         }
         if !url.starts_with("http://") && !url.starts_with("https://") {
-            return Err(format!(
-                "the address {url} of the OAuth provider begins with none of https://, http:// and file:"
-            ));
+            return Err(OAuthError::UnknownScheme { url: url.to_owned() });
         }
         let config = ureq::Agent::config_builder()
             .tls_config(crate::http::tls_config(options)?)
@@ -54,18 +53,14 @@ impl ProviderEndpoint {
     }
 }
 
-fn parse_json(bytes: &[u8]) -> Result<Value, String> {
-    serde_json::from_str(&ascii_text(bytes)).map_err(|error| format!("it is not JSON: {error}"))
+fn parse_json(bytes: &[u8]) -> Result<Value, ProviderError> {
+    serde_json::from_str(&ascii_text(bytes)).map_err(ProviderError::NotJson)
 }
 
 fn parse_json_response(
     response: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
-) -> Result<Value, String> {
-    parse_json(
-        &response
-            .and_then(|response| response.into_body().read_to_vec())
-            .map_err(|error| error.to_string())?,
-    )
+) -> Result<Value, ProviderError> {
+    parse_json(&response?.into_body().read_to_vec()?)
 }
 
 /// The result of the last successful load of the identity provider's keys.
@@ -84,7 +79,7 @@ struct ReloadState {
     last_started_at: Instant,
     /// Whether a token with an unknown key has arrived since the last load started.
     is_requested: bool,
-    last_error: Option<String>,
+    last_error: Option<Arc<OAuthError>>,
 }
 
 /// Validates OAuth bearer tokens for a listener. Holds the identity provider's JSON Web Key Set and the
@@ -107,7 +102,7 @@ pub struct JwksValidator {
 impl JwksValidator {
     /// Creates a validator and loads the provider's keys. Blocks. An unreadable key file is an error, but a
     /// failed download or an empty key set is only logged, and [`JwksValidator::refresh`] retries it.
-    pub fn load(settings: ListenerSettings<'_>) -> Result<Self, String> {
+    pub fn load(settings: ListenerSettings<'_>) -> Result<Self, OAuthError> {
         let (setting, url) = settings.find("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
         let audiences = split_list(settings.text("sasl.oauthbearer.expected.audience").unwrap_or_default());
         let jwks = Self {
@@ -149,9 +144,9 @@ impl JwksValidator {
 
     /// Reloads the provider's keys: from a file on every call, from a URL only when a download is due. Returns
     /// the outcome of the latest reload. If the key set cannot be read, the previous keys remain in use. Blocks.
-    pub fn refresh(&self) -> Result<(), String> {
+    pub fn refresh(&self) -> Result<(), Arc<OAuthError>> {
         if self.is_reload_due() {
-            let error = self.load_keys().err();
+            let error = self.load_keys().err().map(Arc::new);
             self.reload.lock().last_error = error;
         }
         self.reload.lock().last_error.clone().map_or(Ok(()), Err)
@@ -176,7 +171,7 @@ impl JwksValidator {
         matches!(self.source, ProviderEndpoint::File(_)) || reload.last_started_at.elapsed() >= interval
     }
 
-    fn load_keys(&self) -> Result<(), String> {
+    fn load_keys(&self) -> Result<(), OAuthError> {
         let version = {
             let mut reload = self.reload.lock();
             reload.attempts += 1;
@@ -185,17 +180,19 @@ impl JwksValidator {
             reload.attempts
         };
         let set = match &self.source {
-            ProviderEndpoint::File(path) => read_file(path).and_then(|bytes| parse_json(&bytes)),
+            ProviderEndpoint::File(path) => {
+                read_file(path).map_err(ProviderError::File).and_then(|bytes| parse_json(&bytes))
+            }
             ProviderEndpoint::Http(agent, url) => parse_json_response(agent.get(url).call()),
         };
-        let set = set.map_err(|reason| format!("{}: {reason}", self.origin))?;
-        let no_keys = || format!("{}: it has no public key for signatures under \"keys\"", self.origin);
-        let entries = set["keys"].as_array().ok_or_else(no_keys)?;
+        let with_origin = |source| OAuthError::KeySet { origin: self.origin.clone(), source };
+        let set = set.map_err(with_origin)?;
+        let entries = set["keys"].as_array().ok_or_else(|| with_origin(ProviderError::NoKeyList))?;
         // An empty list is a valid key set (RFC 7517, section 5), with which a provider withdraws its last key.
         let keys = Vec::from_iter(entries.iter().filter_map(JsonWebKey::from_json));
         let is_empty = keys.is_empty();
         *self.key_set.write() = KeySet { keys, version };
-        if is_empty { Err(format!("{}, so all tokens are refused", no_keys())) } else { Ok(()) }
+        if is_empty { Err(with_origin(ProviderError::EmptyKeySet)) } else { Ok(()) }
     }
 
     /// Verifies a token's signature. Requests a reload if the provider may have rotated its keys.
@@ -298,7 +295,10 @@ pub(crate) struct TokenEndpoint {
 impl TokenEndpoint {
     const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
-    pub(crate) fn from_settings(settings: ListenerSettings<'_>, options: &ConfigMap) -> Result<Self, String> {
+    pub(crate) fn from_settings(
+        settings: ListenerSettings<'_>,
+        options: &ConfigMap,
+    ) -> Result<Self, OAuthError> {
         let lookup = |name: &str, option: &str| {
             let names = ["client.credentials.", ""].map(|infix| format!("sasl.oauthbearer.{infix}{name}"));
             names
@@ -310,7 +310,7 @@ impl TokenEndpoint {
             .map(Option::unwrap_or_default);
         Ok(Self {
             source: ProviderEndpoint::from_url(
-                settings.text(Self::URL).ok_or_else(|| format!("OAUTHBEARER needs {}", Self::URL))?,
+                settings.text(Self::URL).ok_or(OAuthError::MissingSetting(Self::URL))?,
                 options,
             )?,
             credentials: Secret(credentials.join(":").into()),
@@ -319,7 +319,7 @@ impl TokenEndpoint {
         })
     }
 
-    fn fetch_token(&self) -> Result<String, String> {
+    fn fetch_token(&self) -> Result<String, ProviderError> {
         let (agent, url) = match &self.source {
             ProviderEndpoint::File(path) => return Ok(ascii_text(&read_file(path)?).trim().to_owned()),
             ProviderEndpoint::Http(agent, url) => (agent, url),
@@ -335,7 +335,7 @@ impl TokenEndpoint {
             .post(url)
             .header("Authorization", format!("Basic {}", BASE64_STANDARD.encode(&self.credentials.0)));
         let response = parse_json_response(request.send_form(form))?;
-        let token = response["access_token"].as_str().ok_or("the answer has no access_token")?;
+        let token = response["access_token"].as_str().ok_or(ProviderError::NoAccessToken)?;
         let cache_ttl = Duration::from_secs(response["expires_in"].as_u64().unwrap_or_default() / 2);
         *cached = Instant::now().checked_add(cache_ttl).map(|until| (token.into(), until));
         Ok(token.to_owned())

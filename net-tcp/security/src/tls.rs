@@ -2,6 +2,7 @@
 //! settings, and reloads them when they change.
 
 use crate::certificate::{describe_certificate, format_time, is_authority, parse, validity_error};
+use crate::error::{CertificateStoreError, TlsConfigError};
 use crate::mapping::MappingRules;
 use crate::store::{CertificateStore, KEY_STORE, TRUST_STORE};
 use crate::verifier::{HandshakeVerifier, check_host};
@@ -21,7 +22,7 @@ use rustls::{
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
+pub(crate) const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 const VERSIONS_VALIDATED: &str = "loading has checked that a cipher fits a version";
 
 /// Defines which certificates identify a cluster node, in addition to those with this node's own subject. A
@@ -108,10 +109,10 @@ pub struct TlsContext {
 impl TlsContext {
     /// Loads the TLS configuration for `role`, and reads its key store and trust store. An error message names
     /// the setting and the file at fault.
-    pub fn load(settings: ListenerSettings<'_>, role: TlsRole) -> Result<Arc<Self>, String> {
+    pub fn load(settings: ListenerSettings<'_>, role: TlsRole) -> Result<Arc<Self>, TlsConfigError> {
         let identity = CertificateStore::load(settings, &KEY_STORE)?.map(load_identity).transpose()?;
         if identity.is_none() && !matches!(role, TlsRole::Client) {
-            return Err("TLS needs a key and a certificate in ssl.keystore.location; `highwater secure init` makes them".to_owned());
+            return Err(TlsConfigError::NoKeyStore);
         }
         let client_auth = role.client_auth(settings);
         let trust_store = CertificateStore::load(role.trust_settings(settings), &TRUST_STORE)?;
@@ -132,9 +133,7 @@ impl TlsContext {
                 (trusted, "the system's trust store (ssl.truststore.location names another)".to_owned())
             }
             None if client_auth == ClientAuth::None => Default::default(),
-            None => {
-                return Err("set ssl.truststore.location: it says whose certificates are accepted".to_owned());
-            }
+            None => return Err(TlsConfigError::NoTrustStore),
         };
         let mut authorities = trusted.clone();
         authorities.retain(|der| parse(der).is_ok_and(|parsed| is_authority(&parsed)));
@@ -150,7 +149,7 @@ impl TlsContext {
         let tickets =
             matches!(role, TlsRole::Listener | TlsRole::TrustingAs(_)).then(crate::new_ticketer).transpose();
         let tls = Arc::new(Self {
-            tickets: tickets.map_err(|error| format!("no key for session tickets: {error}"))?,
+            tickets: tickets.map_err(TlsConfigError::TicketKey)?,
             role,
             identity,
             roots: Arc::new(roots),
@@ -164,7 +163,7 @@ impl TlsContext {
             should_verify_host: settings
                 .text("ssl.endpoint.identification.algorithm")
                 .is_some_and(|name| name != "none"),
-            rules: rules.map_err(|reason| format!("{MAPPING_RULES}: {reason}"))?,
+            rules: rules?,
         });
         if let TlsRole::Node(_) = tls.role {
             tls.verify_own_certificate()?;
@@ -178,7 +177,7 @@ impl TlsContext {
 
     /// Verifies this endpoint's own certificate as a peer with the same trust store would, to detect a
     /// misconfiguration before peers connect. Succeeds if there is no certificate or the trust store is empty.
-    fn verify_own_certificate(self: &Arc<Self>) -> Result<(), String> {
+    fn verify_own_certificate(self: &Arc<Self>) -> Result<(), TlsConfigError> {
         let Some((key, origin)) = self.identity.as_ref().filter(|_| !self.trusted.is_empty()) else {
             return Ok(());
         };
@@ -187,7 +186,11 @@ impl TlsContext {
         verifier
             .verify_server_cert(own, issuers, &ServerName::from(Ipv4Addr::LOCALHOST), &[], now)
             .map(drop)
-            .map_err(|error| format!("{origin}: {}", verifier.describe_error(&error)))
+            .map_err(|error| TlsConfigError::OwnCertificateRejected {
+                origin: origin.clone(),
+                explanation: verifier.describe_error(&error),
+                source: Box::new(error),
+            })
     }
 
     /// Returns a warning if clients that connect to `host` may reject this endpoint's certificate. This is not
@@ -201,7 +204,10 @@ impl TlsContext {
                 self.rejection_reason(own, &[], &error)
             )
         };
-        self.verify_own_certificate().and_then(|()| check_host(own, host).map_err(wrong_host)).err()
+        match self.verify_own_certificate() {
+            Ok(()) => check_host(own, host).err().map(wrong_host),
+            Err(error) => Some(error.to_string()),
+        }
     }
 
     /// Derives a client configuration that trusts only this endpoint's own certificate and also presents it.
@@ -285,19 +291,23 @@ fn issuer_names(trusted: &[CertificateDer<'_>]) -> Vec<DistinguishedName> {
     names.into_iter().map(DistinguishedName::from).collect()
 }
 
-fn load_identity(store: CertificateStore) -> Result<(Arc<CertifiedKey>, String), String> {
-    let key = store.identity().map_err(|reason| format!("{}: {reason}", store.origin))?;
+fn load_identity(store: CertificateStore) -> Result<(Arc<CertifiedKey>, String), TlsConfigError> {
+    let key = store
+        .identity()
+        .map_err(|source| CertificateStoreError::Content { origin: store.origin.clone(), source })?;
     match validity_error(&parse(&key.cert[0])?) {
-        Some(reason) => Err(format!(
-            "{}: the certificate {} cannot be used: {reason}",
-            store.origin,
-            describe_certificate(&key.cert[0])
-        )),
+        Some(reason) => Err(TlsConfigError::OutsideValidity {
+            origin: store.origin,
+            certificate: describe_certificate(&key.cert[0]),
+            reason,
+        }),
         None => Ok((Arc::new(key), store.origin)),
     }
 }
 
-fn versions(settings: ListenerSettings<'_>) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+fn versions(
+    settings: ListenerSettings<'_>,
+) -> Result<Vec<&'static SupportedProtocolVersion>, TlsConfigError> {
     let enabled = settings.text("ssl.enabled.protocols");
     let is_enabled = |name| {
         enabled.is_none_or(|enabled| split_list(enabled).any(|entry| entry.eq_ignore_ascii_case(name)))
@@ -307,17 +317,13 @@ fn versions(settings: ListenerSettings<'_>) -> Result<Vec<&'static SupportedProt
             .into_iter()
             .filter_map(|(name, version)| is_enabled(name).then_some(version)),
     );
-    if versions.is_empty() {
-        Err("ssl.enabled.protocols has neither TLSv1.2 nor TLSv1.3".to_owned())
-    } else {
-        Ok(versions)
-    }
+    if versions.is_empty() { Err(TlsConfigError::NoProtocolVersion) } else { Ok(versions) }
 }
 
 fn provider(
     settings: ListenerSettings<'_>,
     versions: &[&SupportedProtocolVersion],
-) -> Result<CryptoProvider, String> {
+) -> Result<CryptoProvider, TlsConfigError> {
     let name =
         |suite: &SupportedCipherSuite| suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_");
     let mut provider = crate::crypto_provider();
@@ -331,10 +337,7 @@ fn provider(
             split_list(configured).filter_map(|entry| known.iter().find(|suite| name(suite) == entry)),
         );
         if suites.is_empty() {
-            return Err(format!(
-                "ssl.cipher.suites has none of {}",
-                Vec::from_iter(known.iter().map(name)).join(", ")
-            ));
+            return Err(TlsConfigError::NoCipherSuite { supported: known.iter().map(name).collect() });
         }
     }
     Ok(provider)
@@ -349,7 +352,7 @@ pub struct ReloadableTls(Mutex<(Arc<TlsContext>, Vec<Option<Secret>>)>);
 impl ReloadableTls {
     /// Loads the initial TLS context with [`TlsContext::load`], and remembers its inputs to detect later
     /// changes.
-    pub fn load(settings: ListenerSettings<'_>, role: TlsRole) -> Result<Self, String> {
+    pub fn load(settings: ListenerSettings<'_>, role: TlsRole) -> Result<Self, TlsConfigError> {
         let sources = sources(settings, &role);
         Ok(Self(Mutex::new((TlsContext::load(settings, role)?, sources))))
     }
@@ -361,7 +364,7 @@ impl ReloadableTls {
 
     /// Reloads the TLS context if a setting or a store file has changed, and returns whether it did. On error,
     /// the previous context remains in use. Blocks.
-    pub fn reload_if_changed(&self, settings: ListenerSettings<'_>) -> Result<bool, String> {
+    pub fn reload_if_changed(&self, settings: ListenerSettings<'_>) -> Result<bool, TlsConfigError> {
         let sources = sources(settings, &self.current().role);
         if self.0.lock().1 == sources {
             return Ok(false);

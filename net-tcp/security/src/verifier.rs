@@ -119,13 +119,13 @@ impl HandshakeVerifier {
             |reason: &str| self.reject(der, reason, CertificateError::ApplicationVerificationFailure);
         let subject =
             |der: &CertificateDer<'_>| parse(der).map(|parsed| distinguished_name(parsed.subject()));
-        let name = subject(der).map_err(|reason| reject(&reason))?;
+        let name = subject(der).map_err(|error| reject(&error.to_string()))?;
         let user = self.tls.rules.map_to_user(&name);
         let TlsRole::Node(NodeTrustPolicy { principals, hosts, .. }) = &self.tls.role else {
             return user.ok_or_else(|| reject("none of ssl.principal.mapping.rules fits its name"));
         };
         let has_own_subject = !name.is_empty()
-            && self.tls.own_certificate().is_some_and(|own| subject(own).as_ref() == Ok(&name));
+            && self.tls.own_certificate().is_some_and(|own| subject(own).is_ok_and(|own| own == name));
         let user = user.unwrap_or(name);
         if has_own_subject
             || self.tls.own_certificate() == Some(der)

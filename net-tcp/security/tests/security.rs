@@ -32,6 +32,7 @@ fn load(store: &str, role: TlsRole, overrides: &[(&str, &str)]) -> Result<Arc<Tl
     ]);
     all.extend(settings(overrides));
     TlsContext::load(ListenerSettings::from_static_config(&all, "SSL"), role)
+        .map_err(|error| error.to_string())
 }
 
 /// Connects `client` to `server` over TLS and transfers a payload. Returns the user that the server

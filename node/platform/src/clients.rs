@@ -24,7 +24,9 @@ pub fn start_broker(
 ) -> Result<Broker, StartError> {
     let connectors = ExternalConnectors {
         open_store: Some(open_store),
-        open_source: Some(Arc::new(crate::open_source)),
+        open_source: Some(Arc::new(|settings| {
+            crate::open_source(settings).map_err(|error| error.to_string())
+        })),
         open_registry: Some(open_registry),
     };
     Broker::start_with::<SendfileListen>(Runtime::real(), setup, platform, connectors, Vec::new())

@@ -13,6 +13,7 @@ use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::{Authorizer, ListenerSettings, SecurityProtocol};
 use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::{Listen, TcpListen};
+use highwater_security::error::{OAuthError, TlsConfigError};
 use highwater_security::{JwksValidator, MaybeTlsStream, NodeTrustPolicy, ReloadableTls, TlsRole};
 use std::io;
 use std::net::SocketAddr;
@@ -24,6 +25,25 @@ use tokio::task::JoinSet;
 
 /// How often the node checks its certificates and OAuth keys for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The reason why a node's credentials cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum CredentialsError {
+    /// The TLS settings of a listener or port are unusable.
+    #[error("{title}: {source}")]
+    Tls {
+        /// The name of the listener or port in messages, such as "the admin port".
+        title: String,
+        /// The fault in the settings or their files.
+        source: TlsConfigError,
+    },
+    /// The OAuth settings of a listener are unusable.
+    #[error(transparent)]
+    OAuth(#[from] OAuthError),
+    /// The threads for handshakes between nodes cannot be started.
+    #[error("no thread for handshakes: {0}")]
+    HandshakeThreads(#[source] io::Error),
+}
 
 /// The reloadable TLS configuration of one listener or port.
 #[derive(Debug)]
@@ -37,9 +57,14 @@ pub struct ListenerTls {
 }
 
 impl ListenerTls {
-    fn load(config: &NodeConfig, title: &str, listener: &str, role: TlsRole) -> Result<Arc<Self>, String> {
+    fn load(
+        config: &NodeConfig,
+        title: &str,
+        listener: &str,
+        role: TlsRole,
+    ) -> Result<Arc<Self>, CredentialsError> {
         let tls = ReloadableTls::load(ListenerSettings::from_static_config(&config.fixed, listener), role)
-            .map_err(|error| format!("{title}: {error}"))?;
+            .map_err(|source| CredentialsError::Tls { title: title.to_owned(), source })?;
         Ok(Arc::new(Self { title: title.to_owned(), listener: listener.to_owned(), tls }))
     }
 
@@ -93,7 +118,7 @@ impl NodeCredentials {
 
     /// Loads all certificates, accounts and OAuth keys that `config` refers to. `controllers` are the initial
     /// controllers from the command line.
-    pub fn load(config: &NodeConfig, controllers: &[InitialController]) -> Result<Self, String> {
+    pub fn load(config: &NodeConfig, controllers: &[InitialController]) -> Result<Self, CredentialsError> {
         let mut credentials = Self { setting_usage: SettingUsage::from_config(config), ..Self::default() };
         for name in config.listeners.iter().map(|listener| &listener.name) {
             if config.access.row(&PortKind::Clients(name.clone())).is_some_and(|row| row.has_tls) {
@@ -133,8 +158,7 @@ impl NodeCredentials {
         credentials.authenticator = PeerAuthenticator::from_config(config);
         if credentials.secures_peers() {
             let started = HandshakeThreads::start();
-            credentials.handshakes =
-                Some(started.map_err(|error| format!("no thread for handshakes: {error}"))?);
+            credentials.handshakes = Some(started.map_err(CredentialsError::HandshakeThreads)?);
         }
         credentials.weaker_controllers = row.controller_protocol.map(|protocol| (addresses, protocol));
         credentials.admin = Self::load_admin_tls(config)?;
@@ -149,7 +173,7 @@ impl NodeCredentials {
     }
 
     /// Loads the TLS configuration of the admin port. Returns `None` if the port does not use TLS.
-    pub fn load_admin_tls(config: &NodeConfig) -> Result<Option<Arc<ListenerTls>>, String> {
+    pub fn load_admin_tls(config: &NodeConfig) -> Result<Option<Arc<ListenerTls>>, CredentialsError> {
         let has_tls = config.access.row(&PortKind::WebUi).is_some_and(|access| access.has_tls);
         has_tls
             .then(|| ListenerTls::load(config, "the admin port", ADMIN_LISTENER, TlsRole::Listener))

@@ -17,9 +17,9 @@ pub mod sendfile;
 mod sled_store;
 
 pub use clients::{serve_clients, serve_internal_clients, start_broker};
-pub use credentials::{ListenerTls, NodeCredentials, TlsListen};
+pub use credentials::{CredentialsError, ListenerTls, NodeCredentials, TlsListen};
 pub use internal_clients::{InternalClientListener, InternalDial, PeerDial};
-pub use mirrors::open_source;
+pub use mirrors::{SourceSettingsError, open_source};
 pub use peer_listener::PeerListener;
 pub use sendfile::SendfileListen;
 pub use sled_store::SledMeta;

@@ -37,7 +37,7 @@ impl Controller {
         let mut created = SortedSet::new();
         let results = Vec::from_iter(request.creations.into_iter().map(|creation| {
             let acl = Acl::from_creation(creation)
-                .map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason));
+                .map_err(|error| ApiError::new(ErrorCode::InvalidRequest, error.to_string()));
             match self.check_security_supported().and(acl).map(|acl| created.insert(acl)) {
                 Ok(_) => AclCreationResult::default(),
                 Err(rejection) => {
@@ -58,7 +58,7 @@ impl Controller {
         let mut remaining = DELETED_ACLS_MAX;
         let mut comparisons = 0;
         let mut delete = |filter| {
-            let filter = AclFilter::from_delete_filter(filter)?;
+            let filter = AclFilter::from_delete_filter(filter).map_err(|error| error.to_string())?;
             if comparisons >= COMPARISONS_MAX {
                 return Err(
                     "The filters before this one have searched too many rules. Send it again in another \

@@ -458,10 +458,10 @@ fn check_security(name: &str, definition: &SettingDefinition, value: &str) -> Re
         setting if is_per_listener(setting) && name.chars().any(char::is_uppercase) => {
             Err("write the name in small letters".to_owned())
         }
-        "sasl.jaas.config" => jaas::options(value).map(drop),
-        "sasl.enabled.mechanisms" => {
-            split_list(value).try_for_each(|name| Mechanism::from_name(name).map(drop))
-        }
+        "sasl.jaas.config" => jaas::options(value).map(drop).map_err(|error| error.to_string()),
+        "sasl.enabled.mechanisms" => split_list(value)
+            .try_for_each(|name| Mechanism::from_name(name).map(drop))
+            .map_err(|error| error.to_string()),
         _ => Ok(()),
     }
 }

@@ -318,7 +318,7 @@ impl RestorePlanner<'_> {
         for record in records {
             match record {
                 Record::Security(SecurityRecord::Credential(user, _, Some(credential))) => {
-                    check_user_name(user).map_err(invalid)?;
+                    check_user_name(user).map_err(|error| invalid(error.to_string()))?;
                     if !ITERATIONS.contains(&credential.iterations) {
                         return Err(invalid(format!(
                             "The password of {user} has a wrong number of iterations."

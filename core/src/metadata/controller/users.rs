@@ -80,7 +80,8 @@ impl Controller {
         changes: Vec<CredentialChange<'_>>,
     ) -> Result<Vec<Record>, ApiError> {
         self.check_security_supported()?;
-        check_user_name(user).map_err(|reason| ApiError::new(ErrorCode::UnacceptableCredential, reason))?;
+        check_user_name(user)
+            .map_err(|error| ApiError::new(ErrorCode::UnacceptableCredential, error.to_string()))?;
         let mut seen = SortedSet::new();
         let plan = |(code, upsertion): CredentialChange<'_>| {
             let hash = Hash::of_code(code).ok_or_else(|| {

@@ -2,6 +2,7 @@
 //! lengths in the file and misreads passwords outside Latin-1.
 
 use super::{CertificateStore, PasswordSetting};
+use crate::error::StoreContentError;
 use bytes::Buf;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
 use rustls::pki_types::PrivateKeyDer;
@@ -12,28 +13,28 @@ const KEY_ENTRY: u32 = 1;
 /// The fixed phrase that JKS inserts between the password and the content when it computes the store's
 /// checksum.
 const CHECKSUM_PHRASE: &[u8] = b"Mighty Aphrodite";
-const DAMAGED: &str = "it begins as JKS, and is cut off or damaged";
 
 pub(super) fn read(
     store: &mut CertificateStore,
     bytes: &[u8],
     store_password: PasswordSetting<'_>,
     key_password: Option<PasswordSetting<'_>>,
-) -> Result<(), String> {
-    let (content, checksum) = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or(DAMAGED)?;
-    let keys = read_entries(store, content).ok_or(DAMAGED)?;
+) -> Result<(), StoreContentError> {
+    let (content, checksum) =
+        bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or(StoreContentError::DamagedJks)?;
+    let keys = read_entries(store, content).ok_or(StoreContentError::DamagedJks)?;
     // Certificates are not encrypted, and Java also reads them without a password.
     if !store_password.text.is_empty()
         && hash(store_password, &[CHECKSUM_PHRASE, content].concat()) != checksum
     {
-        return Err(store_password.error_message("the store"));
+        return Err(store_password.rejection("the store"));
     }
     let Some(key_password) = key_password else { return Ok(()) };
     for key in keys {
         let key = decrypt(key, if key_password.text.is_empty() { store_password } else { key_password });
-        store.keys.push(PrivateKeyDer::Pkcs8(
-            key.ok_or_else(|| key_password.error_message("the private key"))?.into(),
-        ));
+        store
+            .keys
+            .push(PrivateKeyDer::Pkcs8(key.ok_or_else(|| key_password.rejection("the private key"))?.into()));
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ mod text;
 pub use text::inline_stores;
 
 use crate::certificate::parse;
+use crate::error::{CertificateStoreError, StoreContentError};
 use crate::{ascii_text, read_store};
 use highwater_core::security::ListenerSettings;
 use p12_keystore::Pkcs12Archive;
@@ -52,10 +53,12 @@ impl<'a> PasswordSetting<'a> {
         Self { setting, text }
     }
 
-    fn error_message(self, subject: &str) -> String {
+    /// Returns the error for a `subject`, such as "the store", that this password does not open.
+    fn rejection(self, subject: &'static str) -> StoreContentError {
+        let setting = self.setting.to_owned();
         match self.text.is_empty() {
-            true => format!("{subject} has a password, and {} is not set", self.setting),
-            false => format!("the password in {} does not open {subject}", self.setting),
+            true => StoreContentError::MissingPassword { subject, setting },
+            false => StoreContentError::WrongPassword { subject, setting },
         }
     }
 }
@@ -75,10 +78,13 @@ impl CertificateStore {
     pub(crate) fn load(
         settings: ListenerSettings<'_>,
         names: &StoreSettingNames,
-    ) -> Result<Option<Self>, String> {
+    ) -> Result<Option<Self>, CertificateStoreError> {
         let is_known = |format: &str| ["JKS", "PKCS12", "PEM"].contains(&&*format.to_uppercase());
         if let Some((setting, format)) = settings.find(names.format).filter(|(_, format)| !is_known(format)) {
-            return Err(format!("{setting}={format}: the formats are JKS, PKCS12 and PEM"));
+            return Err(CertificateStoreError::UnknownType {
+                setting: setting.to_owned(),
+                format: format.to_owned(),
+            });
         }
         let store_password = PasswordSetting::from_settings(settings, names.password);
         let key_password = (names.password == KEY_STORE.password)
@@ -95,22 +101,26 @@ impl CertificateStore {
         for (setting, value) in sources {
             let (origin, bytes) = match setting.ends_with(".location") {
                 true if value.contains(pem::BEGIN) => {
-                    return Err(format!(
-                        "{setting} takes the name of a file; {} takes PEM text",
-                        names.texts[0]
-                    ));
+                    return Err(CertificateStoreError::PemAsPath {
+                        setting: setting.to_owned(),
+                        text_setting: names.texts[0],
+                    });
                 }
                 true => (format!("{setting}={value}"), read_store(value)),
                 false => (setting.to_owned(), Ok(value.into())),
             };
             bytes
+                .map_err(StoreContentError::File)
                 .and_then(|bytes| store.read(&bytes, store_password, key_password))
-                .map_err(|reason| format!("{origin}: {reason}"))?;
+                .map_err(|source| CertificateStoreError::Content { origin: origin.clone(), source })?;
             origins.push(origin);
         }
         store.origin = origins.join(", ");
         if !origins.is_empty() && store.certificates.is_empty() {
-            return Err(format!("{}: there is no certificate in it", store.origin));
+            return Err(CertificateStoreError::Content {
+                origin: store.origin,
+                source: StoreContentError::NoCertificate,
+            });
         }
         Ok(Some(store).filter(|_| !origins.is_empty()))
     }
@@ -122,7 +132,7 @@ impl CertificateStore {
         bytes: &[u8],
         store_password: PasswordSetting<'_>,
         key_password: Option<PasswordSetting<'_>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), StoreContentError> {
         const DER_SEQUENCE: u8 = 0x30;
         let text = ascii_text(bytes);
         if bytes.starts_with(&jks::MAGIC) {
@@ -133,13 +143,16 @@ impl CertificateStore {
             self.certificates.push(bytes.to_vec().into());
         } else if bytes.starts_with(&[DER_SEQUENCE]) {
             self.read_pkcs12(bytes, store_password.text).map_err(|error| match error {
-                p12_keystore::error::Error::MacError(_) => store_password.error_message("the store"),
-                error => format!("it cannot be read as PKCS12: {error}"),
+                p12_keystore::error::Error::MacError(_) => store_password.rejection("the store"),
+                error => StoreContentError::DamagedPkcs12(Box::new(error)),
             })?;
         } else {
-            return Err("it is neither PEM, PKCS12 nor JKS".to_owned());
+            return Err(StoreContentError::UnknownFormat);
         }
-        self.certificates.iter().try_for_each(|certificate| parse(certificate).map(drop))
+        for certificate in &self.certificates {
+            parse(certificate)?;
+        }
+        Ok(())
     }
 
     fn read_pkcs12(&mut self, bytes: &[u8], password: &str) -> p12_keystore::Result<()> {
@@ -153,22 +166,14 @@ impl CertificateStore {
     /// Returns the key store's private key with its certificate chain, leaf first. The store may list the
     /// certificates in any order. Fails unless the store has exactly one private key, of a supported type, and
     /// a certificate for that key.
-    pub(crate) fn identity(&self) -> Result<CertifiedKey, String> {
+    pub(crate) fn identity(&self) -> Result<CertifiedKey, StoreContentError> {
         let key = match &self.keys[..] {
             [key] => any_supported_type(key)
                 .ok()
                 .or_else(|| ec_key::with_public_key(key, &self.certificates))
-                .ok_or(
-                    "the private key is none of RSA (2048 to 4096 bits), ECDSA (P-256, P-384) and Ed25519, or no \
-                     certificate in the store belongs to it",
-                )?,
-            [] => return Err("there is no private key in it".to_owned()),
-            keys => {
-                return Err(format!(
-                    "it has {} private keys: leave only the one for this listener or client",
-                    keys.len()
-                ));
-            }
+                .ok_or(StoreContentError::UnsupportedKey)?,
+            [] => return Err(StoreContentError::NoKey),
+            keys => return Err(StoreContentError::SeveralKeys(keys.len())),
         };
         let mut rest =
             Vec::from_iter(self.certificates.iter().filter_map(|der| Some((der, parse(der).ok()?))));
@@ -184,7 +189,7 @@ impl CertificateStore {
                 .position(|(_, other)| other.subject() == last.issuer() && last.subject() != last.issuer());
         }
         if chain.is_empty() {
-            return Err("no certificate in it belongs to the private key".to_owned());
+            return Err(StoreContentError::NoCertificateForKey);
         }
         Ok(CertifiedKey::new(chain, key))
     }

@@ -2,6 +2,7 @@
 //! strict parsers reject it.
 
 use super::{CertificateStore, PasswordSetting};
+use crate::error::StoreContentError;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::pki_types::PrivateKeyDer;
 use yasna::models::ObjectIdentifier;
@@ -13,33 +14,28 @@ pub(super) fn read(
     store: &mut CertificateStore,
     text: &str,
     key_password: Option<PasswordSetting<'_>>,
-) -> Result<(), String> {
+) -> Result<(), StoreContentError> {
     for block in text.split(BEGIN).skip(1) {
         let parts = block.split_once("-----END").and_then(|(block, _)| block.split_once("-----"));
-        let (label, body) = parts
-            .ok_or("a PEM block has no end; in a .properties file, each line but the last ends with \\")?;
+        let (label, body) = parts.ok_or(StoreContentError::UnclosedPem)?;
         let der = || {
             let digits: String = body.replace("\\n", "").split_whitespace().collect();
-            BASE64_STANDARD.decode(digits).map_err(|_| "a PEM block is damaged: it is not base64")
+            BASE64_STANDARD.decode(digits).map_err(|_| StoreContentError::DamagedPem)
         };
         match (String::from_iter(label.split_whitespace()).as_str(), key_password) {
             ("CERTIFICATE" | "X509CERTIFICATE", _) => store.certificates.push(der()?.into()),
             (_, Some(_)) if body.contains("DEK-Info") => {
-                return Err(
-                    "the private key has OpenSSL's old encryption: convert it with `openssl pkcs8 -topk8`"
-                        .to_owned(),
-                );
+                return Err(StoreContentError::LegacyEncryption);
             }
             ("PRIVATEKEY" | "RSAPRIVATEKEY" | "ECPRIVATEKEY", Some(_)) => {
-                store.keys.push(PrivateKeyDer::try_from(der()?)?);
+                store.keys.push(PrivateKeyDer::try_from(der()?).map_err(StoreContentError::DamagedKey)?);
             }
             ("ENCRYPTEDPRIVATEKEY", Some(password)) => {
                 store.read_pkcs12(&wrap_in_pkcs12(&der()?), password.text).map_err(|error| {
                     if is_unknown_encryption(&error) {
-                        "the private key has an unknown encryption: convert it with `openssl pkcs8 -topk8`"
-                            .to_owned()
+                        StoreContentError::UnknownEncryption(Box::new(error))
                     } else {
-                        password.error_message("the private key")
+                        password.rejection("the private key")
                     }
                 })?;
             }

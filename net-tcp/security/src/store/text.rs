@@ -2,6 +2,7 @@
 //! read the store files.
 
 use super::{CertificateStore, KEY_STORE, StoreSettingNames, TRUST_STORE};
+use crate::error::CertificateStoreError;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::ListenerSettings;
@@ -11,7 +12,7 @@ const LINE_BYTES: usize = 48;
 
 /// Replaces the key store and the trust store in `settings` with unencrypted PEM text, and removes their
 /// passwords. An error message names the setting and the file at fault.
-pub fn inline_stores(settings: &mut ConfigMap) -> Result<(), String> {
+pub fn inline_stores(settings: &mut ConfigMap) -> Result<(), CertificateStoreError> {
     let trusted = CertificateStore::load(ListenerSettings::from_static_config(settings, ""), &TRUST_STORE)?;
     let identity = CertificateStore::load(ListenerSettings::from_static_config(settings, ""), &KEY_STORE)?;
     settings.retain(|name, _| {

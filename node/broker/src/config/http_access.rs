@@ -46,7 +46,7 @@ impl SaslSource {
         };
         match own.check_sasl() {
             Ok(()) => source,
-            Err(reason) if source == Self::OwnMechanisms => Self::Invalid(reason),
+            Err(reason) if source == Self::OwnMechanisms => Self::Invalid(reason.to_string()),
             Err(reason) => {
                 let setting = own.override_name("sasl.enabled.mechanisms");
                 Self::Invalid(format!("{reason} (to choose the port's mechanisms, set {setting})"))

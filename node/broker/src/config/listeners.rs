@@ -26,8 +26,46 @@ pub(super) struct RawListenerSettings<'a> {
     pub(super) controllers: &'a str,
 }
 
-/// The name of an invalid listener setting, and the error message.
-pub(super) type ListenerSettingError = (&'static str, String);
+/// An invalid listener setting.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ListenerSettingError {
+    #[error("{setting}: {source}")]
+    Endpoint { setting: &'static str, source: EndpointError },
+    #[error("there is no listener {name} to advertise; listeners has {known}")]
+    UnknownAdvertised { name: String, known: String },
+    #[error("the name {PEER_LISTENER} is for other nodes, which highwater.peer.listener serves")]
+    ReservedName,
+    /// Holds the error of [`SecurityProtocol::of_listener`], whose stable signature returns text.
+    #[error("{0}")]
+    Protocol(String),
+    #[error("a broker needs a listener for clients, and there is none")]
+    NoClientListener,
+}
+
+impl ListenerSettingError {
+    /// Returns the name of the setting at fault.
+    pub(super) const fn setting(&self) -> &'static str {
+        match self {
+            Self::Endpoint { setting, .. } => setting,
+            Self::UnknownAdvertised { .. } => ADVERTISED,
+            Self::ReservedName | Self::NoClientListener => LISTENERS,
+            Self::Protocol(_) => PROTOCOLS,
+        }
+    }
+}
+
+/// An invalid entry of `listeners` or `advertised.listeners`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EndpointError {
+    #[error("'{entry}' is not NAME://HOST:PORT")]
+    Malformed { entry: String },
+    #[error("{0}")]
+    Address(String),
+    #[error("there are two listeners {name}")]
+    DuplicateName { name: String },
+    #[error("{other} and {name} have the same address {address}")]
+    DuplicateAddress { other: String, name: String, address: HostPort },
+}
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
@@ -47,22 +85,20 @@ pub(super) fn parse(settings: RawListenerSettings<'_>) -> Result<Vec<Listener>, 
     if let Some((name, _)) = advertised.iter().find(|(name, _)| !is_known(name)) {
         let known: Vec<_> = listeners.iter().map(|(name, _)| name.as_str()).collect();
         let known = known.join(", ");
-        return Err((ADVERTISED, format!("there is no listener {name} to advertise; listeners has {known}")));
+        return Err(ListenerSettingError::UnknownAdvertised { name: name.clone(), known });
     }
     let mut clients = Vec::new();
     for (name, bind) in listeners.into_iter().filter(|(name, _)| !is_controller(name)) {
         if name == PEER_LISTENER {
-            let message =
-                format!("the name {PEER_LISTENER} is for other nodes, which highwater.peer.listener serves");
-            return Err((LISTENERS, message));
+            return Err(ListenerSettingError::ReservedName);
         }
-        SecurityProtocol::of_listener(settings.protocols, &name).map_err(|message| (PROTOCOLS, message))?;
+        SecurityProtocol::of_listener(settings.protocols, &name).map_err(ListenerSettingError::Protocol)?;
         let advertised =
             advertised.iter().find(|(other, _)| *other == name).map(|(_, address)| address.clone());
         clients.push(Listener { name, bind, advertised });
     }
     if clients.is_empty() {
-        return Err((LISTENERS, "a broker needs a listener for clients, and there is none".to_owned()));
+        return Err(ListenerSettingError::NoClientListener);
     }
     Ok(clients)
 }
@@ -77,17 +113,18 @@ pub(super) fn endpoints(
 ) -> Result<Vec<(String, HostPort)>, ListenerSettingError> {
     let mut endpoints: Vec<(String, HostPort)> = Vec::new();
     for entry in split_list(text) {
-        let error = |message: String| (setting, format!("{setting}: {message}"));
+        let error = |source| ListenerSettingError::Endpoint { setting, source };
         let named = entry.split_once("://").filter(|(name, _)| !name.is_empty());
-        let (name, address) = named.ok_or_else(|| error(format!("'{entry}' is not NAME://HOST:PORT")))?;
+        let (name, address) =
+            named.ok_or_else(|| error(EndpointError::Malformed { entry: entry.to_owned() }))?;
         let name = name.to_ascii_uppercase();
-        let address = HostPort::parse(address, port(&name)).map_err(error)?;
+        let address = HostPort::parse(address, port(&name)).map_err(EndpointError::Address).map_err(error)?;
         if endpoints.iter().any(|(other, _)| *other == name) {
-            return Err(error(format!("there are two listeners {name}")));
+            return Err(error(EndpointError::DuplicateName { name }));
         }
         let same = endpoints.iter().find(|(_, other)| *other == address && address.port != 0);
         if let Some((other, _)) = same.filter(|_| setting == LISTENERS) {
-            return Err(error(format!("{other} and {name} have the same address {address}")));
+            return Err(error(EndpointError::DuplicateAddress { other: other.clone(), name, address }));
         }
         endpoints.push((name, address));
     }
@@ -108,7 +145,7 @@ mod tests {
         };
         let formatted = parse(settings)
             .map(|listeners| listeners.iter().map(format_listener).collect::<Vec<_>>().join(" "));
-        formatted.map_err(|(_, message)| message)
+        formatted.map_err(|error| error.to_string())
     }
 
     #[test]

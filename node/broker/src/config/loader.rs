@@ -4,7 +4,7 @@ use super::environment::{self, VariableSource};
 use super::security::JAAS_FILE;
 use super::{ConfigError, SettingOrigin, foreign, images, toml_file};
 use crate::config::text::{self, EncodingFallback};
-use highwater_core::config::{BROKER, ConfigMap, TOPIC, properties, topic_synonyms};
+use highwater_core::config::{BROKER, ConfigMap, TOPIC, UnknownSetting, properties, topic_synonyms};
 use highwater_core::security::is_per_listener;
 use highwater_core::sorted::SortedMap;
 use std::path::Path;
@@ -239,14 +239,27 @@ pub(super) fn is_known(name: &str) -> bool {
     BROKER.definition(name).is_some()
 }
 
+/// The reason why a name is not a broker setting.
+#[derive(Debug, thiserror::Error)]
+enum SettingNameError {
+    #[error("{name} is a setting of topics; the broker's default for it is {synonym}")]
+    TopicSettingWithDefault { name: String, synonym: &'static str },
+    #[error("{name} is a setting of topics")]
+    TopicSetting { name: String },
+    #[error(transparent)]
+    Unknown(UnknownSetting),
+}
+
 /// Checks that `name` is a broker setting. The error suggests the setting that the user probably meant.
-fn check_known(name: &str) -> Result<(), String> {
+fn check_known(name: &str) -> Result<(), SettingNameError> {
     let Err(unknown) = BROKER.lookup(name) else { return Ok(()) };
     match topic_synonyms(name).first() {
         Some(synonym) => {
-            Err(format!("{name} is a setting of topics; the broker's default for it is {}", synonym.name))
+            Err(SettingNameError::TopicSettingWithDefault { name: name.to_owned(), synonym: synonym.name })
         }
-        None if TOPIC.definition(name).is_some() => Err(format!("{name} is a setting of topics")),
-        None => Err(unknown.to_string()),
+        None if TOPIC.definition(name).is_some() => {
+            Err(SettingNameError::TopicSetting { name: name.to_owned() })
+        }
+        None => Err(SettingNameError::Unknown(unknown)),
     }
 }

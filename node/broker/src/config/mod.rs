@@ -102,6 +102,10 @@ enum SettingError {
     NoDirectory,
     #[error("log.dirs names {count} directories ({text}); this release keeps its data in one")]
     SeveralDirectories { count: usize, text: String },
+    #[error("{PEER_LISTENER_SETTING} must not be empty")]
+    EmptyPeerListener,
+    #[error(transparent)]
+    ControllerListener(#[from] listeners::ListenerSettingError),
     #[error("{setting}: {reason}")]
     Address { setting: String, reason: String },
 }
@@ -188,11 +192,11 @@ impl ConfigLoader {
         let listeners = match roles.broker {
             true => {
                 let listeners = client_listeners(&fixed);
-                let with_origin =
-                    |(setting, reason): listeners::ListenerSettingError| match origins.get(setting) {
-                        Some(origin) => format!("{origin}: {reason}"),
-                        None => reason,
-                    };
+                let with_origin = |error: listeners::ListenerSettingError| match origins.get(error.setting())
+                {
+                    Some(origin) => format!("{origin}: {error}"),
+                    None => error.to_string(),
+                };
                 self.record_error(listeners.map_err(with_origin))
             }
             // Clients never connect to a controller: brokers forward their requests to it.
@@ -451,8 +455,8 @@ fn peer_addresses(
     fixed: &ConfigMap,
     origins: &SortedMap<String, SettingOrigin>,
     voter: Option<&InitialController>,
-) -> Result<(HostPort, Option<HostPort>), String> {
-    let address = |setting| host_port(fixed, setting).map_err(|error| error.to_string());
+) -> Result<(HostPort, Option<HostPort>), SettingError> {
+    let address = |setting| host_port(fixed, setting);
     let has_lower_precedence = matches!(
         (origins.get(PEER_LISTENER_SETTING), origins.get("listeners")),
         (Some(SettingOrigin::File(..)), Some(SettingOrigin::Environment(_)))
@@ -474,7 +478,7 @@ fn peer_addresses(
         Some(both) => both,
         None => {
             let bind = address(PEER_LISTENER_SETTING)?;
-            (bind.ok_or_else(|| format!("{PEER_LISTENER_SETTING} must not be empty"))?, None)
+            (bind.ok_or(SettingError::EmptyPeerListener)?, None)
         }
     };
     let own_voter = voter.filter(|voter| voter.port == bind.port);

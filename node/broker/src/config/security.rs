@@ -8,11 +8,37 @@ use super::{
 };
 use highwater_core::config::{BROKER, ConfigMap};
 use highwater_core::security::sasl::Mechanism;
-use highwater_core::security::{Authorizer, ListenerSettings, first_users, is_placeholder, jaas};
+use highwater_core::security::{
+    Authorizer, ListenerSettings, SaslSettingsError, first_users, is_placeholder, jaas,
+};
 use highwater_core::transport::PEER_LISTENER;
 
 pub(super) const JAAS_FILE: &str = "highwater.sasl.jaas.file";
 const JAAS_BYTES_MAX: usize = 1 << 20;
+
+/// An invalid SASL setting or secret.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SecuritySettingError {
+    #[error("the JAAS file {path}: {source}")]
+    JaasFile { path: String, source: JaasFileError },
+    #[error("listener {listener}: {source}")]
+    Sasl { listener: String, source: SaslSettingsError },
+    #[error("{name} is a placeholder that nothing has filled")]
+    Placeholder { name: &'static str },
+    #[error("{setting}: {0}", setting = first_users::SETTING)]
+    FirstUsers(#[from] first_users::FirstUserError),
+}
+
+/// The reason why the JAAS file has no usable entries for a listener.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum JaasFileError {
+    #[error("{0}")]
+    Unreadable(String),
+    #[error(transparent)]
+    Syntax(#[from] jaas::JaasError),
+    #[error("it has no section KafkaServer")]
+    NoServerSection,
+}
 
 /// Copies each SASL listener's section of the JAAS file into its `sasl.jaas.config` setting, unless that is
 /// already set, and validates the SASL settings of the client listeners. `java_properties` fills the file's
@@ -21,7 +47,7 @@ pub(super) fn prepare_sasl(
     fixed: &mut ConfigMap,
     listeners: &[Listener],
     java_properties: &ConfigMap,
-) -> Result<(), String> {
+) -> Result<(), SecuritySettingError> {
     let has_sasl = |name: &&String| ListenerSettings::from_static_config(fixed, name).protocol().has_sasl;
     let client_listeners = Vec::from_iter(listeners.iter().map(|listener| &listener.name).filter(has_sasl));
     let mut peer_listeners = Vec::from_iter(fixed.contains_key(LOGIN).then(|| PEER_LISTENER.to_owned()));
@@ -38,11 +64,11 @@ pub(super) fn prepare_sasl(
     for name in client_listeners.iter().copied().chain(&peer_listeners).chain(&http_ports) {
         let plain = ListenerSettings::from_static_config(fixed, name).with_mechanism(Mechanism::Plain);
         let (None, Some(path)) = (plain.find("sasl.jaas.config"), plain.text(JAAS_FILE)) else { continue };
-        let in_file = |reason: String| format!("the JAAS file {path}: {reason}");
+        let in_file = |source| SecuritySettingError::JaasFile { path: path.to_owned(), source };
         match jaas_section(path, name, java_properties).map_err(in_file)? {
             Some(entries) => drop(fixed.insert(plain.override_name("sasl.jaas.config"), entries)),
             None if client_listeners.contains(&name) => {
-                return Err(in_file("it has no section KafkaServer".to_owned()));
+                return Err(in_file(JaasFileError::NoServerSection));
             }
             None => {}
         }
@@ -50,31 +76,36 @@ pub(super) fn prepare_sasl(
     for name in client_listeners {
         ListenerSettings::from_static_config(fixed, name)
             .check_sasl()
-            .map_err(|reason| format!("listener {name}: {reason}"))?;
+            .map_err(|source| SecuritySettingError::Sasl { listener: name.clone(), source })?;
     }
     Ok(())
 }
 
-fn jaas_section(path: &str, listener: &str, java_properties: &ConfigMap) -> Result<Option<String>, String> {
-    let text = text::read_file(path.as_ref(), JAAS_BYTES_MAX, EncodingFallback::Latin1)?;
+fn jaas_section(
+    path: &str,
+    listener: &str,
+    java_properties: &ConfigMap,
+) -> Result<Option<String>, JaasFileError> {
+    let text = text::read_file(path.as_ref(), JAAS_BYTES_MAX, EncodingFallback::Latin1)
+        .map_err(JaasFileError::Unreadable)?;
     let own = jaas::section(&text, &format!("{}.KafkaServer", listener.to_lowercase()))?;
     let Some(entries) = own.or(jaas::section(&text, "KafkaServer")?) else { return Ok(None) };
     jaas::options(entries)?;
-    jaas::expand(entries, java_properties).map(Some)
+    Ok(Some(jaas::expand(entries, java_properties)?))
 }
 
 /// Validates the secrets in the node's static settings `fixed`. Rejects a `highwater.sasl.first.users` that
 /// cannot be parsed. Also rejects an admin password or delegation token secret that is an unfilled placeholder,
 /// since anyone could guess it.
-pub(super) fn check_secrets(fixed: &ConfigMap) -> Result<(), String> {
+pub(super) fn check_secrets(fixed: &ConfigMap) -> Result<(), SecuritySettingError> {
     for name in ["highwater.admin.password", "delegation.token.secret.key"] {
         debug_assert!(BROKER.definition(name).is_some_and(|definition| definition.is_sensitive()));
         if fixed.get(name).is_some_and(|value| is_placeholder(value)) {
-            return Err(format!("{name} is a placeholder that nothing has filled"));
+            return Err(SecuritySettingError::Placeholder { name });
         }
     }
     if let Some(text) = fixed.get(first_users::SETTING) {
-        first_users::parse(text, "").map_err(|error| format!("{}: {error}", first_users::SETTING))?;
+        first_users::parse(text, "")?;
     }
     Ok(())
 }

@@ -8,9 +8,18 @@ use toml_parser::{ParseError, Source};
 /// The maximum nesting depth of TOML arrays and inline tables. No setting needs deep nesting.
 const DEPTH_MAX: u32 = 16;
 
+/// The reason why a TOML file yields no settings.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum TomlFileError {
+    #[error("{source}{hint}")]
+    Syntax { source: Box<toml::de::Error>, hint: &'static str },
+    #[error("{name} wants text, a number, a boolean or a list")]
+    UnsupportedValue { name: String },
+}
+
 /// Parses a TOML file into pairs of dotted setting name and value in Kafka's text format, with arrays joined by
 /// commas.
-pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
+pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, TomlFileError> {
     let table = text.parse::<toml::Table>().or_else(|error| {
         let Some(text) = with_qualified_names(text) else { return Err(error) };
         text.parse().map_err(|other: toml::de::Error| {
@@ -19,7 +28,10 @@ pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
             if other.message() == error.message() { error } else { other }
         })
     });
-    let table = table.map_err(|error| format!("{error}{}", invisible_character_hint(text, &error)))?;
+    let table = table.map_err(|error| TomlFileError::Syntax {
+        hint: invisible_character_hint(text, &error),
+        source: Box::new(error),
+    })?;
     let mut entries = Vec::new();
     flatten("", &Value::Table(table), &mut entries)?;
     Ok(entries)
@@ -91,7 +103,7 @@ fn with_qualified_names(text: &str) -> Option<String> {
     Some(rewritten)
 }
 
-fn flatten(name: &str, value: &Value, entries: &mut Vec<(String, String)>) -> Result<(), String> {
+fn flatten(name: &str, value: &Value, entries: &mut Vec<(String, String)>) -> Result<(), TomlFileError> {
     let Value::Table(table) = value else {
         entries.push((name.to_owned(), value_to_text(name, value)?));
         return Ok(());
@@ -105,7 +117,7 @@ fn flatten(name: &str, value: &Value, entries: &mut Vec<(String, String)>) -> Re
     Ok(())
 }
 
-fn value_to_text(name: &str, value: &Value) -> Result<String, String> {
+fn value_to_text(name: &str, value: &Value) -> Result<String, TomlFileError> {
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Integer(number) => Ok(number.to_string()),
@@ -116,7 +128,7 @@ fn value_to_text(name: &str, value: &Value) -> Result<String, String> {
             Ok(items?.join(","))
         }
         Value::Table(_) | Value::Datetime(_) => {
-            Err(format!("{name} wants text, a number, a boolean or a list"))
+            Err(TomlFileError::UnsupportedValue { name: name.to_owned() })
         }
     }
 }
@@ -168,13 +180,17 @@ mod tests {
 
     #[test]
     fn parse_error_points_at_the_actual_problem() {
-        let error = parse("log = 1\nlog.dirs = '/a'\nnode.id = ").expect_err("a value is missing");
+        let error =
+            parse("log = 1\nlog.dirs = '/a'\nnode.id = ").expect_err("a value is missing").to_string();
         assert!(error.contains("line 3"), "{error}");
-        let error = parse("log = 1\nlog.dirs = '/a'\nlog.dirs = '/b'").expect_err("the key is duplicated");
+        let error = parse("log = 1\nlog.dirs = '/a'\nlog.dirs = '/b'")
+            .expect_err("the key is duplicated")
+            .to_string();
         assert!(error.contains("line 3") && error.contains("duplicate key"), "{error}");
-        let error = parse("log.dirs = /a").expect_err("no quotes");
+        let error = parse("log.dirs = /a").expect_err("no quotes").to_string();
         assert!(error.contains("log.dirs = /a"), "{error}");
-        let error = parse("node.id =\u{a0}3").expect_err("a no-break space is not TOML whitespace");
+        let error =
+            parse("node.id =\u{a0}3").expect_err("a no-break space is not TOML whitespace").to_string();
         assert!(error.contains("no-break space"), "{error}");
         assert!(parse(&format!("a = 1\na.b = {}", "[".repeat(100_000))).is_err());
     }

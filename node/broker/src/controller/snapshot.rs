@@ -8,13 +8,14 @@
 
 use crate::storage::disk::{Disk, OpenMode, read_all, read_exact_at, replace_file};
 use bytes::Bytes;
-use highwater_core::batch::{self, BatchBuilder, Codec};
+use highwater_core::batch::{self, BatchBuilder, BatchError, Codec};
 pub(super) use highwater_core::cell::quorum::LoadedSnapshot;
 use highwater_core::cell::quorum::SnapshotToWrite;
 use highwater_core::ids::{LeaderEpoch, Offset};
-use highwater_core::metadata::{MetadataImage, Record};
+use highwater_core::metadata::{MetadataImage, Record, RecordError};
 use highwater_core::quorum::{
-    ControlRecord, Lineage, LogBatch, SnapshotHeader, SnapshotId, control_batch, control_records,
+    BadControlBatch, ControlRecord, Lineage, LogBatch, SnapshotHeader, SnapshotId, control_batch,
+    control_records,
 };
 use highwater_core::time::Timestamp;
 use std::io;
@@ -114,18 +115,37 @@ pub(super) fn read(disk: &dyn Disk, path: &Path, id: SnapshotId) -> io::Result<L
         .map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {cause}", path.display())))
 }
 
-pub(super) fn decode(bytes: Bytes, id: SnapshotId) -> Result<LoadedSnapshot, String> {
+/// The reason why bytes are not a valid snapshot.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SnapshotDecodeError {
+    #[error("a batch's checksum is wrong")]
+    Checksum,
+    #[error("something follows its end")]
+    TrailingData,
+    #[error("its name does not match its contents")]
+    WrongEndOffset,
+    #[error("it is cut off")]
+    Truncated,
+    #[error(transparent)]
+    ControlBatch(#[from] BadControlBatch),
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+}
+
+pub(super) fn decode(bytes: Bytes, id: SnapshotId) -> Result<LoadedSnapshot, SnapshotDecodeError> {
     let mut records = Vec::new();
     let mut voters = None;
     let mut lineage = Lineage::unknown_before(id);
     let mut is_complete = false;
     for batch in LogBatch::split(bytes) {
-        let batch = batch.map_err(|_| "a batch's checksum is wrong".to_owned())?;
+        let batch = batch.map_err(|_| SnapshotDecodeError::Checksum)?;
         if is_complete {
-            return Err("something follows its end".to_owned());
+            return Err(SnapshotDecodeError::TrailingData);
         }
         if batch.header.attributes.is_control() {
-            for (_, control) in control_records(&batch.bytes).map_err(|error| error.to_string())? {
+            for (_, control) in control_records(&batch.bytes)? {
                 match control {
                     ControlRecord::Voters(set) => voters = Some(set).filter(|set| !set.is_empty()),
                     ControlRecord::Lineage(stored) => lineage = stored,
@@ -135,17 +155,17 @@ pub(super) fn decode(bytes: Bytes, id: SnapshotId) -> Result<LoadedSnapshot, Str
             }
             continue;
         }
-        for record in batch::records(&batch.bytes).map_err(|error| error.to_string())? {
-            let value = record.map_err(|error| error.to_string())?.value.unwrap_or_default();
-            records.push(Record::decode(&value).map_err(|error| error.to_string())?);
+        for record in batch::records(&batch.bytes)? {
+            let value = record?.value.unwrap_or_default();
+            records.push(Record::decode(&value)?);
         }
     }
     if lineage.tip().end != id.end {
-        return Err("its name does not match its contents".to_owned());
+        return Err(SnapshotDecodeError::WrongEndOffset);
     }
     match is_complete {
         true => Ok(LoadedSnapshot { image: MetadataImage::restore(&records, id.end), voters, lineage }),
-        false => Err("it is cut off".to_owned()),
+        false => Err(SnapshotDecodeError::Truncated),
     }
 }
 

@@ -12,7 +12,9 @@ use super::tokens::{SigningKey, TokenOutcome};
 use crate::config::{ADMIN_LISTENER, HTTP_LISTENER, HttpAccess};
 use crate::runtime::time_slicing::{TaskAborted, TimeSlicedPool, TimeSlicedTask};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::security::sasl::{AuthenticationContext, Mechanism, OAuthClaims, SaslExchange, SaslStep};
+use highwater_core::security::sasl::{
+    AuthenticationContext, Mechanism, OAuthClaims, SaslExchange, SaslStep, TokenRejection,
+};
 use highwater_core::security::scram::{Hash, ScramCredential};
 use highwater_core::security::{ANONYMOUS, Secret, quoted};
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -27,6 +29,20 @@ use tokio::sync::oneshot;
 /// The client id under which quotas apply to callers of the HTTP port. It is also the prefix of the ids of the
 /// node's internal clients for those callers.
 pub const HTTP_CLIENT_ID: &str = "highwater-http";
+
+/// The reason why an HTTP client's credentials are rejected. The messages are safe to show to the client.
+#[derive(Debug, thiserror::Error)]
+enum CredentialsRejection {
+    #[error("the user name or the password is wrong")]
+    WrongPassword,
+    #[error(
+        "this port cannot verify tokens; send none, or start the node with OAUTHBEARER in \
+         {prefix}sasl.enabled.mechanisms"
+    )]
+    TokensDisabled { prefix: String },
+    #[error(transparent)]
+    Token(TokenRejection),
+}
 
 /// The credentials from an HTTP `Authorization` header.
 pub enum HttpCredentials {
@@ -305,8 +321,7 @@ impl NodeSecurity {
         })
     }
 
-    /// Checks a password against the offered PLAIN and SCRAM mechanisms. Returns the matching account, or an
-    /// error message that is safe to show to the client.
+    /// Checks a password against the offered PLAIN and SCRAM mechanisms. Returns the matching account.
     async fn check_password(
         &self,
         pool: &TimeSlicedPool,
@@ -314,7 +329,7 @@ impl NodeSecurity {
         offered: &[(&str, Mechanism)],
         user: &str,
         password: &str,
-    ) -> Result<AuthenticatedAccount, String> {
+    ) -> Result<AuthenticatedAccount, CredentialsRejection> {
         let mut hashes = SortedSet::new();
         for (listener, mechanism) in offered {
             match mechanism {
@@ -355,7 +370,7 @@ impl NodeSecurity {
                 return Ok(AuthenticatedAccount::Scram { hash: account.0, user: user.to_owned() });
             }
         }
-        Err("the user name or the password is wrong".to_owned())
+        Err(CredentialsRejection::WrongPassword)
     }
 
     fn is_valid_plain_password(
@@ -386,7 +401,7 @@ impl NodeSecurity {
         access: &HttpAccess,
         offered: &[(&str, Mechanism)],
         token: &str,
-    ) -> Result<Result<(HttpLogin, LoginMethod), String>, RegistryApiError> {
+    ) -> Result<Result<(HttpLogin, LoginMethod), CredentialsRejection>, RegistryApiError> {
         let listeners = offered.iter().filter(|(_, mechanism)| *mechanism == Mechanism::OAuthBearer);
         let validators = Vec::from_iter(
             listeners.filter_map(|(listener, _)| self.bearer_validators.lock().get(*listener).cloned()),
@@ -396,10 +411,7 @@ impl NodeSecurity {
                 ADMIN_LISTENER => String::new(),
                 port => format!("listener.name.{}.", port.to_ascii_lowercase()),
             };
-            return Ok(Err(format!(
-                "this port cannot verify tokens; send none, or start the node with OAUTHBEARER in \
-                 {prefix}sasl.enabled.mechanisms"
-            )));
+            return Ok(Err(CredentialsRejection::TokensDisabled { prefix }));
         }
         let login = match self.verify_token(&validators, token).await {
             TokenOutcome::Accepted(claims, key) if access.port == HTTP_LISTENER => {
@@ -415,7 +427,7 @@ impl NodeSecurity {
                 return Err(RegistryApiError::new(RegistryErrorCode::Internal, message));
             }
         };
-        Ok(login.map_err(|rejection| rejection.to_string()))
+        Ok(login.map_err(CredentialsRejection::Token))
     }
 
     fn token_login(&self, claims: OAuthClaims, key: SigningKey) -> (HttpLogin, LoginMethod) {

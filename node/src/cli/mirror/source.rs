@@ -11,7 +11,9 @@ use highwater_mirror_link::SourceDial;
 use highwater_mirror_link::source::{REQUEST_TIMEOUT, SourceClient, request_timeout};
 use highwater_operations::CliError;
 use highwater_registry_client::REGISTRY_SETTINGS;
+use highwater_security::error::CertificateStoreError;
 use highwater_security::{SecureDial, inline_stores};
+use std::fmt::Display;
 use std::path::PathBuf;
 
 const JAAS: &str = "sasl.jaas.config";
@@ -130,9 +132,9 @@ impl SourceAccess {
         let protocol = self.dial.protocol();
         settings.retain(|name, _| protocol.has_tls || !name.starts_with("ssl."));
         settings.retain(|name, _| protocol.has_sasl || !name.starts_with("sasl."));
-        inline_stores(&mut settings).map_err(usage_error)?;
+        inline_stores(&mut settings).map_err(|error| usage_error(error.to_string()))?;
         if let Some(entry) = settings.get_mut(JAAS) {
-            inline_jaas(entry).map_err(|reason| usage_error(format!("{JAAS}: {reason}")))?;
+            inline_jaas(entry, &self.origin)?;
         }
         if has_registry {
             settings.extend(
@@ -145,10 +147,11 @@ impl SourceAccess {
 }
 
 /// The trust store for an OAuth provider is named among the options of the login module.
-fn inline_jaas(entry: &mut String) -> Result<(), String> {
-    let mut options = jaas::options(entry)?;
+fn inline_jaas(entry: &mut String, origin: &str) -> Result<(), CliError> {
+    let usage_error = |reason: &dyn Display| CliError::usage(format!("{origin}: {JAAS}: {reason}"));
+    let mut options = jaas::options(entry).map_err(|error| usage_error(&error))?;
     if options.keys().any(|name| name.ends_with(".location")) {
-        inline_stores(&mut options)?;
+        inline_stores(&mut options).map_err(|error| usage_error(&error))?;
         let option =
             |(name, value): (&String, &String)| format!(" {}={}", jaas::quote(name), jaas::quote(value));
         *entry = format!("LoginModule required{};", String::from_iter(options.iter().map(option)));
@@ -156,7 +159,7 @@ fn inline_jaas(entry: &mut String) -> Result<(), String> {
     Ok(())
 }
 
-fn inline_registry(mut settings: ConfigMap) -> Result<ConfigMap, String> {
+fn inline_registry(mut settings: ConfigMap) -> Result<ConfigMap, CertificateStoreError> {
     let mut trust = ConfigMap::new();
     settings.retain(|name, value| match name.strip_prefix(REGISTRY_PREFIX) {
         Some(name) if name.starts_with("ssl.") => {

@@ -24,7 +24,7 @@ pub(in crate::api) fn describe(call: RequestCall<'_>, request: DescribeAclsReque
     let filter = match AclFilter::from_describe_request(request) {
         _ if !call.broker.has_acls() => return reject_without_authorizer(call),
         Ok(filter) => filter,
-        Err(reason) => return call.reject(ErrorCode::InvalidRequest, reason),
+        Err(error) => return call.reject(ErrorCode::InvalidRequest, error.to_string()),
     };
     let image = cluster.metadata().image();
     let matching =

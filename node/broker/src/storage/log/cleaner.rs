@@ -35,12 +35,13 @@ use super::segment::{
 };
 use super::{CleanerTransactionState, Log, LogConfig};
 use bytes::Bytes;
-use highwater_core::batch::{BatchBuilder, BatchHeader, Record, records};
+use highwater_core::batch::{BatchBuilder, BatchError, BatchHeader, Record, records};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::journal::LogPosition;
 use highwater_core::replica::ProducerBatches;
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -451,7 +452,7 @@ impl CleaningPass {
             }
             ScannedBatch::Invalid(fault) => {
                 let (position, offset) = (batches.position, batches.offset);
-                Err(source.corrupt(position, offset, fault.to_string()))
+                Err(source.corrupt(position, offset, fault))
             }
             ScannedBatch::End => {
                 self.map_end = self.map_end.max(source.end);
@@ -546,7 +547,7 @@ impl CleaningPass {
             }
             ScannedBatch::Invalid(fault) => {
                 let (position, offset) = (batches.position, batches.offset);
-                Err(source.corrupt(position, offset, fault.to_string()))
+                Err(source.corrupt(position, offset, fault))
             }
             ScannedBatch::End => {
                 copy.batches = None;
@@ -564,7 +565,7 @@ impl CleaningPass {
         header: &BatchHeader,
         bytes: &Bytes,
         is_last: bool,
-    ) -> Result<Option<(BatchHeader, Bytes)>, String> {
+    ) -> Result<Option<(BatchHeader, Bytes)>, BatchError> {
         let must_retain = is_last || self.rules.producer_batches.contains(header);
         let is_obsolete_marker = self.transactions.observe(header) && !must_retain;
         if (header.attributes.is_control() && !is_obsolete_marker) || header.base_offset >= self.map_end {
@@ -574,8 +575,8 @@ impl CleaningPass {
         let is_aborted = self.transactions.aborted.contains(header);
         let mut retained = Vec::new();
         let mut count = 0;
-        for record in records(bytes).map_err(|e| e.to_string())? {
-            let record = record.map_err(|e| e.to_string())?;
+        for record in records(bytes)? {
+            let record = record?;
             count += 1;
             let is_retained = if is_obsolete_marker {
                 !is_expired
@@ -628,8 +629,8 @@ impl SourceSegment {
         Ok(BatchScanner::with_read_size(handle, 0, self.size, (self.base, epoch), BATCHES_WINDOW_BYTES))
     }
 
-    fn corrupt(&self, position: u64, offset: Offset, cause: String) -> LogError {
-        LogError::Corrupt(Corruption { path: self.file.path(), position, offset, cause })
+    fn corrupt(&self, position: u64, offset: Offset, cause: impl fmt::Display) -> LogError {
+        LogError::Corrupt(Corruption { path: self.file.path(), position, offset, cause: cause.to_string() })
     }
 }
 
@@ -643,11 +644,11 @@ fn next_batch<'a>(
 }
 
 /// Returns the key and offset of each record in `batch` that has a key.
-fn keys(batch: &[u8]) -> Result<Vec<(Bytes, Offset)>, String> {
+fn keys(batch: &[u8]) -> Result<Vec<(Bytes, Offset)>, BatchError> {
     let batch = Bytes::copy_from_slice(batch);
     let mut keys = Vec::new();
-    for record in records(&batch).map_err(|e| e.to_string())? {
-        let record = record.map_err(|e| e.to_string())?;
+    for record in records(&batch)? {
+        let record = record?;
         if let Some(key) = record.key {
             keys.push((key, record.offset));
         }

@@ -120,7 +120,9 @@ fn reaches_credentials(config: &NodeConfig, setting: &str) -> Option<bool> {
         "sasl.oauthbearer.allow.unverified.issuer" | HOST_CHECK => return None,
         _ if setting.starts_with(OAUTH) => "probe",
         _ if setting.starts_with("ssl.") && !setting.ends_with(".password") => {
-            return Some(NodeCredentials::load(config, &[]).is_err_and(|error| error.contains(setting)));
+            return Some(
+                NodeCredentials::load(config, &[]).is_err_and(|error| error.to_string().contains(setting)),
+            );
         }
         _ => return None,
     };
