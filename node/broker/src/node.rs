@@ -43,7 +43,7 @@ use crate::share::ShareService;
 use crate::start::bootstrap::new_cluster_id;
 use crate::storage::log::{DataDir, LogError};
 use crate::storage::metered::DiskMeter;
-use crate::tiering::{BackupRequests, StoreTasks};
+use crate::tiering::{BackupRequests, Bucket, StoreTasks};
 use crate::view::NodeView;
 use highwater_core::config::{BrokerConfig, ConfigMap};
 use highwater_core::ids::{BrokerId, Offset};
@@ -67,6 +67,7 @@ pub struct Node {
     weak_self: Weak<Node>,
     config: NodeSetup,
     shell: Arc<PartitionShell>,
+    bucket: Arc<Bucket>,
     data_dir: Arc<DataDir>,
     checkpoints: Checkpoints,
     view: Arc<NodeView>,
@@ -179,6 +180,11 @@ impl Node {
     /// Spawns a task on the node's runtime. Can be called from any thread.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.runtime.spawn(task);
+    }
+
+    /// Returns the node's access to the object store of tiered storage.
+    pub const fn bucket(&self) -> &Arc<Bucket> {
+        &self.bucket
     }
 
     /// Returns the services that all partitions of this node share: clock, timers, workers, peer connections
@@ -490,15 +496,15 @@ impl ControllerHost for Node {
                     if let Some(address) = peer_address(registration) {
                         self.controller.update_voter_address(*id, &address);
                     }
-                    self.shell.bucket.recheck_ownership();
+                    self.bucket.recheck_ownership();
                 }
                 Record::Feature { .. } | Record::StoreMark { .. } | Record::Restored { .. } => {
-                    self.shell.bucket.recheck_ownership();
+                    self.bucket.recheck_ownership();
                 }
                 _ => {}
             }
         }
-        self.shell.bucket.update_lease_from_metadata(image, &self.controller);
+        self.bucket.update_lease_from_metadata(image, &self.controller);
         let mut changes = MetadataChanges::from_records(&committed.records, self.id());
         changes.has_settings_change |= image.has_agreed_settings_changed(&previous);
         changes.add_inherited_durability(&previous, image);
@@ -518,7 +524,7 @@ impl ControllerHost for Node {
             let topic_ids = image.topics().map(|topic| topic.id);
             planted!(ReplicasFollowDefaults, (), changes.reconfigured_topics.extend(topic_ids));
             self.replication.configure(&self.broker_config());
-            self.shell.bucket.configure(&self.broker_config().tiering);
+            self.bucket.configure(&self.broker_config().tiering);
         }
         for id in changes.reconfigured_topics {
             self.replicas.configure_topic(image, id);
@@ -552,7 +558,7 @@ impl ControllerHost for Node {
             );
         }
         self.record_voter_addresses();
-        self.shell.bucket.recheck_ownership();
+        self.bucket.recheck_ownership();
         self.mirrors().refresh();
     }
 
@@ -561,8 +567,8 @@ impl ControllerHost for Node {
         self.membership.controller_changed();
         self.forwarder.controller_changed();
         self.mirrors().refresh();
-        self.shell.bucket.update_lease_from_metadata(&self.image(), &self.controller);
-        self.shell.bucket.recheck_ownership();
+        self.bucket.update_lease_from_metadata(&self.image(), &self.controller);
+        self.bucket.recheck_ownership();
     }
 
     fn on_history_conflict(&self, peer: BrokerId) {

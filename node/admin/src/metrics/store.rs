@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 impl MetricsWriter<'_> {
     pub(super) fn store(&mut self, node: &Node) -> fmt::Result {
-        let bucket = &node.shell().bucket;
+        let bucket = node.bucket();
         if !bucket.is_configured() {
             return Ok(());
         }
@@ -118,7 +118,7 @@ impl MetricsWriter<'_> {
     }
 
     fn backups(&mut self, node: &Node) -> fmt::Result {
-        let status = node.shell().bucket.backup_status();
+        let status = node.bucket().backup_status();
         let lag = status.stale_since.map_or(0.0, |since| node.clock().mono().since(since).as_secs_f64());
         let help = "Age of the oldest metadata change that has not been backed up, or 0 if the backup is \
             up to date";

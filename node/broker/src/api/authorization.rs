@@ -505,7 +505,7 @@ impl<'a> MetadataAccess<'a> {
 
     /// Returns the object store, for validating tiering settings against it.
     pub(super) fn bucket(self) -> &'a Bucket {
-        &self.0.shell().bucket
+        self.0.bucket()
     }
 
     pub(super) fn backups(self) -> &'a Arc<crate::tiering::BackupRequests> {
@@ -635,7 +635,7 @@ impl<'a> ClusterAccess<'a> {
     }
 
     pub(super) fn bucket(self) -> &'a Bucket {
-        &self.0.shell().bucket
+        self.0.bucket()
     }
 
     pub(super) fn mirrors(self) -> &'a Arc<crate::mirrors::MirrorService> {

@@ -80,7 +80,7 @@ fn activity(node: &Node) -> BrokerActivity {
         connections: read(&counters.connections),
         produced_bytes: read(&counters.bytes_in),
         fetched_bytes: read(&counters.bytes_out),
-        store_trouble: node.shell().bucket.fault_message().unwrap_or_default(),
+        store_trouble: node.bucket().fault_message().unwrap_or_default(),
         release: env!("CARGO_PKG_VERSION").to_owned(),
     }
 }

@@ -13,6 +13,7 @@ mod foreign;
 mod http;
 mod http_access;
 mod images;
+mod initial_controller;
 mod listener_access;
 mod listeners;
 mod loader;
@@ -29,6 +30,7 @@ pub use explain::{SettingExplanation, TopicSetting, explain, group_settings, top
 pub use highwater_input::{CLIENT_PORT, HostPort, text};
 pub use http::HttpSettings;
 pub use http_access::{HttpAccess, SaslSource};
+pub use initial_controller::{InitialController, InitialControllerError};
 pub use listener_access::{
     ADMIN_LISTENER, HTTP_LISTENER, ListenerAccessTable, PortAccess, PortKind, SCHEMAS_LISTENER,
 };
@@ -40,7 +42,6 @@ pub use roles::Roles;
 pub(crate) use setting_usage::ISSUER_REMEDY;
 pub use setting_usage::SettingUsage;
 
-use crate::controller::InitialController;
 use highwater_core::config::{
     BROKER, BrokerConfig, ConfigLayers, ConfigMap, LISTENER_LIMITS, ResolvedValue, SupportLevel, parse_long,
     split_list,

@@ -5,8 +5,7 @@
 //! through `highwater.peer.listener`, which defaults to the first of those listeners.
 
 use super::listeners::{self, ListenerSettingError};
-use super::{Roles, effective};
-use crate::controller::InitialController;
+use super::{InitialController, Roles, effective};
 use highwater_core::config::{ConfigMap, split_list};
 use highwater_core::ids::BrokerId;
 use highwater_input::HostPort;

@@ -46,7 +46,7 @@ mod state;
 mod vote_file;
 mod votes;
 
-pub use bootstrap::{InitialController, InitialControllerError};
+pub use crate::config::{InitialController, InitialControllerError};
 pub(crate) use disk_worker::QuorumDiskWorker;
 pub use error::MetadataError;
 pub use highwater_core::cell::quorum::NotController;

@@ -29,7 +29,7 @@ impl Node {
     /// Returns the remaining lifetime of this node's certificates, and the lag of its metadata backups.
     pub fn health_gauges(&self) -> NodeGauges {
         let now = self.clock().now();
-        let backup_stale_since = self.shell().bucket.backup_status().stale_since;
+        let backup_stale_since = self.bucket().backup_status().stale_since;
         NodeGauges {
             certificate_seconds_left: self
                 .security()

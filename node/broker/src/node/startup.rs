@@ -151,7 +151,6 @@ impl Node {
             ),
             rolled,
             cold: ColdReader::new(clock.clone(), &view.broker_config().tiering),
-            bucket: Bucket::new(open_store, &clock, &view.broker_config().tiering),
             upload_queue: UploadQueue::default(),
             traffic: TrafficByTopic::default(),
             integrity: IntegrityStats::default(),
@@ -159,6 +158,7 @@ impl Node {
             log_limiter: Mutex::default(),
         });
         let broker_config = view.broker_config();
+        let bucket = Bucket::new(open_store, &clock, &broker_config.tiering);
         let sessions = FetchSessionLimits {
             sessions_max: usize::try_from(broker_config.fetch_sessions_max).unwrap_or(0),
             ..FetchSessionLimits::default()
@@ -212,7 +212,7 @@ impl Node {
                 membership: membership.clone(),
                 replicas: replicas.clone(),
             });
-            let store_maintenance = StoreMaintenance::new(&shell, &view, &controller, &data_dir);
+            let store_maintenance = StoreMaintenance::new(&shell, &bucket, &view, &controller, &data_dir);
             let store_tasks = Arc::<StoreTasks>::default();
             let registry = (&schemas, open_registry);
             let mirror_host = mirrors::BrokerMirrorHost::new(
@@ -259,6 +259,7 @@ impl Node {
                 store_tasks,
                 config,
                 shell,
+                bucket,
                 view,
                 controller,
                 data_dir,
@@ -307,6 +308,7 @@ impl Node {
         let shell = &self.shell;
         let uploads = UploadDriver::new(
             shell.clone(),
+            self.bucket.clone(),
             self.view.clone(),
             self.membership.clone(),
             self.data_dir.clone(),
@@ -372,7 +374,7 @@ impl Node {
         let tasks = [
             tokio::spawn(async move { timers.run().await }),
             control.spawn(async move { control_timers.run().await }),
-            tokio::spawn(run_cold_reads(shell.clone(), self.view.clone())),
+            tokio::spawn(run_cold_reads(shell.clone(), self.bucket.clone(), self.view.clone())),
             control.spawn(self.disk_monitor.task()),
         ];
         self.background_tasks.lock().extend(tasks);

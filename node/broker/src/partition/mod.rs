@@ -129,8 +129,6 @@ pub struct PartitionShell {
     pub rolled: RolledPartitions,
     /// The partitions whose recovery point the maintenance worker should advance.
     pub grown: GrownPartitions,
-    /// The node's access to the object store of tiered storage.
-    pub bucket: Arc<crate::tiering::Bucket>,
     /// The partitions that wait for their turn to upload records to the object store.
     pub upload_queue: UploadQueue,
     /// Reads records that exist only in the object store.

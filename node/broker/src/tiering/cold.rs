@@ -4,6 +4,7 @@
 //! Readers call the machine while they hold a fetch's lock, and waking a fetch needs the same lock. So readers
 //! only notify a single task, which carries out all effects.
 
+use super::bucket::Bucket;
 use super::cold_responses::UnsentResponses;
 use crate::forward::Responder;
 use crate::partition::PartitionShell;
@@ -153,14 +154,14 @@ impl ColdReader {
 /// The task that serves reads of records that exist only in the object store. It sends GET requests, wakes the
 /// fetches that wait for their results, logs damaged objects and disconnects stalled clients, until it is
 /// dropped.
-pub(crate) async fn run(shell: Arc<PartitionShell>, view: Arc<NodeView>) {
+pub(crate) async fn run(shell: Arc<PartitionShell>, bucket: Arc<Bucket>, view: Arc<NodeView>) {
     let cold = &shell.cold;
     loop {
         let (effects, next) = cold.poll(ColdSettings::from_config(&view.broker_config().tiering));
         for effect in effects {
             match effect {
                 ColdReadEffect::Get(request) => {
-                    let store = shell.bucket.store();
+                    let store = bucket.store();
                     if store.is_none() {
                         log_missing_store(&shell);
                     }
@@ -172,7 +173,7 @@ pub(crate) async fn run(shell: Arc<PartitionShell>, view: Arc<NodeView>) {
                     }
                 }
                 ColdReadEffect::Damaged(damage) => {
-                    shell.bucket.count_damage();
+                    bucket.count_damage();
                     log_damage(&view, &damage);
                 }
             }

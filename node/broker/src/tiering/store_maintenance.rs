@@ -33,12 +33,13 @@ pub(crate) struct StoreMaintenance {
 impl StoreMaintenance {
     pub(crate) fn new(
         shell: &PartitionShell,
+        bucket: &Arc<Bucket>,
         view: &Arc<NodeView>,
         controller: &Arc<ControllerCell>,
         data_dir: &DataDir,
     ) -> Self {
         Self {
-            bucket: shell.bucket.clone(),
+            bucket: bucket.clone(),
             view: view.clone(),
             controller: controller.clone(),
             jobs: shell.jobs.clone(),

@@ -4,6 +4,7 @@
 //! tokio task, which ends when the uploader becomes idle. All uploaders share the chunk memory, the upload rate
 //! limit and one disk worker. Producers never wait for any of these.
 
+use super::bucket::Bucket;
 use super::tasks::StoreTasks;
 use super::upload_queue::{UploadLimits, UploadQueue};
 use crate::partition::{Partition, PartitionShell, UploaderEnvironment};
@@ -29,6 +30,7 @@ const RUNS_PER_YIELD: usize = 64;
 #[derive(Debug)]
 pub(crate) struct UploadDriver {
     shell: Arc<PartitionShell>,
+    bucket: Arc<Bucket>,
     view: Arc<NodeView>,
     membership: Arc<BrokerMembership>,
     data_dir: Arc<DataDir>,
@@ -42,12 +44,14 @@ impl UploadDriver {
     /// Creates the driver, which does nothing until [`UploadDriver::run`] is started.
     pub(crate) fn new(
         shell: Arc<PartitionShell>,
+        bucket: Arc<Bucket>,
         view: Arc<NodeView>,
         membership: Arc<BrokerMembership>,
         data_dir: Arc<DataDir>,
     ) -> Arc<Self> {
         Arc::new(Self {
             shell,
+            bucket,
             view,
             membership,
             data_dir,
@@ -72,7 +76,7 @@ impl UploadDriver {
     pub(crate) async fn run(self: Arc<Self>, seed: u64, tasks: Arc<StoreTasks>) {
         let clock = self.shell.clock.clone();
         let mut seeds = SplitMix64::new(seed);
-        let mut bucket_changes = self.shell.bucket.changed();
+        let mut bucket_changes = self.bucket.changed();
         let mut round_at = clock.mono();
         loop {
             if self.queue().take_round_request() || round_at <= clock.mono() {
@@ -161,7 +165,7 @@ impl UploadDriver {
                 topic.is_internal(),
                 &self.view.broker_config().tiering,
             ),
-            generation: self.shell.bucket.generation(),
+            generation: self.bucket.generation(),
             metadata_offset: image.offset(),
             ageing_time: self.shell.clock.ageing_time(),
             is_disk_nearly_full: self.is_disk_low.load(Ordering::Relaxed),
@@ -287,7 +291,7 @@ impl UploadDriver {
 
     fn store(&self) -> Result<Arc<dyn Store>, StoreError> {
         let reason = "this node has no object store to use: see highwater.tiering.url";
-        self.shell.bucket.store().ok_or_else(|| StoreError::new(StoreErrorKind::Rejected, reason))
+        self.bucket.store().ok_or_else(|| StoreError::new(StoreErrorKind::Rejected, reason))
     }
 
     /// Runs `work` on the disk worker and returns its result, or `None` if the node has stopped.
@@ -304,7 +308,7 @@ impl UploadDriver {
     /// debug level, because the store's alarm reports it once for the entire node.
     fn log_failure(&self, partition: &Partition, failure: &UploaderError) {
         let (topic, number) = (partition.topic(), partition.id().partition.0);
-        let has_store = self.shell.bucket.store().is_some();
+        let has_store = self.bucket.store().is_some();
         let is_store_error = matches!(failure, UploaderError::Store(_));
         let is_waiting_to_lead =
             is_store_error && partition.inspect(|replica, _| replica.is_waiting_to_lead()).unwrap_or(false);
@@ -322,7 +326,7 @@ impl UploadDriver {
             return;
         }
         if matches!(failure, UploaderError::Object { .. }) {
-            self.shell.bucket.count_damage();
+            self.bucket.count_damage();
         }
         tracing::error!(%topic, partition = number, "the upload to tiered storage failed and will be retried: {failure}");
     }

@@ -66,7 +66,7 @@ impl StoreCheck {
             }
             Self::Works => {
                 // A script's first command after `ready` may be a tiered topic, which another cluster's store refuses.
-                let bucket = &node.shell().bucket;
+                let bucket = node.bucket();
                 let is_unknown = || {
                     bucket.is_configured() && bucket.ownership().is_none() && node.image().supports_pointers()
                 };

@@ -81,7 +81,7 @@ impl StoreRun<'_> {
 
     /// Whether the store handle of each running node satisfies `condition`.
     pub(super) fn all_nodes(&self, condition: impl Fn(&Bucket) -> bool) -> bool {
-        self.cluster.machines.iter().filter_map(SimMachine::node).all(|node| condition(&node.shell().bucket))
+        self.cluster.machines.iter().filter_map(SimMachine::node).all(|node| condition(node.bucket()))
     }
 
     /// Waits until all running nodes may write to the store.
