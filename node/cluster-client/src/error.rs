@@ -69,6 +69,11 @@ impl CliError {
         Self::with_kind(ErrorKind::Usage, message)
     }
 
+    /// Wraps the error of a parser as an error of the kind [`ErrorKind::Usage`], with the same message.
+    pub fn invalid_input(source: impl Error + Send + Sync + 'static) -> Self {
+        Self::usage(&source).with_source(source)
+    }
+
     pub fn not_found(message: impl fmt::Display) -> Self {
         Self::with_kind(ErrorKind::NotFound, message)
     }

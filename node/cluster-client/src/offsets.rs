@@ -60,14 +60,14 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// Reads the value of a flag. The error says what is wrong with it.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    /// Parses `TOPIC` or `TOPIC:0,1`.
+    pub fn parse(text: &str) -> Result<Self, CliError> {
         let Some((topic, partitions)) = text.split_once(':') else {
             return Ok(Self { topic: text.to_owned(), partitions: Vec::new() });
         };
         let partitions = partitions.split(',').map(|number| match number.parse() {
             Ok(partition) if partition >= 0 => Ok(partition),
-            _ => Err(format!("{number:?} is no partition; write TOPIC or TOPIC:0,1")),
+            _ => Err(CliError::usage(format!("{number:?} is no partition; write TOPIC or TOPIC:0,1"))),
         });
         Ok(Self { topic: topic.to_owned(), partitions: partitions.collect::<Result<_, _>>()? })
     }
@@ -250,10 +250,10 @@ mod tests {
     #[test]
     fn scopes_are_read() {
         let scope = |topic: &str, partitions: &[i32]| {
-            Ok(Scope { topic: topic.to_owned(), partitions: partitions.to_vec() })
+            Some(Scope { topic: topic.to_owned(), partitions: partitions.to_vec() })
         };
-        assert_eq!(Scope::parse("orders"), scope("orders", &[]));
-        assert_eq!(Scope::parse("orders:0,2"), scope("orders", &[0, 2]));
+        assert_eq!(Scope::parse("orders").ok(), scope("orders", &[]));
+        assert_eq!(Scope::parse("orders:0,2").ok(), scope("orders", &[0, 2]));
         assert!(Scope::parse("orders:").is_err());
         assert!(Scope::parse("orders:-1").is_err());
     }

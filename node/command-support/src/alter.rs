@@ -5,6 +5,7 @@ pub use highwater_operations::configs::{BROKER, TOPIC, advice, alter, alter_one,
 use crate::dry_run::DryRunArgs;
 use clap::Args;
 use highwater_core::sorted::SortedMap;
+use highwater_operations::CliError;
 use highwater_protocol::messages::IncrementalAlterConfigsRequestAlterableConfig;
 use serde::Serialize;
 
@@ -61,9 +62,9 @@ impl Changes<'_> {
 }
 
 /// Reads `NAME=VALUE`.
-pub fn parse_setting(text: &str) -> Result<(String, String), String> {
+pub fn parse_setting(text: &str) -> Result<(String, String), CliError> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.to_owned())),
-        _ => Err("a setting is NAME=VALUE, such as retention.ms=3600000".to_owned()),
+        _ => Err(CliError::usage("a setting is NAME=VALUE, such as retention.ms=3600000")),
     }
 }

@@ -131,8 +131,7 @@ async fn reach_within(
     };
     let options = ClusterOptions { client, call_max: Duration::from_secs(20), ..ClusterOptions::default() };
     let protocol = dial.protocol();
-    let bootstrap =
-        &addresses_for(protocol, bootstrap).map_err(|cause| CliError::usage(format!("{flag}: {cause}")))?;
+    let bootstrap = &addresses_for(protocol, bootstrap).map_err(|error| error.context(flag))?;
     let cluster = Cluster::new(Route::Advertised(dial), bootstrap, options)
         .map_err(|error| CliError::usage(format!("{flag}: {error}")))?;
     let (started, mut backoff) = (Instant::now(), ReportBackoff::new());
@@ -159,7 +158,7 @@ async fn reach_within(
 }
 
 /// The addresses in `bootstrap`, for a client of this protocol.
-pub fn addresses_for(protocol: SecurityProtocol, bootstrap: &str) -> Result<String, String> {
+pub fn addresses_for(protocol: SecurityProtocol, bootstrap: &str) -> Result<String, CliError> {
     // As in Java, security.protocol decides, and a prefix such as `SSL://` is ignored. The prefix indicates a mistake
     // only if the protocol is the default.
     let words = bootstrap.split(',').map(|word| match word.split_once("://") {
@@ -170,16 +169,18 @@ pub fn addresses_for(protocol: SecurityProtocol, bootstrap: &str) -> Result<Stri
 }
 
 /// Normalizes a list of addresses, so that each has a host and a port.
-fn addresses(text: &str) -> Result<String, String> {
+fn addresses(text: &str) -> Result<String, CliError> {
     let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
     let addresses: Vec<String> = words
-        .map(|word| match HostPort::parse(word, Some(CLIENT_PORT))? {
-            HostPort { port: 0, .. } => Err(format!("nobody can connect to port 0 of '{word}'")),
+        .map(|word| match HostPort::parse(word, Some(CLIENT_PORT)).map_err(CliError::usage)? {
+            HostPort { port: 0, .. } => {
+                Err(CliError::usage(format!("nobody can connect to port 0 of '{word}'")))
+            }
             HostPort { host, port } if host.is_empty() => Ok(format!("localhost:{port}")),
             at => Ok(at.to_string()),
         })
         .collect::<Result<_, _>>()?;
-    if addresses.is_empty() { Err("no broker is named".to_owned()) } else { Ok(addresses.join(",")) }
+    if addresses.is_empty() { Err(CliError::usage("no broker is named")) } else { Ok(addresses.join(",")) }
 }
 
 fn unreachable(bootstrap: &str, flag: &str, protocol: SecurityProtocol, error: &ClientError) -> CliError {
@@ -260,7 +261,7 @@ mod tests {
             (":9093", "localhost:9093"),
             ("[::1]", "[::1]:9092"),
         ] {
-            assert_eq!(addresses(text).as_deref(), Ok(read), "{text}");
+            assert_eq!(addresses(text).unwrap(), read, "{text}");
         }
         for text in ["", ",", "a:0", "a b", "SSL://a:9093", "9092"] {
             assert!(addresses(text).is_err(), "{text}");

@@ -1,9 +1,10 @@
 //! Bytes that are hard to type, as kcat and C write them: `\n`, `\t`, `\x1f`.
 
+use highwater_operations::CliError;
 use std::str::Chars;
 
 /// Parses the escape sequence that follows a backslash.
-pub fn escape(chars: &mut Chars<'_>) -> Result<u8, String> {
+pub fn escape(chars: &mut Chars<'_>) -> Result<u8, CliError> {
     Ok(match chars.next() {
         Some('n') => b'\n',
         Some('t') => b'\t',
@@ -13,17 +14,19 @@ pub fn escape(chars: &mut Chars<'_>) -> Result<u8, String> {
         Some('x') => {
             let digits: String = chars.by_ref().take(2).collect();
             let byte = u8::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 2);
-            byte.ok_or_else(|| format!("\\x{digits}: two hexadecimal digits belong there"))?
+            byte.ok_or_else(|| CliError::usage(format!("\\x{digits}: two hexadecimal digits belong there")))?
         }
         other => {
             let other = other.map(String::from).unwrap_or_default();
-            return Err(format!("\\{other} is nothing; there are \\n \\t \\r \\0 \\\\ \\xNN"));
+            return Err(CliError::usage(format!(
+                "\\{other} is nothing; there are \\n \\t \\r \\0 \\\\ \\xNN"
+            )));
         }
     })
 }
 
 /// Parses a separator of at least one byte. A backslash that starts no escape sequence is literal.
-pub fn separator(text: &str) -> Result<Vec<u8>, String> {
+pub fn separator(text: &str) -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
@@ -36,7 +39,7 @@ pub fn separator(text: &str) -> Result<Vec<u8>, String> {
             _ => bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
-    if bytes.is_empty() { Err("a separator has at least one character".to_owned()) } else { Ok(bytes) }
+    if bytes.is_empty() { Err(CliError::usage("a separator has at least one character")) } else { Ok(bytes) }
 }
 
 #[cfg(test)]
@@ -54,7 +57,7 @@ mod tests {
             ("\\", b"\\"),
             ("\\|", b"\\|"),
         ] {
-            assert_eq!(separator(text).as_deref(), Ok(bytes), "{text}");
+            assert_eq!(separator(text).unwrap(), bytes, "{text}");
         }
         assert!(separator("").is_err());
     }

@@ -93,13 +93,12 @@ mod tests {
     use super::*;
     use std::path::PathBuf;
 
-    fn choose(log_dirs: Option<&Path>, default: &Path) -> Result<(PathBuf, Option<String>), String> {
+    fn choose(log_dirs: Option<&Path>, default: &Path) -> Result<(PathBuf, Option<String>), CliError> {
         let mut loader = ConfigLoader::new();
         if let Some(dir) = log_dirs {
             loader = loader.set_argument(&format!("log.dirs={}", dir.display()));
         }
-        let (loader, warning) =
-            apply(loader, default.to_str().unwrap()).map_err(|error| error.to_string())?;
+        let (loader, warning) = apply(loader, default.to_str().unwrap())?;
         Ok((loader.finish().unwrap().data_dir, warning))
     }
 
@@ -113,8 +112,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let default = root.path().join("default");
         let disk = root.path().join("disk");
-        assert_eq!(choose(None, &default), Ok((default.clone(), None)));
-        assert_eq!(choose(Some(&disk), &default), Ok((disk.clone(), None)));
+        assert_eq!(choose(None, &default).unwrap(), (default.clone(), None));
+        assert_eq!(choose(Some(&disk), &default).unwrap(), (disk.clone(), None));
 
         std::fs::create_dir_all(default.join("__cluster_metadata-0")).unwrap();
         for ignored in [&disk, Path::new("/disk1,/disk2")] {
@@ -124,16 +123,17 @@ mod tests {
         }
         let link = root.path().join("link");
         std::os::unix::fs::symlink(&default, &link).unwrap();
-        assert_eq!(choose(Some(&link), &default), Ok((default.clone(), None)));
+        assert_eq!(choose(Some(&link), &default).unwrap(), (default.clone(), None));
 
         add_node_data(&disk);
-        assert!(choose(Some(&disk), &default).unwrap_err().contains("both log.dirs"));
+        assert!(choose(Some(&disk), &default).unwrap_err().to_string().contains("both log.dirs"));
     }
 
     #[test]
     fn a_service_refuses_a_temporary_directory() {
-        let error =
-            choose(Some(Path::new("/tmp/kafka-logs")), Path::new("/nonexistent/highwater")).unwrap_err();
+        let error = choose(Some(Path::new("/tmp/kafka-logs")), Path::new("/nonexistent/highwater"))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("temporary directory"), "{error}");
     }
 }

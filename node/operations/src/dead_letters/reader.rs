@@ -45,11 +45,11 @@ pub struct Selection {
     message: Option<String>,
 }
 
-fn parse_position(text: &str) -> Result<(i32, i64), String> {
+fn parse_position(text: &str) -> Result<(i32, i64), CliError> {
     let position = text.split_once(':').and_then(|(partition, offset)| {
         Some((partition.trim().parse().ok()?, number::parse_offset(offset).ok()?))
     });
-    position.ok_or_else(|| format!("'{text}' is not PARTITION:OFFSET, such as 0:17"))
+    position.ok_or_else(|| CliError::usage(format!("'{text}' is not PARTITION:OFFSET, such as 0:17")))
 }
 
 /// A dead letter.

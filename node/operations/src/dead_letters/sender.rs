@@ -40,9 +40,9 @@ pub(super) struct RedriveSender {
     started_at: Instant,
     tried: u64,
     /// The partitions of each topic, or why the topic is unavailable.
-    topics: SortedMap<String, Result<SortedSet<PartitionIndex>, String>>,
+    topics: SortedMap<String, Result<SortedSet<PartitionIndex>, CliError>>,
     /// Partitions in which a delivery has timed out. Further records for them fail immediately.
-    timed_out: SortedMap<(String, PartitionIndex), String>,
+    timed_out: SortedMap<(String, PartitionIndex), CliError>,
 }
 
 impl RedriveSender {
@@ -107,8 +107,9 @@ impl RedriveSender {
         }
         for (dead_letter, error) in failed {
             if matches!(&error, SendError::Delivery(error) if error.cause == FailureCause::TimedOut) {
-                let lane = (dead_letter.from.topic.clone(), dead_letter.from.partition);
-                self.timed_out.insert(lane, send_error_text(&error));
+                let partition = (dead_letter.from.topic.clone(), dead_letter.from.partition);
+                self.timed_out
+                    .insert(partition, CliError::new(send_error_text(&error)).with_source(error.clone()));
             }
             record_failure(&dead_letter, send_error_text(&error), summary);
         }
@@ -138,8 +139,8 @@ impl RedriveSender {
         for dead_letter in dead_letters {
             let partition = match self.partition_for(&dead_letter).await {
                 Ok(partition) => partition,
-                Err(reason) => {
-                    record_failure(&dead_letter, reason, summary);
+                Err(error) => {
+                    record_failure(&dead_letter, error.to_string(), summary);
                     continue;
                 }
             };
@@ -198,35 +199,36 @@ impl RedriveSender {
     }
 
     /// Returns the source partition. If the topic no longer has it, returns `None` to partition the record by its key.
-    async fn partition_for(&mut self, dead_letter: &DeadLetter) -> Result<Option<PartitionIndex>, String> {
+    async fn partition_for(&mut self, dead_letter: &DeadLetter) -> Result<Option<PartitionIndex>, CliError> {
         let from = &dead_letter.from;
-        if let Some(reason) = self.timed_out.get(&(from.topic.clone(), from.partition)) {
-            return Err(reason.clone());
+        if let Some(error) = self.timed_out.get(&(from.topic.clone(), from.partition)) {
+            return Err(error.clone());
         }
         if !self.topics.contains_key(&from.topic) {
-            let found = self.look_up(&from.topic).await;
+            let found = self.fetch_partitions(&from.topic).await;
             self.topics.insert(from.topic.clone(), found);
         }
-        let partitions = self.topics[&from.topic].as_ref().map_err(String::clone)?;
+        let partitions = self.topics[&from.topic].as_ref().map_err(CliError::clone)?;
         Ok(Some(from.partition).filter(|partition| partitions.contains(partition)))
     }
 
-    async fn look_up(&self, topic: &str) -> Result<SortedSet<PartitionIndex>, String> {
-        // A broker that has just started may not know it yet.
+    async fn fetch_partitions(&self, topic: &str) -> Result<SortedSet<PartitionIndex>, CliError> {
+        let failed = |error: ClientError| CliError::call(topic, &error).with_message(error_text(&error));
+        // A broker that has just started may not know the topic yet.
         for _ in 0..3 {
             match self.cluster.refresh(Some(&[topic])).await {
                 Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) => {
                     tokio::time::sleep(Duration::from_millis(200)).await;
                 }
-                Err(error) if !error.is_retriable() => return Err(error_text(&error)),
+                Err(error) if !error.is_retriable() => return Err(failed(error)),
                 _ => {
                     let known = self.cluster.topic(topic).await;
-                    let known = known.map_err(|error| error_text(&error))?;
+                    let known = known.map_err(failed)?;
                     return Ok(known.partitions.keys().copied().collect());
                 }
             }
         }
-        Err("there is no such topic any more".to_owned())
+        Err(CliError::not_found("there is no such topic any more"))
     }
 }
 

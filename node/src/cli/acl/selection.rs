@@ -38,19 +38,21 @@ pub(in crate::cli) struct Selection {
     pub(super) hosts: Vec<String>,
 }
 
-fn parse_user(text: &str) -> Result<String, String> {
+fn parse_user(text: &str) -> Result<String, CliError> {
     match text.strip_prefix("User:").unwrap_or(text) {
-        "" => Err("the name is missing".to_owned()),
+        "" => Err(CliError::usage("the name is missing")),
         name => Ok(format!("User:{name}")),
     }
 }
 
 /// Also accepts Kafka's spelling `DescribeConfigs` and rpk's `describe_configs`.
-fn parse_operation(text: &str) -> Result<Operation, String> {
+fn parse_operation(text: &str) -> Result<Operation, CliError> {
     let normalize = |word: &str| word.trim().to_lowercase().replace(['-', '_'], "");
     let found =
         Operation::ALL.iter().copied().find(|operation| normalize(operation.name()) == normalize(text));
-    found.ok_or_else(|| format!("the operations are {}", format_operations(Operation::ALL.iter())))
+    found.ok_or_else(|| {
+        CliError::usage(format!("the operations are {}", format_operations(Operation::ALL.iter())))
+    })
 }
 
 fn format_operations<'a>(operations: impl Iterator<Item = &'a Operation>) -> String {

@@ -80,12 +80,12 @@ enum Change {
     Describe,
 }
 
-fn parse_level(text: &str) -> Result<(String, i16), String> {
+fn parse_level(text: &str) -> Result<(String, i16), CliError> {
     let parsed =
         text.split_once('=').and_then(|(name, level)| Some((name.trim(), level.trim().parse().ok()?)));
     match parsed {
         Some((name, level)) if !name.is_empty() && level >= 0 => Ok((name.to_owned(), level)),
-        _ => Err("write FEATURE=LEVEL, such as share.version=1".to_owned()),
+        _ => Err(CliError::usage("write FEATURE=LEVEL, such as share.version=1")),
     }
 }
 

@@ -93,8 +93,8 @@ fn moves(plan: Plan) -> Result<Vec<Move>, CliError> {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<Vec<(i32, Vec<i32>)>, String> {
-        let moves = find(text).and_then(moves).map_err(|error| error.to_string())?;
+    fn read(text: &str) -> Result<Vec<(i32, Vec<i32>)>, CliError> {
+        let moves = find(text).and_then(moves)?;
         Ok(moves.into_iter().map(|a| (a.index, a.replicas)).collect())
     }
 
@@ -106,19 +106,19 @@ mod tests {
 
     #[test]
     fn plans_are_read_as_kafkas_tool_prints_them() {
-        assert_eq!(read(&plan(3, "2,1")), Ok(vec![(3, vec![2, 1])]));
+        assert_eq!(read(&plan(3, "2,1")).unwrap(), vec![(3, vec![2, 1])]);
         assert_eq!(
-            read(r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1]}]}"#),
-            Ok(vec![(0, vec![1])])
+            read(r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1]}]}"#).unwrap(),
+            vec![(0, vec![1])]
         );
         let generated = format!(
             "Current partition replica assignment\n{}\n\nProposed partition reassignment configuration\n{}\n",
             plan(0, "1"),
             plan(0, "2")
         );
-        assert_eq!(read(&generated), Ok(vec![(0, vec![2])]));
+        assert_eq!(read(&generated).unwrap(), vec![(0, vec![2])]);
         let executed = format!("Current partition replica assignment\n\n{}\n\nSave this\n", plan(0, "1"));
-        assert_eq!(read(&executed), Ok(vec![(0, vec![1])]), "the way back");
+        assert_eq!(read(&executed).unwrap(), vec![(0, vec![1])], "the way back");
     }
 
     #[test]
@@ -136,7 +136,7 @@ mod tests {
                 "twice",
             ),
         ] {
-            let error = read(text).expect_err(text);
+            let error = read(text).expect_err(text).to_string();
             assert!(error.contains(reason), "{text}: {error}");
         }
     }

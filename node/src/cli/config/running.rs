@@ -1,6 +1,7 @@
 //! `highwater config get`, `set` and `unset`: settings of running brokers, topics and groups (KIP-226, KIP-339).
 
 use super::super::cluster::{BrokerResponses, each_broker};
+use crate::cli::backup::disabling;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::alter::{self, BROKER, TOPIC, parse_setting};
@@ -170,7 +171,7 @@ pub(super) fn run_set(args: &SetArgs, output: Output) -> Result<(), CliError> {
         [name, value] if !name.contains('=') => vec![(name.clone(), value.clone())],
         settings => {
             let parsed = settings.iter().map(|setting| parse_setting(setting));
-            parsed.collect::<Result<_, _>>().map_err(CliError::usage)?
+            parsed.collect::<Result<_, _>>()?
         }
     };
     let changes: Vec<_> = settings.iter().map(|(name, value)| alter::set(name, value.as_str())).collect();
@@ -205,6 +206,11 @@ fn change(
         let (kind, name) = target.resource();
         let what = format!("the settings of {target} were not changed");
         let resources = vec![alter::resource(kind, name, changes.clone())];
+        let backup_warning = match target {
+            Resource::AllBrokers => disabling::warning(&client, None, &changes).await,
+            Resource::Broker(id) => disabling::warning(&client, Some(BrokerId(*id)), &changes).await,
+            Resource::Topic(_) | Resource::Group(_) => None,
+        };
         let results = alter::alter(&client, &what, resources, dry_run).await?;
         if let Some(refused) = results.into_iter().find(|response| response.error_code.is_error()) {
             target.check_known(refused.error_code)?;
@@ -212,7 +218,8 @@ fn change(
             return Err(error.with_suffix(advice(target, &changes, refused.error_code)));
         }
         let names: Vec<&str> = changes.iter().map(|change| change.name.as_str()).collect();
-        let notes = collect_warnings(&client, target, &names).await;
+        let mut notes = collect_warnings(&client, target, &names).await;
+        notes.extend(backup_warning);
         let (set, unset): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| change.value.is_some());
         Ok(Changed {
             of: target.to_string(),

@@ -31,19 +31,20 @@ const OFFSETS: &[&str] = &[
 /// Reads the offsets of a group.
 pub(super) fn read(path: &Path, group: &str) -> Result<SortedMap<PartitionName, i64>, CliError> {
     // Topic names are ASCII, but other fields may use a legacy encoding.
-    let offsets =
-        text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1).and_then(|text| parse(&text, group));
-    offsets.map_err(|reason| CliError::usage(format!("--from-file {}: {reason}", path.display())))
+    let offsets = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1)
+        .map_err(CliError::usage)
+        .and_then(|text| parse(&text, group));
+    offsets.map_err(|error| error.context(format!("--from-file {}", path.display())))
 }
 
 /// The 1-based line number and the fields of a non-empty line.
 type Row = (u64, Vec<String>);
 
-fn parse(text: &str, group: &str) -> Result<SortedMap<PartitionName, i64>, String> {
+fn parse(text: &str, group: &str) -> Result<SortedMap<PartitionName, i64>, CliError> {
     if text.trim_start().starts_with('{') {
-        return Err(
-            "this is JSON; `group reset-offsets --export` writes a file that can be read here".to_owned()
-        );
+        return Err(CliError::usage(
+            "this is JSON; `group reset-offsets --export` writes a file that can be read here",
+        ));
     }
     let mut offsets = SortedMap::new();
     let mut others = SortedSet::new();
@@ -53,15 +54,15 @@ fn parse(text: &str, group: &str) -> Result<SortedMap<PartitionName, i64>, Strin
     let header = rows.iter().position(|(_, fields)| Columns::is_header(fields));
     for (at, (line, fields)) in rows.iter().enumerate() {
         if Columns::is_header(fields) {
-            columns = Some(Columns::named(fields).map_err(|reason| format!("line {line} {reason}"))?);
+            columns = Some(Columns::named(fields).map_err(|error| at_line(*line, error))?);
             continue;
         }
         if header.is_some_and(|header| at < header) {
             match Columns::by_position(fields).and_then(|columns| columns.entry(fields)) {
                 Ok(_) => {
-                    return Err(format!(
+                    return Err(CliError::usage(format!(
                         "line {line} has offsets, and the names of the columns are below it"
-                    ));
+                    )));
                 }
                 Err(_) => continue,
             }
@@ -70,26 +71,34 @@ fn parse(text: &str, group: &str) -> Result<SortedMap<PartitionName, i64>, Strin
             Some(columns) => columns.entry(fields),
             None => Columns::by_position(fields).and_then(|columns| columns.entry(fields)),
         };
-        let Entry { of, topic_partition, offset } =
-            entry.map_err(|reason| format!("line {line} {reason}"))?;
+        let Entry { of, topic_partition, offset } = entry.map_err(|error| at_line(*line, error))?;
         if let Some(other) = of.filter(|of| *of != group) {
             others.insert(other);
         } else if offsets.insert(topic_partition.clone(), offset).is_some() {
-            return Err(format!("line {line} names {topic_partition} again"));
+            return Err(CliError::usage(format!("line {line} names {topic_partition} again")));
         }
     }
     match (offsets.is_empty(), others.is_empty()) {
         (false, _) => Ok(offsets),
-        (true, true) => Err(format!("there are no offsets for group {group}")),
+        (true, true) => Err(CliError::usage(format!("there are no offsets for group {group}"))),
         (true, false) => {
             let others: Vec<&str> = others.iter().take(5).map(String::as_str).collect();
-            Err(format!("there are no offsets for group {group}, only for {}", others.join(", ")))
+            Err(CliError::usage(format!(
+                "there are no offsets for group {group}, only for {}",
+                others.join(", ")
+            )))
         }
     }
 }
 
+/// Prefixes the error of a row, such as "names no topic", with its line number.
+fn at_line(line: u64, error: CliError) -> CliError {
+    let message = format!("line {line} {error}");
+    error.with_message(message)
+}
+
 /// The lines with their fields. Lines without any are left out.
-fn rows(text: &str) -> Result<Vec<Row>, String> {
+fn rows(text: &str) -> Result<Vec<Row>, CliError> {
     // Excel declares the separator in a `sep=` line.
     let first = text.lines().next().unwrap_or_default().trim().trim_matches('"');
     let declared = first.strip_prefix("sep=").or_else(|| first.strip_prefix("SEP="));
@@ -113,7 +122,7 @@ fn rows(text: &str) -> Result<Vec<Row>, String> {
     reader.has_headers(false).flexible(true).delimiter(separator).trim(csv::Trim::All);
     let mut rows = Vec::new();
     for row in reader.from_reader(text.as_bytes()).records() {
-        let row = row.map_err(|error| error.to_string())?;
+        let row = row.map_err(CliError::invalid_input)?;
         let line = row.position().map_or(0, csv::Position::line);
         rows.push((line, row.iter().map(str::to_owned).collect()));
     }
@@ -156,12 +165,12 @@ impl Columns {
         named.count() >= 2
     }
 
-    fn named(fields: &[String]) -> Result<Self, String> {
+    fn named(fields: &[String]) -> Result<Self, CliError> {
         let find = |names: &[&str]| {
             column(fields, names).ok_or_else(|| {
                 let found = fields.iter().filter(|field| !field.is_empty()).map(String::as_str);
                 let found = found.collect::<Vec<_>>().join(", ");
-                format!("names no column {}, only {found}", names[0].to_uppercase())
+                CliError::usage(format!("names no column {}, only {found}", names[0].to_uppercase()))
             })
         };
         Ok(Self {
@@ -173,31 +182,32 @@ impl Columns {
     }
 
     /// The default column order for a file without a header.
-    fn by_position(fields: &[String]) -> Result<Self, String> {
+    fn by_position(fields: &[String]) -> Result<Self, CliError> {
         // Ignore trailing separators.
         let count = fields.iter().rposition(|field| !field.is_empty()).map_or(0, |last| last + 1);
         match count {
             3 => Ok(Self { group: None, topic: 0, partition: 1, offset: 2 }),
             4 => Ok(Self { group: Some(0), topic: 1, partition: 2, offset: 3 }),
-            _ => Err(format!(
+            _ => Err(CliError::usage(format!(
                 "has {}, not TOPIC,PARTITION,OFFSET; a first line with these names allows more columns, and any order",
                 highwater_command_support::output::count(count as u64, "field", "fields")
-            )),
+            ))),
         }
     }
 
-    fn entry(&self, fields: &[String]) -> Result<Entry, String> {
+    fn entry(&self, fields: &[String]) -> Result<Entry, CliError> {
         let field = |at: usize| fields.get(at).map_or("", String::as_str);
         let topic = field(self.topic);
         if topic.is_empty() {
-            return Err("names no topic".to_owned());
+            return Err(CliError::usage("names no topic"));
         }
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         if !topic.chars().all(is_name) {
-            return Err(format!("has the topic '{topic}', and no topic can be called so"));
+            return Err(CliError::usage(format!("has the topic '{topic}', and no topic can be called so")));
         }
         let partition = number("partition", field(self.partition))?;
-        let partition = i32::try_from(partition).map_err(|_| format!("has a partition {partition}"))?;
+        let partition = i32::try_from(partition)
+            .map_err(|error| CliError::usage(format!("has a partition {partition}")).with_source(error))?;
         let offset = number("offset", field(self.offset))?;
         let of = self.group.map(|at| field(at).to_owned());
         Ok(Entry { of, topic_partition: PartitionName::new(topic, partition), offset })
@@ -205,7 +215,7 @@ impl Columns {
 }
 
 /// Parses a non-negative integer. Rejects numbers that a spreadsheet has rounded or formatted with separators.
-fn number(field_name: &str, text: &str) -> Result<i64, String> {
+fn number(field_name: &str, text: &str) -> Result<i64, CliError> {
     // Some programs have all numbers with a fraction.
     let whole = text.strip_suffix(".0").map(str::to_owned).or_else(|| without_exponent(text));
     let whole = whole.as_deref().unwrap_or(text);
@@ -214,7 +224,7 @@ fn number(field_name: &str, text: &str) -> Result<i64, String> {
     }
     let digits: String = text.chars().filter(char::is_ascii_digit).collect();
     let has_only = |others: &[char]| text.chars().all(|c| c.is_ascii_digit() || others.contains(&c));
-    Err(match text {
+    Err(CliError::usage(match text {
         "" | "-" => format!("has no {field_name}; without the line that partition stays where it is"),
         _ if digits.is_empty() => format!("has the {field_name} '{text}', which is no number"),
         _ if has_only(&['.', ',', ' ', '\'', '\u{a0}', '\u{202f}']) => {
@@ -226,7 +236,7 @@ fn number(field_name: &str, text: &str) -> Result<i64, String> {
             )
         }
         _ => format!("has the {field_name} '{text}', which is no whole number from 0 on"),
-    })
+    }))
 }
 
 /// `1.234E+03` is 1234. In `1.2E+09` the last digits are missing, which may have been others than zeros.
@@ -265,7 +275,7 @@ mod tests {
              GROUP TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG\nother t 0 1 9 8\n",
             "TOPIC  PARTITION  COMMITTED  NEW  BY\nt  0  1  5  +4\nt  1  -  7  -\n",
         ] {
-            assert_eq!(parse(text, "g").as_ref(), Ok(&expect), "{text:?}");
+            assert_eq!(parse(text, "g").expect(text), expect, "{text:?}");
         }
     }
 
@@ -288,7 +298,7 @@ mod tests {
             ("<b>t</b>,0,5", "line 1 has the topic '<b>t</b>'"),
             ("{\"group\":\"g\"}", "--export"),
         ] {
-            let error = parse(text, "g").expect_err(text);
+            let error = parse(text, "g").expect_err(text).to_string();
             assert!(error.contains(reason), "{text:?}: {error}");
         }
     }

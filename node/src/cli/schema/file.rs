@@ -46,24 +46,23 @@ pub(super) struct Pair {
     pub(super) shared: Vec<String>,
 }
 
-fn parse_kind(text: &str) -> Result<SchemaType, String> {
+fn parse_kind(text: &str) -> Result<SchemaType, CliError> {
     match text.to_ascii_lowercase().as_str() {
         "avro" | "avsc" => Ok(SchemaType::Avro),
         "protobuf" | "proto" => Ok(SchemaType::Protobuf),
         "json" | "json-schema" | "jsonschema" => Ok(SchemaType::Json),
-        _ => Err("the types are avro, protobuf and json".to_owned()),
+        _ => Err(CliError::usage("the types are avro, protobuf and json")),
     }
 }
 
-fn parse_reference(text: &str) -> Result<(String, String), String> {
+fn parse_reference(text: &str) -> Result<(String, String), CliError> {
     match text.split_once('=') {
         Some((name, location)) if !name.is_empty() && !location.is_empty() => {
             Ok((name.to_owned(), location.to_owned()))
         }
-        _ => {
-            Err("a reference is NAME=SUBJECT or NAME=SUBJECT:VERSION, such as shop.Address=address:2"
-                .to_owned())
-        }
+        _ => Err(CliError::usage(
+            "a reference is NAME=SUBJECT or NAME=SUBJECT:VERSION, such as shop.Address=address:2",
+        )),
     }
 }
 

@@ -64,10 +64,14 @@ struct Outcome<'a> {
     is_dry_run: bool,
 }
 
-fn parse_context(text: &str) -> Result<String, String> {
+fn parse_context(text: &str) -> Result<String, CliError> {
     let prefix = subject::prefix_of_context(text);
     let is_context = !prefix.is_empty() && subject::split(&prefix).1.is_empty();
-    if is_context { Ok(prefix) } else { Err("a context has a name without colons, such as old".to_owned()) }
+    if is_context {
+        Ok(prefix)
+    } else {
+        Err(CliError::usage("a context has a name without colons, such as old"))
+    }
 }
 
 /// Imports once, or until the process is ended.

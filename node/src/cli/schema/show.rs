@@ -42,21 +42,21 @@ pub(in crate::cli) struct ShowArgs {
 #[derive(Clone, Copy, Debug)]
 struct VersionArg(Option<i32>);
 
-fn parse_version(text: &str) -> Result<VersionArg, String> {
+fn parse_version(text: &str) -> Result<VersionArg, CliError> {
     match text.parse() {
         Ok(number @ 1..) => Ok(VersionArg(Some(number))),
         _ if text.eq_ignore_ascii_case("latest") => Ok(VersionArg(None)),
-        _ => Err("a version is a number from 1 on, or latest".to_owned()),
+        _ => Err(CliError::usage("a version is a number from 1 on, or latest")),
     }
 }
 
-fn parse_id(text: &str) -> Result<SchemaId, String> {
+fn parse_id(text: &str) -> Result<SchemaId, CliError> {
     let guid = || highwater_schema::parse_guid(text).map(SchemaId::Guid);
     text.parse()
         .ok()
         .map(SchemaId::Id)
         .or_else(guid)
-        .ok_or_else(|| "it is neither a number nor a GUID".to_owned())
+        .ok_or_else(|| CliError::usage("it is neither a number nor a GUID"))
 }
 
 /// Prints one version.

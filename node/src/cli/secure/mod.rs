@@ -73,18 +73,18 @@ pub(super) struct InitArgs {
     dry_run: DryRunArgs,
 }
 
-fn parse_node(text: &str) -> Result<HostPort, String> {
-    let at = HostPort::parse(text, Some(CLIENT_PORT))?;
+fn parse_node(text: &str) -> Result<HostPort, CliError> {
+    let at = HostPort::parse(text, Some(CLIENT_PORT)).map_err(CliError::usage)?;
     if at.is_wildcard() {
-        Err("a certificate needs the name or address by which clients reach the node".to_owned())
+        Err(CliError::usage("a certificate needs the name or address by which clients reach the node"))
     } else {
         Ok(at)
     }
 }
 
-fn parse_client(name: &str) -> Result<String, String> {
+fn parse_client(name: &str) -> Result<String, CliError> {
     if name == NODE_NAME || name.is_empty() {
-        Err("a client needs a name of its own".to_owned())
+        Err(CliError::usage("a client needs a name of its own"))
     } else {
         Ok(name.to_owned())
     }
