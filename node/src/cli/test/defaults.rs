@@ -26,7 +26,7 @@ pub(super) fn apply(args: &mut TestArgs, replay: Option<&Setup>) -> Result<(), C
     let directory = path.parent().unwrap_or(Path::new(""));
     for (key, value) in &table {
         apply_key(args, &key.replace('_', "-"), value, directory)
-            .map_err(|error| invalid(&format!("{key}: {error}")))?;
+            .map_err(|error| error.context(key).context(path.display()))?;
     }
     if let Some(replay) = replay {
         (args.nodes, args.first_node_id) =
@@ -50,9 +50,9 @@ fn find() -> Option<PathBuf> {
 }
 
 /// Applies one key of the file. Lists begin with the file's entries, so that the flags override them.
-fn apply_key(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Result<(), String> {
-    let path = || Ok::<_, String>(directory.join(scalar(value)?));
-    let selector = |text: &str| text.parse::<Selector>().map_err(|error| error.to_string());
+fn apply_key(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) -> Result<(), CliError> {
+    let path = || Ok::<_, CliError>(directory.join(scalar(value)?));
+    let selector = |text: &str| text.parse::<Selector>().map_err(CliError::invalid_input);
     match key {
         "nodes" => args.nodes = args.nodes.or(Some(number(value)?)),
         "first-node-id" => args.first_node_id = args.first_node_id.or(Some(number(value)?)),
@@ -83,9 +83,11 @@ fn apply_key(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) ->
             prepend(&mut args.services, &list(value, None)?, service)?;
         }
         "seeds" | "replay" => {
-            return Err("this belongs on the command line, since it differs from run to run".to_owned());
+            return Err(CliError::usage(
+                "this belongs on the command line, since it differs from run to run",
+            ));
         }
-        _ => return Err(format!("there is no such key; the file may have {KEYS}")),
+        _ => return Err(CliError::usage(format!("there is no such key; the file may have {KEYS}"))),
     }
     Ok(())
 }
@@ -93,16 +95,16 @@ fn apply_key(args: &mut TestArgs, key: &str, value: &Value, directory: &Path) ->
 fn prepend<T>(
     all: &mut Vec<T>,
     texts: &[String],
-    read: impl Fn(&str) -> Result<T, String>,
-) -> Result<(), String> {
-    let read = |text: &String| read(text).map_err(|error| format!("{text:?}: {error}"));
+    read: impl Fn(&str) -> Result<T, CliError>,
+) -> Result<(), CliError> {
+    let read = |text: &String| read(text).map_err(|error| error.context(format!("{text:?}")));
     let first = texts.iter().map(read).collect::<Result<Vec<_>, _>>()?;
     all.splice(..0, first);
     Ok(())
 }
 
 /// One value, a list of values, or a table whose names and values are joined by `separator`.
-fn list(value: &Value, separator: Option<char>) -> Result<Vec<String>, String> {
+fn list(value: &Value, separator: Option<char>) -> Result<Vec<String>, CliError> {
     match (value, separator) {
         (Value::Array(values), _) => values.iter().map(scalar).collect(),
         (Value::Table(table), Some(separator)) => {
@@ -115,7 +117,7 @@ fn list(value: &Value, separator: Option<char>) -> Result<Vec<String>, String> {
 }
 
 /// TOML reads `num.partitions = 3` without quotes as a table within a table.
-fn flatten(prefix: &str, table: &Table, separator: char, entries: &mut Vec<String>) -> Result<(), String> {
+fn flatten(prefix: &str, table: &Table, separator: char, entries: &mut Vec<String>) -> Result<(), CliError> {
     for (name, value) in table {
         match value {
             Value::Table(inner) => flatten(&format!("{prefix}{name}."), inner, separator, entries)?,
@@ -125,21 +127,27 @@ fn flatten(prefix: &str, table: &Table, separator: char, entries: &mut Vec<Strin
     Ok(())
 }
 
-fn scalar(value: &Value) -> Result<String, String> {
+fn scalar(value: &Value) -> Result<String, CliError> {
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Integer(number) => Ok(number.to_string()),
         Value::Float(number) => Ok(number.to_string()),
         Value::Boolean(boolean) => Ok(boolean.to_string()),
-        other => Err(format!("write a string or a number, not this {}", other.type_str())),
+        other => Err(CliError::usage(format!("write a string or a number, not this {}", other.type_str()))),
     }
 }
 
-fn number<T: FromStr<Err: std::fmt::Display>>(value: &Value) -> Result<T, String> {
+fn number<T: FromStr<Err: std::error::Error + Send + Sync + 'static>>(value: &Value) -> Result<T, CliError> {
     let text = scalar(value)?;
-    text.trim().parse().map_err(|error| format!("{text:?} is not a valid number: {error}"))
+    text.trim()
+        .parse()
+        .map_err(|error| CliError::invalid_input(error).context(format!("{text:?} is not a valid number")))
 }
 
-fn boolean(value: &Value) -> Result<bool, String> {
-    scalar(value)?.trim().to_ascii_lowercase().parse().map_err(|_| "write true or false".to_owned())
+fn boolean(value: &Value) -> Result<bool, CliError> {
+    scalar(value)?
+        .trim()
+        .to_ascii_lowercase()
+        .parse()
+        .map_err(|error| CliError::usage("write true or false").with_source(error))
 }

@@ -1,5 +1,6 @@
 //! `--tls` and `--credentials`: a generated certificate, and the settings that clients need to connect.
 
+use super::variables::COMMAND_CONFIG;
 use super::{CliError, TestArgs};
 use crate::cli::secure::files::{jaas_entry, lines};
 use highwater_client::Stream;
@@ -28,9 +29,10 @@ pub(super) struct ClientSettings {
 }
 
 /// Reads the value of `--credentials`.
-pub(super) fn account(text: &str) -> Result<Account, String> {
-    let (user, password) = text.split_once(':').ok_or("write a user, a colon and a password")?;
-    Account::new(user, password).map_err(|error| error.to_string())
+pub(super) fn account(text: &str) -> Result<Account, CliError> {
+    let (user, password) =
+        text.split_once(':').ok_or_else(|| CliError::usage("write a user, a colon and a password"))?;
+    Account::new(user, password).map_err(CliError::invalid_input)
 }
 
 /// Returns the cluster's security configuration and the matching client settings.
@@ -128,7 +130,7 @@ impl ClientSettings {
         let librdkafka =
             String::from_iter(self.librdkafka.iter().map(|(name, value)| format!("{name}={value}\n")));
         let files = [
-            ("HIGHWATER_COMMAND_CONFIG", "client.properties", java),
+            (COMMAND_CONFIG, "client.properties", java),
             ("KCAT_CONFIG", "client.librdkafka.conf", librdkafka),
         ];
         for (variable, name, text) in files {

@@ -27,9 +27,9 @@ pub(super) struct ServiceCommand {
 }
 
 impl ServiceCommand {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, CliError> {
         if text.trim().is_empty() {
-            return Err("write the command that starts the service, in quotes".to_owned());
+            return Err(CliError::usage("write the command that starts the service, in quotes"));
         }
         Ok(Self { line: text.to_owned(), directory: None })
     }
@@ -139,7 +139,8 @@ impl Supervisor<'_> {
 
     fn shell(&self) -> Result<Command, CliError> {
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", &self.command.line]).stdin(Stdio::null()).envs(self.environment.iter().cloned());
+        shell.args(["-c", &self.command.line]).stdin(Stdio::null());
+        variables::set_shared(&mut shell, self.environment);
         variables::set(&mut shell, self.variables, self.service.bootstrap(), self.fault_free_bootstrap);
         if let Some(directory) = &self.command.directory {
             shell.current_dir(directory);

@@ -179,7 +179,8 @@ impl Runner<'_> {
     ) -> Result<(Termination, ProcessGroup), CliError> {
         let args = self.args;
         let mut command = Command::new(&args.command[0]);
-        command.args(&args.command[1..]).envs(environment.iter().cloned());
+        command.args(&args.command[1..]);
+        variables::set_shared(&mut command, environment);
         let fault_free_bootstrap = &cluster.fault_free_bootstrap();
         variables::set(&mut command, &args.variables, &cluster.bootstrap(), fault_free_bootstrap);
         if let Some(OutputFiles { command: file, .. }) = output {

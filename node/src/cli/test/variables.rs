@@ -1,5 +1,6 @@
 //! The variables in which the command and its services find the cluster.
 
+use highwater_operations::CliError;
 use highwater_test::Cluster;
 use std::fmt;
 use std::process::Command;
@@ -13,6 +14,8 @@ const SCHEMA_REGISTRY: [&str; 2] = ["SCHEMA_REGISTRY_URL", "SPRING_KAFKA_PROPERT
 const REST_PROXY: &str = "REST_PROXY_URL";
 /// The address for the test's own clients.
 const FAULT_FREE: &str = "HIGHWATER_FAULT_FREE_BOOTSTRAP";
+/// The file with the connection settings of the `highwater` commands.
+pub(super) const COMMAND_CONFIG: &str = "HIGHWATER_COMMAND_CONFIG";
 const BOOTSTRAP: &str = "{bootstrap}";
 const FAULT_FREE_BOOTSTRAP: &str = "{fault_free_bootstrap}";
 const HOST: &str = "{host}";
@@ -26,15 +29,16 @@ pub(super) struct Variable {
 }
 
 impl Variable {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, CliError> {
         let (name, template) = text.split_once('=').unwrap_or((text, BOOTSTRAP));
         let name = name.trim();
         if name.is_empty()
             || name.contains(|char: char| char.is_whitespace() || char == '$')
             || text.contains('\0')
         {
-            return Err("write the name of a variable, such as BROKERS or BROKER_URL=kafka://{host}:{port}"
-                .to_owned());
+            return Err(CliError::usage(
+                "write the name of a variable, such as BROKERS or BROKER_URL=kafka://{host}:{port}",
+            ));
         }
         // Other braces stay as they are, since a value may be JSON.
         let in_braces = template.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
@@ -44,9 +48,9 @@ impl Variable {
             .map(|word| format!("{{{word}}}"))
             .find(|it| ![BOOTSTRAP, FAULT_FREE_BOOTSTRAP, HOST, PORT].contains(&&**it))
         {
-            return Err(format!(
+            return Err(CliError::usage(format!(
                 "{unknown} is unknown: use {BOOTSTRAP}, {HOST}, {PORT} or {FAULT_FREE_BOOTSTRAP}"
-            ));
+            )));
         }
         Ok(Self { name: name.to_owned(), template: template.to_owned() })
     }
@@ -79,6 +83,12 @@ pub(super) fn shared(cluster: &Cluster) -> impl Iterator<Item = (String, String)
     let all = registry.into_iter().chain([(REST_PROXY, cluster.rest_proxy())]);
     all.map(|(name, url)| (name.to_owned(), url.to_owned()))
         .chain([(FAULT_FREE.to_owned(), cluster.fault_free_bootstrap())])
+}
+
+/// Sets the variables of the test cluster. Removes an inherited [`COMMAND_CONFIG`], because that file holds the protocol
+/// and the credentials of another cluster.
+pub(super) fn set_shared(command: &mut Command, environment: &[(String, String)]) {
+    command.env_remove(COMMAND_CONFIG).envs(environment.iter().cloned());
 }
 
 /// Sets the standard bootstrap variables and those of `--env`. Later ones override earlier ones.

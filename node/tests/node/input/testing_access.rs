@@ -47,6 +47,22 @@ fn the_command_gets_what_tls_and_the_login_need() {
 }
 
 #[test]
+fn the_connection_settings_of_another_cluster_are_not_inherited() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("other.properties"), "security.protocol=SSL\n").unwrap();
+    for (flags, script) in [
+        ("", "$0 topic list"),
+        ("--tls", "grep ssl.truststore.location \"$HIGHWATER_COMMAND_CONFIG\""),
+        ("--env HIGHWATER_COMMAND_CONFIG=own", "[ \"$HIGHWATER_COMMAND_CONFIG\" = own ]"),
+    ] {
+        let mut test = test_command(dir.path(), flags, script);
+        test.env("HIGHWATER_COMMAND_CONFIG", "other.properties");
+        let output = run_to_exit(test, b"");
+        assert_eq!(output.code, Some(0), "{flags}: {}", output.err);
+    }
+}
+
+#[test]
 fn a_wrong_login_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let wrong = test(dir.path(), "--login ada:right", "HIGHWATER_SASL_PASSWORD=wrong $0 topic list");
