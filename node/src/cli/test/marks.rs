@@ -3,7 +3,8 @@
 use super::trial::Trial;
 use highwater_command_support::output::note;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_operations::words::{abbreviated_list, plain};
+use highwater_core::text::format_name_list;
+use highwater_operations::words::plain;
 use highwater_test::sweep::Report;
 use std::fmt;
 
@@ -49,7 +50,7 @@ impl UsualOutcomes {
             note(format!(
                 "these tests fail without faults, and are ignored while the command exits with code 0: {}\n  \
                  if the command has a pipe, use `set -o pipefail`",
-                plain(&abbreviated_list(&tests))
+                plain(&format_name_list(&tests))
             ));
         }
     }
@@ -115,7 +116,7 @@ impl fmt::Display for UnpassedTests {
             Outcome::Unfinished => format!("{test} never ended"),
         });
         let tests: Vec<_> = tests.collect();
-        f.write_str(&abbreviated_list(&tests))
+        f.write_str(&format_name_list(&tests))
     }
 }
 

@@ -8,7 +8,8 @@ use super::marks::{NOT_PASSED, UnpassedTests};
 use super::summary::Summary;
 use super::trial::{Trial, deduplicate};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_operations::words::{abbreviated_list, count, plain};
+use highwater_core::text::format_name_list;
+use highwater_operations::words::{count, plain};
 use highwater_test::Fault;
 use highwater_test::timeline::{Diagnosis, Finding, Observations};
 use serde::Serialize;
@@ -170,7 +171,7 @@ impl Verdict {
         }
         writeln!(f, "{}.", count(self.seeds_passed, "seed passes", "seeds pass"))?;
         for (seed, tests) in &self.seeds_with_skipped_tests {
-            let tests = abbreviated_list(tests);
+            let tests = format_name_list(tests);
             writeln!(f, "Seed {seed} does not count as passed, because it skipped {}.", plain(&tests))?;
         }
         match self.seeds_without_faults.len() as u64 {
