@@ -29,7 +29,10 @@ struct Nodes {
     controller: Option<i32>,
     /// The time since the last contact with a controller; `null` if the metadata are current.
     stale_seconds: Option<f64>,
+    /// The brokers.
     nodes: Vec<Node>,
+    /// `null` if the quorum cannot be described.
+    dedicated_controllers: Option<Vec<DedicatedController>>,
     /// A sentence for each voter that the quorum cannot count on now.
     missing_votes: Vec<String>,
     #[serde(flatten)]
@@ -56,6 +59,34 @@ struct Node {
     /// The object store fault that the node reports, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     store_trouble: Option<String>,
+}
+
+/// A voter that is not registered as a broker.
+#[derive(Serialize)]
+struct DedicatedController {
+    id: i32,
+    /// The peer address; `null` if the active controller does not report it.
+    address: Option<String>,
+    /// `active` or `silent`.
+    state: &'static str,
+    /// The quorum role. A voter with a new disk is an `observer` until it has caught up.
+    quorum: Role,
+}
+
+fn dedicated_controllers(quorum: &quorum::Quorum, brokers: &[Node]) -> Vec<DedicatedController> {
+    let describe = |voter: &quorum::Member| {
+        let listeners = quorum.addresses.iter().find(|(id, _)| *id == voter.id);
+        let listener = listeners.and_then(|(_, listeners)| listeners.first());
+        DedicatedController {
+            id: voter.id,
+            address: listener.map(|listener| format!("{}:{}", listener.host, listener.port)),
+            state: if quorum.is_silent(voter.id) { "silent" } else { "active" },
+            quorum: quorum.role(voter.id).unwrap_or(voter.role),
+        }
+    };
+    // An observer may be a broker that has not registered yet, or that was just removed.
+    let voters = quorum.members.iter().filter(|member| member.role != Role::Observer);
+    voters.filter(|voter| brokers.iter().all(|broker| broker.id != voter.id)).map(describe).collect()
 }
 
 /// Shows the nodes.
@@ -104,13 +135,22 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
                 store_trouble: activities.get(&id).and_then(|it| non_empty(&it.store_trouble)),
             }
         };
-        let nodes = brokers.brokers.iter().map(node).collect();
+        let nodes: Vec<_> = brokers.brokers.iter().map(node).collect();
+        let dedicated_controllers = quorum.as_ref().map(|quorum| dedicated_controllers(quorum, &nodes));
         let missing_votes = quorum.as_ref().map(quorum::Quorum::missing_votes).unwrap_or_default();
         // Prefer the quorum's leader: `DescribeCluster` names a broker instead of a dedicated controller.
         let controller = quorum.map_or(brokers.controller, |quorum| quorum.leader);
         let controller = controller.filter(|_| stale.is_none());
         let stale_seconds = stale.map(|age| age.as_secs_f64());
-        Ok(Nodes { cluster_id: brokers.cluster_id, controller, stale_seconds, nodes, missing_votes, health })
+        Ok(Nodes {
+            cluster_id: brokers.cluster_id,
+            controller,
+            stale_seconds,
+            nodes,
+            dedicated_controllers,
+            missing_votes,
+            health,
+        })
     })?;
     output.print(&nodes, human)?;
     match nodes.controller {
@@ -146,6 +186,10 @@ fn human(nodes: &Nodes) -> String {
     };
     let controller = nodes.controller.map_or_else(none, |id| format!("node {id}"));
     let mut out = format!("cluster {}, active controller: {controller}\n{}", nodes.cluster_id, text(&table));
+    for DedicatedController { id, address, state, quorum } in nodes.dedicated_controllers.iter().flatten() {
+        let address = plain(address.as_deref().unwrap_or("an unknown address"));
+        out.push_str(&format!("dedicated controller {id} at {address}: {state}, {}\n", quorum.name()));
+    }
     for node in &nodes.nodes {
         if let Some(fault) = &node.store_trouble {
             out.push_str(&format!("node {}: {}\n", node.id, plain(fault)));

@@ -6,6 +6,7 @@ use super::quorum::{count_voters, run_ok, try_run, wait_for_output};
 use crate::ports::stable_addresses;
 use bytes::Bytes;
 use highwater_protocol::messages::MetadataRequest;
+use serde_json::{Value, json};
 
 /// Controllers 1 to 3 and broker 4.
 struct DedicatedRoles {
@@ -108,6 +109,12 @@ async fn a_single_dedicated_controller_manages_several_brokers() {
     run_ok(&brokers[0], &["topic", "create", "riders", "--replication-factor", "2"]);
     let nodes = run_ok(&brokers[1], &["cluster", "nodes"]);
     assert!(!nodes.contains("fenced"), "{nodes}");
+    let address = &cluster.peers[0];
+    assert!(nodes.contains(&format!("dedicated controller 1 at {address}: active, leader")), "{nodes}");
+    let report: Value = serde_json::from_str(&run_ok(&brokers[1], &["cluster", "nodes", "--json"])).unwrap();
+    let expected = json!([{"id": 1, "address": address, "state": "active", "quorum": "leader"}]);
+    assert_eq!(report["dedicated_controllers"], expected);
+    assert_eq!(report["nodes"].as_array().map(Vec::len), Some(2), "`nodes` lists only the brokers");
     for node in brokers.into_iter().chain([controller]) {
         node.stop_cleanly();
     }
