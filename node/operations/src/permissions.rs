@@ -60,15 +60,24 @@ pub(crate) async fn describe_topics(
     client: &Client,
     names: &[String],
 ) -> Result<Vec<MetadataResponseTopic>, CliError> {
+    let response = client.send_to_controller(&metadata_request(names)).await;
+    Ok(response.map_err(|error| CliError::call(CHECK_FAILED, &error))?.topics)
+}
+
+fn metadata_request(names: &[String]) -> MetadataRequest {
     let topic = |name| MetadataRequestTopic { name: Some(name), ..Default::default() };
-    let request = MetadataRequest {
+    MetadataRequest {
         topics: Some(crate::change::distinct(names).into_iter().map(topic).collect()),
         allow_auto_topic_creation: false,
         include_topic_authorized_operations: true,
         ..Default::default()
-    };
-    let response = client.send_to_controller(&request).await;
-    Ok(response.map_err(|error| CliError::call(CHECK_FAILED, &error))?.topics)
+    }
+}
+
+/// Whether a broker reports that the caller may not perform `operation` on a topic. Needs no active controller.
+pub async fn is_denied_on_topic(client: &Client, name: &str, operation: Operation) -> bool {
+    let Ok(response) = client.send(&metadata_request(&[name.to_owned()])).await else { return false };
+    response.topics.iter().any(|topic| check_topic(topic, operation).is_err())
 }
 
 /// Fails unless the caller may perform `operation` on a topic from [`describe_topics`].

@@ -10,8 +10,7 @@ use highwater_core::client::producer::NewRecord;
 use highwater_core::config::ConfigMap;
 use highwater_core::security::Operation;
 use highwater_operations::client::Client;
-use highwater_protocol::messages::MetadataRequest;
-use highwater_protocol::messages::MetadataRequestTopic;
+use highwater_operations::permissions::is_denied_on_topic;
 
 const SETTING: &str = "max.message.bytes";
 
@@ -54,27 +53,12 @@ pub(super) fn single_batch(record: &NewRecord, codec: Codec) -> bytes::Bytes {
 
 /// Fetches the topic's settings. The map is empty if they are unavailable.
 pub(super) async fn settings(topic: &str, cluster: &Client) -> ConfigMap {
-    if is_hidden(topic, cluster).await {
+    // A producer may lack this permission, and the broker would log the denied request.
+    if is_denied_on_topic(cluster, topic, Operation::DescribeConfigs).await {
         return ConfigMap::new();
     }
     let settings = topic_configs::describe(cluster, topic).await.unwrap_or_default();
     settings.into_iter().filter_map(|setting| Some((setting.name, setting.value?))).collect()
-}
-
-/// Whether the principal lacks DescribeConfigs, as a producer may. Trying anyway would log a denial at the broker.
-async fn is_hidden(topic: &str, cluster: &Client) -> bool {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() }]),
-        allow_auto_topic_creation: false,
-        include_topic_authorized_operations: true,
-        ..MetadataRequest::default()
-    };
-    let topics = cluster.send(&request).await.map(|response| response.topics).unwrap_or_default();
-    // A broker that does not report the operations sends a negative number.
-    topics
-        .iter()
-        .map(|topic| topic.topic_authorized_operations)
-        .any(|operations| operations > 0 && operations & (1 << Operation::DescribeConfigs as i8) == 0)
 }
 
 #[cfg(test)]
