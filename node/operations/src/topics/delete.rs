@@ -72,10 +72,13 @@ pub async fn preview(cluster: &Client, topics: &[String], missing: IfMissing) ->
     let disabled = disabled_settings(cluster, operations).await.unwrap_or_default();
     let mut outcome = Deleted { deleted: Vec::new(), missing: Vec::new() };
     let mut failures = Vec::new();
-    for topic in permissions::describe_topics(cluster, topics).await? {
+    let topics = permissions::describe_topics(cluster, topics).await?;
+    let has_denial = topics.iter().any(|topic| permissions::check_topic(topic, Operation::Delete).is_err());
+    let may_override = has_denial && may_have_cluster_override(cluster, operations).await;
+    for topic in topics {
         let name = topic.name.clone().unwrap_or_default();
         if let Err(denial) = permissions::check_topic(&topic, Operation::Delete)
-            && !may_have_cluster_override(cluster, operations).await
+            && !may_override
         {
             failures.push(denial);
         } else if let Err(error) = check_deletable(&topic, &disabled) {
