@@ -10,7 +10,7 @@ use highwater_protocol::messages::{AclCreation, DescribeUserScramCredentialsRequ
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// A user of SCRAM, as it is shown.
+/// A SCRAM user and its mechanisms, for display.
 #[derive(Debug, Serialize)]
 pub struct User {
     pub user: String,
@@ -18,7 +18,7 @@ pub struct User {
 }
 
 impl User {
-    /// From an entry of [`users`].
+    /// Converts an entry of [`users`].
     pub fn of((user, hashes): (String, Vec<Hash>)) -> Self {
         Self { user, mechanisms: hashes.into_iter().map(|hash| Mechanism::Scram(hash).name()).collect() }
     }
@@ -65,7 +65,7 @@ pub async fn rules(cluster: &Client) -> Result<Vec<Acl>, CliError> {
         .collect()
 }
 
-/// A rule as JSON.
+/// Converts an ACL to JSON.
 pub fn document(acl: &Acl) -> Value {
     json!({
         "permission": acl.permission.name(),

@@ -1,7 +1,8 @@
 //! What partitions have on the disk and in the object store, and why a broker cannot use that store.
 
+use crate::change::distinct;
 use crate::client::Client;
-use crate::offsets::EARLIEST;
+use crate::offsets::{EARLIEST, PartitionName};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
@@ -28,7 +29,7 @@ pub enum StoreUse {
     Restoring,
 }
 
-/// What a partition has on its leader's disk and in the store.
+/// A partition's offsets and sizes on its leader's disk and in the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Tiers {
     /// How the partition uses the object store.
@@ -44,9 +45,9 @@ pub struct Tiers {
     pub store_end_offset: Option<i64>,
     /// The size of the batches in the store.
     pub store_bytes: u64,
-    /// The size of those that wait for their upload. Open transactions do not count.
+    /// The size of the batches that await upload. Open transactions do not count.
     pub upload_lag_bytes: u64,
-    /// How long the first of them has waited; `None` if that is unknown.
+    /// How long the oldest pending batch has awaited upload; `None` if that is unknown.
     pub upload_lag_seconds: Option<f64>,
 }
 
@@ -102,6 +103,22 @@ pub async fn of_topic(
     let responses = requests.join_all().await.into_iter().flatten();
     let partitions = responses.flat_map(|response| response.topics).flat_map(|topic| topic.partitions);
     partitions.filter_map(|reported| Some((reported.partition_index, Tiers::of(&reported.tiers)?))).collect()
+}
+
+/// Runs [`of_topic`] for several topics concurrently. Omits topics whose metadata are unavailable.
+pub async fn of_topics(cluster: &Client, topics: &[String]) -> SortedMap<PartitionName, Tiers> {
+    let topics = distinct(topics);
+    let names = Vec::from_iter(topics.iter().map(String::as_str));
+    let Ok(metadata) = cluster.refresh(Some(&names)).await else { return SortedMap::new() };
+    let mut requests = JoinSet::new();
+    for topic in metadata.topics {
+        let (cluster, name, partitions) = (cluster.clone(), topic.name.unwrap_or_default(), topic.partitions);
+        requests.spawn(async move {
+            let found = of_topic(&cluster, &name, &partitions).await;
+            Vec::from_iter(found.into_iter().map(|(index, tiers)| (PartitionName::new(&name, index), tiers)))
+        });
+    }
+    requests.join_all().await.into_iter().flatten().collect()
 }
 
 /// Queries each broker's activity, which includes object store errors. Omits brokers that do not respond.

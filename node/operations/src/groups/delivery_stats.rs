@@ -21,8 +21,9 @@ pub struct DeliveryStats {
     retrying: usize,
     /// The time until the first of those records is available again.
     next_retry_seconds: Option<f64>,
-    /// Records that are given up, and whose dead letters are not stored yet.
-    letters_due: usize,
+    /// Failed records whose dead letters are not stored yet.
+    #[serde(rename = "letters_due")]
+    pending_dead_letters: usize,
     /// The remaining time for which delivery is paused, because the group gave up on too many records.
     paused_seconds: Option<f64>,
     /// How many records were delivered once, twice and so on.
@@ -37,7 +38,7 @@ impl From<&ShareStats> for DeliveryStats {
             in_flight_seconds: seconds(stats.oldest_lock_age),
             retrying: stats.backing_off,
             next_retry_seconds: seconds(stats.next_retry),
-            letters_due: stats.dead_lettering,
+            pending_dead_letters: stats.dead_lettering,
             paused_seconds: seconds(stats.pause_remaining),
             attempts: stats.deliveries.clone(),
         }
@@ -56,7 +57,7 @@ impl DeliveryStats {
         ]
     }
 
-    /// A few lines for a whole group.
+    /// Formats the summary of a whole group.
     pub fn lines(&self) -> String {
         let records = |n: usize| count(n as u64, "record", "records");
         let mut text = format!("{} in flight", records(self.in_flight));
@@ -71,8 +72,8 @@ impl DeliveryStats {
             ));
         }
         text.push('\n');
-        if self.letters_due > 0 {
-            let records = count(self.letters_due as u64, "record is", "records are");
+        if self.pending_dead_letters > 0 {
+            let records = count(self.pending_dead_letters as u64, "record is", "records are");
             text.push_str(&format!("{records} given up, and the dead-letter records are not stored yet\n"));
         }
         if let Some(seconds) = self.paused_seconds {

@@ -26,20 +26,20 @@ pub struct Group {
     pub group: String,
     /// Kafka's name of its state, such as `Stable`.
     pub state: String,
-    /// The assignor that it uses.
+    /// The group's assignor.
     pub protocol: String,
     /// `classic`, `consumer`, `streams` or `share`.
     pub group_type: String,
     /// Sentences that describe what blocks the group.
     pub waits_for: Vec<String>,
-    /// The broker that coordinates it.
+    /// The group's coordinator.
     pub coordinator: i32,
     /// Unprocessed records in all partitions; `null` if nothing is committed, or the lag is unknown.
     pub lag: Option<i64>,
     /// The age of the oldest unprocessed record; `null` if nothing is committed, or the age is unknown.
     pub lag_seconds: Option<f64>,
     pub members: Vec<Member>,
-    /// The partitions that it reads, or has committed offsets for.
+    /// The partitions that the group consumes, or has committed offsets for.
     pub partitions: Vec<Partition>,
     /// The most recent rebalances; empty if the coordinator does not report them.
     pub rebalances: Vec<Rebalance>,
@@ -55,7 +55,7 @@ pub struct Group {
 pub struct Rebalance {
     /// The start of the rebalance, in milliseconds since 1970.
     pub timestamp: i64,
-    /// The generation that it ended.
+    /// The generation that the rebalance ended.
     pub generation: i32,
     /// The member that triggered the rebalance.
     pub member: String,
@@ -70,17 +70,17 @@ pub struct Rebalance {
 /// A member of a group.
 #[derive(Clone, Debug, Serialize)]
 pub struct Member {
-    /// Its member id.
+    /// The member id.
     pub member: String,
     /// The display name: the instance id, or the client id if it is unique, or else the member id.
     pub name: String,
-    /// Its `group.instance.id`, if it is a static member.
+    /// The member's `group.instance.id`, if it is a static member.
     pub instance: Option<String>,
-    /// Its `client.id`.
+    /// The member's `client.id`.
     pub client: String,
-    /// The address that it connects from.
+    /// The address that the member connects from.
     pub host: String,
-    /// How many partitions it has.
+    /// The number of assigned partitions.
     pub partitions: usize,
     /// The size of its target assignment, with server-side assignment.
     pub target_partitions: Option<usize>,
@@ -97,7 +97,7 @@ pub struct Partition {
     pub partition: i32,
     /// `null` if nothing is committed.
     pub committed_offset: Option<i64>,
-    /// `null` if its leader did not answer.
+    /// The end offset; `null` if the leader did not respond.
     pub high_watermark: Option<i64>,
     /// The number of unprocessed records; `null` if unknown.
     pub lag: Option<i64>,

@@ -12,13 +12,13 @@ use highwater_input::datetime;
 pub enum Destination {
     /// The first record in the log.
     Earliest,
-    /// Past the last one.
+    /// The end of the log.
     Latest,
     /// The committed offset; without one, past the last record.
     Current,
     /// This offset.
     Offset(i64),
-    /// The first record from this time on.
+    /// The first record at or after this timestamp.
     Time(Timestamp),
     /// The committed offset plus this number.
     Shift(i64),

@@ -1,4 +1,4 @@
-//! How far groups are behind the ends of what they read: in records, and in seconds.
+//! Computes the lag of groups, in records and in seconds.
 
 use crate::CliError;
 use crate::client::Client;
@@ -17,7 +17,7 @@ pub struct Lag {
     /// The number of unprocessed records; `null` if unknown.
     #[serde(rename = "lag")]
     pub records: Option<i64>,
-    /// Age of the oldest of them; `null` if that cannot be known.
+    /// The age of the oldest unprocessed record; `null` if unknown.
     #[serde(rename = "lag_seconds")]
     pub seconds: Option<f64>,
 }

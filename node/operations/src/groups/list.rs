@@ -27,11 +27,11 @@ pub struct ListedGroup {
     pub group_type: String,
     /// The protocol type of its members, such as `consumer` or `connect`.
     pub protocol_type: String,
-    /// The broker that coordinates it.
+    /// The group's coordinator.
     pub coordinator: i32,
     /// Unprocessed records in all partitions; `null` if nothing is committed, or the lag is unknown.
     pub lag: Option<i64>,
-    /// Age of the oldest of them; `null` likewise.
+    /// The age of the oldest unprocessed record; `null` if nothing is committed, or the age is unknown.
     pub lag_seconds: Option<f64>,
     /// The lag in each topic for which the group has committed offsets.
     pub topics: Vec<TopicLag>,
@@ -135,7 +135,7 @@ async fn add_lag(
         match response.map_err(CliError::new)? {
             (Ok(GroupProgress::Committed(offsets)), name) => drop(committed.insert(name, offsets)),
             (Ok(GroupProgress::Shared(of_group)), name) => drop(shared.insert(name, of_group)),
-            // The other groups are worth showing.
+            // One failure must not hide the other groups.
             (Err(error), _) => on_error(error),
         }
     }

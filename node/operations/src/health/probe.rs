@@ -108,7 +108,7 @@ async fn probe(client: &Client, broker: &DescribeClusterBroker) -> Result<NodeHe
     connection.control(&DescribeNodeHealth).await
 }
 
-/// Describes what a probe's result shows to be wrong with the broker's address.
+/// Describes the problem that a probe found with the broker's address.
 fn address_problem(
     result: &Result<NodeHealth, ClientError>,
     broker: &DescribeClusterBroker,

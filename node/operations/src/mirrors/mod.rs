@@ -64,7 +64,7 @@ pub struct MirrorView {
     /// Whether groups may still commit at the source, and have yet to move.
     #[serde(skip)]
     pub has_waiting_groups: bool,
-    /// Its topics, by name.
+    /// The mirror's topics, by name.
     pub topics: Vec<TopicView>,
 }
 
@@ -74,14 +74,14 @@ pub struct TopicView {
     pub name: String,
     /// The state that needs the most attention among its partitions.
     pub state: State,
-    /// How far it is behind.
+    /// The lag behind the source.
     #[serde(flatten)]
     pub lag: Lag,
     /// How many offsets the source deleted before they were copied.
     pub missed: i64,
     /// How many offsets the source has gained since the promotion.
     pub source_grown: i64,
-    /// Its partitions, in order.
+    /// The topic's partitions, in order.
     pub partitions: Vec<PartitionView>,
 }
 
@@ -94,15 +94,15 @@ pub struct PartitionView {
     pub leader: Option<i32>,
     /// The mirroring state.
     pub state: State,
-    /// Where the copy starts.
+    /// The start offset of the copy.
     pub start: Option<i64>,
-    /// Where the copy ends, or ended at the promotion.
+    /// The end offset of the copy, or its value at the promotion.
     pub end: Option<i64>,
-    /// Where the source's log starts.
+    /// The source's log start offset.
     pub source_start: Option<i64>,
     /// The source's high watermark.
     pub source_end: Option<i64>,
-    /// How far it is behind.
+    /// The lag behind the source.
     #[serde(flatten)]
     pub lag: Lag,
     /// When the copy was last caught up with the source.
@@ -113,10 +113,10 @@ pub struct PartitionView {
     pub last_missed: Option<[i64; 2]>,
     /// How many bytes this leader has copied.
     pub copied_bytes: u64,
-    /// Why it waits.
+    /// The reason why mirroring is waiting.
     #[serde(rename = "trouble")]
     pub failure: Option<FailureView>,
-    /// Why it has stopped.
+    /// The reason why mirroring has stopped.
     pub stop: Option<StopView>,
 }
 
@@ -134,9 +134,9 @@ pub struct Lag {
 /// A transient failure that the mirror is retrying.
 #[derive(Clone, Debug, Serialize)]
 pub struct FailureView {
-    /// When it first failed.
+    /// The time of the first failure.
     pub since_ms: i64,
-    /// Why it last failed.
+    /// The most recent error.
     #[serde(rename = "why")]
     pub reason: String,
 }
@@ -182,7 +182,7 @@ fn serialize_findings<S: Serializer>(findings: &[MirrorFinding], serializer: S) 
 impl Lag {
     const NONE: Self = Self { records: Some(0), ms: Some(0) };
 
-    /// The lag of both together. It is unknown if one of them is.
+    /// Combines two lags. The result is unknown if either is.
     fn and(self, other: Self) -> Self {
         Self {
             records: self.records.zip(other.records).map(|(a, b)| a.saturating_add(b)),

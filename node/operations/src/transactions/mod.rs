@@ -79,7 +79,7 @@ pub fn refused(code: ErrorCode) -> Result<(), ClientError> {
     if code.is_error() { Err(ClientError::kafka(code)) } else { Ok(()) }
 }
 
-/// The open transactions, oldest first; with `all` the other ids follow. Fails unless every coordinator answers.
+/// The open transactions, oldest first; with `all` the other ids follow. Fails unless every coordinator responds.
 pub async fn listing(cluster: &Client, all: bool) -> Result<Vec<Transaction>, CliError> {
     let listed = cluster.retry(|| list_once(cluster, all)).await;
     let mut listed = listed.map_err(|error| CliError::call("transactions cannot be listed", &error))?;
