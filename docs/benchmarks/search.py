@@ -4,6 +4,7 @@
     docs/benchmarks/search.py --highwater target/release/highwater --megabytes 5000
 
 It prints a table, and exits with 1 if a target is missed. The directory needs space for the records.
+A run with `--megabytes 3000` takes about two minutes.
 """
 
 import argparse
@@ -106,22 +107,25 @@ def p99_us(node: Node, seconds: int) -> float:
     return float(report["rows"][0]["medians"][0]["p99_us"])
 
 
-def p99_us_during_search(node: Node, seconds: int) -> float:
+def p99_us_during_search(node: Node, seconds: int) -> tuple[float, float]:
+    """Returns the producer's p99 latency, and the records per second of the concurrent search."""
     done = threading.Event()
 
-    def search_until_done() -> None:
+    def search_until_done() -> float:
+        started_at, records = time.monotonic(), 0
         while True:
-            for _ in node.search(*SEARCHES[0]):
+            for line in node.search(*SEARCHES[0]):
                 if done.is_set():
-                    return
+                    return float(records + line["read"]) / (time.monotonic() - started_at)
+            records += line["read"]
 
     with ThreadPoolExecutor(1) as pool:
         searching = pool.submit(search_until_done)
         try:
-            return p99_us(node, seconds)
+            latency = p99_us(node, seconds)
         finally:
             done.set()
-            searching.result()
+        return latency, searching.result()
 
 
 def measure(node: Node, args: argparse.Namespace) -> Iterator[tuple[str, str, bool]]:
@@ -140,9 +144,12 @@ def measure(node: Node, args: argparse.Namespace) -> Iterator[tuple[str, str, bo
         f"{before_mb:.0f} MB before, {peak_mb:.0f} MB at most",
         peak_mb - before_mb <= GROWTH_MB_MAX,
     )
-    rounds = [(p99_us(node, args.seconds), p99_us_during_search(node, args.seconds)) for _ in range(LATENCY_ROUNDS)]
-    alone, beside = (statistics.median(column) for column in zip(*rounds, strict=True))
-    yield "a producer's p99", f"{alone:.0f} us alone, {beside:.0f} us beside a search", beside <= P99_RATIO_MAX * alone
+    rounds = [(p99_us(node, args.seconds), *p99_us_during_search(node, args.seconds)) for _ in range(LATENCY_ROUNDS)]
+    alone, beside, search_rate = (statistics.median(column) for column in zip(*rounds, strict=True))
+    measurement = f"{alone:.0f} us alone, {beside:.0f} us beside a search, {beside / alone:.1f}x"
+    yield "a producer's p99", measurement, beside <= P99_RATIO_MAX * alone
+    # A starved search would also leave the latency unchanged.
+    yield "the search beside that producer", f"{search_rate * args.megabytes / records:.0f} MB/s", True
 
 
 def main() -> None:

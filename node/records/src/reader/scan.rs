@@ -63,6 +63,8 @@ impl Scan {
             let Some(fetch) = self.fetches.recv().await else { break };
             self.partitions = fetch.partitions.into();
             self.gaps = fetch.gaps.into();
+            // Let the fetcher send its next request now, so that the round trip overlaps with the first chunk.
+            tokio::task::yield_now().await;
         }
         if let Some(fetcher) = self.fetcher.take() {
             fetcher.await.map_err(CliError::new)??;

@@ -1,7 +1,7 @@
 //! Filters any number of records, and reports the matches and the progress chunk by chunk.
 
 use super::batches::memory_size;
-use super::pace::Pace;
+use super::pace::{self, Pace};
 use super::window::Windows;
 use super::{Chunk, OffsetRanges, Order, RecordReader, Scan, ScanEvent, offset_count};
 use crate::filter::Selector;
@@ -35,7 +35,11 @@ pub struct Search {
 }
 
 impl Search {
-    pub fn new(reader: RecordReader, ranges: &OffsetRanges, order: Order, selector: Selector) -> Self {
+    /// Creates a search. It may use smaller fetches than `reader` allows, so that it delays other requests less.
+    pub fn new(mut reader: RecordReader, ranges: &OffsetRanges, order: Order, selector: Selector) -> Self {
+        let options = &mut reader.options;
+        options.fetch_bytes_max = options.fetch_bytes_max.min(pace::fetch_bytes(ranges.len()));
+        options.partition_bytes_max = options.partition_bytes_max.min(options.fetch_bytes_max);
         Self {
             reader,
             windows: Windows::new(ranges, order, FIRST_WINDOW_OFFSETS, i64::MAX),

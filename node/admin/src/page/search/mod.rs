@@ -33,7 +33,7 @@ const READER_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 const SEARCH_OPTIONS: ReaderOptions = ReaderOptions {
     isolation: Isolation::ReadUncommitted,
-    // A producer's request may wait behind a fetch in the broker, so fetches are small.
+    // `Search` lowers these limits unless it reads many partitions.
     fetch_bytes_max: 1 << 20,
     partition_bytes_max: 1 << 20,
     // This is enough for another leader to take over.
