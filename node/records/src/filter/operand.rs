@@ -1,6 +1,7 @@
-//! Compares the value of a field with the operand of a condition, as a number, a time or a text.
+//! Compares the value of a field with the operand of a condition, as a number, a time, a duration or a text.
 
 use highwater_core::client::position::parse_integer;
+use highwater_input::InputError;
 use highwater_input::datetime::{self, parse_date_time_nanos, parse_time_of_day_nanos};
 use std::cmp::Ordering;
 
@@ -36,6 +37,8 @@ pub(super) struct Operand {
     instant: Option<i128>,
     /// Nanoseconds since midnight.
     time_of_day: Option<i128>,
+    /// A signed duration in nanoseconds. A number without a unit counts seconds.
+    duration: Option<i128>,
 }
 
 impl Operand {
@@ -44,7 +47,14 @@ impl Operand {
         let number = number.or_else(|| parse_finite(text).map(|_| text.to_owned()));
         let instant =
             instant(text).or_else(|| Some(i128::from(datetime::parse(text).ok()?.0) * NANOS_PER_MILLI));
-        Self { text: text.to_owned(), is_quoted: false, number, instant, time_of_day: time_of_day(text) }
+        Self {
+            text: text.to_owned(),
+            is_quoted: false,
+            number,
+            instant,
+            time_of_day: time_of_day(text),
+            duration: duration(text),
+        }
     }
 
     pub(super) fn quoted(text: &str) -> Self {
@@ -53,16 +63,22 @@ impl Operand {
 
     /// Whether every equal value contains the operand's text.
     pub(super) const fn has_one_spelling(&self) -> bool {
-        self.is_quoted || (self.number.is_none() && self.instant.is_none() && self.time_of_day.is_none())
+        self.is_quoted
+            || (self.number.is_none()
+                && self.instant.is_none()
+                && self.time_of_day.is_none()
+                && self.duration.is_none())
     }
 
     pub(super) fn equals(&self, value: FieldValue<'_>) -> bool {
         let is_same_text = value.text() == self.text;
         match value {
             _ if self.is_quoted => is_same_text && !matches!(value, FieldValue::Literal(_)),
-            // The strings "007" and "7" differ, and the string "null" is not null.
+            // The strings "007" and "7" differ, as do "7s" and "7", and the string "null" is not null.
             FieldValue::String(text) => {
-                (is_same_text && text != "null") || self.compare_time(text) == Some(Ordering::Equal)
+                (is_same_text && text != "null")
+                    || self.compare_time(text) == Some(Ordering::Equal)
+                    || (self.number.is_none() && self.compare_duration(text) == Some(Ordering::Equal))
             }
             FieldValue::Numeric { .. } | FieldValue::Literal(_) => {
                 is_same_text || self.compare(value) == Some(Ordering::Equal)
@@ -74,8 +90,11 @@ impl Operand {
     pub(super) fn compare(&self, value: FieldValue<'_>) -> Option<Ordering> {
         let typed = match value {
             FieldValue::Literal(text) => return self.compare_number(text),
-            // Protobuf's JSON has 64-bit integers and timestamps as strings.
-            FieldValue::String(text) => self.compare_number(text).or_else(|| self.compare_time(text)),
+            // Protobuf's JSON has 64-bit integers, timestamps and durations as strings.
+            FieldValue::String(text) => self
+                .compare_number(text)
+                .or_else(|| self.compare_time(text))
+                .or_else(|| self.compare_duration(text)),
             FieldValue::Numeric { text, number } => {
                 // A Unix timestamp with another number of digits has another unit than the field.
                 let has_field_unit =
@@ -92,6 +111,13 @@ impl Operand {
             Some(operand) => Some(instant(text)?.cmp(&operand)),
             None => self.time_of_day.and_then(|operand| Some(time_of_day(text)?.cmp(&operand))),
         }
+    }
+
+    fn compare_duration(&self, text: &str) -> Option<Ordering> {
+        let operand = self.duration?;
+        // Only Protobuf's form, such as `1.500s`, is a duration in a record: `5m` could be a length.
+        parse_finite(text.strip_suffix('s')?)?;
+        Some(duration(text)?.cmp(&operand))
     }
 
     fn compare_number(&self, text: &str) -> Option<Ordering> {
@@ -131,6 +157,16 @@ fn magnitude(number: &str) -> Option<Magnitude<'_>> {
 /// Requires the hyphen after the year, because ISO 8601's basic format would make a date of the id `20240531`.
 fn instant(text: &str) -> Option<i128> {
     if text.as_bytes().get(4) == Some(&b'-') { parse_date_time_nanos(text) } else { None }
+}
+
+/// Parses a duration, which may be zero or negative, to nanoseconds.
+fn duration(text: &str) -> Option<i128> {
+    let (sign, unsigned) = text.strip_prefix('-').map_or((1, text), |unsigned| (-1, unsigned));
+    match datetime::parse_positive_duration(unsigned) {
+        Ok(duration) => Some(sign * i128::try_from(duration.as_nanos()).ok()?),
+        Err(InputError::ZeroDuration) => Some(0),
+        Err(_) => None,
+    }
 }
 
 fn time_of_day(text: &str) -> Option<i128> {

@@ -47,6 +47,31 @@ fn keys_and_values_have_their_own_formats() {
 }
 
 #[test]
+fn conditions_compare_protobuf_durations_by_value() {
+    let broker = start();
+    let schema = br#"syntax = "proto3"; import "google/protobuf/duration.proto";
+        message Call { google.protobuf.Duration took = 1; }"#;
+    broker.run_with("schema register t-value - --type protobuf", schema).ok();
+    let calls = ["-2s", "0s", "1.5s", "9s", "120s"].map(|took| json!({ "took": took }).to_string());
+    broker.run_with("produce t --value-format schema", calls.join("\n").as_bytes()).ok();
+    for (condition, offsets) in [
+        ("took>10s", "4"),
+        ("took>10", "4"),
+        ("took=2m", "4"),
+        ("took=1500ms", "2"),
+        ("took!=1.5s", "0134"),
+        ("took>1.499999999s", "234"),
+        ("took<=0s", "01"),
+        ("took<-1s", "0"),
+        ("took=9", ""),
+        ("took='2m'", ""),
+    ] {
+        let run = broker.run(&format!("consume t --format %o --where {condition}"));
+        assert_eq!(run.ok(), offsets, "{condition}");
+    }
+}
+
+#[test]
 fn conditions_compare_decimals_times_and_unions_by_value() {
     let broker = start();
     let fields = json!({
