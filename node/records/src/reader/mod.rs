@@ -81,18 +81,25 @@ impl Default for ReaderOptions {
 pub struct RecordReader {
     client: Client,
     options: ReaderOptions,
-    /// The id of each topic, by which the reader detects that another topic has taken its name.
-    topic_ids: SortedMap<Arc<str>, Uuid>,
-    /// The number of partitions of each topic, by which a stream detects new ones.
-    partition_counts: SortedMap<Arc<str>, usize>,
+    topics: SortedMap<Arc<str>, KnownTopic>,
+}
+
+/// The metadata of a topic as the reader last saw it.
+#[derive(Clone, Copy, Debug)]
+struct KnownTopic {
+    /// A different id means that another topic has taken the name.
+    id: Uuid,
+    /// A stream treats the partitions from this index on as new.
+    partition_count: usize,
 }
 
 impl RecordReader {
     pub fn new(client: Client, topics: &[Arc<Topic>], options: ReaderOptions) -> Self {
-        let topic_ids = topics.iter().map(|topic| (topic.name.as_str().into(), topic.id)).collect();
-        let partition_counts =
-            topics.iter().map(|topic| (topic.name.as_str().into(), topic.partitions.len())).collect();
-        Self { client, options, topic_ids, partition_counts }
+        let topics = topics.iter().map(|topic| {
+            let known = KnownTopic { id: topic.id, partition_count: topic.partitions.len() };
+            (topic.name.as_str().into(), known)
+        });
+        Self { client, options, topics: topics.collect() }
     }
 
     /// Replaces the connection, for a reader that moves to another runtime.

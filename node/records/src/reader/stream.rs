@@ -1,4 +1,4 @@
-//! Polls a consumer within bounds, and detects how the logs change meanwhile: deleted records, new partitions, and
+//! Polls a consumer within bounds, and detects concurrent changes to the logs: deleted records, new partitions, and
 //! topics that are deleted and created again.
 
 use super::{Gap, GapCause, OffsetRanges, PartitionRecords, RecordReader, partitions_of, with_isolation};
@@ -23,7 +23,7 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 pub struct RecordStream {
     reader: RecordReader,
     consumer: Consumer<Route>,
-    /// The start offsets that lay beyond their log's end. A broker rejects those, so the stream skips to them.
+    /// The start offsets that were beyond their log's end. A broker rejects those, so the stream skips to them.
     future_starts: SortedMap<Lane, i64>,
     /// The first offset to exclude in each partition, or `None` if the stream follows the logs.
     ends: Option<SortedMap<Lane, i64>>,
@@ -65,7 +65,7 @@ impl RecordReader {
 
     /// Creates an endless stream for a group member. `reset` applies to partitions without a committed offset.
     pub fn join(&self, membership: MembershipOptions, reset: Reset) -> RecordStream {
-        let topics = self.topic_ids.keys().map(ToString::to_string);
+        let topics = self.topics.keys().map(ToString::to_string);
         let consumer =
             Consumer::subscribe(self.client.clone(), self.consumer_options(reset), membership, topics);
         RecordStream {
@@ -103,7 +103,7 @@ impl RecordStream {
         Self { next_discovery: Some(Instant::now() + DISCOVERY_INTERVAL), ..self }
     }
 
-    /// Returns the consumer. Its positions lie after all polled records, whether or not the caller has decoded them.
+    /// Returns the consumer. Its positions are past all polled records, whether or not the caller has decoded them.
     pub const fn consumer(&mut self) -> &mut Consumer<Route> {
         &mut self.consumer
     }
@@ -247,11 +247,11 @@ impl RecordStream {
     /// successor. Returns their names. Sends no request while the client's cached metadata are valid.
     pub async fn rewind_recreated(&mut self) -> Vec<Arc<str>> {
         let mut recreated = Vec::new();
-        for (name, id) in &mut self.reader.topic_ids {
+        for (name, known) in &mut self.reader.topics {
             if let Ok(Ok(topic)) = timeout(METADATA_TIMEOUT, self.reader.client.topic(name)).await
-                && topic.id != *id
+                && topic.id != known.id
             {
-                *id = topic.id;
+                known.id = topic.id;
                 recreated.push(name.clone());
             }
         }
@@ -275,7 +275,7 @@ impl RecordStream {
         let mut has_grown = false;
         *due = Instant::now() + DISCOVERY_INTERVAL;
         let client = &self.reader.client;
-        for (name, count) in &mut self.reader.partition_counts {
+        for (name, known) in &mut self.reader.topics {
             let lookup = async {
                 client.refresh(Some(&[name])).await?;
                 client.topic(name).await
@@ -283,10 +283,10 @@ impl RecordStream {
             // After an error, the next check finds the partitions.
             if let Ok(Ok(topic)) = timeout(METADATA_TIMEOUT, lookup).await {
                 partitions_of(&topic)
-                    .skip(*count)
+                    .skip(known.partition_count)
                     .for_each(|partition| self.consumer.add_partition(partition));
-                has_grown |= topic.partitions.len() > *count;
-                *count = topic.partitions.len().max(*count);
+                has_grown |= topic.partitions.len() > known.partition_count;
+                known.partition_count = topic.partitions.len().max(known.partition_count);
             }
         }
         has_grown
