@@ -1,27 +1,54 @@
-//! Adapts messages that the web UI shares with the commands, because a form or a request has no command-line flags.
+//! Adapts errors that the web UI shares with the commands, because a form or a request has no command-line flags.
 
-/// Advice on a flag, and its equivalent in the web UI and its API.
-const REPLACEMENTS: [(&str, &str); 6] = [
-    ("name topics with --topic", "choose a topic"),
-    (": --all sends them again", ": `highwater dlq redrive --all` sends them again"),
-    (
-        "each line must be one document: `jq -c` makes it so, and --raw takes a whole file",
-        "the JSON document is incomplete",
-    ),
-    (
-        "--message and --key-message name another",
-        "name another Protobuf message (`message` or `key_message`)",
-    ),
-    ("add --avro-json standard", "set Avro JSON (`avro_json`) to standard"),
-    (
-        "--schema-registry URL names another registry",
-        "the node can be configured to use an external registry",
-    ),
-];
+use highwater_client::ClientError;
+use highwater_operations::CliError;
+use highwater_operations::error::advice;
+use highwater_protocol::ErrorCode;
+use highwater_records::codec::{EncodeError, EncodeHint};
+use highwater_registry_client::RegistryError;
+use std::error::Error;
+use std::sync::Arc;
 
-/// Rewords advice on flags, and removes the lines that only explain a flag without an equivalent.
-pub(super) fn for_web(message: &str) -> String {
-    let reworded =
-        REPLACEMENTS.iter().fold(message.to_owned(), |text, (flag, field)| text.replace(flag, field));
-    Vec::from_iter(reworded.split('\n').filter(|line| !line.starts_with("  --"))).join("\n")
+/// Returns the message of `error`, with the web UI's advice for the type of its source.
+pub(super) fn for_web(error: &CliError) -> String {
+    let message = error.to_string();
+    let replace_advice = |command: &str, web: &str| format!("{}{web}", message.trim_end_matches(command));
+    if let Some(EncodeError::Schema { hint: Some(hint), .. }) = source_as(error) {
+        replace_advice(hint.command_advice(), encoding_advice(*hint))
+    } else if let Some(source @ ClientError::Kafka(ErrorCode::TopicAlreadyExists, _)) = source_as(error) {
+        replace_advice(advice(source), "")
+    } else if source_as(error) == Some(&RegistryError::Absent) {
+        let summary = message.lines().next().unwrap_or_default();
+        format!("{summary}\n  the node can be configured to use an external registry")
+    } else {
+        message
+    }
+}
+
+fn source_as<E: Error + 'static>(error: &CliError) -> Option<&E> {
+    // `CliError` exposes the `Arc` around its source.
+    error.source()?.downcast_ref::<Arc<dyn Error + Send + Sync>>()?.downcast_ref()
+}
+
+const fn encoding_advice(hint: EncodeHint) -> &'static str {
+    match hint {
+        EncodeHint::IncompleteDocument => "\n  the JSON document is incomplete",
+        EncodeHint::DefaultMessage => {
+            "\n  it was taken for the file's first message; name another Protobuf message (`message` or `key_message`)"
+        }
+        EncodeHint::StandardAvroJson => {
+            "\n  if it is in Avro's own JSON encoding, as Confluent's tools print it, set Avro JSON (`avro_json`) to standard"
+        }
+    }
+}
+
+/// Rewords the flag in an error of an offset reset, which has no typed source.
+pub(super) fn for_reset(error: CliError) -> CliError {
+    let message = error.to_string().replace("name topics with --topic", "choose a topic");
+    error.with_message(message)
+}
+
+/// Adds the command to the flag in a redrive's summary.
+pub(super) fn for_redrive(summary: &str) -> String {
+    summary.replace(": --all sends", ": `highwater dlq redrive --all` sends")
 }

@@ -1,7 +1,7 @@
 //! Lists dead letters with their failure reason and redrive status, and redrives them if the user is authorized.
 //! Corresponds to `highwater dlq show` and `highwater dlq redrive`.
 
-use super::advice::for_web;
+use super::advice::for_redrive;
 use super::cluster::Snapshot;
 use super::live::View;
 use super::records::{self, Paging, RecordQuery, preview};
@@ -190,7 +190,9 @@ pub(super) async fn redrive(viewer: &Viewer, request: RedriveRequest) -> Result<
             request.dead_letters,
         );
         let outcome = redrive.run(&client, None).await;
-        outcome.map(|summary| serde_json::json!({ "told": for_web(&summary.text(&redrive)), "sum": summary }))
+        outcome.map(
+            |summary| serde_json::json!({ "told": for_redrive(&summary.text(&redrive)), "sum": summary }),
+        )
     }));
     task.await.map_err(|_| CliError::new("the redrive has failed; the node's log has the cause"))?
 }

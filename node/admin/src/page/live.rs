@@ -65,7 +65,7 @@ pub async fn serve_view(headers: &HeaderMap, mut view: impl View) -> Response {
                 }
                 Err(error) => {
                     let status = status_of(&error, StatusCode::SERVICE_UNAVAILABLE);
-                    problem_event(status, &for_web(&error.to_string()))
+                    problem_event(status, &for_web(&error))
                 }
             };
             if event != last_sent && events.send(event.clone()).await.is_err() {
@@ -112,7 +112,7 @@ pub fn json(document: &impl Serialize) -> Response {
 /// The status reveals no more than the message does. Handlers check permissions before they look a resource up,
 /// so an unauthorized user gets 403 whether or not the resource exists.
 pub(super) fn cli_error_response(fallback: StatusCode, error: &CliError) -> Response {
-    error_response(status_of(error, fallback), &for_web(&error.to_string()))
+    error_response(status_of(error, fallback), &for_web(error))
 }
 
 fn status_of(error: &CliError, fallback: StatusCode) -> StatusCode {

@@ -13,7 +13,7 @@ use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
 use highwater_operations::words::abbreviated_list;
-use highwater_records::codec::{CodecOptions, DataFormat, Encoder, Encoders, RecordPart};
+use highwater_records::codec::{CodecOptions, DataFormat, EncodeError, Encoder, Encoders, RecordPart};
 use highwater_registry_client::{Deleted, RegistryError};
 use highwater_schema::frame::is_subject_of;
 use serde::{Deserialize, Serialize};
@@ -107,7 +107,7 @@ pub(super) async fn send(viewer: &Viewer, request: SendRequest) -> Result<Receip
             value: request.value.map(Bytes::from),
             headers: headers.into_iter().map(header).collect(),
         })
-        .map_err(CliError::usage)?;
+        .map_err(EncodeError::into_usage_error)?;
     notes
         .extend(request.placement_check.run(viewer, &topic, request.partition, record.key.as_deref()).await?);
     let receipt = produce(viewer, &request.topic, request.partition, record).await?;

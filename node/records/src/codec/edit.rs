@@ -1,7 +1,7 @@
 //! Encodes an edited key or value in the schema of the original record.
 
 use super::decoder::schema_topic;
-use super::{Decoder, Encoder, RecordPart};
+use super::{Decoder, EncodeError, Encoder, RecordPart};
 use crate::record::framed;
 use bytes::Bytes;
 use highwater_client::ConsumedRecord;
@@ -30,7 +30,8 @@ impl Decoder {
         let encoder = Encoder::from_resolved(id, resolved);
         encoder.check_rules()?;
         let message = schema.non_default_message(&payload);
-        let encoded = encoder.encode(part, json.as_bytes(), dialect, message).map_err(CliError::usage)?;
+        let encoded =
+            encoder.encode(part, json.as_bytes(), dialect, message).map_err(EncodeError::into_usage_error)?;
         match Frame::header(part, &original.headers) {
             None => Ok(encoded),
             Some(header) if encoded.starts_with(header) => Ok(encoded.slice(header.len()..)),

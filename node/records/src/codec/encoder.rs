@@ -35,10 +35,45 @@ pub struct Encoder {
 /// A key or value that cannot be encoded.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {
-    #[error("the {} does not fit {schema}: {reason}", part.name())]
-    Schema { part: RecordPart, schema: String, reason: String },
+    #[error("the {} does not fit {schema}: {reason}{}", part.name(), hint.map_or("", EncodeHint::command_advice))]
+    Schema { part: RecordPart, schema: String, reason: String, hint: Option<EncodeHint> },
     #[error("the {} cannot be sent: {source}", part.name())]
     Format { part: RecordPart, source: FormatError },
+}
+
+impl EncodeError {
+    /// Converts this error to a usage error that has it as its source.
+    pub fn into_usage_error(self) -> CliError {
+        CliError::usage(&self).with_source(self)
+    }
+}
+
+/// The likely cause of an [`EncodeError::Schema`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EncodeHint {
+    /// The text is only the first line of a JSON document.
+    IncompleteDocument,
+    /// The user named no Protobuf message, so the encoder used the file's first.
+    DefaultMessage,
+    /// The text is valid in Avro's own JSON encoding.
+    StandardAvroJson,
+}
+
+impl EncodeHint {
+    /// Returns the line that ends the error's message, with the remedy on the command line.
+    pub const fn command_advice(self) -> &'static str {
+        match self {
+            Self::IncompleteDocument => {
+                "\n  each line must be one document: `jq -c` makes it so, and --raw takes a whole file"
+            }
+            Self::DefaultMessage => {
+                "\n  it was taken for the file's first message; --message and --key-message name another"
+            }
+            Self::StandardAvroJson => {
+                "\n  if it is in Avro's own JSON encoding, as Confluent's tools print it, add --avro-json standard"
+            }
+        }
+    }
 }
 
 impl Encoders {
@@ -151,30 +186,26 @@ impl Encoder {
         dialect: AvroJson,
         original_message: Option<&str>,
     ) -> Result<Bytes, EncodeError> {
-        let mismatch = |reason| EncodeError::Schema { part, schema: self.name.clone(), reason };
+        let mismatch = |reason, hint| EncodeError::Schema { part, schema: self.name.clone(), reason, hint };
         // With --raw, the bytes are a whole file in the encoding in which it was saved.
-        let json =
-            text::decode(json, EncodingFallback::Reject).map_err(|error| mismatch(error.to_string()))?;
+        let json = text::decode(json, EncodingFallback::Reject)
+            .map_err(|error| mismatch(error.to_string(), None))?;
         let message = self.message.as_deref().or(original_message);
         let dialect = JsonDialect::Sparse.with_avro_json(Some(dialect), &self.schema);
         let payload = dialect.encode(&self.schema, &json, message);
-        let payload = payload.map_err(|error| mismatch(format!("{error}{}", self.advice(&json, message))))?;
+        let payload = payload.map_err(|error| mismatch(error.to_string(), self.hint(&json, message)))?;
         Ok(frame::join(self.id, &payload).into())
     }
 
-    /// Returns a line that names the likely remedy for JSON that failed to encode, or an empty string.
-    fn advice(&self, json: &str, message: Option<&str>) -> &'static str {
+    /// Returns the likely cause for JSON that failed to encode.
+    fn hint(&self, json: &str, message: Option<&str>) -> Option<EncodeHint> {
         match self.schema.schema_type() {
-            _ if matches!(json.trim(), "{" | "[") => {
-                "\n  each line must be one document: `jq -c` makes it so, and --raw takes a whole file"
-            }
-            SchemaType::Protobuf if message.is_none() => {
-                "\n  it was taken for the file's first message; --message and --key-message name another"
-            }
+            _ if matches!(json.trim(), "{" | "[") => Some(EncodeHint::IncompleteDocument),
+            SchemaType::Protobuf if message.is_none() => Some(EncodeHint::DefaultMessage),
             SchemaType::Avro if self.schema.encode_standard(json).is_ok() => {
-                "\n  if it is in Avro's own JSON encoding, as Confluent's tools print it, add --avro-json standard"
+                Some(EncodeHint::StandardAvroJson)
             }
-            _ => "",
+            _ => None,
         }
     }
 }

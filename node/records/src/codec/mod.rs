@@ -8,7 +8,7 @@ mod options;
 
 pub use decoded::{Decoded, DecodedRecord, RecordSchema};
 pub use decoder::Decoder;
-pub use encoder::{EncodeError, Encoder, Encoders};
+pub use encoder::{EncodeError, EncodeHint, Encoder, Encoders};
 pub use highwater_codec::{AvroJson, DataFormat, FormatError};
 pub use highwater_schema::frame::RecordPart;
 pub use options::CodecOptions;

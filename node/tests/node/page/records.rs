@@ -233,6 +233,20 @@ fn redrive_and_export_reject_another_topic_id() {
 }
 
 #[test]
+fn advice_follows_the_error_type_and_preserves_quoted_input() {
+    let node = Node::with_partitions(1);
+    node.broker.run_with("schema register t-value -", ORDER.as_bytes()).ok();
+    let incomplete = node.post("records", &json!({ "topic": "t", "schema": "t-value", "value": "{" }));
+    let duplicate = node.post("actions/create-topic", &json!({ "topic": "t" }));
+    for (response, expected) in [(incomplete, "document is incomplete"), (duplicate, "TOPIC_ALREADY_EXISTS")]
+    {
+        assert_error(&response, expected);
+        assert!(!response.to_string().contains("--"), "{response}");
+    }
+    assert_error(&list(&node, "where=add%20--avro-json%20standard"), "add --avro-json standard");
+}
+
+#[test]
 fn likely_mistakes_are_explained() {
     let node = Node::with_partitions(1);
     node.load([json!({ "value": r#"{"big_n":1}"# }), json!({ "value": "{}" })]);

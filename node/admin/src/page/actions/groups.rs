@@ -2,6 +2,7 @@
 
 use super::{Action, ActionOptions, Outcome, Precondition, client, into_result};
 use crate::page::Viewer;
+use crate::page::advice;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_input::{datetime, number};
@@ -68,7 +69,7 @@ impl Action for ResetOffsets {
             execute: options.execute,
         };
         let cluster = client(viewer)?;
-        let reset = reset(&request, &cluster).await?;
+        let reset = reset(&request, &cluster).await.map_err(advice::for_reset)?;
         // The brokers would still reset the other topics, so the preview must report an unreadable one.
         let unreadable =
             reset.partitions.iter().find(|it| !viewer.allows(Operation::Read, Resource::topic(&it.topic)));
