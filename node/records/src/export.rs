@@ -64,7 +64,7 @@ pub fn csv_line(
     ))
 }
 
-/// A key or value as text, and what kind of text that is.
+/// Returns a key or value as text, and the name of that text's format.
 fn display_text<'a>(bytes: Option<&'a [u8]>, json: Option<&'a str>) -> (Cow<'a, str>, &'static str) {
     let Some(bytes) = bytes else { return ("".into(), "null") };
     let is_unprintable = |char: char| char.is_control() && !matches!(char, '\t' | '\n' | '\r');
@@ -77,12 +77,12 @@ fn display_text<'a>(bytes: Option<&'a [u8]>, json: Option<&'a str>) -> (Cow<'a, 
 
 /// Quotes a cell. A spreadsheet still evaluates `=1+1` and converts `007` to 7, unless an apostrophe precedes it.
 fn cell(text: &str) -> String {
-    let guard = if stays_text(text) { "" } else { "'" };
+    let guard = if is_read_as_text(text) { "" } else { "'" };
     format!("\"{guard}{}\"", text.replace('"', "\"\""))
 }
 
 /// Whether a spreadsheet reads `text` as text, and not as a formula, number, date or boolean.
-fn stays_text(text: &str) -> bool {
+fn is_read_as_text(text: &str) -> bool {
     const MONTHS: [&str; 12] = [
         "january",
         "february",
@@ -97,13 +97,13 @@ fn stays_text(text: &str) -> bool {
         "november",
         "december",
     ];
-    let (word, rest) = text.split_at(text.find(|char: char| !char.is_alphabetic()).unwrap_or(text.len()));
-    if word.is_empty() {
+    let (prefix, rest) = text.split_at(text.find(|char: char| !char.is_alphabetic()).unwrap_or(text.len()));
+    if prefix.is_empty() {
         return text.is_empty() || text.starts_with(['{', '[']);
     }
-    let word = word.to_ascii_lowercase();
-    let is_boolean = matches!(word.as_str(), "true" | "false") && rest.trim().is_empty();
-    let is_month = word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(&word));
+    let prefix = prefix.to_ascii_lowercase();
+    let is_boolean = matches!(prefix.as_str(), "true" | "false") && rest.trim().is_empty();
+    let is_month = prefix.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(&prefix));
     let is_date = is_month && rest.contains(|char: char| char.is_ascii_digit());
     !is_boolean && !is_date
 }

@@ -61,7 +61,7 @@ enum Operator {
 
 /// An error in parsing conditions.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Malformed {
+pub(super) enum ParseConditionError {
     #[error(
         "'{0}' is no condition: write a field, one of = != < <= > >= ~, and a value, as in customer.city=Paris && total>20. \
          A value with one of these signs or with || needs quotation marks"
@@ -72,21 +72,21 @@ pub(super) enum Malformed {
 }
 
 impl FromStr for Conditions {
-    type Err = Malformed;
+    type Err = ParseConditionError;
 
-    fn from_str(text: &str) -> Result<Self, Malformed> {
+    fn from_str(text: &str) -> Result<Self, ParseConditionError> {
         let mut conditions = Vec::new();
         let mut rest = text;
         while conditions.len() < CONDITIONS_MAX {
             let (condition, after) =
-                Condition::split_from(rest).ok_or_else(|| Malformed::Syntax(text.to_owned()))?;
+                Condition::split_from(rest).ok_or_else(|| ParseConditionError::Syntax(text.to_owned()))?;
             conditions.push(condition);
             match after.strip_prefix("&&") {
                 Some(more) => rest = more,
                 None => return Ok(Self(conditions)),
             }
         }
-        Err(Malformed::TooMany)
+        Err(ParseConditionError::TooMany)
     }
 }
 
@@ -96,7 +96,7 @@ impl Conditions {
     }
 
     /// Whether all conditions hold. A condition fails if the document is not JSON or lacks the field.
-    pub(super) fn hold_for(&self, document: &[u8]) -> bool {
+    pub(super) fn matches(&self, document: &[u8]) -> bool {
         let Ok(document) = std::str::from_utf8(document) else { return false };
         let document = document.trim_start_matches('\u{feff}').trim_ascii();
         self.0.iter().all(|condition| condition.matches_json(document))
@@ -104,16 +104,16 @@ impl Conditions {
 }
 
 impl Condition {
-    /// The condition with which a text begins, and the rest, which is empty or begins with `&&`.
+    /// Parses the first condition of `text`. Also returns the rest, which is empty or begins with `&&`.
     fn split_from(text: &str) -> Option<(Self, &str)> {
         let (path, rest) = text.split_at(text.find(['=', '!', '<', '>', '~'])?);
         let (sign, operator) = OPERATORS.into_iter().find(|(sign, _)| rest.starts_with(sign))?;
-        let typed = rest[sign.len()..].trim_start();
-        let (operand, rest) = split_operand(typed)?;
+        let right_side = rest[sign.len()..].trim_start();
+        let (operand, rest) = split_operand(right_side)?;
         if path.trim().is_empty() || path.contains("&&") {
             return None;
         }
-        let is_quoted = typed.starts_with(QUOTES.map(|(open, _)| open));
+        let is_quoted = right_side.starts_with(QUOTES.map(|(open, _)| open));
         let condition = Self {
             path: dotted(path.trim()),
             operator,
@@ -124,7 +124,7 @@ impl Condition {
     }
 
     fn matches_json(&self, document: &str) -> bool {
-        // Looking for text is several times as fast as reading JSON, and settles most records.
+        // A text search is several times as fast as parsing JSON, and rejects most records.
         let needs_text = self.operator == Operator::Contains
             || (self.operator == Operator::Equal && self.operand.has_one_spelling());
         if needs_text && !self.pattern.is_in(document.as_bytes()) {
@@ -215,7 +215,7 @@ struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 struct Step<'a> {
     /// Tests the JSON at the end of the path.
     accepts: &'a dyn Fn(&str) -> bool,
-    /// What is left of the path.
+    /// The remainder of the path.
     path: &'a str,
     depth: usize,
 }
@@ -264,15 +264,15 @@ impl<'de> Visitor<'de> for Step<'_> {
         Ok(is_match)
     }
 
-    /// An index chooses one element. Without it, any will do.
+    /// An index in the path selects one element. Without an index, any element may match.
     fn visit_seq<S: SeqAccess<'de>>(self, mut elements: S) -> Result<bool, S::Error> {
         let (first, rest) = self.path.split_once('.').unwrap_or((self.path, ""));
-        let chosen: Option<usize> = first.parse().ok();
-        let step = if chosen.is_some() { Self { path: rest, ..self } } else { self };
+        let selected: Option<usize> = first.parse().ok();
+        let step = if selected.is_some() { Self { path: rest, ..self } } else { self };
         let mut is_match = false;
         let mut index = 0;
         while let Some(element) = elements.next_element::<&RawValue>()? {
-            if !is_match && chosen.is_none_or(|chosen| chosen == index) {
+            if !is_match && selected.is_none_or(|selected| selected == index) {
                 is_match = step.matches_json(element.get());
             }
             index += 1;

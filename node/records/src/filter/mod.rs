@@ -37,14 +37,14 @@ pub struct Filter {
     /// must be JSON or decodable to JSON. The operators are `=`, `!=`, `<`, `<=`, `>`, `>=` and `~` (contains). May be
     /// repeated
     #[arg(long = "where", id = "where", value_name = "CONDITION")]
-    #[serde(rename = "where", deserialize_with = "typed_conditions")]
+    #[serde(rename = "where", deserialize_with = "deserialize_conditions")]
     fields: Vec<Conditions>,
 }
 
 impl Filter {
     /// Whether every record passes.
     pub fn is_empty(&self) -> bool {
-        !self.needs_decoding() && given(&self.header).is_none() && self.key_hex.is_none()
+        !self.needs_decoding() && non_empty(&self.header).is_none() && self.key_hex.is_none()
     }
 
     /// Whether the filter examines keys or values, so that their decoding matters.
@@ -53,11 +53,11 @@ impl Filter {
     }
 
     fn searches_key(&self) -> bool {
-        given(&self.key).is_some() || self.searches_value()
+        non_empty(&self.key).is_some() || self.searches_value()
     }
 
     fn searches_value(&self) -> bool {
-        given(&self.text).is_some()
+        non_empty(&self.text).is_some()
     }
 
     const fn has_conditions(&self) -> bool {
@@ -65,18 +65,18 @@ impl Filter {
     }
 
     fn matches(&self, record: &ConsumedRecord, decoded: DecodedText<'_>) -> bool {
-        let in_key = |pattern| has(pattern, record.key.as_ref(), decoded.key);
-        let in_value = |pattern| has(pattern, record.value.as_ref(), decoded.value);
+        let in_key = |pattern| contains(pattern, record.key.as_ref(), decoded.key);
+        let in_value = |pattern| contains(pattern, record.value.as_ref(), decoded.value);
         let in_headers = |pattern: &SearchText| {
             let mut headers = record.headers.iter();
-            headers.any(|header| pattern.is_in(&header.key) || has(pattern, header.value.as_ref(), None))
+            headers.any(|header| pattern.is_in(&header.key) || contains(pattern, header.value.as_ref(), None))
         };
         let document = decoded.document(record);
         (self.key_hex.is_none() || self.key_hex == record.key)
-            && given(&self.key).is_none_or(in_key)
-            && given(&self.header).is_none_or(in_headers)
-            && given(&self.text).is_none_or(|text| in_value(text) || in_key(text) || in_headers(text))
-            && self.fields.iter().all(|conditions| conditions.hold_for(document))
+            && non_empty(&self.key).is_none_or(in_key)
+            && non_empty(&self.header).is_none_or(in_headers)
+            && non_empty(&self.text).is_none_or(|text| in_value(text) || in_key(text) || in_headers(text))
+            && self.fields.iter().all(|conditions| conditions.matches(document))
     }
 }
 
@@ -97,11 +97,11 @@ impl<'a> DecodedText<'a> {
 }
 
 /// Treats an empty text as absent, because a form also submits its empty fields.
-fn given(pattern: &Option<SearchText>) -> Option<&SearchText> {
+fn non_empty(pattern: &Option<SearchText>) -> Option<&SearchText> {
     pattern.as_ref().filter(|pattern| !pattern.is_empty())
 }
 
-fn has(pattern: &SearchText, bytes: Option<&Bytes>, decoded: Option<&str>) -> bool {
+fn contains(pattern: &SearchText, bytes: Option<&Bytes>, decoded: Option<&str>) -> bool {
     decoded.map(str::as_bytes).or(bytes.map(|bytes| &**bytes)).is_some_and(|bytes| pattern.is_in(bytes))
 }
 
@@ -116,7 +116,7 @@ fn deserialize_hex<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
     bytes.map_err(|_| serde::de::Error::custom("key_hex must consist of pairs of hexadecimal digits"))
 }
 
-fn typed_conditions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Conditions>, D::Error> {
+fn deserialize_conditions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Conditions>, D::Error> {
     let text = String::deserialize(deserializer)?;
     if text.trim().is_empty() {
         return Ok(Vec::new());

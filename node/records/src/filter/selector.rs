@@ -1,7 +1,7 @@
 //! Applies a filter and a time range to records, and counts the records that it could not evaluate.
 
 use super::field::{Conditions, has_field};
-use super::{DecodedText, Filter, given};
+use super::{DecodedText, Filter, non_empty};
 use crate::codec::{Decoded, Decoder, RecordPart};
 use highwater_client::ConsumedRecord;
 use highwater_core::share::parse_origin;
@@ -139,7 +139,7 @@ async fn matches_decoded(
         return Ok(true);
     }
     // Numeric keys often start like a schema id, so their errors count only for a filter on the key.
-    let key = given(&filter.key).and(key);
+    let key = non_empty(&filter.key).and(key);
     [value, typed_value, key]
         .into_iter()
         .flatten()

@@ -20,7 +20,7 @@ impl SearchText {
         if text.is_empty() {
             return Self::default();
         }
-        let resolved = with_hidden(text);
+        let resolved = unescape_hidden(text);
         let forms = [text].into_iter().chain(resolved.as_deref());
         Self { forms: forms.map(|form| Finder::new(&folded(form)).into_owned()).collect() }
     }
@@ -86,7 +86,7 @@ fn folded(text: &str) -> Vec<u8> {
     folded.into_bytes()
 }
 
-/// How many bytes at the beginning are ASCII.
+/// Returns the length of the ASCII prefix.
 fn ascii_length(bytes: &[u8]) -> usize {
     const BLOCK_BYTES: usize = 64;
     let blocks = bytes.as_chunks::<BLOCK_BYTES>().0.iter();
@@ -94,7 +94,7 @@ fn ascii_length(bytes: &[u8]) -> usize {
     in_blocks + bytes[in_blocks..].iter().take_while(|byte| byte.is_ascii()).count()
 }
 
-/// The text of a JSON document without its escapes, if there are any.
+/// Resolves the escapes of a JSON document. Returns `None` if it has none, or if `text` is not JSON.
 fn unescaped(text: &str) -> Option<String> {
     if !text.trim_start().starts_with(['{', '[', '"']) || memchr::memchr(b'\\', text.as_bytes()).is_none() {
         return None;
@@ -137,7 +137,7 @@ fn code_units(text: &str) -> (Vec<u16>, usize) {
 }
 
 /// Resolves the web UI's escapes for hidden characters, such as `\u{202e}`. Returns `None` if there are none.
-fn with_hidden(text: &str) -> Option<String> {
+fn unescape_hidden(text: &str) -> Option<String> {
     let mut parts = text.split("\\u{");
     let mut resolved = parts.next()?.to_owned();
     let mut has_escape = false;
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_has_what_its_escapes_stand_for() {
+    fn search_decodes_json_escapes() {
         let document = r#" {"city":"Z\u00fcrich","shop":"https:\/\/shop","say":"\"hi\"","\u5317\u4eac":"\ud83c\udf55","path":"C:\\new"}"#;
         for pattern in [
             "z\u{fc}rich",
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_letters_is_found_as_the_page_shows_it() {
+    fn unprintable_data_matches_its_displayed_form() {
         assert!(finds("\\u{1b}[31mred", "\u{1b}[31mRED") && finds("\\u{1b}", "a \\u{1b} in letters"));
         assert!(finds("\\u{zz}", "\\u{zz}") && !finds("\\u{1b}", "[31m"));
         assert!(!SearchText::new("AP8=").is_in(b"\0\xff"), "the Base64 of the bytes is not their text");
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_record_takes_no_longer_than_its_length() {
+    fn search_time_is_linear_in_the_record_size() {
         // A naive search, which restarts at each character, would need half a trillion steps.
         let (pattern, text) = ("a".repeat(1 << 15) + "b", "a".repeat(1 << 24));
         assert!(!finds(&pattern, &text));

@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// An offset of this size that lies outside the log is probably a Unix timestamp: it counts seconds from 2001 on.
+/// An offset of this size that is outside the log is probably a Unix timestamp: it counts seconds from 2001 on.
 const TIMESTAMP_MIN: i64 = 1_000_000_000;
 /// The number of offsets after a time position, in all partitions together, that are checked for earlier timestamps.
 const LOOKAHEAD_OFFSETS: i64 = 100_000;
@@ -24,7 +24,7 @@ const AUXILIARY_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The offsets between two positions.
 #[derive(Debug)]
 pub struct ResolvedRange {
-    /// The offsets to read. A start can lie beyond its end, if the user names an offset that does not exist yet.
+    /// The offsets to read. A start can be beyond its end, if the user names an offset that does not exist yet.
     pub offsets: OffsetRanges,
     /// The readable offsets after the end position.
     pub beyond_end: OffsetRanges,

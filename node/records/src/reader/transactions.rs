@@ -1,5 +1,5 @@
-//! Which records belong to a transaction that is open or was aborted. A consumer gets them like any other, so this reads the
-//! headers of their batches once more.
+//! Finds the records of open and aborted transactions. A consumed record does not carry its transaction state, so the
+//! lookup fetches the batches again and reads their headers.
 
 use super::{RecordReader, with_isolation};
 use bytes::Bytes;
@@ -27,13 +27,13 @@ const FETCH_AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// The size limit of one fetch. A single larger batch is still returned.
 const FETCH_BYTES_MAX: i32 = 256 << 10;
 
-/// Why a reader of committed records does not get a record, or may not.
+/// The state of a transaction that is not known to be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TransactionState {
-    /// Its transaction has not ended.
+    /// The transaction has not ended.
     Open,
-    /// Its transaction was aborted.
+    /// The transaction was aborted.
     Aborted,
     /// The partition's leader did not report the state in time.
     Unknown,
@@ -52,20 +52,20 @@ impl RecordReader {
         }
         let time_max = self.options.stall_timeout.unwrap_or(LOOKUP_TIMEOUT);
         let mut lookups = JoinSet::new();
-        for (lane, unseen) in offsets {
+        for (partition, pending) in offsets {
             let mut lookup =
-                StateLookup { cluster: self.client.clone(), lane, unseen, settled: SortedMap::new() };
+                StateLookup { cluster: self.client.clone(), partition, pending, resolved: SortedMap::new() };
             lookups.spawn(async move {
                 // After an error or a timeout, the remaining states are unknown.
                 let _ = timeout(time_max, lookup.run()).await;
-                (lookup.lane, lookup.settled)
+                (lookup.partition, lookup.resolved)
             });
         }
-        let settled: SortedMap<_, _> = lookups.join_all().await.into_iter().collect();
+        let resolved: SortedMap<_, _> = lookups.join_all().await.into_iter().collect();
         positions
             .iter()
             .map(|(partition, offset)| {
-                settled[partition].get(offset).copied().unwrap_or(Some(TransactionState::Unknown))
+                resolved[partition].get(offset).copied().unwrap_or(Some(TransactionState::Unknown))
             })
             .collect()
     }
@@ -90,34 +90,34 @@ impl RecordReader {
     }
 }
 
-/// The search in one partition.
+/// The lookup of transaction states in one partition.
 struct StateLookup {
     cluster: Client,
-    lane: Lane,
+    partition: Lane,
     /// The records whose batches were not read yet.
-    unseen: SortedSet<Offset>,
-    settled: SortedMap<Offset, Option<TransactionState>>,
+    pending: SortedSet<Offset>,
+    resolved: SortedMap<Offset, Option<TransactionState>>,
 }
 
 impl StateLookup {
     async fn run(&mut self) -> Result<(), ClientError> {
-        self.settle_stable().await?;
-        if self.unseen.is_empty() {
+        self.resolve_stable().await?;
+        if self.pending.is_empty() {
             return Ok(());
         }
-        self.settle_unstable().await
+        self.resolve_unstable().await
     }
 
     /// Below the last stable offset the leader names the aborted transactions, and none is open.
-    async fn settle_stable(&mut self) -> Result<(), ClientError> {
-        while let Some(first) = self.unseen.first().copied() {
+    async fn resolve_stable(&mut self) -> Result<(), ClientError> {
+        while let Some(first) = self.pending.first().copied() {
             for FetchedBatch { header, is_aborted, .. } in
-                fetch_batches(&self.cluster, &self.lane, first, Isolation::ReadCommitted).await?
+                fetch_batches(&self.cluster, &self.partition, first, Isolation::ReadCommitted).await?
             {
-                let offsets = self.take_seen(&header);
-                self.settle(offsets, is_aborted.then_some(TransactionState::Aborted));
+                let offsets = self.take_pending_in(&header);
+                self.resolve(offsets, is_aborted.then_some(TransactionState::Aborted));
             }
-            if self.unseen.contains(&first) {
+            if self.pending.contains(&first) {
                 break;
             }
         }
@@ -125,60 +125,60 @@ impl StateLookup {
     }
 
     /// Beyond the last stable offset, transactions may have ended too. Only their markers show the outcome.
-    async fn settle_unstable(&mut self) -> Result<(), ClientError> {
+    async fn resolve_unstable(&mut self) -> Result<(), ClientError> {
         let open = self.open_transactions().await?;
         let mut before_marker: SortedMap<ProducerId, Vec<Offset>> = SortedMap::new();
         let mut next = Offset::ZERO;
         loop {
             if before_marker.is_empty() {
-                let Some(first) = self.unseen.first() else { return Ok(()) };
+                let Some(first) = self.pending.first() else { return Ok(()) };
                 next = *first;
             }
             let from = next;
             for FetchedBatch { header, bytes: batch, .. } in
-                fetch_batches(&self.cluster, &self.lane, from, Isolation::ReadUncommitted).await?
+                fetch_batches(&self.cluster, &self.partition, from, Isolation::ReadUncommitted).await?
             {
                 next = header.next_offset();
-                let offsets = self.take_seen(&header);
+                let offsets = self.take_pending_in(&header);
                 let is_open = open.get(&header.producer_id).is_some_and(|begin| *begin <= header.base_offset);
                 if let Some(marker) = marker_of(&header, &batch) {
                     let ended = before_marker.remove(&header.producer_id).unwrap_or_default();
-                    self.settle(
+                    self.resolve(
                         ended,
                         (marker == TransactionMarker::Abort).then_some(TransactionState::Aborted),
                     );
                 } else if !header.attributes.is_transactional() {
-                    self.settle(offsets, None);
+                    self.resolve(offsets, None);
                 } else if is_open {
-                    self.settle(offsets, Some(TransactionState::Open));
+                    self.resolve(offsets, Some(TransactionState::Open));
                 } else if !offsets.is_empty() {
                     before_marker.entry(header.producer_id).or_default().extend(offsets);
                 }
             }
             if next <= from {
                 // The log ends here for readers, so these markers are not committed yet.
-                self.settle(before_marker.into_values().flatten().collect(), Some(TransactionState::Open));
+                self.resolve(before_marker.into_values().flatten().collect(), Some(TransactionState::Open));
                 return Ok(());
             }
         }
     }
 
-    /// Takes the records of this batch. Those before it are gone from the log, and stay unknown.
-    fn take_seen(&mut self, batch: &BatchHeader) -> Vec<Offset> {
+    /// Removes and returns the pending offsets in `batch`. Earlier ones are no longer in the log, and stay unknown.
+    fn take_pending_in(&mut self, batch: &BatchHeader) -> Vec<Offset> {
         let mut seen = Vec::new();
-        while self.unseen.first().is_some_and(|first| *first <= batch.last_offset()) {
-            seen.extend(self.unseen.pop_first().filter(|offset| *offset >= batch.base_offset));
+        while self.pending.first().is_some_and(|first| *first <= batch.last_offset()) {
+            seen.extend(self.pending.pop_first().filter(|offset| *offset >= batch.base_offset));
         }
         seen
     }
 
-    fn settle(&mut self, offsets: Vec<Offset>, mark: Option<TransactionState>) {
-        self.settled.extend(offsets.into_iter().map(|offset| (offset, mark)));
+    fn resolve(&mut self, offsets: Vec<Offset>, mark: Option<TransactionState>) {
+        self.resolved.extend(offsets.into_iter().map(|offset| (offset, mark)));
     }
 
-    /// Where the open transaction of each producer begins.
+    /// Returns the first offset of each producer's open transaction.
     async fn open_transactions(&self) -> Result<SortedMap<ProducerId, Offset>, ClientError> {
-        let Lane { topic, partition } = &self.lane;
+        let Lane { topic, partition } = &self.partition;
         let (leader, _) = self.cluster.leader(topic, *partition).await?;
         let topic = DescribeProducersRequestTopicRequest {
             name: topic.to_string(),
