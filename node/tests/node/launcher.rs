@@ -84,10 +84,61 @@ impl CommandOutput {
     }
 }
 
+/// Sends a signal, such as `-TERM`, to a running process.
+pub(crate) fn signal(pid: u32, name: &str) {
+    assert!(try_signal(pid, name), "kill {name} {pid} failed");
+}
+
+fn try_signal(pid: u32, name: &str) -> bool {
+    Command::new("kill").args([name, &pid.to_string()]).status().is_ok_and(|status| status.success())
+}
+
+/// A process that runs until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Background {
+    pub(crate) child: Child,
+    should_stop_gracefully: bool,
+}
+
+impl Background {
+    /// Starts `command` with the standard streams that the caller has configured.
+    pub(crate) fn spawn(command: &mut Command) -> Self {
+        Self { child: command.spawn().expect("the command starts"), should_stop_gracefully: false }
+    }
+
+    /// Makes [`Self::stop`] send SIGTERM instead of SIGKILL, so that a consumer can leave its group.
+    pub(crate) fn with_graceful_stop(mut self) -> Self {
+        self.should_stop_gracefully = true;
+        self
+    }
+
+    pub(crate) fn take_stdout(&mut self) -> ChildStdout {
+        self.child.stdout.take().expect("standard output is a pipe")
+    }
+
+    /// Stops the process and waits, unless it has already exited.
+    fn stop(&mut self) {
+        if matches!(self.child.try_wait(), Ok(Some(_))) {
+            return;
+        }
+        let is_stopping = self.should_stop_gracefully && try_signal(self.child.id(), "-TERM");
+        if !is_stopping {
+            let _ = self.child.kill();
+        }
+        let _ = self.child.wait();
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
 /// A server process. Dropping it kills the process, and prints its log if the test has failed.
 #[derive(Debug)]
 pub(crate) struct Server {
-    child: Child,
+    process: Background,
     log: NamedTempFile,
     ready: String,
     timeout: Duration,
@@ -99,7 +150,7 @@ impl Server {
         let log = NamedTempFile::new().expect("a temporary file");
         let stderr = log.reopen().expect("the log file can be opened again");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
-        Self { child: command.spawn().expect("the command starts"), log, ready: String::new(), timeout }
+        Self { process: Background::spawn(command), log, ready: String::new(), timeout }
     }
 
     /// Like [`Self::spawn`], but waits for the ready line.
@@ -110,7 +161,7 @@ impl Server {
     }
 
     pub(crate) fn take_stdout(&mut self) -> ChildStdout {
-        self.child.stdout.take().expect("standard output is a pipe")
+        self.process.take_stdout()
     }
 
     /// Waits for the ready line.
@@ -146,20 +197,18 @@ impl Server {
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.child.id()
     }
 
     /// Sends SIGKILL, and waits for the process to exit.
     pub(crate) fn kill(mut self) {
-        self.child.kill().expect("the process is running");
-        self.child.wait().expect("the process is a child of the test");
+        self.process.child.kill().expect("the process is running");
+        self.process.child.wait().expect("the process is a child of the test");
     }
 
     /// Sends SIGTERM without waiting.
     pub(crate) fn terminate(&self) {
-        let pid = self.pid().to_string();
-        let sent = Command::new("kill").args(["-TERM", &pid]).status().expect("kill is installed");
-        assert!(sent.success());
+        signal(self.pid(), "-TERM");
     }
 
     /// Sends SIGTERM, and returns the exit code and the log.
@@ -180,7 +229,7 @@ impl Server {
     pub(crate) fn wait_for_exit(&mut self) -> ExitStatus {
         let deadline = Instant::now() + self.timeout;
         loop {
-            if let Some(status) = self.child.try_wait().expect("the process is a child of the test") {
+            if let Some(status) = self.process.child.try_wait().expect("the process is a child of the test") {
                 return status;
             }
             assert!(Instant::now() < deadline, "the server does not exit");
@@ -190,8 +239,7 @@ impl Server {
 
     /// Sends SIGKILL and waits, unless the process has already exited.
     pub(crate) fn kill_if_running(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.process.stop();
     }
 }
 

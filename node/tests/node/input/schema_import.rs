@@ -1,7 +1,8 @@
 //! `highwater schema import` and `export` between two real registries.
 
 use super::harness::{Broker, command};
-use super::schemas::{Background, ITEM, TIP, broker, order, register, url};
+use super::schemas::{ITEM, TIP, broker, order, register, url};
+use crate::launcher::Background;
 use highwater_registry_client::{Registry, Remote};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
@@ -88,8 +89,8 @@ fn import_with_follow_copies_later_changes() {
     register(&source, "scratch", "\"int\"");
     let mut follow =
         command(&["schema", "import", "--follow", "--json", "--from", url(&source), "-b", &target.address]);
-    let mut follower = Background(follow.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
-    let rounds = BufReader::new(follower.0.stdout.take().unwrap()).lines();
+    let mut follower = Background::spawn(follow.stdout(Stdio::piped()).stderr(Stdio::null()));
+    let rounds = BufReader::new(follower.take_stdout()).lines();
     let mut rounds = rounds.map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
     assert_eq!(rounds.next().unwrap()["registered"], 2);
 

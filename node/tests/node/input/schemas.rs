@@ -1,6 +1,7 @@
 //! `highwater schema`, and records with schemas in `produce`, `consume` and `dlq show`.
 
 use super::harness::{Broker, command, run, run_to_exit};
+use crate::launcher::Background;
 use highwater_client::{NewRecord, Producer, ProducerOptions};
 use highwater_core::batch::Header;
 use highwater_core::time::Timestamp;
@@ -9,7 +10,7 @@ use highwater_schema::parse_guid;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -35,16 +36,6 @@ pub(super) fn url(broker: &Broker) -> &str {
 #[track_caller]
 pub(super) fn register(broker: &Broker, flags: &str, schema: &str) -> Value {
     broker.run_with(&format!("schema register {flags} - --json"), schema.as_bytes()).json()
-}
-
-/// A child process that is killed on drop.
-pub(super) struct Background(pub(super) Child);
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 fn lines(text: &str) -> Vec<Value> {
@@ -232,8 +223,7 @@ fn a_dead_letter_is_decoded() {
     broker.run("group alter shop --config errors.deadletterqueue.topic.name=dlq.shop").ok();
     let mut work =
         command(&["work", "orders", "-g", "shop", "-b", &broker.address, "--from-beginning", "--reject"]);
-    let _work =
-        Background(work.args(["--", "false"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    let _work = Background::spawn(work.args(["--", "false"]).stdout(Stdio::null()).stderr(Stdio::null()));
     let has_dead_letter = (0..600).any(|_| {
         std::thread::sleep(Duration::from_millis(100));
         !broker.run("dlq show dlq.shop").out.is_empty()

@@ -2,6 +2,7 @@
 
 use crate::broker::harness::{Broker, Serve, TEST_TIMEOUT, http_get_with_host};
 use crate::cluster::harness::program_without_stdin;
+use crate::launcher::{Background, run_to_exit};
 use crate::retry::Retry;
 use bytes::Bytes;
 use highwater_client::messages::{FetchPartition, FetchRequest, FetchTopic};
@@ -11,9 +12,8 @@ use highwater_client::{
 };
 use highwater_core::batch::{BatchHeader, HEADER_BYTES, complete_batches};
 use serde_json::Value;
-use std::io::Write;
 use std::ops::Range;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::SystemTime;
 
 /// Configures a node with small internal topics, which are quick to create.
@@ -62,17 +62,6 @@ pub(super) enum TransactionEnd {
     Never,
 }
 
-/// A command that runs until this value is dropped.
-pub(super) struct BackgroundCommand(std::process::Child);
-
-impl Drop for BackgroundCommand {
-    fn drop(&mut self) {
-        // SIGTERM lets a consumer leave its group.
-        let _ = std::process::Command::new("sh").args(["-c", &format!("kill {}", self.0.id())]).status();
-        let _ = self.0.wait();
-    }
-}
-
 /// Runs commands against one cluster.
 pub(super) struct Operator {
     pub(super) address: String,
@@ -89,27 +78,23 @@ impl Operator {
         self
     }
 
-    pub(super) fn run(&self, args: &str, input: &str) -> CommandOutput {
+    fn command(&self, args: &str) -> Command {
         let mut command = program_without_stdin();
         command.args(args.split(' ')).env("HIGHWATER_BOOTSTRAP", &self.address).envs(self.variables.clone());
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        if let Some(mut stdin) = child.stdin.take() {
-            stdin.write_all(input.as_bytes()).unwrap();
-        }
-        let output = child.wait_with_output().unwrap();
-        let stdout = String::from_utf8(output.stdout).unwrap();
+        command
+    }
+
+    pub(super) fn run(&self, args: &str, input: &str) -> CommandOutput {
+        let output = run_to_exit(self.command(args), input.as_bytes());
         CommandOutput {
-            code: output.status.code().unwrap(),
-            combined: stdout.clone() + &String::from_utf8(output.stderr).unwrap(),
-            stdout,
+            code: output.code.unwrap(),
+            combined: output.out.clone() + &output.err,
+            stdout: output.out,
         }
     }
 
-    pub(super) fn spawn(&self, args: &str) -> BackgroundCommand {
-        let mut command = program_without_stdin();
-        command.args(args.split(' ')).env("HIGHWATER_BOOTSTRAP", &self.address).envs(self.variables.clone());
-        BackgroundCommand(command.stdout(Stdio::null()).spawn().unwrap())
+    pub(super) fn spawn(&self, args: &str) -> Background {
+        Background::spawn(self.command(args).stdout(Stdio::null())).with_graceful_stop()
     }
 
     /// Returns the standard output of a command that must succeed.

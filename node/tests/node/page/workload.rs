@@ -1,18 +1,18 @@
 //! Workloads for the web UI tests: rider positions, a current and a lagging group, and records that contain markup.
 
 use super::{ESCAPE, MARKUP};
-use crate::cluster::harness::{DevCluster, program_without_stdin};
+use crate::cluster::harness::{DevCluster, TEST_TIMEOUT, program_without_stdin};
+use crate::launcher::{Background, Server, run_to_exit, signal};
 use crate::ports::cluster_ports;
-use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use tempfile::NamedTempFile;
 
 /// Background producers and consumers, which are killed on drop.
 pub(crate) struct Workload {
     /// The URL of the first node's web UI.
     pub(crate) ui_url: String,
-    children: Vec<Child>,
+    _children: Vec<Background>,
 }
 
 impl Workload {
@@ -36,13 +36,13 @@ impl Workload {
         let bootstrap = cluster.bootstrap();
         let follow = |group: &str, output: Stdio| {
             let args = ["consume", "riders", "--group", group, "--follow", "--from", "earliest"];
-            let child = program_without_stdin()
-                .args(args)
-                .args(["--bootstrap", &bootstrap])
-                .stdout(output)
-                .stderr(Stdio::null())
-                .spawn();
-            child.expect("the command starts")
+            Background::spawn(
+                program_without_stdin()
+                    .args(args)
+                    .args(["--bootstrap", &bootstrap])
+                    .stdout(output)
+                    .stderr(Stdio::null()),
+            )
         };
         // The test never reads the output of `billing`, so that group never commits, and its lag grows from these
         // offsets.
@@ -52,26 +52,23 @@ impl Workload {
         let riders = "n=0; while :; do n=$((n+1)); for r in $(seq 1 40); do \
                       echo \"rider-$r {\\\"lat\\\":52.$((5000+r*7+n%90)),\\\"lon\\\":13.$((4000+n%80+r)),\\\"speed\\\":$((n%25))}\"; \
                       done; sleep 0.2; done";
-        let mut source = Command::new("sh");
-        let mut source = source.args(["-c", riders]).stdout(Stdio::piped()).spawn().expect("a shell starts");
-        let lines = source.stdout.take().expect("a pipe");
+        let mut source = Background::spawn(Command::new("sh").args(["-c", riders]).stdout(Stdio::piped()));
+        let lines = source.take_stdout();
         let produce = ["produce", "riders", "--key-separator", " ", "--bootstrap", &bootstrap];
-        let sink = program_without_stdin()
-            .args(produce)
-            .stdin(lines)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        children.extend([source, sink.expect("the command starts")]);
-        Self { ui_url: ui_url_of(cluster), children }
+        let sink = Background::spawn(
+            program_without_stdin().args(produce).stdin(lines).stdout(Stdio::null()).stderr(Stdio::null()),
+        );
+        children.extend([source, sink]);
+        Self { ui_url: ui_url_of(cluster), _children: children }
     }
 }
 
 /// The share group `kitchen`. Its workers block on slow meals, and fail on meals that are smudged or contain markup.
 pub(crate) struct ShareWorkers {
-    process: Child,
-    /// Workers block on slow meals while this file exists.
-    block_file: NamedTempFile,
+    /// Workers block on slow meals while this file exists. It is dropped first, because `highwater work` waits for
+    /// its workers before it exits.
+    _block_file: NamedTempFile,
+    _process: Background,
 }
 
 impl ShareWorkers {
@@ -93,18 +90,8 @@ impl ShareWorkers {
         let mut command = program_without_stdin();
         command.args(["work", "meals", "--group", "kitchen", "--workers", "8", "--from-beginning"]);
         command.args(["--bootstrap", &cluster.bootstrap(), "--", "sh", "-c", script]).arg(block_file.path());
-        let process =
-            command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the command starts");
-        Self { process, block_file }
-    }
-}
-
-impl Drop for ShareWorkers {
-    fn drop(&mut self) {
-        // Unblock the workers first, because `highwater work` waits for them before it exits.
-        let _ = std::fs::remove_file(self.block_file.path());
-        let _ = Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status();
-        let _ = self.process.wait();
+        let process = Background::spawn(command.stdout(Stdio::null()).stderr(Stdio::null()));
+        Self { _block_file: block_file, _process: process.with_graceful_stop() }
     }
 }
 
@@ -117,47 +104,29 @@ fn ui_url_of(cluster: &DevCluster) -> String {
 
 pub(crate) fn run_with_input(cluster: &DevCluster, args: &[&str], input: &[u8]) {
     let mut command = program_without_stdin();
-    command
-        .args(args)
-        .args(["--bootstrap", &cluster.bootstrap()])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null());
-    let mut child = command.spawn().expect("the binary starts");
-    child.stdin.take().expect("a pipe").write_all(input).expect("the command reads its input");
-    assert!(child.wait().expect("the child process can be awaited").success(), "{args:?}");
-}
-
-impl Drop for Workload {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            // The process may have exited already.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
+    command.args(args).args(["--bootstrap", &cluster.bootstrap()]);
+    run_to_exit(command, input).ok();
 }
 
 /// A running `highwater demo riders`.
-pub(crate) struct Demo(Child);
+pub(crate) struct Demo(Server);
 
 /// Starts the demo, and returns it with the URL of its web page.
 pub(crate) fn demo() -> (Demo, String) {
     let mut command = program_without_stdin();
-    command.args(["demo", "riders", "--port", &cluster_ports().to_string()]).stdout(Stdio::piped());
-    let mut demo = Demo(command.spawn().expect("the command starts"));
-    let mut line = String::new();
-    let stdout = demo.0.stdout.take().expect("a pipe");
-    BufReader::new(stdout).read_line(&mut line).expect("the demo prints its ready line");
-    let ui_url = line.split_whitespace().find_map(|field| field.strip_prefix("page="));
-    let http = line.split_whitespace().find_map(|field| field.strip_prefix("http="));
-    crate::http::client::Http::at(http.expect("it names an HTTP port")).get("/topics").ok();
-    (demo, ui_url.unwrap_or_else(|| panic!("no page: {line}")).to_owned())
+    command.args(["demo", "riders", "--port", &cluster_ports().to_string()]);
+    let server = Server::start(&mut command, TEST_TIMEOUT);
+    crate::http::client::Http::at(server.ready_value("http").expect("it names an HTTP port"))
+        .get("/topics")
+        .ok();
+    let ui_url = server.ready_value("page").expect("it names a page").to_owned();
+    (Demo(server), ui_url)
 }
 
 impl Demo {
     /// Returns the data directory of the demo's nodes.
     pub(crate) fn data_dir(&self) -> PathBuf {
-        let prefix = format!("highwater-{}-", self.0.id());
+        let prefix = format!("highwater-{}-", self.0.pid());
         let dirs = std::fs::read_dir(std::env::temp_dir()).expect("a directory").flatten();
         let mut dirs = dirs.filter(|dir| dir.file_name().to_string_lossy().starts_with(&prefix));
         dirs.next().expect("the demo has a directory").path()
@@ -165,16 +134,7 @@ impl Demo {
 
     /// Sends SIGINT, as Ctrl-C does, and waits for the exit.
     pub(crate) fn interrupt(&mut self) -> ExitStatus {
-        let sent = Command::new("kill").args(["-INT", &self.0.id().to_string()]).status();
-        assert!(sent.expect("kill runs").success());
-        self.0.wait().expect("the child process can be awaited")
-    }
-}
-
-impl Drop for Demo {
-    fn drop(&mut self) {
-        // The demo's nodes exit with it.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        signal(self.0.pid(), "-INT");
+        self.0.wait_for_exit()
     }
 }
