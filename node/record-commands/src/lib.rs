@@ -8,4 +8,5 @@
 
 pub mod bench;
 pub mod consume;
+mod interruption;
 pub mod produce;

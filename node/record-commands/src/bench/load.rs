@@ -1,6 +1,6 @@
 //! Sends the load's requests on a blocking socket, or through our client if the broker needs TLS or SASL.
 
-use super::target::Target;
+use super::target::{Deadline, Target};
 use bytes::Bytes;
 use highwater_client::{ClientOptions, Connection, Pending};
 use highwater_operations::CliError;
@@ -112,12 +112,12 @@ impl<R: Request> Socket<R> {
         &mut self,
         request: &Prepared<R>,
         in_flight: usize,
-        (until, mut requests_max): (Instant, u64),
+        (until, mut requests_max): (Deadline<'_>, u64),
         mut on_response: impl FnMut(R::Response, Duration) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         let mut sent = VecDeque::with_capacity(in_flight);
         loop {
-            while sent.len() < in_flight && requests_max > 0 && Instant::now() < until {
+            while sent.len() < in_flight && requests_max > 0 && until.has_time_left() {
                 requests_max -= 1;
                 sent.push_back(Instant::now());
                 self.send(request)?;

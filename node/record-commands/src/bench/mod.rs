@@ -10,6 +10,7 @@ mod rows;
 mod target;
 mod transactions;
 
+use crate::interruption::{IgnoredSigint, Interruption};
 use crate::produce::CodecArg;
 use clap::Args;
 use highwater_command_support::Output;
@@ -147,11 +148,21 @@ pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
     let bare =
         args.floor.then(|| floor::Process::start(&args.floor_dir, dial.protocol().has_tls)).transpose()?;
     connect::block_on(async {
+        let interruption = Interruption::listen(IgnoredSigint::KeepIgnoring);
         let mut targets = vec![
-            Target::prepare(&dial, (args.connect.bootstrap()?, "--bootstrap"), &args.pid, layout).await?,
+            Target::prepare(
+                &dial,
+                (args.connect.bootstrap()?, "--bootstrap"),
+                &args.pid,
+                layout,
+                &interruption,
+            )
+            .await?,
         ];
         if let Some(address) = &args.against {
-            match Target::prepare(&dial, (address, "--against"), &args.against_pid, layout).await {
+            match Target::prepare(&dial, (address, "--against"), &args.against_pid, layout, &interruption)
+                .await
+            {
                 Ok(target) => targets.push(target),
                 Err(error) => {
                     clean_up(&targets).await?;
@@ -168,7 +179,10 @@ pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
         }
         .await;
         let cleaned = clean_up(&targets).await;
-        let report = measured?;
+        let report = match measured {
+            Ok(report) => report,
+            Err(error) => return CliError::combine(std::iter::once(error).chain(cleaned.err()).collect()),
+        };
         output.print(&report, Report::human)?;
         cleaned
     })
@@ -185,7 +199,7 @@ async fn floor_beside(
         partitions: i32::try_from(loaded).expect("they are some of --partitions"),
         replication_factor: 1,
     };
-    Target::prepare(&bare.dial, (&bare.address, "--floor"), &[bare.pid()], layout).await
+    Target::prepare(&bare.dial, (&bare.address, "--floor"), &[bare.pid()], layout, &broker.interruption).await
 }
 
 fn measure(
@@ -203,6 +217,9 @@ fn measure(
         bar.set_message(what.clone());
         // The load is written with blocking sockets.
         let sample = tokio::task::block_in_place(|| row.run(target, workload));
+        if target.interruption.is_requested() {
+            return Err(interrupted());
+        }
         bar.inc(1);
         sample.map_err(|error| error.context(format!("row {what}")))
     };
@@ -223,9 +240,15 @@ fn measure(
     Ok(Report::new(rounds, addresses, &measured))
 }
 
+fn interrupted() -> CliError {
+    CliError::new("interrupted before the benchmark was complete")
+}
+
+/// Deletes the topic of every target, even if an earlier deletion fails.
 async fn clean_up(targets: &[Target]) -> Result<(), CliError> {
+    let mut errors = Vec::new();
     for target in targets {
-        target.delete_topic().await?;
+        errors.extend(target.delete_topic().await.err());
     }
-    Ok(())
+    CliError::combine(errors)
 }

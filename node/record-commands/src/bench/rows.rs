@@ -264,7 +264,7 @@ fn produce(
         let mut socket = Socket::to_leader(target, partitions[0])?;
         write_first(&mut socket, &request)?;
         // The first requests find caches and buffers cold.
-        let warm = (Instant::now() + workload.duration / 10, requests_max / 20);
+        let warm = (target.deadline(workload.duration / 10), requests_max / 20);
         socket.pump(&request, in_flight, warm, |response, _| appended(response).map(drop))?;
         Ok((socket, request))
     };
@@ -273,7 +273,7 @@ fn produce(
         socket.pump(
             &request,
             in_flight,
-            (Instant::now() + workload.duration, requests_max),
+            (target.deadline(workload.duration), requests_max),
             |response, took| {
                 appended(response)?;
                 tally.count(records, bytes, took);
@@ -300,9 +300,9 @@ fn fetch(target: &Target, workload: Workload) -> Result<Sample, CliError> {
     };
     run_concurrently(target, &connections, ready, |(mut socket, begin, end)| {
         let mut tally = Tally::default();
-        let until = Instant::now() + workload.duration;
+        let until = target.deadline(workload.duration);
         let mut offsets = begin.clone();
-        while Instant::now() < until && tally.bytes < workload.bytes_max / connections.len() as u64 {
+        while until.has_time_left() && tally.bytes < workload.bytes_max / connections.len() as u64 {
             let request = fetch_request(target, &offsets, Duration::from_millis(500))?;
             let at = Instant::now();
             let (records, bytes) = fetched(socket.call(&request)?, &mut offsets)?;
@@ -325,8 +325,8 @@ fn latency(target: &Target, workload: Workload) -> Result<Sample, CliError> {
     let mut offsets = write_first(&mut writer, &write)?;
     offsets.values_mut().for_each(|offset| *offset += 1);
     let mut meter = Meter::start(&target.pids);
-    let until = Instant::now() + workload.duration;
-    while Instant::now() < until {
+    let until = target.deadline(workload.duration);
+    while until.has_time_left() {
         let waiting = fetch_request(target, &offsets, Duration::from_secs(10))?;
         reader.send(&waiting)?;
         // Let the fetch start waiting before the record arrives.

@@ -1,5 +1,6 @@
 //! A broker under load, and the topic that takes it.
 
+use crate::interruption::Interruption;
 use highwater_client::BrokerAddress;
 use highwater_core::ids::PartitionIndex;
 use highwater_operations::CliError;
@@ -10,7 +11,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::{ErrorCode, Uuid};
 use highwater_security::SecureDial;
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 /// The retention limit and the segment size of each partition, which keep long runs from filling the disk.
 pub(super) const RETENTION_BYTES: u64 = 4 << 30;
@@ -39,6 +40,20 @@ pub(super) struct Target {
     pub(super) dial: SecureDial,
     pub(super) produce_version: i16,
     pub(super) fetch_version: i16,
+    pub(super) interruption: Interruption,
+}
+
+/// The end of a phase of a workload. An interruption ends the phase early.
+#[derive(Clone, Copy)]
+pub(super) struct Deadline<'a> {
+    at: Instant,
+    interruption: &'a Interruption,
+}
+
+impl Deadline<'_> {
+    pub(super) fn has_time_left(self) -> bool {
+        Instant::now() < self.at && !self.interruption.is_requested()
+    }
 }
 
 impl Target {
@@ -48,8 +63,13 @@ impl Target {
         (address, flag): (&str, &str),
         pids: &[u32],
         Layout { partitions, replication_factor }: Layout,
+        interruption: &Interruption,
     ) -> Result<Self, CliError> {
-        let cluster = highwater_command_support::connect::reach(dial.clone(), address, flag).await?;
+        let cluster = tokio::select! {
+            biased;
+            () = interruption.wait() => return Err(super::interrupted()),
+            cluster = highwater_command_support::connect::reach(dial.clone(), address, flag) => cluster?,
+        };
         let nanos = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
         let name = format!("highwater-bench-{}-{nanos}", std::process::id());
         let failed = |error| CliError::call(format!("no topic for the load on {address}"), &error);
@@ -89,10 +109,15 @@ impl Target {
             leaders,
             led,
             dial: dial.clone(),
+            interruption: interruption.clone(),
             produce_version: connection.version::<ProduceRequest>().map_err(failed)?,
             fetch_version: connection.version::<FetchRequest>().map_err(failed)?,
             cluster,
         })
+    }
+
+    pub(super) fn deadline(&self, duration: Duration) -> Deadline<'_> {
+        Deadline { at: Instant::now() + duration, interruption: &self.interruption }
     }
 
     /// Removes the topic with all that was written.
@@ -102,10 +127,18 @@ impl Target {
             topic_names: vec![self.topic.clone()],
             timeout_ms: 15_000,
         };
-        let failed = |error| {
-            CliError::call(format!("topic {} on {} was not deleted", self.topic, self.address), &error)
-        };
-        self.cluster.send_to_controller(&request).await.map_err(failed)?;
+        let context = format!("topic {} on {} was not deleted", self.topic, self.address);
+        let response = self
+            .cluster
+            .send_to_controller(&request)
+            .await
+            .map_err(|error| CliError::call(&context, &error))?;
+        for result in response.responses {
+            // A retried request finds that its first attempt has deleted the topic.
+            if result.error_code != ErrorCode::UnknownTopicOrPartition {
+                CliError::unless_ok(&context, result.error_code, result.error_message)?;
+            }
+        }
         Ok(())
     }
 }

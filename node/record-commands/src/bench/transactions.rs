@@ -83,13 +83,13 @@ impl<'a> Writer<'a> {
 /// One transaction after another.
 pub(super) async fn write(target: &Target, workload: Workload) -> Result<Sample, CliError> {
     let mut writer = Writer::new(target, workload).await?;
-    let warm = Instant::now() + workload.duration / 10;
-    while Instant::now() < warm {
+    let warm = target.deadline(workload.duration / 10);
+    while warm.has_time_left() {
         writer.transact(true).await.map_err(CliError::new)?;
     }
     let mut meter = Meter::start(&target.pids);
-    let until = Instant::now() + workload.duration;
-    while Instant::now() < until {
+    let until = target.deadline(workload.duration);
+    while until.has_time_left() {
         let took = writer.transact(true).await.map_err(CliError::new)?;
         meter.count(
             workload.batch_records as u64,
@@ -127,8 +127,8 @@ pub(super) fn read(target: &Target, workload: Workload) -> Result<Sample, CliErr
         FetchRequest { max_wait_ms: 500, min_bytes: 1, isolation_level: 1, topics, ..Default::default() };
     let mut socket = Socket::connect(target)?;
     let mut meter = Meter::start(&target.pids);
-    let until = Instant::now() + workload.duration;
-    while Instant::now() < until {
+    let until = target.deadline(workload.duration);
+    while until.has_time_left() {
         let at = Instant::now();
         let response = socket.call(&prepare(request.clone(), target.fetch_version)?)?;
         let (took, mut records, mut bytes) = (at.elapsed(), 0, 0);

@@ -1,6 +1,7 @@
 //! Writes records to standard output, and finds out whether they have arrived.
 
 use super::format::Format;
+use crate::interruption::Interruption;
 use highwater_client::ConsumedRecord;
 use highwater_command_support::Output;
 use highwater_command_support::output::note;
@@ -13,7 +14,6 @@ use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const BUFFER_BYTES: usize = 32 << 10;
@@ -77,7 +77,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Fails if the reader of a pipe leaves without taking all that was flushed.
-    pub(super) async fn wait_until_drained(&self, interrupted: &AtomicBool) -> io::Result<()> {
+    pub(super) async fn wait_until_drained(&self, interruption: &Interruption) -> io::Result<()> {
         let started = Instant::now();
         if !self.is_pipe {
             return Ok(());
@@ -90,7 +90,7 @@ impl<'a> Printer<'a> {
                 break;
             }
             reader?;
-            if interrupted.load(Relaxed) && started.elapsed() > DRAIN_TIMEOUT {
+            if interruption.is_requested() && started.elapsed() > DRAIN_TIMEOUT {
                 return Err(io::Error::other("its reader has not taken all records"));
             }
             if backoff.is_due(started.elapsed()) {

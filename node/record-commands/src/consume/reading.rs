@@ -5,7 +5,7 @@
 
 use super::ConsumeArgs;
 use super::printer::Printer;
-use highwater_command_support::hangup::Hangup;
+use crate::interruption::{IgnoredSigint, Interruption};
 use highwater_command_support::output::{count, note};
 use highwater_command_support::registry::Decoding;
 use highwater_command_support::waiting::ReportBackoff;
@@ -17,8 +17,6 @@ use highwater_records::codec::DecodedRecord;
 use highwater_records::filter::Selector;
 use highwater_records::reader::{Chunk, Fetch, GapCause, PartitionRecords, RecordReader, RecordStream};
 use std::io::{self, IsTerminal};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
@@ -45,7 +43,7 @@ pub(super) struct Reading<'a> {
     printer: Printer<'a>,
     /// In each partition of a group, the first record that was fetched and may not have reached the reader.
     in_doubt: SortedMap<Lane, Offset>,
-    interrupted: Arc<AtomicBool>,
+    interruption: Interruption,
 }
 
 /// What ends the reading early.
@@ -86,7 +84,7 @@ impl<'a> Reading<'a> {
             decoding,
             printer,
             in_doubt: SortedMap::new(),
-            interrupted: interrupted(),
+            interruption: Interruption::listen(IgnoredSigint::Handle),
         }
     }
 
@@ -108,7 +106,7 @@ impl<'a> Reading<'a> {
         let mut busy_polls = 0_u32;
         let mut backoff = ReportBackoff::new();
         while self.left > 0 && !self.stream.is_finished() {
-            if self.interrupted.load(Relaxed) {
+            if self.interruption.is_requested() {
                 let unfinished = || Failure::Other(CliError::new("interrupted before the last record"));
                 return if self.args.follow { Ok(()) } else { Err(unfinished()) };
             }
@@ -184,7 +182,7 @@ impl<'a> Reading<'a> {
         if self.in_doubt.is_empty() {
             return Ok(());
         }
-        self.printer.wait_until_drained(&self.interrupted).await?;
+        self.printer.wait_until_drained(&self.interruption).await?;
         // A reader may leave once it has the --count that it asked for.
         if self.left > 0 {
             self.printer.watch_reader(watch).await?;
@@ -281,29 +279,4 @@ impl<'a> Reading<'a> {
         }
         Ok(())
     }
-}
-
-/// Returns a flag that SIGINT, SIGTERM or SIGHUP sets. A second signal exits the process at once.
-fn interrupted() -> Arc<AtomicBool> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let flag = Arc::new(AtomicBool::new(false));
-    let raised = flag.clone();
-    tokio::spawn(async move {
-        // Without a handler, the signal's default action terminates the process.
-        let (Ok(mut terminate), Ok(mut hangup)) = (signal(SignalKind::terminate()), Hangup::listen()) else {
-            return;
-        };
-        loop {
-            tokio::select! {
-                biased;
-                _ = terminate.recv() => {}
-                () = hangup.recv() => {}
-                interrupt = tokio::signal::ctrl_c() => if interrupt.is_err() { return },
-            }
-            if raised.swap(true, Relaxed) {
-                std::process::exit(130);
-            }
-        }
-    });
-    flag
 }

@@ -6,6 +6,7 @@ use highwater_input::text::{self, BomStrippingReader, detect_utf16_without_bom};
 use highwater_operations::CliError;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// A longer record is a mistake, because no broker accepts it.
@@ -14,6 +15,11 @@ const RECORD_BYTES_MAX: usize = 256 << 20;
 const CHUNK_RECORDS_MAX: usize = 1000;
 /// A chunk also ends at this size, which bounds the read-ahead when lines are long.
 const CHUNK_BYTES: usize = 1 << 20;
+/// The reader and the sender each hold one more chunk, and each chunk can end with a record of [`RECORD_BYTES_MAX`].
+const QUEUED_CHUNKS_MAX: usize = 1;
+/// How long the reader withholds a pipe's unterminated last record. Ctrl-C also kills the pipe's writer, perhaps in the
+/// middle of a record. The delay lets the command notice the signal before it would send the truncated record.
+const PIPE_END_DELAY: Duration = Duration::from_millis(50);
 
 /// How the input becomes records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,14 +55,15 @@ impl Input {
 
     /// Starts the reader thread, and returns the receiver of its records.
     pub(super) fn records(self, framing: Framing) -> mpsc::Receiver<Chunk> {
-        let (chunks, records) = mpsc::channel(4);
+        let (chunks, records) = mpsc::channel(QUEUED_CHUNKS_MAX);
+        let end_delay = if self.len.is_some() { Duration::ZERO } else { PIPE_END_DELAY };
         std::thread::spawn(move || {
             let Self { name, reader, .. } = self;
             let failed = match framing {
-                Framing::Whole => read_whole(reader, &chunks),
-                Framing::At(end) => Records::new(reader, end, false).read(&chunks),
+                Framing::Whole => read_whole(reader, end_delay, &chunks),
+                Framing::At(end) => Records::new(reader, end, false, end_delay).read(&chunks),
                 Framing::Lines => {
-                    Records::new(BomStrippingReader::new(reader), vec![b'\n'], true).read(&chunks)
+                    Records::new(BomStrippingReader::new(reader), vec![b'\n'], true, end_delay).read(&chunks)
                 }
             };
             if let Err(error) = failed {
@@ -68,12 +75,13 @@ impl Input {
     }
 }
 
-fn read_whole(reader: impl Read, chunks: &mpsc::Sender<Chunk>) -> Result<(), CliError> {
+fn read_whole(reader: impl Read, end_delay: Duration, chunks: &mpsc::Sender<Chunk>) -> Result<(), CliError> {
     let mut record = Vec::new();
     reader.take(RECORD_BYTES_MAX as u64 + 1).read_to_end(&mut record).map_err(unreadable)?;
     if record.len() > RECORD_BYTES_MAX {
         return Err(too_long(1));
     }
+    std::thread::sleep(end_delay);
     // A dropped receiver is not an error.
     let _ = chunks.blocking_send(Ok(vec![record.into()]));
     Ok(())
@@ -91,13 +99,15 @@ struct Records<R> {
     reader: BufReader<R>,
     end: Vec<u8>,
     is_text: bool,
+    /// See [`PIPE_END_DELAY`].
+    end_delay: Duration,
     /// The number of records read so far.
     read: u64,
 }
 
 impl<R: Read> Records<R> {
-    fn new(reader: R, end: Vec<u8>, is_text: bool) -> Self {
-        Self { reader: BufReader::with_capacity(256 << 10, reader), end, is_text, read: 0 }
+    fn new(reader: R, end: Vec<u8>, is_text: bool, end_delay: Duration) -> Self {
+        Self { reader: BufReader::with_capacity(256 << 10, reader), end, is_text, end_delay, read: 0 }
     }
 
     fn read(mut self, chunks: &mpsc::Sender<Chunk>) -> Result<(), CliError> {
@@ -150,6 +160,8 @@ impl<R: Read> Records<R> {
         }
         if is_ended {
             record.truncate(record.len() - self.end.len());
+        } else {
+            std::thread::sleep(self.end_delay);
         }
         self.read += 1;
         if self.is_text {
@@ -205,6 +217,8 @@ mod tests {
         let input =
             Input { name: "input".into(), reader: Box::new(io::Cursor::new(line.repeat(5))), len: None };
         let mut chunks = input.records(Framing::Lines);
+        let read_ahead = (chunks.max_capacity() + 2) * (CHUNK_BYTES + RECORD_BYTES_MAX);
+        assert!(read_ahead < 1 << 30, "the longest lines take {read_ahead} bytes");
         let lengths = std::iter::from_fn(|| chunks.blocking_recv()).map(|chunk| chunk.unwrap().len());
         assert_eq!(Vec::from_iter(lengths), [2, 2, 1]);
     }

@@ -2,6 +2,7 @@
 
 use super::ProduceArgs;
 use super::dump::{Dumped, DumpedPart};
+use super::placement::PlacementCheck;
 use bytes::Bytes;
 use highwater_client::ConsumedRecord;
 use highwater_command_support::output::{count, note};
@@ -25,6 +26,7 @@ const SCHEMAS_MAX: usize = 10;
 pub(super) struct Loading<'a> {
     args: &'a ProduceArgs,
     partitions: usize,
+    placement: PlacementCheck,
     /// Retention deletes records before this time. `None` if it deletes none, or after the warning was printed.
     expired_before: Option<Timestamp>,
     resolver: Arc<SchemaResolver>,
@@ -55,7 +57,14 @@ impl<'a> Loading<'a> {
             }
             _ => None,
         };
-        Self { args, partitions, expired_before, resolver, missing: SortedSet::new() }
+        Self {
+            args,
+            partitions,
+            placement: PlacementCheck::new(partitions),
+            expired_before,
+            resolver,
+            missing: SortedSet::new(),
+        }
     }
 
     /// Returns the encoded record of a line with its partition, or `None` if its transaction was aborted.
@@ -85,8 +94,16 @@ impl<'a> Loading<'a> {
                 self.args.topic
             ));
         }
+        if let Some(dumped) = partition.filter(|_| self.args.partition.is_none()) {
+            self.placement.observe(record.key.as_deref(), dumped);
+        }
         record.headers.extend_from_slice(&self.args.headers);
         Ok(Some((record, partition)))
+    }
+
+    /// Returns a warning if the records so far appear to come from a topic with fewer partitions.
+    pub(super) fn placement_warning(&self) -> Option<String> {
+        self.placement.warning(&self.args.topic)
     }
 
     fn partition(&self, dumped: Option<i32>) -> Result<Option<i32>, CliError> {

@@ -5,9 +5,11 @@ mod dump;
 mod input;
 mod limit;
 mod loading;
+mod placement;
 mod schemas;
 mod tally;
 
+use crate::interruption::{IgnoredSigint, Interruption};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use dry_run::DryRun;
@@ -30,7 +32,7 @@ use loading::Loading;
 use schemas::{Encoders, SchemaArgs};
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
-use tally::{Summary, Tally};
+use tally::{GRACE_PERIOD, Summary, Tally};
 use tokio::sync::{mpsc, watch};
 
 /// Flags of `highwater produce`.
@@ -177,6 +179,10 @@ pub fn run(args: &ProduceArgs, output: Output) -> Result<(), CliError> {
     let input = input::Input::open(args.file.as_deref())?;
     let summary = args.connect.run(|cluster| async move { produce(args, input, cluster).await })?;
     if args.dry_run {
+        if summary.resume_after.is_some() {
+            let checked = count(summary.records, "record", "records");
+            return Err(CliError::new(format!("interrupted after checking {checked}")));
+        }
         let document =
             serde_json::json!({ "topic": args.topic, "records": summary.records, "dry_run": true });
         let records = count(summary.records, "record", "records");
@@ -212,20 +218,47 @@ async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Re
     let started = Instant::now();
     // Bounds the number of tracked in-flight records. The producer itself bounds their bytes.
     let (in_flight, deliveries) = mpsc::channel(10_000);
-    let (tally, stopped) = Tally::new(args.unit());
-    let tally = tokio::spawn(tally.run(deliveries));
-    let pipeline =
-        Pipeline { dry_run, loading, encoders, limit, producer: &producer, in_flight: &in_flight, stopped };
-    let sent = send_all(args, input, pipeline, &bar).await;
-    drop(in_flight);
-    producer.flush().await;
-    if args.acks == AcksArg::None {
-        wait_until_read(&cluster).await;
+    let (tally, stopped) = Tally::new(args.unit(), args.skip);
+    let interruption = Interruption::listen(IgnoredSigint::KeepIgnoring);
+    let tally = tokio::spawn(tally.run(deliveries, interruption.clone()));
+    let mut pipeline =
+        Pipeline { dry_run, loading, encoders, limit, producer: &producer, in_flight, stopped };
+    let mut stats = InputStats::default();
+    let sent = tokio::select! {
+        biased;
+        () = interruption.wait() => Ok(()),
+        sent = send_all(args, input, &mut pipeline, &mut stats, &bar) => sent,
+    };
+    let placement_warning = pipeline.loading.as_ref().and_then(Loading::placement_warning);
+    // Closes the tally's channel.
+    drop(pipeline);
+    tokio::select! {
+        biased;
+        () = flush(args, &producer, &cluster) => {}
+        () = interruption.wait_with_grace(GRACE_PERIOD) => {}
     }
     bar.finish_and_clear();
     let tally =
         tally.await.map_err(|error| CliError::new(format!("deliveries were not counted: {error}")))?;
-    let summary = tally.summary(&args.topic, started.elapsed());
+    if let Some(warning) = placement_warning {
+        note(warning);
+    }
+    conclude(args, sent.map(|()| stats), tally.summary(&args.topic, started.elapsed()))
+}
+
+async fn flush(args: &ProduceArgs, producer: &Producer<Route>, cluster: &Client) {
+    producer.flush().await;
+    if args.acks == AcksArg::None {
+        wait_until_read(cluster).await;
+    }
+}
+
+/// Combines the outcome of reading the input with the `summary` of the deliveries.
+fn conclude(
+    args: &ProduceArgs,
+    sent: Result<InputStats, CliError>,
+    summary: Summary,
+) -> Result<Summary, CliError> {
     match sent {
         Ok(InputStats { records, empty, without_key, aborted }) => {
             if aborted > 0 {
@@ -345,7 +378,7 @@ struct Pipeline<'a> {
     encoders: Encoders,
     limit: Limit,
     producer: &'a Producer<Route>,
-    in_flight: &'a mpsc::Sender<tally::Sent>,
+    in_flight: mpsc::Sender<tally::Sent>,
     /// Changes when a record was not delivered.
     stopped: watch::Receiver<bool>,
 }
@@ -354,19 +387,20 @@ struct Pipeline<'a> {
 async fn send_all(
     args: &ProduceArgs,
     input: input::Input,
-    mut pipeline: Pipeline<'_>,
+    pipeline: &mut Pipeline<'_>,
+    stats: &mut InputStats,
     bar: &ProgressBar,
-) -> Result<InputStats, CliError> {
+) -> Result<(), CliError> {
     let mut pace = args.rate.map(Pace::new);
     let mut values = input.records(args.framing());
-    let (mut stats, mut skipped) = (InputStats::default(), 0);
+    let mut skipped = 0;
     loop {
         let chunk = tokio::select! {
             biased;
-            _ = pipeline.stopped.changed() => return Ok(stats),
+            _ = pipeline.stopped.changed() => return Ok(()),
             chunk = values.recv() => chunk,
         };
-        let Some(chunk) = chunk else { return Ok(stats) };
+        let Some(chunk) = chunk else { return Ok(()) };
         for line in chunk? {
             if skipped < args.skip {
                 skipped += 1;
@@ -376,9 +410,9 @@ async fn send_all(
                 pace.wait().await;
             }
             if pipeline.stopped.has_changed().unwrap_or(true) {
-                return Ok(stats);
+                return Ok(());
             }
-            let prepared = pipeline.prepare(args, line, &mut stats).await;
+            let prepared = pipeline.prepare(args, line, stats).await;
             let Some((record, partition)) =
                 prepared.map_err(|error| input_error(args, skipped + stats.records, &error))?
             else {
@@ -440,6 +474,12 @@ impl Pipeline<'_> {
                 .map_err(|error| input_error(args, number - 1, &error));
         }
         let size_bytes = record.size_bytes();
+        // Reserve first, so that an interruption cannot cancel this call between sending and tracking the record.
+        let slot = self
+            .in_flight
+            .reserve()
+            .await
+            .map_err(|error| CliError::new(format!("deliveries were not counted: {error}")))?;
         let outcome = match self.limit.refusal(&record, args.compression.codec()) {
             Some(detail) => Err(CliError::new(detail)),
             None => match self.producer.send(&args.topic, partition, record).await {
@@ -450,8 +490,7 @@ impl Pipeline<'_> {
                 }
             },
         };
-        // The tally's receiver outlives this sender.
-        let _ = self.in_flight.send(tally::Sent { outcome, size_bytes, number }).await;
+        slot.send(tally::Sent { outcome, size_bytes, number });
         Ok(())
     }
 }
@@ -509,7 +548,7 @@ impl Pace {
 }
 
 fn human(topic: &str, summary: &Summary) -> String {
-    if summary.records == 0 && summary.failed == 0 {
+    if summary.records == 0 && summary.error.is_none() {
         note("the input was empty");
     }
     if summary.empty > 0 {

@@ -1,5 +1,6 @@
 //! Counts the delivered records of each partition, and the failures.
 
+use crate::interruption::Interruption;
 use highwater_client::{InFlight, SendError};
 use highwater_command_support::output::count;
 use highwater_core::client::producer::FailureCause;
@@ -9,6 +10,9 @@ use highwater_operations::error::send_error_text;
 use serde::Serialize;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+
+/// How long an interrupted command waits for the acknowledgements of the records in flight.
+pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// A record that was submitted for delivery.
 pub(super) struct Sent {
@@ -28,9 +32,22 @@ pub(super) struct Tally {
     /// The error of the first record that cannot be sent. Later errors are mostly the same.
     first_rejection: Option<String>,
     failure: Option<DeliveryFailure>,
+    /// The input position of the last delivered record, or of the last one that `--skip` omits.
+    last_delivered: u64,
+    ending: Ending,
     partitions: SortedMap<i32, PartitionTally>,
     /// Tells the reader of the input when a record was not delivered.
     stop: watch::Sender<bool>,
+}
+
+/// Why the tally stopped counting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    Finished,
+    /// A signal arrived, and the outcome of every submitted record is known.
+    Interrupted,
+    /// A signal arrived, and records were still in flight after [`GRACE_PERIOD`].
+    GraceExpired,
 }
 
 /// Where delivery has ended.
@@ -95,7 +112,7 @@ pub(super) struct Summary {
 
 impl Tally {
     /// Also returns a receiver that changes when the sender must stop.
-    pub(super) fn new(unit: &'static str) -> (Self, watch::Receiver<bool>) {
+    pub(super) fn new(unit: &'static str, skipped: u64) -> (Self, watch::Receiver<bool>) {
         let (stop, stopped) = watch::channel(false);
         let tally = Self {
             unit,
@@ -104,14 +121,27 @@ impl Tally {
             failed: 0,
             first_rejection: None,
             failure: None,
+            last_delivered: skipped,
+            ending: Ending::Finished,
             partitions: SortedMap::new(),
             stop,
         };
         (tally, stopped)
     }
 
-    /// Counts deliveries until the channel closes.
-    pub(super) async fn run(mut self, mut deliveries: mpsc::Receiver<Sent>) -> Self {
+    /// Counts deliveries until the channel closes, or the grace period after an interruption expires.
+    pub(super) async fn run(mut self, deliveries: mpsc::Receiver<Sent>, interruption: Interruption) -> Self {
+        self.ending = tokio::select! {
+            biased;
+            () = self.count_all(deliveries) => {
+                if interruption.is_requested() { Ending::Interrupted } else { Ending::Finished }
+            }
+            () = interruption.wait_with_grace(GRACE_PERIOD) => Ending::GraceExpired,
+        };
+        self
+    }
+
+    async fn count_all(&mut self, mut deliveries: mpsc::Receiver<Sent>) {
         while let Some(Sent { outcome, size_bytes, number }) = deliveries.recv().await {
             let in_flight = match outcome {
                 Ok(in_flight) => in_flight,
@@ -125,6 +155,7 @@ impl Tally {
             match in_flight.delivered().await {
                 Ok(metadata) => {
                     self.records += 1;
+                    self.last_delivered = number;
                     self.bytes += size_bytes as u64;
                     self.failure.iter_mut().for_each(|end| end.beyond += 1);
                     let partition = self.partitions.entry(metadata.partition.0).or_default();
@@ -134,7 +165,6 @@ impl Tally {
                 Err(error) => self.lost(number, &error),
             }
         }
-        self
     }
 
     /// Counts a failed delivery, and stops the sender.
@@ -150,10 +180,25 @@ impl Tally {
         }
     }
 
+    /// Describes where to resume after an interruption.
+    fn interruption_text(&self) -> String {
+        let mut lines = vec![format!("interrupted; --skip {} continues the same input", self.last_delivered)];
+        lines.extend(self.first_rejection.clone());
+        if self.ending == Ending::GraceExpired {
+            lines.push(
+                "later records were sent but not confirmed; sent again, they may be stored twice".to_owned(),
+            );
+        }
+        lines.join("\n  ")
+    }
+
     pub(super) fn summary(self, topic: &str, elapsed: Duration) -> Summary {
-        let error = match &self.failure {
-            Some(end) => Some(end.text(self.unit, self.records, self.first_rejection.as_deref())),
-            None => self.first_rejection,
+        let (error, resume_after) = match &self.failure {
+            Some(end) => {
+                (Some(end.text(self.unit, self.records, self.first_rejection.as_deref())), Some(end.at - 1))
+            }
+            None if self.ending == Ending::Finished => (self.first_rejection, None),
+            None => (Some(self.interruption_text()), Some(self.last_delivered)),
         };
         Summary {
             topic: topic.to_owned(),
@@ -163,7 +208,7 @@ impl Tally {
             empty: 0,
             without_key: 0,
             error,
-            resume_after: self.failure.map(|end| end.at - 1),
+            resume_after,
             elapsed_ms: u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
             partitions: self.partitions.into_values().collect(),
         }

@@ -28,6 +28,24 @@ fn a_dump_round_trips_unchanged() {
 }
 
 #[test]
+fn a_load_into_more_partitions_warns_of_split_keys() {
+    let broker = Broker::start();
+    broker.run("topic create t --partitions 2").ok();
+    broker.run("topic create wide --partitions 5").ok();
+    let lines: String = (0..20).map(|key| format!("{key}:value\n")).collect();
+    broker.run_with("produce t -K :", lines.as_bytes()).ok();
+    let dump = broker.run("consume t --json").out;
+    let load = |target: &str| broker.run_with(&format!("produce {target} --from-json"), dump.as_bytes());
+    for target in ["wide --dry-run", "wide"] {
+        load(target).assert_exit(0, &["keys may be split", "5 partitions", "--repartition"]);
+    }
+    for target in ["t", "wide --repartition", "wide --partition 0"] {
+        let loaded = load(target);
+        assert_eq!((loaded.code, loaded.err.as_str()), (Some(0), ""), "{target}");
+    }
+}
+
+#[test]
 fn an_invalid_line_stops_the_load() {
     let broker = Broker::start();
     broker.run("topic create t").ok();

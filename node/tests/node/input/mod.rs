@@ -9,6 +9,7 @@ mod deleting;
 mod dry_runs;
 mod dumps;
 mod groups;
+mod interruptions;
 mod mirrored_schemas;
 mod naming;
 mod object_store;
