@@ -112,6 +112,22 @@ impl History {
         self.branches.iter().max_by_key(|branch| branch.backups.last()).map(|branch| branch.id)
     }
 
+    /// Returns the id of the branch that the cluster of `generation` continues. Returns `None` if the cluster has started
+    /// a branch that has no backup yet.
+    pub(crate) fn branch_of_generation(&self, generation: u32) -> Option<u32> {
+        let written = self
+            .branches
+            .iter()
+            .find(|branch| branch.backups.iter().any(|name| name.generation == generation));
+        let branch = written.or_else(|| match self.origins.get(&generation)? {
+            Origin::Restored(parent) | Origin::SameCluster(parent) => {
+                self.branches.iter().find(|branch| branch.backups.last() == Some(parent))
+            }
+            Origin::Forked(_) | Origin::Unknown => None,
+        });
+        branch.map(|branch| branch.id)
+    }
+
     /// Returns the branch that contains `backup`.
     pub fn branch_of(&self, backup: BackupName) -> Option<&Branch> {
         self.branches.iter().find(|branch| branch.backups.contains(&backup))

@@ -13,9 +13,9 @@ mod receipt;
 mod search;
 
 pub use branches::{Branch, History, Origin};
-pub use receipt::{ReceiptDetails, RequestedTime, RestoreReceipt};
+pub use receipt::{CopiedPartition, ReceiptDetails, RequestedTime, RestoreReceipt};
 pub use search::{BackupSummary, SelectedBackup, newest_backup};
-pub(crate) use search::{find_topics, highest_leader_epoch, load_backup};
+pub(crate) use search::{NameUsage, find_name_usage, find_topics, load_backup};
 
 use crate::backup::{self, BackupName};
 use crate::store::{Store, StoreError};

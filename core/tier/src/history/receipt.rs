@@ -4,13 +4,15 @@
 
 use super::Origin;
 use crate::backup::BackupName;
+use crate::garbage::RestoreHold;
 use crate::parallel;
 use crate::sealed::{self, EnvelopeTag};
 use crate::store::{Store, StoreError, StoreErrorKind, list_parsed};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
-use highwater_core::ids::{LeaderEpoch, TopicId};
+use highwater_core::ids::{LeaderEpoch, Offset, TopicId};
 use highwater_core::sorted::SortedMap;
+use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +59,17 @@ pub struct ReceiptDetails {
     pub has_skipped_schemas: bool,
     /// The first leader epoch of the restored schemas topic, which determines its range of schema ids.
     pub schemas_epoch: Option<LeaderEpoch>,
+    /// The partitions of a restored topic, in index order. Empty until their objects are copied.
+    pub partitions: Vec<CopiedPartition>,
+}
+
+/// The state in which a topic restore has created a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopiedPartition {
+    /// `None` if nothing of the original was saved.
+    pub pointer: Option<ManifestPointer>,
+    /// The offset up to which the original was copied. Markers that the restore has added may follow.
+    pub original_end: Offset,
 }
 
 /// The time to which an operator has restored.
@@ -107,6 +120,22 @@ impl RestoreReceipt {
         let detailed =
             sealed::open(DETAILED_TAG, &bytes).map(|(receipt, details)| Self { details, ..receipt });
         Ok(detailed.or_else(|_| sealed::open(TAG, &bytes)).ok())
+    }
+
+    /// Returns the last receipt of the restore that created `topic`, and when it was written. The holds of an original,
+    /// and those of an earlier release, are empty.
+    pub(crate) async fn read_for_topic(
+        store: &dyn Store,
+        topic: TopicId,
+    ) -> Result<Option<(Self, Timestamp)>, StoreError> {
+        let mut holds = RestoreHold::list(store, topic).await?;
+        holds.sort_by_key(|hold| hold.time);
+        for hold in holds.into_iter().rev() {
+            if let Some(receipt) = Self::read(store, &hold.name(topic)).await? {
+                return Ok(Some((receipt, hold.time)));
+            }
+        }
+        Ok(None)
     }
 
     /// Reads the receipts of all cluster restores and reclaims, by generation.

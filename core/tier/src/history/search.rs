@@ -136,19 +136,28 @@ pub(crate) async fn find_topics(
     Ok(topics.collect())
 }
 
-/// Returns the highest leader epoch of the topics that have had `name` in `backups`, or 0 if there are none.
-pub(crate) async fn highest_leader_epoch(
+/// What running consumers may remember of the topics that have had a name.
+pub(crate) struct NameUsage {
+    /// The highest leader epoch of these topics, or 0 if there are none.
+    pub(crate) highest_epoch: LeaderEpoch,
+    /// The topic that had the name last.
+    pub(crate) last_topic: Option<TopicId>,
+}
+
+/// Summarises the topics that have had `name` in `backups`.
+pub(crate) async fn find_name_usage(
     store: &dyn Store,
     backups: &[BackupName],
     name: &str,
-) -> Result<LeaderEpoch, StoreError> {
+) -> Result<NameUsage, StoreError> {
     let mut highest = LeaderEpoch(0);
-    for summary in find_topics(store, backups, name).await? {
+    let topics = find_topics(store, backups, name).await?;
+    for summary in &topics {
         let Ok(saved) = load_backup(store, summary.backup).await? else { continue };
         let Some(topic) = saved.image.topic(name) else { continue };
         highest = topic.partitions.values().map(|state| state.leader_epoch).fold(highest, Ord::max);
     }
-    Ok(highest)
+    Ok(NameUsage { highest_epoch: highest, last_topic: topics.last().and_then(|summary| summary.topic_id) })
 }
 
 /// Loads a backup, with retries. The inner error describes why the backup is damaged or missing. A store

@@ -7,6 +7,7 @@ use crate::history::{History, load_backup, newest_backup};
 use crate::store::{Store, StoreError};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::metadata::restoration::{DefaultAccess, OriginalTopic};
+use highwater_core::security::scram::Hash;
 use highwater_core::security::{Acl, Operation, Permission, Resource};
 use highwater_core::sorted::SortedSet;
 
@@ -22,7 +23,7 @@ pub enum RemovedDenials {
     Omit,
 }
 
-/// The ACLs in which neighbouring backups differ from the restored one.
+/// The ACLs and users in which neighbouring backups differ from the restored one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclChanges {
     /// The denials that only the next backup has. The restore includes them.
@@ -35,6 +36,10 @@ pub struct AclChanges {
     pub missing_denials: Vec<Acl>,
     /// The grants of a restored cluster that the branch's newest backup no longer has, except `revoked_grants`.
     pub outdated_grants: Vec<Acl>,
+    /// The users whose passwords the next backup has removed or changed. The restore includes these changes.
+    pub revoked_users: Vec<String>,
+    /// The users of a restored cluster whose passwords the branch's newest backup has removed or changed.
+    pub outdated_users: Vec<String>,
     /// All ACLs of a deleted topic in its last backup.
     pub(super) at_deletion: Vec<Acl>,
 }
@@ -70,12 +75,30 @@ impl AclChanges {
         later.retain(|name| *name > backup);
         if let Some(newest) = newest_backup(store, &later).await? {
             let changes = Self::between(restored, &newest.backup.image, None);
+            self.outdated_users = users_with_revoked_credentials(restored, &newest.backup.image);
             self.missing_denials = changes.later_denials;
             self.outdated_grants = changes.revoked_grants;
             self.outdated_grants.retain(|grant| !self.revoked_grants.contains(grant));
         }
         Ok(())
     }
+}
+
+/// Returns the keys of the SCRAM credentials of `saved` that `later` has removed or replaced.
+pub(super) fn revoked_credentials(saved: &MetadataImage, later: &MetadataImage) -> Vec<(Hash, String)> {
+    let current = &later.security().credentials;
+    let revoked = saved
+        .security()
+        .credentials
+        .iter()
+        .filter(|(key, credential)| current.get(*key) != Some(*credential));
+    revoked.map(|(key, _)| key.clone()).collect()
+}
+
+/// Returns the sorted names of the users who have [`revoked_credentials`].
+pub(super) fn users_with_revoked_credentials(saved: &MetadataImage, later: &MetadataImage) -> Vec<String> {
+    let users = SortedSet::from_iter(revoked_credentials(saved, later).into_iter().map(|(_, user)| user));
+    users.into_iter().collect()
 }
 
 /// Returns the denials that `topic` had before `backup`, and lacks in it. A teardown often removes them first.
@@ -106,8 +129,8 @@ pub(super) async fn find_earlier_denials(
     Ok(denials.into_iter().collect())
 }
 
-/// Returns the ACLs of the deleted `topic` in the last backup that has it, which is `backup` or a later one.
-pub(super) async fn find_acls_at_deletion(
+/// Returns the ACLs of `topic` in the last backup that has it, which is `backup` or a later one.
+pub(super) async fn find_last_acls(
     store: &dyn Store,
     history: &History,
     backup: BackupName,

@@ -267,7 +267,7 @@ impl RestorePlan {
     }
 
     /// Whether every log is cut before a record of the store, so that further uploads would add nothing.
-    fn is_cut_everywhere(&self) -> bool {
+    pub fn is_cut_everywhere(&self) -> bool {
         self.partitions
             .iter()
             .all(|end| end.cut.as_ref().is_some_and(|cut| cut.reason == CutReason::LaterRecord))

@@ -223,8 +223,9 @@ async fn finish(
             notes.extend(omissions::notes_on_latest_versions(client, &plan).await);
             if let Some(name) = args.new_name.as_ref().or(args.topic.as_ref()) {
                 notes.push(format!(
-                    "The offsets of groups do not come back with a topic. Consumers of {name} start where their \
-                     auto.offset.reset says, unless `highwater group reset-offsets` moves them first."
+                    "The offsets of groups do not come back with a topic. New consumers of {name} start where their \
+                     auto.offset.reset says, unless `highwater group reset-offsets` moves them first. Consumers that \
+                     are still running may keep their old positions instead, and skip restored records."
                 ));
             }
             output.print(&Report::of(source, &selection, &plan, Outcome::Restored, notes), Report::text)?;

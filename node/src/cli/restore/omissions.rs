@@ -61,6 +61,7 @@ impl LaterUploads {
 /// Returns the warnings on later uploads, deleted subjects and changed ACLs.
 pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> Vec<String> {
     let mut notes = notes_on_acls(&plan.acl_changes, selection.presence);
+    notes.extend(notes_on_users(&plan.acl_changes));
     if !plan.deleted_subjects.is_empty() {
         notes.push(format!(
             "Warning: these subjects of the original were deleted, and the restore does not undelete them: {}. If \
@@ -112,6 +113,23 @@ fn note_on_versions(subject: &str, saved: Option<i32>, live: &[i32]) -> Option<S
          unwanted, or left from an earlier attempt, run {}.",
         commands.join(", ")
     ))
+}
+
+fn notes_on_users(changes: &AclChanges) -> Vec<String> {
+    let groups = [
+        (
+            &changes.revoked_users,
+            "Warning: these users were removed or got new passwords before the next backup, perhaps before that time, \
+             so the restore includes those changes; `highwater user add` sets a password",
+        ),
+        (
+            &changes.outdated_users,
+            "Warning: these users return with passwords that the branch's newest backup no longer has; \
+             `highwater user remove` revokes them again",
+        ),
+    ];
+    let groups = groups.into_iter().filter(|(users, _)| !users.is_empty());
+    groups.map(|(users, text)| format!("{text}: {}.", users.join(", "))).collect()
 }
 
 fn notes_on_acls(changes: &AclChanges, presence: TopicPresence) -> Vec<String> {

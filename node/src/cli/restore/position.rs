@@ -161,6 +161,7 @@ pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<St
         notes.extend(warning_on_topics(plan, next));
         notes.extend(notes_on_namesakes(plan, &selection.selected.backup.image));
     }
+    notes.extend(warning_on_successor(selection, plan));
     let settings = if is_cluster { "Settings and ACLs" } else { "The topic's settings" };
     let mut moments =
         format!("{settings} are from {}.", datetime::format(selection.selected.backup.name.time));
@@ -213,6 +214,18 @@ fn warning_on_topics(plan: &RestorePlan, next: &MetadataImage) -> Option<String>
         format!(
             "Warning: these topics changed before the next backup, perhaps before that time: {}.",
             format_name_list(&changes)
+        )
+    })
+}
+
+/// Warns if the name of a restored topic's original belongs to another topic in the next backup.
+fn warning_on_successor(selection: &Selection, plan: &RestorePlan) -> Option<String> {
+    let name = &plan.restoration.protection.topic.as_ref()?.name;
+    let id = selection.point.as_ref()?.next.as_ref()?.topic(name)?.id;
+    (Some(id) != selection.topic_id && !plan.is_cut_everywhere()).then(|| {
+        format!(
+            "Warning: another topic took the name {name} before the next backup, perhaps before that time. \
+             `--topic-id {id}` without --at restores that topic."
         )
     })
 }

@@ -9,7 +9,7 @@ use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_core::security::{Acl, AclFilter, ResourceType};
 use highwater_operations::client::Client;
-use highwater_operations::{CliError, access};
+use highwater_operations::{CliError, access, groups};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
 use highwater_registry_client::Registry;
@@ -74,6 +74,20 @@ impl RestoreTarget for ConnectedCluster<'_> {
         let mut acls = access::rules(self.client).await.map_err(CommandError)?;
         acls.retain(|acl| acl.resource_type == ResourceType::Topic && acl.covers_name(name));
         Ok(Some(acls))
+    }
+
+    async fn consuming_groups(&self, name: &str) -> Result<Vec<String>, CommandError> {
+        let mut active = groups::list::listing(self.client, None, drop).await.map_err(CommandError)?;
+        active.retain(|group| group.protocol_type == "consumer" && group.state != "Empty");
+        let mut consuming = Vec::new();
+        for listed in active {
+            let group = groups::describe::describe(self.client, &listed.group).await.map_err(CommandError)?;
+            if group.partitions.iter().any(|partition| partition.topic == name && partition.member.is_some())
+            {
+                consuming.push(listed.group);
+            }
+        }
+        Ok(consuming)
     }
 
     async fn has_schemas(&self, versions: &[ExportedVersion]) -> bool {

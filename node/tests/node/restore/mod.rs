@@ -2,7 +2,9 @@
 
 mod backups;
 mod omissions;
+mod second_attempts;
 mod topics;
+mod warnings;
 
 use crate::broker::harness::{Broker, Serve, TEST_TIMEOUT};
 use crate::cluster::harness::{DevCluster, program_without_stdin};

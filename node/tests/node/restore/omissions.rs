@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 impl Fixture {
     /// Starts a broker with an authorizer and a registry that backs up only on request.
-    fn idle_broker(&self, data: &str) -> Broker {
+    pub(super) fn idle_broker(&self, data: &str) -> Broker {
         let settings = [
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users=User:ANONYMOUS",
@@ -19,7 +19,7 @@ impl Fixture {
     }
 
     #[track_caller]
-    fn run_all(&self, bootstrap: &str, commands: &[&str]) {
+    pub(super) fn run_all(&self, bootstrap: &str, commands: &[&str]) {
         for args in commands {
             self.run_ok(bootstrap, args);
         }
@@ -30,11 +30,11 @@ impl Fixture {
     }
 }
 
-const PRODUCE: &str = "produce orders --file ten.txt";
-const SAVE_TEN_ORDERS: &[&str] = &["topic create orders --partitions 1", PRODUCE, "backup now"];
+pub(super) const PRODUCE: &str = "produce orders --file ten.txt";
+pub(super) const SAVE_TEN_ORDERS: &[&str] = &["topic create orders --partitions 1", PRODUCE, "backup now"];
 
 #[track_caller]
-fn assert_line(output: &str, parts: &[&str]) {
+pub(super) fn assert_line(output: &str, parts: &[&str]) {
     assert!(output.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{parts:?}\n{output}");
 }
 
@@ -197,7 +197,7 @@ fn dry_runs_predict_refusals_and_change_nothing() {
     assert_eq!(fixture.run(&bootstrap, "backup reclaim --dry-run --execute").0, 2);
 }
 
-fn at_now() -> String {
+pub(super) fn at_now() -> String {
     format!("--at @{}", jiff::Timestamp::now().as_millisecond())
 }
 

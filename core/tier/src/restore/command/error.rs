@@ -77,6 +77,10 @@ pub enum RestoreError {
     NoLease { fault: Option<String> },
     /// The cluster has a topic with this name, which no restore created.
     NameTaken { name: String },
+    /// An earlier run with the same parameters created the topic `name`, but this run would restore further records.
+    StaleCopy { name: String, restored_at: Timestamp },
+    /// Members of these groups have positions in another topic that had this name.
+    ConsumersRunning { name: String, groups: Vec<String> },
     /// The selected backup could not be read again, so garbage collection may be deleting the topic.
     BackupExpired(Box<Self>),
     /// The hold that protects the topic from garbage collection expired before it was renewed.

@@ -84,6 +84,11 @@ pub trait RestoreTarget {
         async { Ok(None) }
     }
 
+    /// Queries the consumer groups whose members are assigned partitions of the topic name.
+    fn consuming_groups(&self, _name: &str) -> impl Future<Output = Result<Vec<String>, Self::Error>> {
+        async { Ok(Vec::new()) }
+    }
+
     /// Returns whether the cluster's registry is known to have each of these schemas under the same id.
     fn has_schemas(&self, versions: &[ExportedVersion]) -> impl Future<Output = bool>;
 

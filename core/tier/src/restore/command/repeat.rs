@@ -1,17 +1,16 @@
 //! Recognises a restore that an earlier run has completed, so that the operator can repeat an interrupted command.
 
 use super::{
-    ReceiptDifference, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreStore, Selection,
+    ReceiptDifference, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreParams,
+    RestoreStore, RestoreTarget, Selection,
 };
-use crate::garbage::RestoreHold;
-use crate::history::{self, ReceiptDetails, RequestedTime, RestoreReceipt};
+use crate::history::{self, ReceiptDetails, RequestedTime, RestoreReceipt, partitions_of};
 use crate::ownership::OwnershipMarker;
-use crate::restore::RestorePlan;
-use highwater_core::ids::TopicId;
-use highwater_core::metadata::restoration::RestoreTargetSummary;
+use crate::restore::{RestoreOptions, RestorePlan, RestoreScope};
+use highwater_core::ids::Offset;
+use highwater_core::metadata::restoration::{ExistingTopic, RestoreTargetSummary};
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
-use std::cmp::Reverse;
 
 impl<H: RestoreHost> RestoreCommand<'_, H> {
     /// Returns a receipt with only this run's parameters.
@@ -39,6 +38,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             has_skipped_damage: !plan.damage.is_empty(),
             has_skipped_schemas: self.params.skip_schemas,
             schemas_epoch: plan.schemas_epoch(),
+            partitions: Vec::new(),
         };
         RestoreReceipt { backup: Some(selection.selected.backup.name), details, ..requested }
     }
@@ -98,30 +98,70 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         Ok(false)
     }
 
-    /// Fails unless an earlier run with the same parameters created the topic `existing`, which is called `name`. Such a
-    /// run has left its receipt in a hold. The holds of an original, and those of an earlier release, are empty.
+    /// Fails unless an earlier run with the same parameters created the topic `existing`, with all records that this run
+    /// would restore.
     pub(super) async fn find_earlier_topic_restore(
         &self,
+        target: &impl RestoreTarget,
         home: &RestoreStore,
-        name: &str,
-        existing: TopicId,
+        summary: &RestoreTargetSummary,
+        existing: &ExistingTopic,
+        options: RestoreOptions,
     ) -> Result<RestoreOutcome, RestoreError> {
-        let mut holds = self
-            .request(home, "looking for an earlier restore", RestoreHold::list(&*home.store, existing))
-            .await?;
-        holds.sort_by_key(|hold| Reverse(hold.time));
-        for hold in holds {
-            let object = hold.name(existing);
-            if let Some(earlier) =
-                self.request(home, "reading the hold", RestoreReceipt::read(&*home.store, &object)).await?
-            {
-                return match self.find_difference(&earlier) {
-                    Some(difference) => Err(RestoreError::TopicRestoredDifferently(difference)),
-                    None => Ok(restored_before(&earlier, hold.time)),
-                };
-            }
+        let name = existing.name.clone();
+        let reading = RestoreReceipt::read_for_topic(&*home.store, existing.id);
+        let Some((earlier, restored_at)) =
+            self.request(home, "looking for an earlier restore", reading).await?
+        else {
+            return Err(RestoreError::NameTaken { name });
+        };
+        if let Some(difference) = self.find_difference(&earlier) {
+            return Err(RestoreError::TopicRestoredDifferently(difference));
         }
-        Err(RestoreError::NameTaken { name: name.to_owned() })
+        if self.is_copy_stale(target, summary, &earlier, options).await? {
+            return Err(RestoreError::StaleCopy { name, restored_at });
+        }
+        Ok(restored_before(&earlier, restored_at))
+    }
+
+    /// Returns whether the request of the `earlier` topic restore now selects records that it did not copy.
+    async fn is_copy_stale(
+        &self,
+        target: &impl RestoreTarget,
+        summary: &RestoreTargetSummary,
+        earlier: &RestoreReceipt,
+        options: RestoreOptions,
+    ) -> Result<bool, RestoreError> {
+        let name = self.params.topic.as_deref().expect("a topic is being restored");
+        let details = &earlier.details;
+        let at = details.time.as_ref().map(|time| time.at).or(self.params.at);
+        let is_exact_backup = earlier.backup.is_some_and(|backup| Some(backup.time) == at);
+        if is_exact_backup || details.partitions.is_empty() {
+            return Ok(false);
+        }
+        let mut params = RestoreParams { at, branch: details.branch, ..self.params.clone() };
+        let existing = (!params.is_read_only).then_some(&summary.topics[..]);
+        if existing.is_some() && self.restored_name(name) == name {
+            // The name now also fits the copy itself.
+            params.topic_id = details.topic_id;
+        } else if existing.is_some_and(|topics| topics.iter().any(|topic| topic.name == name)) {
+            // If the upload fails, a new restore would not have these records either.
+            target.back_up(name).await;
+        }
+        let repetition = RestoreCommand { params: &params, ..*self };
+        let selection = match repetition.select(options, existing).await {
+            Err(RestoreError::NoBackup(_)) => return Ok(false),
+            result => result?,
+        };
+        let Some(id) = selection.topic_id.filter(|id| Some(*id) == details.topic_id) else { return Ok(true) };
+        let scope = RestoreScope::Topic(id, name);
+        let state =
+            self.read_state(&selection.selected.backup, selection.point.as_ref(), scope, options).await?;
+        let Some(original) = state.image.topic_by_id(id) else { return Ok(false) };
+        Ok(partitions_of(original).enumerate().any(|(index, partition)| {
+            let copied_end = details.partitions.get(index).map_or(Offset::ZERO, |copied| copied.original_end);
+            state.image.pointer(partition).is_some_and(|pointer| pointer.end > copied_end)
+        }))
     }
 
     /// Returns the first way in which the run that wrote `earlier` has not done what this run requests.

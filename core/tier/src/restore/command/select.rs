@@ -33,10 +33,9 @@ impl Selection {
         !self.is_newest || !plan.damage.is_empty()
     }
 
-    /// Whether the cluster of `generation` has written a backup on the selected branch.
+    /// Whether the cluster of `generation` continues the selected branch.
     pub(super) fn is_on_branch_of(&self, generation: u32) -> bool {
-        let branch = self.history.branch_of(self.selected.backup.name);
-        branch.is_some_and(|branch| branch.backups.iter().any(|name| name.generation == generation))
+        self.history.branch_of_generation(generation) == Some(self.branch)
     }
 }
 
@@ -73,7 +72,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         candidates
             .retain(|candidate| self.params.topic_id.is_none_or(|id| candidate.summary.topic_id == Some(id)));
         if let Some(existing) = existing {
-            resolve_presence(&mut candidates, existing, history.current_branch());
+            resolve_presence(&mut candidates, existing, history.branch_of_generation(options.generation));
         }
         let Candidate { summary, presence, .. } = match &candidates[..] {
             [] => return Err(self.failed_search(&history, &newest)),
@@ -203,7 +202,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             .collect())
     }
 
-    /// Returns the topic `name` if it is newer than the backup, but has records from before the requested time.
+    /// Returns the topic `name` if it is newer than the backup, but is known to have existed at the requested time.
     async fn topic_created_after(
         &self,
         newest: &Selection,
@@ -233,11 +232,11 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
 }
 
 /// Compares `candidates` with the `existing` topics of the cluster, whose backups may not record a recent deletion.
-fn resolve_presence(candidates: &mut [Candidate], existing: &[ExistingTopic], current_branch: Option<u32>) {
+fn resolve_presence(candidates: &mut [Candidate], existing: &[ExistingTopic], own_branch: Option<u32>) {
     for candidate in candidates.iter_mut().filter(|candidate| candidate.presence == TopicPresence::Unknown) {
         if existing.iter().any(|topic| Some(topic.id) == candidate.summary.topic_id) {
             candidate.presence = TopicPresence::Exists;
-        } else if current_branch == Some(candidate.branch) {
+        } else if own_branch == Some(candidate.branch) {
             candidate.presence = TopicPresence::Deleted;
         }
     }

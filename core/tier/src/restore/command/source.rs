@@ -5,7 +5,7 @@ use super::{
 };
 use crate::backup::{self, BackupName, MetadataBackup};
 use crate::ownership::{self, IdentifiedOwner, OwnershipMarker};
-use crate::restore::access::{find_acls_at_deletion, find_earlier_denials};
+use crate::restore::access::{find_earlier_denials, find_last_acls};
 use crate::restore::later_uploads::find_later_uploads;
 use crate::restore::schemas::BackupSchemas;
 use crate::restore::{
@@ -15,6 +15,7 @@ use crate::store::StoreError;
 use highwater_core::coordinator::schemas::{Catalog, SchemaId};
 use highwater_core::metadata::is_internal;
 use highwater_core::metadata::restoration::DefaultAccess;
+use highwater_core::security::Permission;
 use highwater_core::sorted::SortedSet;
 use std::fmt::Display;
 
@@ -165,8 +166,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let denials =
             self.read_source(find_earlier_denials(store, &selection.history, backup, original)).await?;
         if selection.presence == TopicPresence::Deleted {
-            let last =
-                self.read_source(find_acls_at_deletion(store, &selection.history, backup, original)).await?;
+            let last = self.read_source(find_last_acls(store, &selection.history, backup, original)).await?;
             // Only the original's own cluster can check that those grants still apply.
             if !self.params.is_read_only {
                 original.acls.extend_from_slice(&last);
@@ -177,6 +177,22 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             plan.acl_changes.at_deletion = last;
         }
         plan.acl_changes.earlier_denials = denials;
+        Ok(())
+    }
+
+    /// Protects a topic from another branch with the denials that it last had there. This cluster may never have had them.
+    pub(super) async fn add_denials_of_branch(
+        &self,
+        selection: &Selection,
+        plan: &mut RestorePlan,
+    ) -> Result<(), RestoreError> {
+        let Some(original) = &mut plan.restoration.protection.topic else { return Ok(()) };
+        let backup = selection.selected.backup.name;
+        let mut last = self
+            .read_source(find_last_acls(&*self.source.store, &selection.history, backup, original))
+            .await?;
+        last.retain(|acl| acl.permission == Permission::Deny && !original.acls.contains(acl));
+        original.acls.extend(last);
         Ok(())
     }
 

@@ -11,13 +11,13 @@ use super::{
 };
 use crate::backup::BackupName;
 use crate::garbage::RestoreHold;
-use crate::history::{RestoreReceipt, highest_leader_epoch};
+use crate::history::{CopiedPartition, NameUsage, RestoreReceipt, find_name_usage};
 use crate::restore::access::{may_change_access, removed_denials};
 use crate::restore::schemas::{BackupSchemas, is_own_subject};
 use crate::restore::{AclChanges, RemovedDenials, RestoreOptions, RestorePlan};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::coordinator::schemas::ExportedVersion;
-use highwater_core::ids::{LeaderEpoch, TopicId};
+use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::restoration::{DefaultAccess, RestoreTargetSummary};
 use highwater_core::security::Permission;
 use highwater_core::sorted::SortedSet;
@@ -61,17 +61,22 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.host.perform(RestoreActivity::AwaitingLease, self.await_lease(target)).await?;
 
         let new_name = self.restored_name(name);
-        if let Some(existing) = summary.topics.iter().find(|topic| topic.name == new_name) {
-            return Ok(self.find_earlier_topic_restore(home, new_name, existing.id).await?);
-        }
         let options = self.options(generation, &summary, Verification::Downloads);
-        let used_epoch = self.highest_used_epoch(home, new_name).await?;
+        if let Some(existing) = summary.topics.iter().find(|topic| topic.name == new_name) {
+            return Ok(
+                Box::pin(self.find_earlier_topic_restore(target, home, &summary, existing, options)).await?
+            );
+        }
+        let usage = self.recent_name_usage(home, new_name).await?;
         let (selection, mut plan, schemas) = self.plan_topic(target, &summary, name, options).await?;
-        plan.leap_over_epoch(used_epoch);
+        plan.leap_over_epoch(usage.highest_epoch);
+        if usage.last_topic.is_some() && usage.last_topic != selection.topic_id {
+            check_no_consumers(target, new_name).await?;
+        }
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
         if selection.presence == TopicPresence::Deleted {
-            self.decide_removed_denials(target, &mut plan).await?;
+            self.decide_removed_denials(target, &selection, generation, &mut plan).await?;
         }
         plan.rename_topic_id(self.copy_id);
         target.validate(&plan.restoration).await?;
@@ -98,20 +103,19 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             self.copy_with_schemas(target, home, &mut plan, &schemas, options).await
         };
         self.run_under_hold(&hold, writing).await?;
-        if !plan.damage.is_empty() {
-            // The copy may have found damage that the first receipt does not record.
-            hold.receipt = self.receipt(&selection, &plan);
-            self.write_hold(&hold).await?;
-        }
+        // The last receipt dates the topic's creation, and records the result of the copy, including any damage.
+        hold.receipt = self.receipt(&selection, &plan);
+        hold.receipt.details.partitions = copied_partitions(&plan);
+        self.write_hold(&hold).await?;
         self.commit(target, home, selection, plan).await
     }
 
-    /// Returns the highest leader epoch that the recent backups in `home` record for topics with this `name`.
-    async fn highest_used_epoch(&self, home: &RestoreStore, name: &str) -> Result<LeaderEpoch, RestoreError> {
+    /// Returns what the recent backups in `home` record for topics with this `name`.
+    async fn recent_name_usage(&self, home: &RestoreStore, name: &str) -> Result<NameUsage, RestoreError> {
         let backups = self.list_backups(home).await?;
         let backups = &backups[backups.len().saturating_sub(RECENT_BACKUPS)..];
         let action = format!("searching {} backups for earlier restores of {name}", backups.len());
-        self.request(home, &action, Box::pin(highest_leader_epoch(&*home.store, backups, name))).await
+        self.request(home, &action, Box::pin(find_name_usage(&*home.store, backups, name))).await
     }
 
     /// Selects and plans the topic `name`. If it still exists, the cluster first uploads its latest records.
@@ -132,6 +136,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if is_live {
             let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
             plan.may_lack_latest_records = !is_saved && !is_exact_backup && !plan.is_cut_everywhere();
+        }
+        if !is_own_branch && !self.params.is_read_only {
+            self.add_denials_of_branch(&selection, &mut plan).await?;
         }
         if !is_own_branch && let Some(original) = &mut plan.restoration.protection.topic {
             // Branches share topic ids, and the controller ignores the backup's ACLs if it has a topic with this id.
@@ -157,6 +164,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     async fn decide_removed_denials<T: RestoreTarget>(
         &self,
         target: &T,
+        selection: &Selection,
+        generation: u32,
         plan: &mut RestorePlan,
     ) -> Result<(), T::Error> {
         let protection = &mut plan.restoration.protection;
@@ -169,8 +178,11 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let Some(mut current) = target.topic_acls(self.restored_name(&original.name)).await? else {
             return Ok(());
         };
-        if original.is_foreign {
+        if original.is_foreign || !selection.is_on_branch_of(generation) {
+            // This cluster may lack a denial because it never had it.
             current.extend_from_slice(&plan.acl_changes.at_deletion);
+        }
+        if original.is_foreign {
             current.extend(original.acls.iter().filter(|acl| acl.permission == Permission::Allow).cloned());
         } else if self.params.new_name.is_some() {
             current.extend(target.topic_acls(&original.name).await?.unwrap_or_default());
@@ -303,6 +315,27 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.request(home, "writing the hold", receipt.write(&*home.store, &name)).await?;
         Ok(now.mono)
     }
+}
+
+/// Fails if group members still have positions in the deleted topic `name`, which is not the original.
+///
+/// The copied batches keep their leader epochs, so such a consumer would place the divergence of the two logs at the
+/// end of the copy, and skip restored records.
+async fn check_no_consumers<T: RestoreTarget>(target: &T, name: &str) -> Result<(), T::Error> {
+    let groups = target.consuming_groups(name).await?;
+    if groups.is_empty() {
+        Ok(())
+    } else {
+        Err(RestoreError::ConsumersRunning { name: name.to_owned(), groups }.into())
+    }
+}
+
+fn copied_partitions(plan: &RestorePlan) -> Vec<CopiedPartition> {
+    let copies = plan.restoration.topics.iter().flat_map(|topic| &topic.partitions);
+    Vec::from_iter(copies.zip(&plan.partitions).map(|(copy, end)| CopiedPartition {
+        pointer: copy.pointer,
+        original_end: end.saved.map_or(Offset::ZERO, |pointer| pointer.end),
+    }))
 }
 
 async fn import_schemas(

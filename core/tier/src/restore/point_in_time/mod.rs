@@ -11,13 +11,14 @@
 pub(super) mod cut;
 mod log;
 
+use super::access::{revoked_credentials, users_with_revoked_credentials};
 use super::reader::PartitionObjectReader;
 use super::{
     AclChanges, DamagedObject, LEADER_EPOCH_LEAP, RepairObjects, RestoreOptions, RestoreProgress,
     RestoreScope,
 };
 use crate::backup::MetadataBackup;
-use crate::history::partitions_of;
+use crate::history::{RestoreReceipt, partitions_of};
 use crate::parallel;
 use crate::store::{Store, StoreError};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
@@ -97,8 +98,14 @@ impl RestoreState {
         options: RestoreOptions,
         progress: &RestoreProgress,
     ) -> Result<(), StoreError> {
+        let backup = self.image.clone();
+        let next = point.next.as_ref().unwrap_or(&backup);
+        self.add_later_denials(next, scope);
+        if matches!(scope, RestoreScope::Cluster) {
+            self.revoke_credentials(next);
+        }
+        self.add_restored_topics(store, next, point.at, scope).await?;
         let saved = self.image.clone();
-        let next = point.next.as_ref().unwrap_or(&saved);
         let topics = Self::select_topics(&saved, next, scope);
         let no_objects = RepairObjects::new();
         let mut reads = Vec::new();
@@ -106,7 +113,7 @@ impl RestoreState {
             for partition in partitions_of(topic) {
                 let reader = PartitionObjectReader::new(store, &no_objects, progress, &topic.name, partition);
                 let pointer = saved.pointer(partition).copied().unwrap_or(ManifestPointer::NONE);
-                let epoch = saved.partition(partition).map_or(LeaderEpoch(0), |state| state.leader_epoch);
+                let epoch = backup.partition(partition).map_or(LeaderEpoch(0), |state| state.leader_epoch);
                 reads.push(Box::pin(LogExtension::read(reader, point, pointer, epoch)));
             }
         }
@@ -115,7 +122,6 @@ impl RestoreState {
         let finishing = Vec::from_iter(logs.into_iter().map(|log| Box::pin(log.finish(&commits, options))));
         let logs = parallel::try_join_all(parallel::LARGE_OBJECTS, finishing).await?;
 
-        self.add_later_denials(next, scope);
         // A record after the time shows that its topic still had the name, whatever a namesake's timestamps claim.
         let continued = logs.iter().filter(|log| log.cut.reason == CutReason::LaterRecord);
         let continued = SortedSet::from_iter(continued.map(|log| log.partition.topic_id));
@@ -149,6 +155,46 @@ impl RestoreState {
         }
     }
 
+    /// Removes or replaces the passwords that the `next` backup no longer accepts.
+    fn revoke_credentials(&mut self, next: &MetadataImage) {
+        self.acl_changes.revoked_users = users_with_revoked_credentials(&self.image, next);
+        for key in revoked_credentials(&self.image, next) {
+            let replacement = next.security().credentials.get(&key).cloned();
+            let (hash, user) = key;
+            self.image.replay(&Record::Security(SecurityRecord::Credential(user, hash, replacement)));
+        }
+    }
+
+    /// Adds the topics that restores created between the backup and `at`, each with the records that it started with.
+    async fn add_restored_topics(
+        &mut self,
+        store: &dyn Store,
+        next: &MetadataImage,
+        at: Timestamp,
+        scope: RestoreScope<'_>,
+    ) -> Result<(), StoreError> {
+        let mut topics = Vec::from_iter(next.topics());
+        topics.retain(|topic| is_restored(topic) && self.image.topic_by_id(topic.id).is_none());
+        if let RestoreScope::Topic(selected, _) = scope {
+            topics.retain(|topic| topic.id == selected);
+        }
+        for topic in topics {
+            let Some((receipt, created_at)) = RestoreReceipt::read_for_topic(store, topic.id).await? else {
+                continue;
+            };
+            if created_at > at || receipt.details.partitions.is_empty() {
+                continue;
+            }
+            self.add_new_partitions(next, topic);
+            for (partition, copied) in partitions_of(topic).zip(receipt.details.partitions) {
+                if let Some(pointer) = copied.pointer {
+                    self.image.replay(&Record::Pointer { partition, pointer });
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the topics that `scope` needs, each with all partitions that it has in either backup.
     fn select_topics<'a>(
         saved: &'a MetadataImage,
@@ -160,9 +206,6 @@ impl RestoreState {
         if let RestoreScope::Topic(selected, _) = scope {
             topics.retain(|id, _| [selected, SCHEMAS_TOPIC_ID].contains(id));
         }
-        // The records of a restored topic are older than the topic, so they do not show when it was created.
-        let is_restored =
-            |topic: &Topic| topic.partitions.values().any(|state| state.leader_epoch.0 >= LEADER_EPOCH_LEAP);
         topics
             .values()
             .copied()
@@ -220,4 +263,10 @@ impl RestoreState {
         self.objects.extend(objects);
         self.cuts.insert(partition, cut);
     }
+}
+
+/// Whether a restore has created `topic`. Its records are then older than the topic, and only the restore's receipt shows
+/// when it was created.
+fn is_restored(topic: &Topic) -> bool {
+    topic.partitions.values().any(|state| state.leader_epoch.0 >= LEADER_EPOCH_LEAP)
 }

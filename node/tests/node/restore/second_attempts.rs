@@ -1,0 +1,142 @@
+//! Restores that follow earlier restores, or go back past changes of access.
+
+use super::omissions::{PRODUCE, SAVE_TEN_ORDERS, assert_line, at_now};
+use super::{Fixture, address, numbers};
+use crate::broker::client::Client;
+use bytes::Bytes;
+use highwater_protocol::messages::{
+    JoinGroupRequest, JoinGroupRequestProtocol, SyncGroupRequest, SyncGroupRequestAssignment,
+};
+
+const COPY: &str = "restore URL --topic orders --as copy";
+
+#[test]
+fn a_restored_topic_exists_from_the_time_of_its_restore() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    let bootstrap = address(&old);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.run_ok(&bootstrap, "topic delete orders");
+    let before = at_now();
+    fixture.run_all(&bootstrap, &[COPY, "restore URL --topic orders --download", PRODUCE]);
+    let after = at_now();
+    fixture.run_all(&bootstrap, &[PRODUCE, "backup now"]);
+
+    fixture.assert_fails(
+        "",
+        &format!("restore URL --dry-run --topic copy {before}"),
+        "no backup with a topic",
+    );
+    fixture.first_choice(&bootstrap, &format!("restore URL --topic orders --as other {after}"));
+    fixture.run_ok(&bootstrap, &format!("restore URL --topic copy --as other {after}"));
+    assert_eq!(fixture.run_ok(&bootstrap, "consume other"), numbers(0..10));
+    old.kill();
+
+    let new = fixture.idle_broker("new");
+    fixture.run_ok(&address(&new), &format!("restore URL --force {after}"));
+    assert_eq!(fixture.run_ok(&address(&new), "consume orders"), numbers(0..10).repeat(2));
+    assert_eq!(fixture.run_ok(&address(&new), "consume copy"), numbers(0..10));
+}
+
+#[test]
+fn a_repeated_restore_fails_if_the_copy_lacks_requested_records() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    let dated = format!("restore URL --topic orders --as dated {}", at_now());
+    fixture.run_all(&bootstrap, &[COPY, &dated, "produce copy --file ten.txt", COPY, PRODUCE]);
+    fixture.assert_fails(&bootstrap, COPY, "lacks records");
+    assert_line(&fixture.run_ok(&bootstrap, &dated), &["Nothing is changed"]);
+}
+
+#[test]
+fn revoked_passwords_are_omitted_or_named() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    let bootstrap = address(&old);
+    for user in ["ada", "bob", "eve"] {
+        fixture.run_ok(&bootstrap, &format!("user add {user}"));
+    }
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.run_all(&bootstrap, &["user remove ada", "user add ada", "user remove bob"]);
+    let at = at_now();
+    fixture.run_all(&bootstrap, &["backup now", "user remove eve", "backup now"]);
+    old.kill();
+
+    let new = fixture.idle_broker("new");
+    let report = fixture.run_ok(&address(&new), &format!("restore URL --force {at}"));
+    assert_line(&report, &["includes those changes", ": ada, bob."]);
+    assert_line(&report, &["these users return", ": eve."]);
+    let users = fixture.run_ok(&address(&new), "user list");
+    assert!(users.contains("ada") && !users.contains("bob"), "{users}");
+}
+
+#[test]
+fn the_denials_of_another_branch_do_not_count_as_removed() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    let bootstrap = address(&old);
+    fixture.run_ok(&bootstrap, "acl allow -u * -o read -t *");
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    let at = at_now();
+    fixture.run_all(&bootstrap, &[PRODUCE, "backup now", "topic create late gone"]);
+    for topic in ["late", "gone", "orders"] {
+        fixture.run_ok(&bootstrap, &format!("acl deny -u eve -o read -t {topic}"));
+    }
+    fixture.run_all(&bootstrap, &["backup now", "topic delete gone", "backup now"]);
+    old.kill();
+
+    let new = fixture.idle_broker("new");
+    let bootstrap = address(&new);
+    fixture.run_ok(&bootstrap, &format!("restore URL --force {at}"));
+    fixture.run_all(
+        &bootstrap,
+        &[
+            "restore URL --branch 0 --topic late",
+            "restore URL --branch 0 --topic gone",
+            &format!("{COPY} --branch 0 {at}"),
+        ],
+    );
+    for topic in ["late", "gone", "copy"] {
+        assert_line(&fixture.run_ok(&bootstrap, "acl list"), &["User:eve", topic]);
+    }
+}
+
+/// Gives the group `billing` a member that is assigned partition 0 of `copy`.
+async fn assign_copy(client: &Client) {
+    let member = client.join("billing").await;
+    let join = JoinGroupRequest {
+        group_id: member.group.clone(),
+        member_id: member.member_id.clone(),
+        session_timeout_ms: 45_000,
+        rebalance_timeout_ms: 45_000,
+        protocol_type: "consumer".to_owned(),
+        protocols: vec![JoinGroupRequestProtocol { name: "range".to_owned(), metadata: Bytes::new() }],
+        ..JoinGroupRequest::default()
+    };
+    // Version 0 of the consumer protocol: one topic, one partition, and empty user data.
+    let assignment = Bytes::from_static(b"\0\0\0\0\0\x01\0\x04copy\0\0\0\x01\0\0\0\0\0\0\0\0");
+    let sync = SyncGroupRequest {
+        group_id: member.group,
+        generation_id: client.connection.send(&join).await.unwrap().generation_id,
+        member_id: member.member_id.clone(),
+        assignments: vec![SyncGroupRequestAssignment { member_id: member.member_id, assignment }],
+        ..SyncGroupRequest::default()
+    };
+    assert!(!client.send_in(&sync, 3).await.unwrap().error_code.is_error());
+}
+
+#[tokio::test]
+async fn consumers_of_an_earlier_attempt_block_only_a_different_log() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.run_ok(&bootstrap, COPY);
+    let client = Client::connect(broker.address()).await;
+    assign_copy(&client).await;
+    fixture.run_ok(&bootstrap, "topic delete copy");
+    fixture.assert_fails(&bootstrap, COPY, "could skip restored records: billing");
+    fixture.run_ok(&bootstrap, "restore URL --topic copy");
+}
