@@ -5,6 +5,7 @@ pub mod delete;
 pub mod partitions;
 pub mod settings;
 pub mod trim;
+pub mod unsaved;
 
 /// The `timeout_ms` of requests that change topics.
 const TIMEOUT_MS: i32 = 15_000;

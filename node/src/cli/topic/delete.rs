@@ -8,7 +8,9 @@ use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
 use highwater_operations::CliError;
 use highwater_operations::change::IfMissing;
-use highwater_operations::topics::delete::{delete, preview};
+use highwater_operations::topics::delete::{Deleted, delete, preview};
+use highwater_operations::topics::unsaved::{self, UnsavedRange};
+use serde::Serialize;
 
 /// Flags of `highwater topic delete`.
 #[derive(Debug, Args)]
@@ -28,29 +30,44 @@ pub(in crate::cli) struct DeleteArgs {
     connect: ConnectArgs,
 }
 
+#[derive(Serialize)]
+struct DeletionReport<'a> {
+    #[serde(flatten)]
+    outcome: &'a Deleted,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    not_backed_up: Vec<UnsavedRange>,
+}
+
 /// Deletes the topics, or none if one of them fails validation.
 pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
     let mode = args.dry_run.mode();
-    let (outcome, failures) = args.connect.run(|cluster| async move {
+    let (outcome, failures, mut not_backed_up) = args.connect.run(|cluster| async move {
+        let not_backed_up = unsaved::find(&cluster, &args.topics).await;
         if mode.is_dry_run() {
             let missing = if args.if_exists { IfMissing::Skip } else { IfMissing::Fail };
-            return Ok((preview(&cluster, &args.topics, missing).await?, Vec::new()));
+            return Ok((preview(&cluster, &args.topics, missing).await?, Vec::new(), not_backed_up));
         }
         let affected = unsaved_offsets::affected_topics(&cluster).await;
         let (outcome, failures) = delete(&cluster, &args.topics, args.if_exists).await?;
         if let Some(warning) = unsaved_offsets::warning(&affected, &outcome.deleted) {
             note(warning);
         }
-        Ok((outcome, failures))
+        Ok((outcome, failures, not_backed_up))
     })?;
+    not_backed_up.retain(|range| outcome.deleted.contains(&range.partition.topic));
+    let report = DeletionReport { outcome: &outcome, not_backed_up };
     if !outcome.deleted.is_empty() || !outcome.missing.is_empty() {
-        output.print_change(mode, &outcome, |outcome| {
+        output.print_change(mode, &report, |_| {
             let verb = mode.wording("deleted", "would be deleted");
             let deleted = outcome.deleted.iter().map(|name| format!("topic {name} {verb}\n"));
             deleted
                 .chain(outcome.missing.iter().map(|name| format!("topic {name} does not exist\n")))
                 .collect()
         })?;
+    }
+    if let Some(loss) = unsaved::describe(&report.not_backed_up) {
+        let after_deletion = "their producers must send them again; `highwater backup now TOPIC` before a deletion avoids this";
+        note(format!("{loss}\n  {}", mode.wording(after_deletion, unsaved::REMEDY)));
     }
     CliError::combine(failures)
 }

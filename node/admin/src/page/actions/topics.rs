@@ -14,6 +14,7 @@ use highwater_operations::topics::delete::delete;
 use highwater_operations::topics::partitions::add_partitions;
 use highwater_operations::topics::settings::{Setting, describe};
 use highwater_operations::topics::trim::{Before, Trim, trim};
+use highwater_operations::topics::unsaved;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -222,9 +223,11 @@ impl Action for Delete {
         let topic = &self.topic;
         options.require_confirmation(topic)?;
         let cluster = client(viewer)?;
+        let unsaved_loss = unsaved::describe(&unsaved::find(&cluster, std::slice::from_ref(topic)).await);
         if options.execute {
             into_result(delete(&cluster, std::slice::from_ref(topic), false).await?)?;
-            return Ok(Outcome::new(format!("topic {topic} deleted")));
+            let suffix = unsaved_loss.map(|loss| format!("; {loss}")).unwrap_or_default();
+            return Ok(Outcome::new(format!("topic {topic} deleted{suffix}")));
         }
         // A topic whose leaders are down can be deleted, too.
         let records = match Trim::plan(&cluster, &all_partitions(topic), Before::End).await {
@@ -233,7 +236,8 @@ impl Action for Delete {
         };
         let mut losses = Vec::from_iter(describe_internal_state(viewer, topic));
         losses.extend([records, "its settings, and every group's offsets in it".to_owned()]);
-        Ok(Outcome { losses, ..Outcome::default() })
+        let warnings = Vec::from_iter(unsaved_loss.map(|loss| format!("{loss}; {}", unsaved::REMEDY)));
+        Ok(Outcome { losses, warnings, ..Outcome::default() })
     }
 }
 
