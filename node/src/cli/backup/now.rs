@@ -1,6 +1,6 @@
 //! `highwater backup now`: exits with 0 only if a backup has every record that was committed when the command started.
 
-use super::status::{Report, logs, status};
+use super::status::{Report, logs, status, status_with_owner};
 use super::{send_command, unreadable};
 use crate::cli::restore::target::POLL_INTERVAL;
 use crate::cli::restore::with_progress;
@@ -12,6 +12,7 @@ use highwater_input::datetime::parse_positive_duration;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::random::random;
+use highwater_operations::tiers;
 use highwater_tier::control::{
     BackupControlReply, BackupControlRequest, BackupGaps, BackupRequest, MissingObject,
 };
@@ -57,9 +58,9 @@ pub(in crate::cli) struct NowArgs {
 
 pub(super) fn run(args: &NowArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|client| async move {
-if args.dry_run {
-return preview(args, &client, output).await;
-}
+        if args.dry_run {
+            return preview(args, &client, output).await;
+        }
         let reason = RefCell::new("the active controller has not answered yet".to_owned());
         let work = with_progress(|| reason.borrow().clone(), back_up(args, &client, &reason));
         let Ok(done) = tokio::time::timeout(args.timeout, work).await else {
@@ -75,7 +76,7 @@ return preview(args, &client, output).await;
         if !args.skip_lost {
             check_nothing_is_lost(&report)?;
         }
-        check_reuploaded(&not_reuploaded)
+        check_reuploaded(&client, &not_reuploaded).await
     })
 }
 
@@ -107,7 +108,7 @@ impl BackupPreview {
 }
 
 async fn preview(args: &NowArgs, client: &Client, output: Output) -> Result<(), CliError> {
-    let overview = status(client, &args.topics).await?;
+    let overview = status_with_owner(client, &args.topics).await?;
     let status = Report::of(&overview, &logs(client, &overview).await);
     let pending =
         status.topics.iter().filter(|row| row.is_uploaded && (args.anew || row.unsaved_records != Some(0)));
@@ -124,7 +125,7 @@ async fn preview(args: &NowArgs, client: &Client, output: Output) -> Result<(), 
     if args.skip_lost { Ok(()) } else { check_nothing_is_lost(&preview.status) }
 }
 
-/// Returns the report on the backup, and the partitions that `--anew` has not uploaded again.
+/// Returns the report on the backup, and the partitions that `--anew` has not uploaded again in full.
 async fn back_up(
     args: &NowArgs,
     client: &Client,
@@ -222,14 +223,26 @@ fn check_nothing_is_lost(report: &Report) -> Result<(), CliError> {
     )))
 }
 
-fn check_reuploaded(not_reuploaded: &[String]) -> Result<(), CliError> {
+/// Fails if `--anew` has left old objects in the partitions `not_reuploaded`, because those objects may be damaged.
+async fn check_reuploaded(client: &Client, not_reuploaded: &[String]) -> Result<(), CliError> {
     if not_reuploaded.is_empty() {
         return Ok(());
     }
+    let topics =
+        Vec::from_iter(not_reuploaded.iter().filter_map(|name| Some(name.rsplit_once('-')?.0.to_owned())));
+    let partitions = tiers::of_topics(client, &topics).await;
+    let with_offsets = |name: &String| {
+        let (_, tiers) = partitions.iter().find(|(partition, _)| partition.to_string() == *name)?;
+        let (first, last) = (tiers.store_start_offset?, tiers.local_start_offset - 1);
+        (first <= last).then(|| format!("{name} (offsets {first} to {last} are only in the store)"))
+    };
+    let retained =
+        Vec::from_iter(not_reuploaded.iter().map(|name| with_offsets(name).unwrap_or_else(|| name.clone())));
     Err(CliError::new(format!(
-        "the backup is current, but these partitions keep their objects, because their disks lack records of them: {}\n  \
-         `highwater restore URL --dry-run` checks those objects",
-        format_name_list(not_reuploaded)
+        "the backup is current, and --anew has replaced every object that it could rebuild from the leaders' disks\n  \
+         records that those disks lack keep their objects: {}\n  \
+         `highwater restore URL --dry-run` checks those objects; if it passes, nothing is left to repair",
+        format_name_list(&retained)
     )))
 }
 

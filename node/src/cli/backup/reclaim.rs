@@ -44,22 +44,12 @@ pub(super) fn run(args: &ReclaimArgs, output: Output) -> Result<(), CliError> {
         }
         let should_reclaim = args.execute && !found.is_owned;
         if should_reclaim {
-            if let Some(node) = found.foreign_lease_holder.filter(|_| !args.force) {
-                return Err(CliError::new(format!(
-                    "nothing is changed, because node {node} of another cluster still renews the lease on the store\n  \
-                     stop that cluster first; --force takes the store away from it"
-                )));
+            if !args.force {
+                check_harmless(&found)?;
             }
-            if let Some(loss) = loss(&found).filter(|_| !args.force) {
-                return Err(CliError::new(format!("nothing is changed. {loss}")));
-            }
-            found = ownership(&client, found.marker.map(|(generation, _)| generation), true).await?;
-            if !found.is_owned {
-                return Err(CliError::new(
-                    "nothing is changed, because the store has just got another owner: run the command again",
-                ));
-            }
-            wait_until_writable(&client).await?;
+            found = take_ownership(&client, found).await?;
+            let abandoned = describe_abandoned(&found);
+            wait_until_writable(&client).await.map_err(|error| error.with_suffix(abandoned))?;
         }
         let document = serde_json::json!({
             "generation": found.marker.as_ref().map(|(generation, _)| generation),
@@ -67,10 +57,50 @@ pub(super) fn run(args: &ReclaimArgs, output: Output) -> Result<(), CliError> {
             "is_ours": found.is_owned,
             "held_by_node": found.foreign_lease_holder.map(|node| node.0),
             "topics_ahead": found.topics_ahead,
+            "foreign_backup_timestamp": found.newest_backup_at.map(|time| time.0),
             "was_reclaimed": should_reclaim,
         });
         output.print(&document, |_| describe(&found, should_reclaim))
     })
+}
+
+/// Fails with every objection that `--force` would override.
+fn check_harmless(found: &OwnershipReport) -> Result<(), CliError> {
+    let Some(node) = found.foreign_lease_holder else {
+        return loss(found).map_or(Ok(()), |loss| Err(CliError::new(format!("nothing is changed. {loss}"))));
+    };
+    let records = describe_records_ahead(found)
+        .map(|records| format!("\n  {records} --force also gives those records up"));
+    Err(CliError::new(format!(
+        "nothing is changed, because node {node} of another cluster still renews the lease on the store\n  \
+         stop that cluster first; --force takes the store away from it{}",
+        records.unwrap_or_default()
+    )))
+}
+
+/// Takes the store from the owner in `before`. Returns the new ownership, with the backup that was abandoned.
+async fn take_ownership(client: &Client, before: OwnershipReport) -> Result<OwnershipReport, CliError> {
+    let after = ownership(client, before.marker.map(|(generation, _)| generation), true).await?;
+    if !after.is_owned {
+        return Err(CliError::new(
+            "nothing is changed, because the store has just got another owner: run the command again",
+        ));
+    }
+    Ok(OwnershipReport {
+        topics_ahead: before.topics_ahead,
+        newest_backup_at: before.newest_backup_at,
+        ..after
+    })
+}
+
+/// Names the other cluster that owns the store. Returns `None` if there is none, or the user may not query the owner.
+pub(super) async fn describe_takeover(client: &Client) -> Option<String> {
+    let found = ownership(client, None, false).await.ok()?;
+    let (_, id) = found.marker.filter(|_| found.is_unrelated || found.newest_backup_at.is_some())?;
+    Some(format!(
+        "it belongs to another cluster with the id {id}, so this cluster writes no backups there. \
+         `highwater backup reclaim` shows how to take it back"
+    ))
 }
 
 /// Waits until the cluster can write to the store, because the next command of a script relies on that.
@@ -112,20 +142,44 @@ async fn ownership(
 }
 
 /// Describes the records that may exist only in the store, if there are any.
-fn loss(found: &OwnershipReport) -> Option<String> {
+fn describe_records_ahead(found: &OwnershipReport) -> Option<String> {
     let written_at = found.newest_backup_at.filter(|_| !found.topics_ahead.is_empty())?;
     Some(format!(
-        "The store's backup of {} has records that this cluster may lack, of {}.\n  \
-         `highwater restore URL` brings that backup into nodes with empty data directories, and --read-only into a second \
-         cluster; `highwater backup reclaim --execute --force` gives those records up",
+        "The store's backup of {} has records that this cluster may lack, of {}.",
         datetime::format(written_at),
         format_name_list(&found.topics_ahead)
     ))
 }
 
+/// Describes the records that a reclaim would abandon, and the alternatives.
+fn loss(found: &OwnershipReport) -> Option<String> {
+    Some(format!(
+        "{}\n  \
+         `highwater restore URL` brings that backup into nodes with empty data directories, and --read-only into a second \
+         cluster; `highwater backup reclaim --execute --force` gives those records up",
+        describe_records_ahead(found)?
+    ))
+}
+
+/// Returns the lines to append about the records that a reclaim has abandoned. Empty if there are none.
+fn describe_abandoned(found: &OwnershipReport) -> String {
+    let Some((records, written_at)) = describe_records_ahead(found).zip(found.newest_backup_at) else {
+        return String::new();
+    };
+    format!(
+        "\n{records}\n  \
+         it stays on the old branch, which `highwater backup list` shows, until highwater.tiering.delete.delay.ms has passed\n  \
+         `highwater restore URL --topic TOPIC --as NEW --at {}` copies a topic from it",
+        datetime::format(written_at)
+    )
+}
+
 fn describe(found: &OwnershipReport, was_reclaimed: bool) -> String {
     if was_reclaimed {
-        return "This cluster has its store again. `highwater backup now` checks it, and uploads what it lacks.".to_owned();
+        return format!(
+            "This cluster has its store again. `highwater backup now` checks it, and uploads what it lacks.{}",
+            describe_abandoned(found)
+        );
     }
     if found.is_owned {
         return "This cluster has its store. Nothing is changed.".to_owned();

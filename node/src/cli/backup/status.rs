@@ -1,6 +1,6 @@
 //! `highwater backup status`: compares the newest backup with the ends of the logs.
 
-use super::{send_command, unreadable};
+use super::{reclaim, send_command, unreadable};
 use crate::cli::restore::{format_lost_ranges, now};
 use clap::Args;
 use highwater_command_support::Output;
@@ -81,13 +81,13 @@ pub(super) struct TopicRow {
 
 pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|client| async move {
-        let status = status(&client, &args.topics).await?;
+        let status = status_with_owner(&client, &args.topics).await?;
         let logs = logs(&client, &status).await;
         let mut report = Report::of(&status, &logs);
         if args.max_age.is_some_and(|limit| !report.older_than(limit).is_empty()) {
             // The first record after an idle period is uploaded at once, so the last upload's age overstates its wait.
             tokio::time::sleep(UPLOAD_GRACE).await;
-            report = Report::of(&self::status(&client, &args.topics).await?, &logs);
+            report = Report::of(&status_with_owner(&client, &args.topics).await?, &logs);
             report.topics.retain(|row| status.topics.iter().any(|known| known.name == row.topic));
         }
         output.print(&report, Report::text)?;
@@ -107,6 +107,16 @@ pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<
     }
     status.retain_topics(|topic| names.is_empty() || names.iter().any(|name| name == topic));
     Ok(status)
+}
+
+/// Like [`status`], but also reports a takeover of the store that the controller's periodic check has not found yet.
+pub(super) async fn status_with_owner(client: &Client, names: &[String]) -> Result<BackupOverview, CliError> {
+    let mut overview = status(client, names).await?;
+    // The controller lists no backups if another cluster wrote the newest one.
+    if overview.backups.is_empty() && overview.may_write && overview.fault.is_none() {
+        overview.fault = reclaim::describe_takeover(client).await;
+    }
+    Ok(overview)
 }
 
 fn partition_names(topic: &TopicBackupStatus) -> impl Iterator<Item = PartitionName> {

@@ -1,0 +1,127 @@
+//! Commands name the records that they leave out of the backup, and the cluster that has taken the store.
+
+use super::{Fixture, address, numbers};
+use crate::broker::harness::Broker;
+use highwater_client::{Cluster, ClusterOptions, ProducerOptions, TransactionOptions, TransactionalProducer};
+use highwater_core::client::producer::NewRecord;
+use highwater_security::SecureDial;
+use serde_json::{Value, json};
+
+const PRODUCE: &str = "produce orders --file ten.txt";
+
+/// Starts a broker that has backed up ten records of `orders`, and backs up again only on request.
+fn start_with_orders(fixture: &Fixture) -> Broker {
+    let serve = fixture.broker("data").set("highwater.tiering.interval.ms=900000");
+    let broker = serve.set("highwater.tiering.metadata.interval.ms=900000").start();
+    for args in ["topic create orders --partitions 1", PRODUCE, "backup now"] {
+        fixture.run_ok(&address(&broker), args);
+    }
+    broker
+}
+
+/// Checks the exit code of a command and parts of its output, and returns the output.
+#[track_caller]
+fn assert_output(
+    (code, stdout, stderr): (i32, String, String),
+    expected_code: i32,
+    parts: &[&str],
+) -> String {
+    let output = format!("{stdout}{stderr}");
+    assert!(
+        code == expected_code && parts.iter().all(|part| output.contains(part)),
+        "{code}, {parts:?}\n{output}"
+    );
+    output
+}
+
+#[tokio::test]
+async fn a_deletion_names_the_records_behind_an_open_transaction() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    let run = |args| fixture.run(&address(&broker), args);
+    assert_eq!(run("topic delete orders --dry-run").2, "");
+
+    let dial = SecureDial::of_properties("security.protocol=PLAINTEXT\n").unwrap();
+    let cluster = Cluster::new(dial, &address(&broker), ClusterOptions::default()).unwrap();
+    let options = TransactionOptions::of_id("billing");
+    let mut producer =
+        TransactionalProducer::new(cluster, ProducerOptions::default(), options).await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    transaction.send("orders", None, NewRecord::default()).await.unwrap().delivered().await.unwrap();
+    fixture.run_ok(&address(&broker), PRODUCE);
+
+    let loss = "no restore will bring back orders-0 (offsets 10 to 20)";
+    assert_output(run("topic delete orders --dry-run"), 0, &[loss, "backup now", "txn abort"]);
+    let preview: Value = serde_json::from_str(&run("topic delete orders --dry-run --json").1).unwrap();
+    let range = json!({ "topic": "orders", "partition": 0, "first_offset": 10, "last_offset": 20 });
+    assert_eq!(preview["not_backed_up"], json!([range]));
+    assert_output(run("topic delete orders absent --if-exists"), 0, &[loss, "send them again"]);
+    fixture.run_ok(&address(&broker), "restore URL --topic orders");
+    assert_eq!(run("consume orders").1, numbers(0..10));
+}
+
+#[test]
+fn status_names_a_new_owner_and_reclaim_names_the_records_that_it_abandons() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    let run = |args: &str| fixture.run(&address(&broker), args);
+    let rival = fixture.broker("rival").start();
+    for args in ["restore URL --force", PRODUCE, "backup now"] {
+        fixture.run_ok(&address(&rival), args);
+    }
+    let owner: Value =
+        serde_json::from_str(&fixture.run_ok(&address(&rival), "backup reclaim --json")).unwrap();
+    for args in ["backup status", "backup now --dry-run"] {
+        let output = assert_output(run(args), 1, &[owner["cluster_id"].as_str().unwrap(), "backup reclaim"]);
+        assert!(!output.contains("backup now"), "{output}");
+    }
+
+    assert_output(run("backup reclaim --execute"), 1, &["still renews the lease", "of orders"]);
+    let result = assert_output(run("backup reclaim --execute --force"), 0, &["of orders", "old branch"]);
+    let rescue = result.split('`').find_map(|part| part.strip_prefix("highwater restore ")).unwrap();
+    fixture.run_ok(&address(&broker), "backup now");
+    fixture.run_ok(&address(&broker), &format!("restore {}", rescue.replace("TOPIC", "orders")));
+    assert_eq!(run("consume NEW").1, numbers(0..10).repeat(2));
+}
+
+#[test]
+fn a_partial_reupload_names_the_offsets_that_keep_their_objects() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    let bootstrap = address(&broker);
+    for args in ["topic delete orders", "restore URL --topic orders", PRODUCE, "backup now"] {
+        fixture.run_ok(&bootstrap, args);
+    }
+    let parts = ["has replaced", "orders-0 (offsets 0 to 9 are only in the store)"];
+    assert_output(fixture.run(&bootstrap, "backup now orders --anew"), 1, &parts);
+}
+
+#[test]
+fn turning_backups_off_names_the_topics_that_leave_the_backup() {
+    let fixture = Fixture::new();
+    let broker = fixture.broker("data").set("highwater.tiering.backup=false").start();
+    let run = |args| fixture.run(&address(&broker), args);
+    for args in [
+        "topic create orders",
+        "topic create rides --config remote.storage.enable=true",
+        "config set highwater.tiering.backup=false",
+        "config set highwater.tiering.backup=true",
+    ] {
+        assert!(!assert_output(run(args), 0, &[]).contains("drops"), "{args}");
+    }
+    for args in [
+        "config unset highwater.tiering.backup --dry-run",
+        "config set highwater.tiering.backup=false --dry-run",
+        "config set highwater.tiering.backup=false",
+    ] {
+        assert_output(run(args), 0, &["drops all records of untiered topics: orders\n"]);
+    }
+}
+
+#[test]
+fn unsetting_does_not_warn_if_the_node_was_started_with_backups() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    fixture.run_ok(&address(&broker), "config set highwater.tiering.backup=true");
+    assert_eq!(fixture.run(&address(&broker), "config unset highwater.tiering.backup").2, "");
+}
