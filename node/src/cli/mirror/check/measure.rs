@@ -112,17 +112,14 @@ async fn sample(
     topic_partition: &Lane,
     from: Offset,
     bytes_max: i32,
-) -> Result<Option<Sample>, String> {
-    let Some(bytes) = reading::fetch(source, topic_partition, from, bytes_max)
-        .await
-        .map_err(|reason| reason.to_string())?
-    else {
+) -> Result<Option<Sample>, SourceError> {
+    let Some(bytes) = reading::fetch(source, topic_partition, from, bytes_max).await? else {
         return Ok(None);
     };
     let found = batch::parse_foreign_batches(&bytes, LeaderEpoch::NONE, BATCH_BYTES_MAX);
     let next = found.batches.last().map_or(from, |last| last.header.next_offset());
     if let Some(fault) = found.error {
-        return Err(format!("the batch at offset {next} cannot be copied: {fault}"));
+        return Err(SourceError::Unusable(format!("the batch at offset {next} cannot be copied: {fault}")));
     }
     let bytes = found.batches.iter().map(|batch| batch.size_bytes() as u64).sum();
     Ok((next > from).then_some(Sample { bytes, next }))
@@ -154,7 +151,7 @@ async fn estimate(
     source: &SourceClient,
     topic_partition: &Lane,
     log: &Range<Offset>,
-) -> Result<Option<u64>, String> {
+) -> Result<Option<u64>, SourceError> {
     if log.is_empty() {
         return Ok(Some(0));
     }

@@ -149,7 +149,9 @@ async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
             let local = scram_users(&target.reader).await.unwrap_or_default();
             users_to_create.iter_mut().for_each(|users| users.retain(|user| !local.contains(user)));
         }
-        Err(reason) => findings.extend(target::without_target(reason, &catalog, &options)),
+        Err(reason) => {
+            findings.extend(target::without_target(&target::first_line(reason), &catalog, &options))
+        }
     }
     findings.extend(target::access_findings(source_access, target_access));
     if let Some(url) = &mirror.schemas_url {

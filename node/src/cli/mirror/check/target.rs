@@ -37,19 +37,19 @@ pub(super) struct Target {
     brokers: usize,
 }
 
-fn first_line(error: &impl ToString) -> String {
+pub(super) fn first_line(error: &impl ToString) -> String {
     error.to_string().lines().next().unwrap_or_default().to_owned()
 }
 
 impl Target {
     /// Connects to the target. An error explains why `check` skips it.
-    pub(super) async fn reach(connect: &ConnectArgs, source_id: &str) -> Result<Self, String> {
-        let client = connect.connect().await.map_err(|error| first_line(&error))?;
+    pub(super) async fn reach(connect: &ConnectArgs, source_id: &str) -> Result<Self, CliError> {
+        let client = connect.connect().await?;
         if client.cluster_id().as_deref() == Some(source_id) {
-            return Err(format!("{} is the source itself", client.bootstrap()[0]));
+            return Err(CliError::new(format!("{} is the source itself", client.bootstrap()[0])));
         }
-        let reader = reading::own_reader(connect, &client).map_err(|error| first_line(&error))?;
-        let metadata = reader.metadata(None, false).await.map_err(|error| first_line(&error))?;
+        let reader = reading::own_reader(connect, &client)?;
+        let metadata = reader.metadata(None, false).await.map_err(CliError::new)?;
         let topics = metadata.topics.into_iter().filter_map(|topic| topic.name).collect();
         Ok(Self { client, reader, topics, brokers: metadata.brokers.len() })
     }
