@@ -1,6 +1,7 @@
 //! Findings: the differences that a comparison of source and target detects. Every `highwater mirror` command
 //! that gives a verdict derives it from findings.
 
+use crate::decision::Decision;
 use crate::plan::format_name_list;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
@@ -11,9 +12,11 @@ use std::fmt;
 /// `merge_findings` returns. It summarises the rest in one finding per severity.
 const FINDINGS_MAX: usize = 100;
 
-/// The message for the operator about a mirror topic whose source topic was deleted.
-pub(crate) const DELETED_AT_SOURCE: &str = "the source no longer has it. `highwater mirror failover` keeps the copy as an \
-    ordinary topic, and `highwater topic delete` drops it.";
+/// The start of the finding for a mirror topic whose source topic was deleted.
+pub(crate) const DELETED_AT_SOURCE: &str = "the source no longer has it.";
+
+/// The end of the finding for a selected topic that belongs to another mirror of the same source.
+pub(crate) const IN_OTHER_MIRROR: &str = " has it.";
 
 /// The part of a finding that follows the name of a group whose saved offsets wait for a new copy.
 pub(crate) const RESTORE_PENDING: &str =
@@ -22,7 +25,7 @@ pub(crate) const RESTORE_PENDING: &str =
 /// The text of the finding for a selected topic that a deleted mirror has made writable.
 pub(crate) const MOVED_EARLIER: &str = "an earlier mirror has moved it here.";
 
-/// The text of the finding for a Highwater source whose registry the mirror does not copy.
+/// The text of the finding for a source whose registry the mirror does not copy.
 pub const REGISTRY_NOT_COPIED: &str =
     "The source has a schema registry. Only a mirror with --schemas URL copies it.";
 
@@ -93,6 +96,31 @@ impl MirrorFinding {
         Self { topics: topics.into_iter().map(|topic| topic.as_ref().to_owned()).collect(), ..self }
     }
 
+    /// Marks this finding as one that the operator must resolve or accept before a promotion.
+    pub fn needing(mut self, decision: Decision) -> Self {
+        self.text.push_str(&decision.suffix());
+        self
+    }
+
+    /// Returns what the operator must decide before the affected topics are promoted.
+    pub fn decision(&self) -> Option<Decision> {
+        if self.is_uncopied_registry() {
+            return Some(Decision::Schemas);
+        }
+        Decision::ALL.into_iter().find(|decision| self.text.ends_with(&decision.suffix()))
+    }
+
+    /// Removes the sentence that `needing` has added.
+    pub fn without_decision(self) -> Self {
+        let text = self.decision().and_then(|decision| self.text.strip_suffix(&decision.suffix()));
+        Self { text: text.unwrap_or(&self.text).to_owned(), ..self }
+    }
+
+    /// Whether this finding names selected topics that belong to another mirror of the same source.
+    pub fn is_in_other_mirror(&self) -> bool {
+        self.verdict == FindingVerdict::Excluded && self.text.ends_with(IN_OTHER_MIRROR)
+    }
+
     /// Returns this finding as it applies after its topics have failed over. The report that a topic was
     /// deleted at the source is downgraded to `FindingVerdict::Note`, because the copy no longer depends on the
     /// source. So is a pending restore of offsets, which the failover cancels. Other findings are unchanged.
@@ -104,10 +132,10 @@ impl MirrorFinding {
             );
             return Self { verdict: FindingVerdict::Note, text, ..self };
         }
-        if self.text != DELETED_AT_SOURCE {
+        if !self.text.starts_with(DELETED_AT_SOURCE) {
             return self;
         }
-        Self { verdict: FindingVerdict::Note, text: "the source no longer has it.".to_owned(), ..self }
+        Self { verdict: FindingVerdict::Note, text: DELETED_AT_SOURCE.to_owned(), ..self }
     }
 
     /// Returns this finding without the sentences that recommend commands for its mirror, which is being deleted.
@@ -118,7 +146,7 @@ impl MirrorFinding {
         let mut sentences = self.text.split_inclusive(". ");
         let first = sentences.next();
         let text = String::from_iter(first.into_iter().chain(sentences.filter(is_applicable)));
-        Self { text: text.trim_end().to_owned(), ..self }
+        Self { text: text.trim_end().to_owned(), ..self }.without_decision()
     }
 
     /// Whether this finding names selected topics that a deleted mirror has made writable.
@@ -155,7 +183,7 @@ impl fmt::Display for MirrorFinding {
 
 /// Merges the findings (reported differences between source and target) that have the same verdict and text,
 /// uniting their topics, and sorts them by decreasing severity. Findings beyond `FINDINGS_MAX` are replaced by
-/// one summary per verdict, which affects the same topics.
+/// one summary per verdict and decision, which affects the same topics.
 pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<MirrorFinding> {
     let mut by_text: SortedMap<_, SortedSet<String>> = SortedMap::new();
     for MirrorFinding { verdict, topics, text, has_topic_prefix } in findings {
@@ -165,12 +193,16 @@ pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<
         Vec::from_iter(by_text.into_iter().map(|((Reverse(verdict), text, has_topic_prefix), topics)| {
             MirrorFinding { verdict, topics: topics.into_iter().collect(), text, has_topic_prefix }
         }));
-    let overflow = merged.split_off(merged.len().min(FINDINGS_MAX));
-    for same_verdict in overflow.chunk_by(|a, b| a.verdict == b.verdict) {
-        let summary = MirrorFinding::new(
+    let mut overflow = merged.split_off(merged.len().min(FINDINGS_MAX));
+    overflow.sort_by_cached_key(|finding| (Reverse(finding.verdict), finding.decision()));
+    for same_verdict in overflow.chunk_by(|a, b| a.verdict == b.verdict && a.decision() == b.decision()) {
+        let mut summary = MirrorFinding::new(
             same_verdict[0].verdict,
             format!("There are {} more such findings.", same_verdict.len()),
         );
+        if let Some(decision) = same_verdict[0].decision() {
+            summary = summary.needing(decision);
+        }
         let affects_all_topics = same_verdict.iter().any(|finding| finding.topics.is_empty());
         let topics = SortedSet::from_iter(same_verdict.iter().flat_map(|finding| &finding.topics));
         merged.push(if affects_all_topics { summary } else { summary.with_topics(topics) });

@@ -23,6 +23,7 @@
 
 pub mod catalog;
 pub mod copy;
+pub mod decision;
 pub mod error;
 pub mod finding;
 pub mod message;

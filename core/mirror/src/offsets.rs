@@ -202,8 +202,8 @@ pub struct OffsetComparison {
     pub findings: Vec<MirrorFinding>,
     /// The ids of the groups whose offsets the mirror copies from the source for at least one topic.
     pub copied_groups: SortedSet<String>,
-    /// The ids of the groups whose offsets the mirror copies, and which still have members at the source or
-    /// keep committing there.
+    /// The ids of the groups whose offsets the mirror copies, and which still have members at the source,
+    /// keep committing there, or have read records that arrived there after the promotion.
     pub active_groups: SortedSet<String>,
     /// The ids of the source's groups that keep their own offsets in the target: they have been active there on
     /// a mirror topic, or a group of another type has their id there.
@@ -292,9 +292,11 @@ impl<'a> TargetOffsets<'a> {
                     self.check_moved_group(pair, activity, &mut comparison);
                 } else {
                     changed.extend(self.follow_source(pair, &mut comparison));
-                    comparison
-                        .active_groups
-                        .extend(activity.is_committing_without_members.then(|| group.id.clone()));
+                    let has_read_late_records =
+                        pair.mirror_topic.is_some() && pair.is_writable() && pair.committed != pair.source;
+                    if activity.is_committing_without_members || has_read_late_records {
+                        comparison.active_groups.insert(group.id.clone());
+                    }
                 }
             }
             if !changed.is_empty() {
@@ -467,9 +469,9 @@ impl<'a> TargetOffsets<'a> {
         };
         if let Some((partition, ..)) = desired.iter().filter(differs).find(|it| !can_follow(it)) {
             let (verdict, reason) = if is_paused {
-                (FindingVerdict::Differs, "paused until `highwater mirror resume`")
+                (FindingVerdict::Differs, format!("paused until `highwater mirror resume {}`", self.mirror))
             } else {
-                (FindingVerdict::Pending, "not being copied")
+                (FindingVerdict::Pending, "not being copied".to_owned())
             };
             comparison.unsettled_groups.insert(group.id.clone());
             comparison.findings.push(pair.finding(
@@ -582,7 +584,10 @@ impl<'a> TargetOffsets<'a> {
         if pair.group.is_share {
             return format!("{} {keep}", self.share_remedy(id, pair.topic_name));
         }
-        format!("`highwater mirror attach {} {id}` gives it the source's offsets, and {keep}", self.mirror)
+        format!(
+            "`highwater mirror attach {} {id} --execute` gives it the source's offsets, and {keep}",
+            self.mirror
+        )
     }
 
     fn share_remedy(&self, id: &str, topic: &str) -> String {

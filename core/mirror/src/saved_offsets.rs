@@ -1,6 +1,7 @@
 //! The operator's view of the offsets that [`rollback`](crate::rollback) saves: the reports that name their groups,
 //! and the commands that discard them.
 
+use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
 use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection};
 use crate::offsets::{SourceGroup, TargetOffsets};
@@ -8,10 +9,12 @@ use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
 use crate::rollback::{
     entries_of, is_awaiting_restore, offsets_left_at_source, removal_record, source_topic,
 };
+use highwater_core::coordinator::group::MirroredGroupStatus;
+use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{
-    CommitOrigin, MetadataImage, Record, SavedOffsets, SavedOffsetsKey, SavedOffsetsState, Topic,
+    CommitOrigin, MetadataImage, MirrorPhase, Record, SavedOffsets, SavedOffsetsKey, SavedOffsetsState, Topic,
 };
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The start of the note in which `delete` names the groups whose offsets it saves.
 pub const SAVED_GROUPS_PREFIX: &str = "The offsets of these groups are saved for the next copy: ";
@@ -22,9 +25,20 @@ const RESET_REMEDY: &str =
 /// Reports what becomes of the offsets from earlier copies of a mirror's topics. A restore that still waits gets
 /// `pending_verdict`.
 pub fn findings(image: &MetadataImage, mirror: &str, pending_verdict: FindingVerdict) -> Vec<MirrorFinding> {
+    findings_for_groups(image, mirror, pending_verdict, &SortedMap::new())
+}
+
+/// Like [`findings`], without the restored offsets that the target's `groups` have replaced since.
+pub fn findings_for_groups(
+    image: &MetadataImage,
+    mirror: &str,
+    pending_verdict: FindingVerdict,
+    groups: &SortedMap<String, MirroredGroupStatus>,
+) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
     for (key, saved, topic) in entries_of(image, mirror) {
         let state = match saved.state {
+            SavedOffsetsState::Restored if is_superseded(image, key, saved, groups) => continue,
             SavedOffsetsState::Pending if !is_awaiting_restore(key, saved, topic) => continue,
             SavedOffsetsState::Pending if !is_copying(image, topic) => SavedOffsetsState::TopicWritable,
             SavedOffsetsState::Pending if saved.offsets.is_empty() => SavedOffsetsState::Unusable,
@@ -33,7 +47,11 @@ pub fn findings(image: &MetadataImage, mirror: &str, pending_verdict: FindingVer
         };
         let verdict =
             if state == SavedOffsetsState::Pending { pending_verdict } else { FindingVerdict::Note };
-        findings.push(MirrorFinding::for_topic(verdict, &topic.name, describe(image, key, saved, state)));
+        let finding = MirrorFinding::for_topic(verdict, &topic.name, describe(image, key, saved, state));
+        let may_skip_records = matches!(state, SavedOffsetsState::Pending | SavedOffsetsState::Restored)
+            && is_copying(image, topic)
+            && !offsets_ahead(image, key, saved).is_empty();
+        findings.push(if may_skip_records { finding.needing(Decision::Offsets) } else { finding });
     }
     for topic in unsaved_topics(image, mirror) {
         let text = format!(
@@ -44,13 +62,56 @@ pub fn findings(image: &MetadataImage, mirror: &str, pending_verdict: FindingVer
     findings
 }
 
+/// Returns the saved offsets that lie beyond the group's position at the source.
+fn offsets_ahead(
+    image: &MetadataImage,
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+) -> Vec<(PartitionIndex, Offset)> {
+    let left = offsets_left_at_source(image, key);
+    let at_source =
+        |index: PartitionIndex| left.and_then(|it| it.offsets.get(&index)).map_or(Offset::ZERO, |it| it.0);
+    let offsets = saved.offsets.iter().map(|(index, (offset, _))| (*index, *offset));
+    offsets.filter(|(index, offset)| *offset > at_source(*index)).collect()
+}
+
+/// Whether the group has committed in the new copy, and has no restored offset left that could skip records.
+fn is_superseded(
+    image: &MetadataImage,
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+    groups: &SortedMap<String, MirroredGroupStatus>,
+) -> bool {
+    let current = groups.get(&key.group).and_then(|group| group.topics.get(&saved.copy_id));
+    let Some(current) = current.filter(|it| it.is_active_locally) else { return false };
+    let is_replaced =
+        |index: PartitionIndex, offset: Offset| current.offsets.get(&index).is_some_and(|it| it.0 != offset);
+    saved.offsets.iter().any(|(index, (offset, _))| is_replaced(*index, *offset))
+        && offsets_ahead(image, key, saved).into_iter().all(|(index, offset)| is_replaced(index, offset))
+}
+
 fn forget_remedy(cluster_id: &str, group: &str) -> String {
     format!("After a trial, `highwater mirror forget {cluster_id} --group {group} --execute` discards them.")
 }
 
 /// Restored offsets are no longer saved ones: they are the group's committed offsets.
-fn restored_remedy(group: &str, topic: &str) -> String {
-    format!("After a trial, `highwater group delete-offsets {group} --topic {topic}` removes them.")
+fn restored_remedy(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> String {
+    let group = &key.group;
+    let reset = format!("highwater group reset-offsets {group} --topic {}", saved.topic);
+    let first = offsets_left_at_source(image, key).and_then(|left| left.offsets.iter().next());
+    let Some((index, (offset, _))) = first else {
+        return format!("After a trial, `{reset} --to-earliest --execute` lets it read all records.");
+    };
+    match image.mirrors().topic(saved.copy_id) {
+        Some(copy) if copy.phase == MirrorPhase::Copying && !saved.is_share => format!(
+            "After a trial, `highwater mirror attach {} {group} --execute` gives it the source's offsets.",
+            copy.mirror
+        ),
+        _ => format!(
+            "After a trial, reset each partition, as in `{reset}:{} --to-offset {} --execute`.",
+            index.0, offset.0
+        ),
+    }
 }
 
 /// Returns a sentence, with a leading space, that lists an entry's offsets. Empty if the entry has none.
@@ -79,7 +140,7 @@ fn describe(
             );
         }
         SavedOffsetsState::Restored => {
-            let remedy = restored_remedy(group, &saved.topic);
+            let remedy = restored_remedy(image, key, saved);
             let source = offsets_left_at_source(image, key)
                 .map(|left| list_offsets("The source had", left))
                 .unwrap_or_default();
@@ -194,11 +255,11 @@ pub fn forget_group(image: &MetadataImage, cluster_id: &str, group: &str) -> Mir
     };
     let pending = entries_in_state(image, cluster_id, group, SavedOffsetsState::Pending);
     let restored = entries_in_state(image, cluster_id, group, SavedOffsetsState::Restored);
-    let restored_note = (!restored.is_empty()).then(|| {
+    let restored_note = restored.first().map(|(key, saved)| {
         format!(
             "The offsets in {} are already restored. {}",
             topics(&restored),
-            restored_remedy(group, "TOPIC")
+            restored_remedy(image, key, saved)
         )
     });
     if pending.is_empty() {

@@ -206,10 +206,11 @@ pub(crate) async fn sync_offsets(
     commit_changes(mirrors, run, &mut compared, target_groups.is_ok()).await?;
     let source_groups = (is_all_read && target_groups.is_ok()).then_some(read.groups.as_slice());
     rollback::sync_saved_offsets(mirrors, target, source_groups).await?;
-    compared.findings.extend(saved_offsets::findings(
+    compared.findings.extend(saved_offsets::findings_for_groups(
         &mirrors.host.image(),
         &run.name,
         FindingVerdict::Pending,
+        readable_groups,
     ));
     Ok(compared)
 }
@@ -376,7 +377,12 @@ impl MirrorService {
                 .iter()
                 .find(|group| group.id == *id && (has_conflict || !group.offsets.is_empty()));
             let Some(group) = group else {
-                return Err(no_such_group_error(id, selection.is_group_selected(id), &read.findings));
+                return Err(no_such_group_error(
+                    &run.mirror.cluster_id,
+                    id,
+                    selection.is_group_selected(id),
+                    &read.findings,
+                ));
             };
             attached.extend(saved_offsets::pending_replacements(&image, &run.name, group));
             changes.push(target.offsets_to_attach(group)?);
@@ -451,7 +457,12 @@ pub(crate) async fn rewind(
     }
 }
 
-fn no_such_group_error(id: &str, is_selected: bool, findings: &[MirrorFinding]) -> MirrorRejection {
+fn no_such_group_error(
+    cluster_id: &str,
+    id: &str,
+    is_selected: bool,
+    findings: &[MirrorFinding],
+) -> MirrorRejection {
     MirrorRejection::invalid(match findings.iter().find(|finding| finding.verdict.blocks_promotion()) {
         _ if !is_selected => format!(
             "The mirror leaves the group {id} out. `create` with --groups or --no-exclusions changes that."
@@ -459,7 +470,7 @@ fn no_such_group_error(id: &str, is_selected: bool, findings: &[MirrorFinding]) 
         Some(finding) => finding.to_string(),
         None => format!(
             "The source has no offsets of the group {id}. `highwater group delete-offsets {id} --topic TOPIC` removes \
-             those here, and `highwater mirror forget CLUSTER_ID --group {id} --execute` discards saved ones."
+             those here, and `highwater mirror forget {cluster_id} --group {id} --execute` discards saved ones."
         ),
     })
 }

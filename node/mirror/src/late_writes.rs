@@ -97,7 +97,7 @@ impl LateWrites {
             let sentence = format!(
                 "{topic} has {offsets} {noun} at the source that came too late to be copied. Check that no producer still \
                  writes there. `highwater mirror status {name} --partitions` shows where the copy ended. If the source mirrors \
-                 this cluster now, `highwater mirror delete {name}` ends this. If nobody needs what was written here, \
+                 this cluster now, `highwater mirror delete {name} --force` ends this. If nobody needs what was written here, \
                  `highwater topic delete {topic}` lets a mirror copy it again. Otherwise save the source's records."
             );
             Some(MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics([topic]))

@@ -62,7 +62,7 @@ impl MirrorService {
             let groups = timeout(SAVE_TIMEOUT, self.read_groups_in(&topics)).await.ok();
             image = image.replayed(&self.plan_save(&image, &topics, groups.as_ref()));
         }
-        MirrorControlReply::Done(plan::history_notes(&image, name))
+        MirrorControlReply::Done(plan::deletion_notes(&image, name))
     }
 
     pub(crate) async fn forget_group(

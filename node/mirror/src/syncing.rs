@@ -13,6 +13,7 @@ use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::copy::check_cluster;
+use highwater_mirror::decision::Decision;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, merge_findings};
 use highwater_mirror::offsets::GroupOffsetTracker;
@@ -252,7 +253,9 @@ fn missed_record_findings(
     });
     topics
         .iter()
-        .map(|(topic, _)| MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, &text))
+        .map(|(topic, _)| {
+            MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, &text).needing(Decision::Gaps)
+        })
         .collect()
 }
 

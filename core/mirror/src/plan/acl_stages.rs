@@ -3,6 +3,7 @@
 use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::catalog::SourceCatalog;
+use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{AclOwner, TargetTopics};
 use crate::selection::matches_acl;
@@ -97,7 +98,10 @@ impl SyncDraft<'_> {
              `highwater acl remove` ends it."
         );
         if acl.permission != Permission::Allow || exposed.is_empty() {
-            return MirrorFinding::new(FindingVerdict::Note, sentence);
+            let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
+            let may_affect_copies =
+                acl.permission == Permission::Allow && acl.resource_type != ResourceType::Topic;
+            return if may_affect_copies { finding.needing(Decision::Acls) } else { finding };
         }
         let sentence = format!(
             "{sentence} It also affects topics that are still copied. To keep it, name its user or resource in \

@@ -4,11 +4,12 @@
 //! in the target, but a deny ACL that was always part of the source's policy must be copied. An ACL that denies
 //! writes is therefore copied only before the topics that it covers; any other is reported as a finding
 //! instead. Likewise, an ACL that allows writes stays in the target when the source removes it. This is
-//! harmless while only the mirror writes to those topics.
+//! harmless while only the mirror writes to those topics, and `promote` makes the operator decide about both.
 
 use super::consumers::MigratedConsumers;
 use super::follow::SyncDraft;
 use super::format_name_list;
+use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use crate::selection::MirrorSelection;
@@ -66,7 +67,12 @@ fn can_narrow(acl: &Acl, topics: &TargetTopics) -> bool {
     }
 }
 
-fn retained_grant_finding(draft: &SyncDraft<'_>, acl: &Acl, consumers: &MigratedConsumers) -> MirrorFinding {
+fn retained_grant_finding(
+    draft: &SyncDraft<'_>,
+    acl: &Acl,
+    topics: &TargetTopics,
+    consumers: &MigratedConsumers,
+) -> MirrorFinding {
     if acl.operation == Operation::Read && !consumers.is_grant_attributed(acl) {
         let sentence = format!(
             "The source has removed this ACL, and its user is one of several who may run a moved group: {acl}. \
@@ -89,7 +95,25 @@ fn retained_grant_finding(draft: &SyncDraft<'_>, acl: &Acl, consumers: &Migrated
     let sentence = format!(
         "The source has removed this ACL, and it stays here so that the {client} can move: {acl}. `highwater acl remove` ends that."
     );
-    MirrorFinding::new(FindingVerdict::Note, sentence)
+    if is_excluded() {
+        MirrorFinding::new(FindingVerdict::Note, sentence)
+    } else {
+        wider_access_finding(acl, topics, sentence)
+    }
+}
+
+/// Reports that the target allows more than the source because of `acl`. That needs a decision if it can affect copies.
+fn wider_access_finding(acl: &Acl, topics: &TargetTopics, sentence: String) -> MirrorFinding {
+    let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
+    let copied = topics.covered_by(acl, TopicOrigin::Copied);
+    if acl.resource_type == ResourceType::Topic && copied.is_empty() {
+        return finding;
+    }
+    finding.with_topics(copied).needing(Decision::Acls)
+}
+
+fn narrow_to_topic(acl: &Acl, topic: &str) -> Acl {
+    Acl { pattern: PatternType::Literal, name: topic.to_owned(), ..acl.clone() }
 }
 
 impl SyncDraft<'_> {
@@ -160,9 +184,9 @@ impl SyncDraft<'_> {
                 } else {
                     (FindingVerdict::Note, "applies to copied topics")
                 };
-            let sentence = format!(
-                "This ACL {effect}, and does not follow the source: {acl}. `highwater acl remove` ends it."
-            );
+            let is_protective = acl.permission == Permission::Deny && verdict == FindingVerdict::Note;
+            let remedy = if is_protective { "" } else { " `highwater acl remove` ends it." };
+            let sentence = format!("This ACL {effect}, and does not follow the source: {acl}.{remedy}");
             self.findings.push(MirrorFinding::new(verdict, sentence).with_topics(covered));
         }
     }
@@ -215,7 +239,7 @@ impl SyncDraft<'_> {
             }
         }
         let findings =
-            Vec::from_iter(retained.iter().map(|acl| retained_grant_finding(self, acl, consumers)));
+            Vec::from_iter(retained.iter().map(|acl| retained_grant_finding(self, acl, topics, consumers)));
         self.findings.extend(findings);
         retained
     }
@@ -305,31 +329,36 @@ impl SyncDraft<'_> {
         }
         let parts = NON_WRITE_OPERATIONS.iter().filter(|_| is_topic_acl && acl.operation == Operation::All);
         let parts = parts.map(|operation| Acl { operation: *operation, ..acl.clone() });
-        let parts = Vec::from_iter(parts.filter(|part| !blocks_applications || self.was_copied(part)));
+        let mut parts = Vec::from_iter(parts.filter(|part| !blocks_applications || self.was_copied(part)));
+        let narrowed = self.narrowed_denials(acl, topics, consumers);
+        let is_each_copy_protected = !narrowed.is_empty()
+            && copied.iter().all(|topic| narrowed.contains(&narrow_to_topic(acl, topic)));
         let remedy = format!(
-            "`highwater acl deny` sets it here, and `highwater mirror create {} --exclude-acls` leaves it out",
+            "`highwater acl deny` sets it here, and `highwater mirror create {} --exclude-acls PATTERN` leaves it out",
             self.name
         );
         let is_plain_fence =
             is_fence(acl) && acl.operation == Operation::Write && acl.pattern == PatternType::Literal;
         let finding = if is_plain_fence && is_topic_acl && acl.name != WILDCARD {
-            MirrorFinding::for_topic(
-                FindingVerdict::Note,
-                &acl.name,
-                "an ACL denies all writes at the source, and is not copied.",
-            )
+            self.fence_finding(&acl.name)
+        } else if is_each_copy_protected {
+            let sentence = format!(
+                "This ACL is copied only for {}, so other topics here lack it: {acl}. {remedy}.",
+                format_name_list(&Vec::from_iter(narrowed.iter().map(|part| &part.name)))
+            );
+            wider_access_finding(acl, topics, sentence)
         } else if !parts.is_empty() {
             let sentence = format!(
                 "This ACL is copied for all operations but writing, so that a producer can move: {acl}. {remedy}."
             );
-            MirrorFinding::new(FindingVerdict::Note, sentence)
+            wider_access_finding(acl, topics, sentence)
         } else if (may_be_fence && (promoted.is_empty() || is_fence(acl)))
             || blocks_consumers
             || copied.is_empty()
         {
             let sentence =
                 format!("This ACL would shut applications out here, so it is not copied: {acl}. {remedy}.");
-            MirrorFinding::new(FindingVerdict::Note, sentence)
+            wider_access_finding(acl, topics, sentence)
         } else {
             let sentence = format!(
                 "This ACL protects copied topics, but is not copied, because it would also apply to {}: {acl}. {remedy}.",
@@ -337,7 +366,45 @@ impl SyncDraft<'_> {
             );
             MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics(copied)
         };
+        parts.extend(narrowed);
         (parts, Some(finding))
+    }
+
+    /// Returns one deny ACL for each copy that a withheld `acl` protects at the source. A copy gets its ACL in the batch
+    /// that creates it, or as soon as `acl` spans several stages, and keeps it after its promotion.
+    fn narrowed_denials(
+        &self,
+        acl: &Acl,
+        topics: &TargetTopics,
+        consumers: &MigratedConsumers,
+    ) -> SortedSet<Acl> {
+        let mut narrowed = SortedSet::new();
+        if is_fence(acl) {
+            return narrowed;
+        }
+        let spans_stages = topics.is_used_after_migration(acl);
+        for origin in [TopicOrigin::Planned, TopicOrigin::Copied, TopicOrigin::Promoted] {
+            let is_needed = origin == TopicOrigin::Planned || (origin == TopicOrigin::Copied && spans_stages);
+            let parts = topics.covered_by(acl, origin).into_iter().map(|topic| narrow_to_topic(acl, topic));
+            narrowed.extend(parts.filter(|part| {
+                self.image().security().acls.contains(part)
+                    || (is_needed && !consumers.is_any_blocked_by(part))
+            }));
+        }
+        narrowed
+    }
+
+    /// Reports an ACL that denies all writes to `topic`. Unless `promote --fence` has created it, it may be policy.
+    fn fence_finding(&self, topic: &str) -> MirrorFinding {
+        let text = "an ACL denies all writes at the source, and is not copied.";
+        let copy = self.image().topic(topic).and_then(|it| self.image().mirrors().topic(it.id));
+        if copy.is_none_or(|copy| copy.is_fenced || copy.phase.is_writable()) {
+            return MirrorFinding::for_topic(FindingVerdict::Note, topic, text);
+        }
+        let text = format!(
+            "{text} `highwater acl deny --user '*' --operation write --topic {topic}` keeps it read-only here."
+        );
+        MirrorFinding::for_topic(FindingVerdict::Note, topic, text).needing(Decision::Acls)
     }
 
     /// Reports to the operator where the copied ACLs may have an unexpected effect in the target: the target
@@ -347,9 +414,10 @@ impl SyncDraft<'_> {
         let Some(authorizer) = Authorizer::from_config(self.context.static_config) else {
             let sentence = "This cluster has no authorizer, so it does not enforce the copied ACLs, and everybody can read \
                             and write the copied topics. Set authorizer.class.name on its nodes.";
-            return self
-                .findings
-                .extend((!desired.is_empty()).then(|| MirrorFinding::new(FindingVerdict::Note, sentence)));
+            return self.findings.extend(
+                (!desired.is_empty())
+                    .then(|| MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)),
+            );
         };
         let image = self.image().clone();
         let acls = &image.security().acls;
@@ -362,9 +430,12 @@ impl SyncDraft<'_> {
                 .map(|origin| topics.covered_by(denial, origin))
                 .concat();
             if !covered.is_empty() {
-                let sentence = format!(
-                    "This copied ACL denies writes here, too: {denial}. If it was meant to move a producer, `highwater acl remove` ends it."
-                );
+                let remedy = if denial.operation == Operation::Write {
+                    " If it was meant to move a producer, `highwater acl remove` ends it."
+                } else {
+                    ""
+                };
+                let sentence = format!("This copied ACL denies writes here, too: {denial}.{remedy}");
                 self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(covered));
             }
         }

@@ -135,13 +135,31 @@ pub fn delete(image: &MetadataImage, name: &str, delete_topics: bool) -> MirrorP
     records.extend(history::preserve(image, name, &mirror.cluster_id));
     records.push(Record::Mirror(MirrorRecord::Mirror(name.to_owned(), None)));
     let notes = (!copied.is_empty()).then(|| format!("{DELETED_TOPICS_PREFIX}{names}."));
-    Ok((records, notes.into_iter().chain(history::history_notes(image, name)).collect()))
+    Ok((records, notes.into_iter().chain(deletion_notes(image, name)).collect()))
+}
+
+/// Returns the notes that say what the deletion of a mirror and its copies leaves behind in both clusters.
+pub fn deletion_notes(image: &MetadataImage, name: &str) -> Vec<String> {
+    let mut notes = history::history_notes(image, name);
+    let mut fenced = mirrored_topics(image, name);
+    fenced.retain(|(_, copy)| copy.is_fenced && !copy.phase.is_writable());
+    if let Some(mirror) = image.mirrors().get(name)
+        && !fenced.is_empty()
+    {
+        let topics = Vec::from_iter(fenced.iter().map(|(topic, _)| &*topic.name));
+        notes.push(format!(
+            "An unfinished `promote --fence` may still deny all writes at the source to {}. Remove its ACLs there \
+             before you restart the producers: `kafka-acls.sh --bootstrap-server {} --remove --deny-principal \
+             'User:*' --operation Write --topic {}`.",
+            format_name_list(&topics), mirror.bootstrap, topics.join(" --topic ")));
+    }
+    notes
 }
 
 /// Returns the refusal to delete a mirror that still copies the listed `topics`.
 pub fn still_copying_rejection(name: &str, topics: &str) -> MirrorRejection {
     MirrorRejection::invalid(format!(
-        "The mirror {name} still copies {topics}. `promote` or `failover` keeps these topics, and `delete \
-         --delete-topics` deletes them."
+        "The mirror {name} still copies {topics}. `promote` or `failover` keeps these topics, and `highwater mirror \
+         delete {name} --delete-topics --execute` deletes them."
     ))
 }

@@ -6,7 +6,8 @@
 use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{
-    DELETED_AT_SOURCE, FindingVerdict, MOVED_EARLIER, MirrorFinding, REGISTRY_TOPIC_UNUSED, merge_findings,
+    DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding, REGISTRY_TOPIC_UNUSED,
+    merge_findings,
 };
 use crate::ownership::TargetTopics;
 use crate::settings::TargetTopic;
@@ -37,7 +38,7 @@ const TIERING_REMEDY: &str = "`highwater topic alter` sets its local.retention.b
                            the disks with remote.storage.enable=false.";
 
 /// The topic in which Confluent's schema registry and Karapace store their schemas.
-const REGISTRY_TOPIC: &str = "_schemas";
+pub const REGISTRY_TOPIC: &str = "_schemas";
 
 /// Plans one batch of metadata records that gives the target the topics, settings, ACLs and quotas that
 /// `catalog` lists for the source. Commit the records and call it again until it returns none; the returned
@@ -215,7 +216,7 @@ impl SyncDraft<'_> {
             let remedy = if super::pausing::is_tiered(self.image(), topic) {
                 "After `highwater topic delete` the mirror".to_owned()
             } else {
-                format!("`highwater mirror resume {} --truncate`", self.name)
+                format!("`highwater mirror resume {} {} --truncate --execute`", self.name, source.name)
             };
             let text = format!("deleted and created again at the source. {remedy} copies the new topic.");
             return self.add_topic_finding(FindingVerdict::Differs, &source.name, text);
@@ -253,7 +254,7 @@ impl SyncDraft<'_> {
             return self.add_topic_finding(
                 FindingVerdict::Excluded,
                 name,
-                format!("the mirror {other} has it."),
+                format!("the mirror {other}{IN_OTHER_MIRROR}"),
             );
         }
         let promoted = CopiedRule::Promoted(topic.id);
@@ -364,13 +365,23 @@ impl SyncDraft<'_> {
                 && catalog.topic(&topic.name).is_none()
                 && !explained.contains(&*topic.name)
             {
-                self.add_topic_finding(FindingVerdict::Differs, &topic.name, DELETED_AT_SOURCE);
+                let text = format!(
+                    "{DELETED_AT_SOURCE} `highwater mirror failover {0} {1}` keeps the copy as an ordinary topic, \
+                     and `highwater topic delete {1}` drops it.",
+                    self.name, topic.name
+                );
+                self.add_topic_finding(FindingVerdict::Differs, &topic.name, text);
             }
         }
         if self.mirror.schemas_url.is_none() && catalog.topic(REGISTRY_TOPIC).is_some() {
             self.add_topic_finding(FindingVerdict::Note, REGISTRY_TOPIC, REGISTRY_TOPIC_UNUSED);
         }
         self.findings.extend(catalog_findings);
+        let mirrors = image.mirrors();
+        if mirrors.siblings(self.name).filter_map(|name| mirrors.get(name)).any(|it| it.schemas_url.is_some())
+        {
+            self.findings.retain(|finding| !finding.is_uncopied_registry());
+        }
         self.findings.extend(history::schema_conflict_findings(&image, self.mirror));
     }
 }

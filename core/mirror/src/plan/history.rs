@@ -127,6 +127,9 @@ fn check_forgettable(image: &MetadataImage, cluster_id: &str) -> Result<(), Mirr
     Err(MirrorRejection::invalid(reason))
 }
 
+/// The start of the note in which `delete` confirms that other mirrors can continue its work.
+pub const HISTORY_SAVED_PREFIX: &str = "This cluster saves the history of the source ";
+
 /// Returns the notes that say what outlives the named mirror if it is deleted now.
 pub fn history_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     let Some(mirror) = image.mirrors().get(name) else { return Vec::new() };
@@ -140,10 +143,7 @@ pub fn history_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     if !has_history && preserve(image, name, &mirror.cluster_id).is_empty() {
         return Vec::new();
     }
-    let mut notes = vec![format!(
-        "This cluster saves the history of the source {} for later mirrors.",
-        mirror.cluster_id
-    )];
+    let mut notes = vec![format!("{HISTORY_SAVED_PREFIX}{} for later mirrors.", mirror.cluster_id)];
     notes.extend(saved_offsets::deletion_notes(image, name, &mirror.cluster_id));
     notes
 }

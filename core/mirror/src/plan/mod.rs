@@ -17,11 +17,12 @@ pub use consumers::record_consumers;
 pub use cutover::{expire_cutover, fail_over, promote, promotion_scope, start_failover, start_promotion};
 pub use defaults::preserve_defaults;
 pub use definition::{
-    DELETED_TOPICS_PREFIX, check_definition, create, delete, set_options, still_copying_rejection,
+    DELETED_TOPICS_PREFIX, check_definition, create, delete, deletion_notes, set_options,
+    still_copying_rejection,
 };
-pub use follow::{NEW_TOPICS_MAX, follow};
+pub use follow::{NEW_TOPICS_MAX, REGISTRY_TOPIC, follow};
 pub(crate) use history::source_record;
-pub use history::{forget, history_notes, record_schema_conflicts};
+pub use history::{HISTORY_SAVED_PREFIX, forget, history_notes, record_schema_conflicts};
 pub use pausing::{TruncationContext, pause, record_truncation_conflicts, resume};
 pub use progress::{accept_missed, apply_persisted_stops, missed_offsets, record_progress};
 

@@ -4,9 +4,10 @@
 use super::catalog::missing_cluster_permission;
 use super::{SourceClient, read_error};
 use highwater_client::ClientError;
-use highwater_core::security::{Acl, ResourceType};
+use highwater_core::security::{Acl, Permission, ResourceType};
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::{SourceCatalog, fence_acl};
+use highwater_mirror::decision::Decision;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::selection::MirrorSelection;
@@ -87,11 +88,13 @@ impl SourceClient {
                     operation: acl.operation,
                     permission_type: acl.permission_type,
                 };
+                let is_denial = creation.permission_type == Permission::Deny as i8;
                 match Acl::from_creation(creation) {
                     Ok(acl) => drop(acls.insert(acl)),
                     Err(reason) => {
                         let message = format!("An ACL on {} stays behind: {reason}", resource.resource_name);
-                        findings.push(MirrorFinding::new(FindingVerdict::Note, message));
+                        let finding = MirrorFinding::new(FindingVerdict::Note, message);
+                        findings.push(if is_denial { finding.needing(Decision::Acls) } else { finding });
                     }
                 }
             }

@@ -13,6 +13,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, REGISTRY_NOT_COPIED};
+use highwater_mirror::plan::REGISTRY_TOPIC;
 use highwater_mirror::selection::{MirrorSelection, TopicDecision, is_mirror_maker_topic};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -110,7 +111,9 @@ impl SourceClient {
             SourceCatalog { cluster_id: metadata.cluster_id.unwrap_or_default(), ..SourceCatalog::default() };
         let by_name = |topic: MetadataResponseTopic| Some((topic.name.clone()?, topic));
         let mut listed_topics = SortedMap::from_iter(metadata.topics.into_iter().filter_map(by_name));
-        if listed_topics.contains_key(SCHEMAS_TOPIC) && !selection.copy_schemas {
+        let has_registry =
+            listed_topics.contains_key(SCHEMAS_TOPIC) || listed_topics.contains_key(REGISTRY_TOPIC);
+        if has_registry && !selection.copy_schemas {
             catalog.findings.push(MirrorFinding::new(FindingVerdict::Note, REGISTRY_NOT_COPIED));
         }
         let has_mirror_maker = listed_topics.keys().any(|name| is_mirror_maker_topic(name));

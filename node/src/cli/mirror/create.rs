@@ -10,12 +10,14 @@ use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_input::datetime::parse_positive_duration;
+use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{DryRunRequest, MirrorControlRequest, MirrorScope, encode_client_settings};
 use highwater_mirror::plan::format_name_list;
 use highwater_operations::CliError;
 use highwater_operations::mirrors::MirrorView;
 use highwater_registry_client::Remote;
 use serde::Serialize;
+use std::fmt;
 use std::time::Duration;
 
 /// Flags of `highwater mirror create`.
@@ -63,8 +65,20 @@ struct Created {
     notes: Vec<String>,
 }
 
+/// The value of `--rate` is malformed.
+#[derive(Debug, PartialEq, Eq)]
+struct InvalidRate;
+
+impl fmt::Display for InvalidRate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("write bytes a second, such as 500kB, 50MB or 1GiB")
+    }
+}
+
+impl std::error::Error for InvalidRate {}
+
 /// Reads `1000000`, `50MB`, `8MiB/s`.
-fn parse_rate(text: &str) -> Result<u64, String> {
+fn parse_rate(text: &str) -> Result<u64, InvalidRate> {
     let text = text.trim().to_ascii_lowercase();
     let text = text.trim_end_matches("/s").trim_end_matches('b');
     let (number, unit) = text.split_at(text.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(text.len()));
@@ -81,7 +95,7 @@ fn parse_rate(text: &str) -> Result<u64, String> {
     let number = number.trim().parse::<f64>().ok().filter(|number| *number >= 0.0);
     let bytes =
         number.zip(unit).and_then(|(number, unit)| format!("{:.0}", (number * unit).ceil()).parse().ok());
-    bytes.ok_or_else(|| "write bytes a second, such as 500kB, 50MB or 1GiB".to_owned())
+    bytes.ok_or(InvalidRate)
 }
 
 impl CreateArgs {
@@ -152,14 +166,24 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         if args.wait {
             if wait::until_current(&client, &scope).await?.topics.is_empty() {
                 let status = controller::status(&client, "status", &scope).await?;
-                if let Some(reason) = findings::nothing_to_copy(&status.findings()) {
-                    return Err(CliError::new(reason));
-                }
+                check_empty_mirror(&args.name, &status.findings())?;
             }
             note("the copied topics have caught up with the source");
         }
         Ok(())
     })
+}
+
+/// Fails if a mirror has no topics because other mirrors have taken the selected ones.
+fn check_empty_mirror(name: &str, found: &[MirrorFinding]) -> Result<(), CliError> {
+    let taken = Vec::from_iter(found.iter().filter(|it| it.is_in_other_mirror()).map(ToString::to_string));
+    if taken.is_empty() {
+        return findings::nothing_to_copy(found).map_or(Ok(()), |reason| Err(CliError::new(reason)));
+    }
+    Err(CliError::new(format!(
+        "there is nothing to copy{}select other --topics, or run `highwater mirror delete {name}`",
+        findings::section("topics of other mirrors", &taken)
+    )))
 }
 
 fn human(created: &Created) -> String {

@@ -10,7 +10,9 @@ use highwater_command_support::output::note;
 use highwater_core::metadata::MirrorPhase;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
-use highwater_mirror::plan::{DELETED_TOPICS_PREFIX, format_name_list, still_copying_rejection};
+use highwater_mirror::plan::{
+    DELETED_TOPICS_PREFIX, HISTORY_SAVED_PREFIX, format_name_list, still_copying_rejection,
+};
 use highwater_mirror::saved_offsets::SAVED_GROUPS_PREFIX;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::{CopyState, MirrorDetails, MirrorStatus, PartitionReport};
@@ -42,7 +44,7 @@ pub(in crate::cli) struct DeleteArgs {
     /// With --delete-topics, carry out the deletion. Without this flag, --delete-topics only lists the topics
     #[arg(long, requires = "delete_topics", conflicts_with = "dry_run")]
     execute: bool,
-    /// Delete the mirror even if groups still consume at the source; their offsets are then no longer copied
+    /// Delete the mirror even if groups still consume at the source, or promoted topics have uncopied records there
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -91,11 +93,15 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             )));
         }
         let mut found = FindingsReport::default();
+        let mut compared = None;
         if !kept_topics.is_empty() && !is_refused {
             // This also copies the last offsets of groups.
             let status = controller::compared(&client, "delete", &scope).await?;
-            if !args.force && !args.delete_topics {
-                check_groups(&status)?;
+            if !args.force {
+                if !args.delete_topics {
+                    check_groups(&status)?;
+                }
+                check_late_records(&status)?;
             }
             let is_kept = |topic: &str| !deleted_topics.iter().any(|deleted| deleted == topic);
             found = FindingsReport::of(&Vec::from_iter(
@@ -105,12 +111,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
                     .filter_map(|finding| finding.restricted_to(is_kept))
                     .map(MirrorFinding::after_deletion),
             ));
-            if !status.copied_groups.is_empty() {
-                let groups = format_name_list(&status.copied_groups);
-                found.notes.push(format!(
-                    "These groups have not moved, and their offsets no longer follow: {groups}."
-                ));
-            }
+            compared = Some(status);
         }
         if let Some(status) = known
             && !deleted_topics.is_empty()
@@ -130,6 +131,8 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             let notes = controller::notes(controller::send(&client, &command).await?)?;
             found.notes.extend(notes.into_iter().filter(|note| !note.starts_with(DELETED_TOPICS_PREFIX)));
         }
+        let stranded = compared.and_then(|status| stranded_groups_note(&status, &all, &found.notes));
+        found.notes.extend(stranded);
         drop_superseded_loss(&mut found.notes);
         if known.is_some_and(|status| status.mirror.schemas_url.is_some()) {
             found.notes.push(SCHEMAS_STAY.to_owned());
@@ -144,6 +147,46 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         note("nothing is deleted yet; --execute does it");
     }
     Ok(())
+}
+
+/// Names the unmoved groups whose offsets no other mirror copies. Another mirror takes over only if the controller's
+/// `notes` confirm that the history is saved.
+fn stranded_groups_note(deleted: &MirrorStatus, all: &[MirrorStatus], notes: &[String]) -> Option<String> {
+    let mut groups = deleted.copied_groups.clone();
+    if notes.iter().any(|note| note.starts_with(HISTORY_SAVED_PREFIX)) {
+        let successors = all.iter().filter(|it| {
+            it.name != deleted.name
+                && it.mirror.cluster_id == deleted.mirror.cluster_id
+                && !it.mirror.is_paused
+        });
+        for selection in
+            successors.filter_map(|it| MirrorSelection::compile(&it.mirror, &it.details.options).ok())
+        {
+            groups.retain(|group| !selection.is_group_selected(group));
+        }
+    }
+    let names = format_name_list(&groups);
+    (!groups.is_empty())
+        .then(|| format!("These groups have not moved, and their offsets no longer follow: {names}."))
+}
+
+/// Refuses while promoted topics have records only at the source. A failover has already accepted such a loss.
+fn check_late_records(status: &MirrorStatus) -> Result<(), CliError> {
+    let late = status
+        .topics
+        .iter()
+        .filter(|it| matches!(it.phase, MirrorPhase::Promoted(_)) && it.source_growth > 0);
+    let late = Vec::from_iter(late.map(|topic| &topic.name));
+    if late.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "nothing is deleted, because the source has records that came too late to be copied: {}\n  \
+         `highwater mirror status {} --partitions` shows where the copy ended; stop the producers there and save \
+         those records; --force deletes the mirror without them",
+        format_name_list(&late),
+        status.name
+    )))
 }
 
 /// A controller that saves offsets reports precisely which ones it cannot save.

@@ -63,6 +63,18 @@ impl FindingsReport {
     }
 }
 
+/// Adds the names to the commands in the `message` of a stopped partition, which knows neither.
+pub(super) fn complete_stop_advice(message: &str, mirror: &str, topic: &str) -> String {
+    message
+        .replace(
+            "mirror resume --truncate`",
+            &format!("mirror resume {mirror} {topic} --truncate --execute`"),
+        )
+        .replace("mirror resume`", &format!("mirror resume {mirror} {topic}`"))
+        .replace("mirror failover`", &format!("mirror failover {mirror} {topic}`"))
+        .replace("topic delete`", &format!("topic delete {topic}`"))
+}
+
 /// Sentences under a title; nothing if there are none.
 pub(super) fn section(title: &str, sentences: &[String]) -> String {
     if sentences.is_empty() {

@@ -4,6 +4,7 @@ mod attach;
 mod check;
 mod controller;
 mod create;
+mod decisions;
 mod delete;
 mod dry_run;
 mod failover;

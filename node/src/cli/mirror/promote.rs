@@ -1,5 +1,6 @@
 //! `highwater mirror promote`
 
+use super::decisions::{self, AcceptArgs};
 use super::findings::{self, FindingsReport};
 use super::values::span;
 use super::{ScopeArgs, controller, dry_run, lines};
@@ -15,7 +16,7 @@ use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::promotion::PROMOTION_IDLE_TIMEOUT;
-use highwater_mirror::status::PartitionStatus;
+use highwater_mirror::status::{MirrorStatus, PartitionStatus};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use serde::Serialize;
@@ -48,6 +49,8 @@ pub(in crate::cli) struct PromoteArgs {
     /// Give up after this time
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_positive_duration)]
     timeout: Duration,
+    #[command(flatten)]
+    accepted: AcceptArgs,
     #[command(flatten)]
     dry_run: DryRunArgs,
     #[command(flatten)]
@@ -89,6 +92,7 @@ fn preview(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         // The dry run has just compared both clusters.
         Ok((controller::notes(reply)?, controller::status(&client, "promote", scope).await?))
     })?;
+    args.accepted.check(&status)?;
     let findings = [status.findings(), registry_notes(&status.mirror)].concat();
     let mut found = FindingsReport::of(&findings::within(&findings, &scope.topics));
     let text = lines(&effects) + &found.human();
@@ -108,9 +112,9 @@ fn registry_notes(mirror: &Mirror) -> Vec<MirrorFinding> {
 }
 
 fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<(), CliError> {
-    let (promoted, is_repeated, with_gaps, findings) = args.connect.run(|client| async move {
+    let (promoted, is_repeated, with_gaps, findings, undecided) = args.connect.run(|client| async move {
         let before = controller::status(&client, "promote", scope).await?;
-        let promoted = attempts(&client, args, scope).await?;
+        let promoted = attempts(&client, args, scope, &before).await?;
         let promoted_before =
             before.topics.iter().filter(|topic| matches!(topic.phase, MirrorPhase::Promoted(_)));
         let is_repeated = promoted_before.count() == promoted.len();
@@ -127,6 +131,8 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
             )]
         });
         findings.extend(registry_notes(&before.mirror));
+        let undecided = args.accepted.undecided(&before, &findings);
+        let findings = Vec::from_iter(findings.into_iter().map(MirrorFinding::without_decision));
         let keeps_longer = before.mirror.has_local_retention;
         let has_gap = |it: &PartitionStatus| {
             it.report
@@ -136,7 +142,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         let with_gaps = before.topics.into_iter().filter(|topic| topic.partitions.iter().any(has_gap));
         let with_gaps =
             Vec::from_iter(with_gaps.map(|topic| topic.name).chain(before.details.topics_with_gaps));
-        Ok((promoted, is_repeated, with_gaps, findings::within(&findings, &scope.topics)))
+        Ok((promoted, is_repeated, with_gaps, findings::within(&findings, &scope.topics), undecided))
     })?;
     let differs = |topic: &str| {
         findings.iter().any(|it| {
@@ -180,17 +186,34 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         };
         text + &found.human()
     })?;
+    if !undecided.is_empty() {
+        return Err(CliError::new(format!(
+            "the topics are promoted, but differences appeared meanwhile{}",
+            decisions::list(&undecided)
+        )));
+    }
     if is_repeated && findings.iter().any(|finding| finding.verdict == FindingVerdict::Differs) {
         return Err(CliError::new("nothing new is promoted, and the clusters differ"));
     }
     Ok(())
 }
 
-async fn attempts(client: &Client, args: &PromoteArgs, scope: &MirrorScope) -> Result<Vec<String>, CliError> {
+async fn attempts(
+    client: &Client,
+    args: &PromoteArgs,
+    scope: &MirrorScope,
+    before: &MirrorStatus,
+) -> Result<Vec<String>, CliError> {
     let command = MirrorControlRequest::Promote { scope: scope.clone(), fence_source: args.fence };
     let started = Instant::now();
     let mut rarely = ReportBackoff::new();
+    let mut is_decided = before.topics.iter().all(|topic| topic.phase.is_writable());
     loop {
+        if !is_decided {
+            let status = controller::compared(client, "promote", scope).await?;
+            args.accepted.check(&status)?;
+            is_decided = status.sync_failure.is_none();
+        }
         let waits = match controller::send_scoped(client, "promote", scope, &command).await? {
             MirrorControlReply::Promoted(topics) => return Ok(topics),
             MirrorControlReply::Waiting(waits) => first_few(&waits),
@@ -200,8 +223,9 @@ async fn attempts(client: &Client, args: &PromoteArgs, scope: &MirrorScope) -> R
         if started.elapsed() >= args.timeout {
             return Err(CliError::new(format!(
                 "nothing is promoted after {waited}, because:{waits}\n{}\nif the source is gone for good, \
-                 `highwater mirror failover` does not wait",
-                if_abandoned(args.fence)
+                 `highwater mirror failover {}` does not wait",
+                if_abandoned(args.fence),
+                [std::slice::from_ref(&scope.mirror), scope.topics.as_slice()].concat().join(" ")
             )));
         }
         if rarely.is_due(started.elapsed()) {

@@ -83,7 +83,8 @@ fn human(mirror: &MirrorView, shows_partitions: bool) -> String {
         (false, true) => partition_table(mirror),
         (false, false) => topic_table(mirror),
     };
-    let mut remarks = Vec::from_iter(mirror.topics.iter().flat_map(topic_remarks));
+    let mut remarks =
+        Vec::from_iter(mirror.topics.iter().flat_map(|topic| topic_remarks(&mirror.name, topic)));
     remarks.extend(waits(mirror));
     // A controller of an earlier release has only notes.
     remarks.extend(mirror.notes.iter().filter(|_| mirror.findings.is_empty()).cloned());
@@ -142,7 +143,7 @@ fn partition_table(mirror: &MirrorView) -> String {
 }
 
 /// Describes a topic's stopped partitions and missed offsets.
-fn topic_remarks(topic: &TopicView) -> Vec<String> {
+fn topic_remarks(mirror: &str, topic: &TopicView) -> Vec<String> {
     let name = &topic.name;
     let mut remarks = Vec::new();
     let mut stopped: SortedMap<&str, Vec<String>> = SortedMap::new();
@@ -160,6 +161,7 @@ fn topic_remarks(topic: &TopicView) -> Vec<String> {
         }
     }
     for (message, partitions) in stopped {
+        let message = super::findings::complete_stop_advice(message, mirror, name);
         let (noun, verb) = if partitions.len() == 1 { ("partition", "has") } else { ("partitions", "have") };
         remarks.push(format!("{name} {noun} {} {verb} stopped: {message}", format_name_list(&partitions)));
     }

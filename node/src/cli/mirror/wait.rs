@@ -1,6 +1,7 @@
 //! `--wait`: waits until the copy has every record that the source had at the start of the wait.
 
 use super::controller;
+use super::findings::complete_stop_advice;
 use highwater_command_support::output::{note, progress};
 use highwater_command_support::waiting::ReportBackoff;
 use highwater_mirror::message::MirrorScope;
@@ -33,7 +34,10 @@ pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Resul
         }
         if let Some((topic, partition)) = obstacle.filter(|_| started.elapsed() >= STOP_GRACE) {
             bar.finish_and_clear();
-            return Err(CliError::new(format!("the copy cannot catch up: {}", describe(topic, partition))));
+            return Err(CliError::new(format!(
+                "the copy cannot catch up: {}",
+                describe(&scope.mirror, topic, partition)
+            )));
         }
 
         let (copied, all) = offsets(&view);
@@ -42,7 +46,7 @@ pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Resul
         let stalled = behind.iter().find(|(_, it)| matches!(it.state, State::Waiting | State::Unknown));
         if (stalled.is_some() || bar.is_hidden()) && rarely.is_due(started.elapsed()) {
             let reason = match stalled {
-                Some((topic, partition)) => describe(topic, partition),
+                Some((topic, partition)) => describe(&scope.mirror, topic, partition),
                 None if copied == all => "the leaders ask the source for its latest records".to_owned(),
                 None => format!("{copied} of {all} records are copied"),
             };
@@ -63,12 +67,14 @@ fn behind(view: &MirrorView, since_ms: i64) -> Vec<(&str, &PartitionView)> {
     behind
 }
 
-fn describe(topic: &str, partition: &PartitionView) -> String {
+fn describe(mirror: &str, topic: &str, partition: &PartitionView) -> String {
     let reason = match (&partition.stop, &partition.failure) {
-        (Some(stop), _) => &stop.message,
-        (None, Some(failure)) => &failure.reason,
-        _ if partition.state == State::Paused => "it is paused; `highwater mirror resume` goes on",
-        _ => "its leader here has not reported",
+        (Some(stop), _) => complete_stop_advice(&stop.message, mirror, topic),
+        (None, Some(failure)) => failure.reason.clone(),
+        _ if partition.state == State::Paused => {
+            format!("it is paused; `highwater mirror resume {mirror}` goes on")
+        }
+        _ => "its leader here has not reported".to_owned(),
     };
     format!("{topic} partition {}: {reason}", partition.partition)
 }

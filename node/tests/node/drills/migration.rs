@@ -191,7 +191,7 @@ pub(super) fn finish(drill: &mut Drill) -> DrillResult {
         let verdict = drill.retry(drill.timeout, |drill| {
             let output = drill.run(&highwater_within(
                 COMPARISON_SECONDS,
-                &format!("mirror promote {name} --timeout 4s --json"),
+                &format!("mirror promote {name} --timeout 4s --json --accept acls,offsets,schemas,gaps"),
             ));
             // No command copies records that reached the source after the promotion.
             if output.is_ok() || output.combined().contains("nothing new is promoted") {
@@ -214,6 +214,9 @@ pub(super) fn finish(drill: &mut Drill) -> DrillResult {
 }
 
 fn follow_advice(drill: &mut Drill, name: &str, message: &str) {
+    if message.contains("--force deletes the mirror without them") {
+        drill.run(&highwater(&format!("mirror delete {name} --force")));
+    }
     if message.contains("--truncate") {
         drill.run(&highwater(&format!("mirror resume {name} --truncate --execute")));
     } else if message.contains("resume") {

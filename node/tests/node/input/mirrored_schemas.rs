@@ -215,7 +215,12 @@ fn a_version_conflict_blocks_only_its_topic_and_keeps_the_sources_id() {
     assert_eq!(ids(&target, "__highwater_mirror_id_1"), [1]);
     assert!(target.run("mirror delete old --delete-topics").ok().contains("Schemas stay"));
     target.run("mirror create old --schemas none").ok();
-    assert!(target.run("mirror promote old").ok().contains("without some of the source's schemas"));
+    assert!(
+        target
+            .run("mirror promote old --accept schemas")
+            .ok()
+            .contains("without some of the source's schemas")
+    );
 }
 
 #[test]
@@ -255,5 +260,11 @@ fn a_promotion_without_the_registry_does_not_claim_to_be_complete() {
     source.run("topic create orders").ok();
     register(&source, "orders-value", "\"int\"");
     target.run(&format!("mirror create old --from {}", source.address)).ok();
-    assert!(target.run("mirror promote old").ok().contains("this mirror copies no schemas: orders"));
+    target.run("mirror promote old").assert_exit(1, &["--accept schemas"]);
+    assert!(
+        target
+            .run("mirror promote old --accept schemas")
+            .ok()
+            .contains("this mirror copies no schemas: orders")
+    );
 }

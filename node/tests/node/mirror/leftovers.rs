@@ -3,14 +3,14 @@
 use super::harness::{Operator, start_broker, start_with_acls, with_pair};
 use super::waves::{commit, committed, create_orders};
 
-fn start_stage(old: &Operator, new: &Operator, topics: &str) {
+pub(super) fn start_stage(old: &Operator, new: &Operator, topics: &str) {
     new.run_ok(&format!(
         "mirror create old --from {} --interval 100ms --wait --topics {topics}",
         old.address
     ));
 }
 
-fn complete_stage(old: &Operator, new: &Operator, topics: &str) {
+pub(super) fn complete_stage(old: &Operator, new: &Operator, topics: &str) {
     start_stage(old, new, topics);
     new.run_ok("mirror promote old");
     new.run_ok("mirror delete old");
@@ -98,7 +98,8 @@ fn a_group_that_moves_after_the_deletion_keeps_its_position() {
         complete_stage(old, new, "orders");
         commit(new, 9);
         new.run_ok("topic delete orders");
-        complete_stage(old, new, "orders");
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old --accept offsets");
         assert_eq!(committed(new), 9);
     });
 }
@@ -230,7 +231,7 @@ fn a_revoked_reader_of_a_deleted_copy_needs_a_decision() {
             new.mirror(old);
             new.assert_output("mirror promote old", 1, "perhaps as a trial");
             new.run_ok(decision);
-            new.run_ok("mirror promote old");
+            new.run_ok("mirror promote old --accept offsets");
             assert_eq!(new.run_ok("acl list").matches("User:app").count(), grants);
         });
     }

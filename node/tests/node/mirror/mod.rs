@@ -1,6 +1,7 @@
 //! `highwater mirror` between two real clusters.
 
 mod access;
+mod decisions;
 mod dry_runs;
 mod harness;
 mod leftovers;

@@ -52,7 +52,7 @@ fn three_nodes_get_identical_batches_and_offsets_and_accept_writes_after_promoti
 
     old.produce("orders --partition 1", 0..3);
     new.until("mirror status", "orders has 3 offsets at the source that came too late");
-    new.assert_output("mirror delete old", 0, "topics that stay: orders");
+    new.assert_output("mirror delete old --force", 0, "topics that stay: orders");
     new.assert_output("mirror delete old", 0, "does not exist");
 }
 

@@ -15,7 +15,7 @@ fn check_rollback(expected: i64, roll_back: impl FnOnce(&Operator, &Operator)) {
     commit(&new, 6);
     roll_back(&old, &new);
     new.mirror(&old);
-    assert!(!new.run_ok("mirror promote old").contains("mirror attach"));
+    assert!(!new.run_ok("mirror promote old --accept offsets").contains("mirror attach"));
     new.run_ok("mirror delete old");
     assert_eq!(committed(&new), expected);
 }
@@ -156,8 +156,12 @@ fn deleting_restored_offsets_ends_the_trial() {
             0,
             "They were 6 in partition 0. The source had 2 in partition 0.",
         );
-        new.assert_output("mirror promote old --dry-run", 0, "billing got its offsets");
-        assert!(new.json("mirror promote old --dry-run")["notes"].to_string().contains("got its offsets"));
+        new.assert_output("mirror promote old --dry-run", 1, "billing got its offsets");
+        assert!(
+            new.json("mirror promote old --accept offsets --dry-run")["notes"]
+                .to_string()
+                .contains("got its offsets")
+        );
         new.run_ok("group delete-offsets billing --topic orders");
         assert!(!new.run_ok("mirror verify old").contains("got its offsets"));
     });

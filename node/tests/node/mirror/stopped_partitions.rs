@@ -124,7 +124,7 @@ fn a_stopped_partition_blocks_promotion_and_stays_stopped_after_source_loss_and_
     old.produce("orders", 0..5);
     new.mirror(&old);
     old.run_ok("topic delete orders");
-    new.assert_output("mirror promote old --timeout 1h", 1, "`highwater topic delete` drops it");
+    new.assert_output("mirror promote old --timeout 1h", 1, "` drops it");
     // `verify` first records the status that the leaders report.
     new.assert_output("mirror verify old", 1, "no longer has it");
     source.kill();

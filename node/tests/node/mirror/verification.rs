@@ -29,7 +29,8 @@ fn a_topic_name_conflict_blocks_promotion_unless_other_topics_are_selected() {
             "orders has 1 offset at the source that came too late",
         );
     }
-    new.assert_output("mirror delete old", 0, "came too late");
+    new.assert_output("mirror delete old", 1, "came too late");
+    new.assert_output("mirror delete old --force", 0, "came too late");
 }
 
 #[test]
@@ -66,7 +67,11 @@ fn a_group_with_trial_commits_is_reported_until_attached_and_then_follows_the_so
     commit(&new, 4);
     commit(&old, 7);
     for verb in ["verify", "promote"] {
-        new.assert_output(&format!("mirror {verb} old"), 1, "`highwater mirror attach old billing`");
+        new.assert_output(
+            &format!("mirror {verb} old"),
+            1,
+            "`highwater mirror attach old billing --execute`",
+        );
     }
     assert_eq!(new.json("mirror attach old billing")["offsets"][0]["from"], 4);
     new.assert_output("mirror attach old shipping", 1, "no offsets of the group shipping");
@@ -132,7 +137,8 @@ fn a_producer_that_is_denied_at_the_source_can_write_to_the_target() {
     old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
     new.mirror(&old);
     old.run_ok("acl deny --user ANONYMOUS --operation write --topic orders");
-    new.assert_output("mirror promote old", 0, "would shut applications out here");
+    new.assert_output("mirror promote old", 1, "would shut applications out here");
+    new.run_ok("mirror promote old --accept acls");
     new.produce("orders", 0..1);
 }
 
@@ -218,7 +224,7 @@ fn a_topic_that_the_source_hides_is_named_before_and_after_its_promotion() {
 
     old.run_ok("acl allow --user shop --operation write --topic payments");
     new.assert_output(
-        "mirror promote old",
+        "mirror promote old --accept acls",
         1,
         "Nothing is promoted.\npayments: the mirror's user needs the describe",
     );
@@ -254,6 +260,7 @@ fn accepted_gaps_and_late_partitions_count_as_missing() {
     old.run_ok("config unset retention.ms --topic orders");
     new.run_ok("mirror resume old");
     new.until("mirror status", "--accept-missed");
+    new.assert_output("mirror promote old", 1, "--accept gaps");
     new.run_ok("mirror resume old --accept-missed");
     new.assert_output("mirror promote old", 0, "promoted without old records");
 
@@ -278,7 +285,7 @@ fn failover_does_not_advise_a_failover() {
     old.run_ok("topic create orders");
     new.mirror(&old);
     old.run_ok("topic delete orders");
-    new.assert_output("mirror verify old", 1, "`highwater mirror failover` keeps");
+    new.assert_output("mirror verify old", 1, "`highwater mirror failover old orders` keeps");
     let output = new.assert_output("mirror failover old", 0, "the source no longer has it");
     assert!(!output.contains("mirror failover"), "{output}");
 }

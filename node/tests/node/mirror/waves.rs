@@ -62,7 +62,7 @@ fn a_promoted_mirror_that_cannot_copy_offsets_alerts_and_is_not_deleted() {
     new.run_ok("mirror promote old");
     new.run_ok("mirror pause old");
     commit(&old, 7);
-    new.assert_output("mirror delete old", 1, "paused until `highwater mirror resume`");
+    new.assert_output("mirror delete old", 1, "paused until `highwater mirror resume old`");
     new.run_ok("mirror resume old");
 
     source.kill();

@@ -422,8 +422,14 @@ fn stall_reason(status: &MirrorStatus, topic_partition: &Lane) -> Option<String>
     let topic = status.topics.iter().find(|topic| *topic.name == *topic_partition.topic)?;
     match copy_state(status, topic_partition) {
         _ if topic.phase.is_writable() => Some("the topic takes writes here".to_owned()),
-        Some(CopyState::Stopped(stop)) => Some(format!("the copy has stopped: {stop}")),
-        _ if topic.is_paused => Some("the copy is paused; `highwater mirror resume` goes on".to_owned()),
+        Some(CopyState::Stopped(stop)) => Some(super::findings::complete_stop_advice(
+            &format!("the copy has stopped: {stop}"),
+            &status.name,
+            &topic.name,
+        )),
+        _ if topic.is_paused => {
+            Some(format!("the copy is paused; `highwater mirror resume {}` goes on", status.name))
+        }
         Some(CopyState::Waiting(failure)) => Some(format!("the copy waits: {}", failure.reason)),
         _ => None,
     }

@@ -20,7 +20,10 @@ fn create_mirror(drill: &mut Drill, name: &str, flags: &str) -> DrillResult {
 
 fn delete_mirrors(drill: &mut Drill) -> DrillResult {
     for mirror in migration::mirrors(drill)? {
-        run_mirror_command(drill, &format!("delete {} --delete-topics --execute", text(&mirror["name"])))?;
+        run_mirror_command(
+            drill,
+            &format!("delete {} --delete-topics --execute --force", text(&mirror["name"])),
+        )?;
     }
     Ok(())
 }

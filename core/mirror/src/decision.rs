@@ -1,0 +1,35 @@
+//! Differences that may be intended or harmful, and that only the operator can judge.
+
+/// A kind of difference with which `mirror promote` proceeds only if `--accept` names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Decision {
+    /// The target allows access that the source does not.
+    Acls,
+    /// A group's offsets come from a deleted copy, and may be those of a trial.
+    Offsets,
+    /// No mirror copies the source's schema registry.
+    Schemas,
+    /// The source deleted records before they were copied.
+    Gaps,
+}
+
+impl Decision {
+    /// Every kind.
+    pub const ALL: [Self; 4] = [Self::Acls, Self::Offsets, Self::Schemas, Self::Gaps];
+
+    /// Returns the value for `--accept`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Acls => "acls",
+            Self::Offsets => "offsets",
+            Self::Schemas => "schemas",
+            Self::Gaps => "gaps",
+        }
+    }
+
+    /// Returns the last sentence of a finding that needs this decision. The released encoding of a finding has no
+    /// field for it, so the commands recognize this sentence.
+    pub(crate) fn suffix(self) -> String {
+        format!(" Otherwise `promote` needs --accept {}.", self.name())
+    }
+}

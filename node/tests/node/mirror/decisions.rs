@@ -1,0 +1,118 @@
+//! Situations in which the commands must not guess what the operator intends.
+
+use super::harness::{Operator, TransactionEnd, start_broker, start_with_acls, with_pair};
+use super::leftovers::{complete_stage, start_stage};
+use super::waves::{commit, committed, create_orders};
+
+fn create_open_topics(source: &Operator) {
+    source.run_ok("topic create first secret");
+    source.run_ok("acl allow --user * --operation all --topic *");
+}
+
+#[test]
+fn a_denial_for_all_topics_protects_a_later_stage_from_the_start() {
+    with_pair(start_with_acls, |old, new| {
+        create_open_topics(old);
+        complete_stage(old, new, "first");
+        old.run_ok("acl deny --user mal --operation all --topic *");
+        start_stage(old, new, "secret");
+        let explain = "acl explain --user mal --operation read --topic";
+        new.assert_output(&format!("{explain} secret"), 0, "lacks the read");
+        new.assert_output(&format!("{explain} first"), 0, "has the read");
+        new.run_ok("acl deny --user eve --operation read --topic secret");
+        assert!(!new.run_ok("mirror verify old").contains("acl remove"));
+        new.assert_output("mirror promote old", 1, "--accept acls");
+        new.run_ok("mirror promote old --accept acls");
+        new.run_ok("mirror delete old");
+        new.assert_output(&format!("{explain} secret"), 0, "lacks the read");
+    });
+}
+
+#[test]
+fn a_denial_of_all_writes_is_not_taken_for_a_fence() {
+    with_pair(start_with_acls, |old, new| {
+        create_open_topics(old);
+        let deny = "acl deny --user * --operation write --topic secret";
+        old.run_ok(deny);
+        new.mirror(old);
+        for flag in ["--dry-run", "--fence", "--accept offsets"] {
+            new.assert_output(&format!("mirror promote old {flag}"), 1, "--accept acls");
+        }
+        new.run_ok("mirror promote old first --fence");
+        new.run_ok(deny);
+        new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
+fn a_revoked_writer_and_a_missing_authorizer_need_a_decision() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
+        old.run_ok("acl allow --user app --operation write --topic orders");
+        new.mirror(old);
+        old.run_ok("acl remove --user app");
+        new.assert_output("mirror promote old", 1, "User:app");
+        let open_broker = start_broker();
+        let open = Operator::at(open_broker.address());
+        open.mirror(old);
+        open.assert_output("mirror promote old", 1, "no authorizer");
+    });
+}
+
+#[test]
+fn restored_offsets_need_a_decision_until_the_group_commits() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        commit(new, 6);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        new.mirror(old);
+        new.assert_output("mirror promote old", 1, "--accept offsets");
+        new.run_ok("mirror promote old --accept offsets");
+        let reset = "group reset-offsets billing --topic orders:0 --to-offset 2 --execute";
+        new.assert_output("mirror delete old --dry-run", 0, reset);
+        new.run_ok(reset);
+        assert!(!new.run_ok("mirror delete old").contains("got its offsets"));
+        assert_eq!(committed(new), 2);
+    });
+}
+
+#[test]
+fn a_rollback_names_the_fence_of_an_abandoned_promotion() {
+    with_pair(start_with_acls, |old, new| {
+        create_open_topics(old);
+        new.mirror(old);
+        old.transact("first", "open", TransactionEnd::Never);
+        new.assert_output("mirror promote old first --fence --timeout 200ms", 1, "nothing is promoted");
+        new.assert_output(
+            "mirror delete old --delete-topics --execute",
+            0,
+            "--operation Write --topic first`",
+        );
+    });
+}
+
+#[test]
+fn a_group_that_read_late_records_at_the_source_blocks_the_deletion() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        old.produce("orders", 10..15);
+        commit(old, 15);
+        new.assert_output("mirror delete old", 1, "move them first");
+    });
+}
+
+#[test]
+fn commands_account_for_the_other_mirrors_of_the_source() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        let create = format!("mirror create dup --from {} --wait", old.address);
+        new.assert_output(&create, 1, "orders: the mirror old has it");
+        new.run_ok("mirror promote old");
+        assert!(!new.run_ok("mirror delete old").contains("no longer follow"));
+    });
+}
