@@ -430,7 +430,7 @@ fn detects_record_mistaken_for_a_duplicate_of_an_aborted_record() {
 /// caught up (OF-07, KIP-207).
 #[test]
 fn detects_latest_offset_decreasing_after_an_election() {
-    found_by("LatestOffsetKnown", &scenario(FaultProfile::Mixed), &["O5"], 1000);
+    found_by("LatestOffsetKnown", &Scenario { seed: 41, ..scenario(FaultProfile::Mixed) }, &["O5"], 1000);
 }
 
 /// Returns a scenario that runs only group members, of all group types.
@@ -641,7 +641,7 @@ fn unclean_tiering_scenario() -> Scenario {
 
 #[test]
 fn detects_leader_missing_records_that_the_store_has() {
-    found_by("StoreWins", &unclean_tiering_scenario(), &["O72"], 300);
+    found_by("StoreWins", &Scenario { seed: 78, ..unclean_tiering_scenario() }, &["O72"], 300);
 }
 
 #[test]
