@@ -6,6 +6,7 @@
 
 mod audit_log;
 pub mod client;
+pub mod client_host;
 pub mod cluster;
 pub mod history;
 pub(crate) mod logs;

@@ -5,7 +5,8 @@
 use crate::shared::disk::DiskFaults;
 use crate::shared::request_coverage::RequestCoverage;
 use crate::shared::rng::Rng;
-use crate::whole::client::{CLIENTS_HOST, SimWorld};
+use crate::whole::client::SimWorld;
+use crate::whole::client_host::ClientHost;
 use crate::whole::history::{OracleViolation, RunTotals};
 use crate::whole::logs;
 use crate::whole::machine::{CrashKind, SimMachine};
@@ -206,8 +207,7 @@ async fn simulate_single_node(plan: SingleNodePlan, world_slot: WorldSlot) {
         plan.seed
     ));
     let mut machine = SimMachine::new(&world, rng.fork(), 1, config);
-    let ip = CLIENTS_HOST.parse().expect("an address");
-    let clients = Handle::current().create_node().name("clients").ip(ip).build();
+    let clients = ClientHost::create();
     if !machine.start().await {
         world.history().report_violation("start", "the node does not start on an empty disk");
     }

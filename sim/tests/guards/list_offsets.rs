@@ -11,7 +11,8 @@ use highwater_protocol::ApiKey;
 use highwater_protocol::messages::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use highwater_sim::shared::disk::DiskFaults;
 use highwater_sim::shared::rng::Rng;
-use highwater_sim::whole::client::{CLIENTS_HOST, RequestTarget, SimClient, SimWorld, TopicInfo};
+use highwater_sim::whole::client::{RequestTarget, SimClient, SimWorld, TopicInfo};
+use highwater_sim::whole::client_host::ClientHost;
 use highwater_sim::whole::machine::{CrashKind, SimMachine};
 use highwater_sim::whole::network::NetFaults;
 use highwater_sim::whole::workload::reading::{EARLIEST, MAX_TIMESTAMP, list_offset};
@@ -38,7 +39,7 @@ fn searches_skip_deleted_records_while_the_disk_stalls() {
         let world = SimWorld::new(1, NetFaults::new(Rng::new(0), 0), false, false);
         let mut machine = SimMachine::new(&world, Rng::new(0), 1, ConfigMap::new());
         assert!(machine.start().await);
-        let clients = Handle::current().create_node().ip(CLIENTS_HOST.parse().expect("an address")).build();
+        let clients = ClientHost::create();
         let disk = machine.disk().clone();
         let stall =
             move || disk.inject(DiskFaults { slow_permille: 1000, is_stalled: true, ..Default::default() });

@@ -6,9 +6,9 @@
 use super::SimCluster;
 use crate::shared::rng::Rng;
 use crate::whole::client::{SimClient, TopicInfo};
+use crate::whole::client_host::ClientHost;
 use crate::whole::machine::CrashKind;
 use crate::whole::workload::{deadlines, failing_clients, offset_retention};
-use madsim::runtime::NodeHandle;
 use std::time::Duration;
 
 impl SimCluster {
@@ -18,7 +18,7 @@ impl SimCluster {
     /// expire. Returns `None` if the check ends early.
     pub(super) async fn check_expiry_over_days(
         &mut self,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         mut rng: Rng,
         topic: &TopicInfo,
     ) -> Option<()> {
@@ -83,7 +83,7 @@ impl SimCluster {
 
     async fn expect_offset(
         &mut self,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         (client, topic): (SimClient, &TopicInfo),
         expected: i64,
         days: u64,

@@ -9,10 +9,10 @@ use super::{SimCluster, oracle_state};
 use crate::shared::rng::Rng;
 use crate::shared::scenario::DisasterKind;
 use crate::shared::tier::StoreOutage;
+use crate::whole::client_host::ClientHost;
 use crate::whole::machine::{CrashKind, SimMachine};
 use highwater_core::coordinator::partition_for;
 use highwater_protocol::Uuid;
-use madsim::runtime::NodeHandle;
 use std::sync::atomic::Ordering::Relaxed;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -29,7 +29,7 @@ impl SimCluster {
     pub(super) async fn run_disaster(
         &mut self,
         disaster: DisasterKind,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         rng: Rng,
     ) -> Option<()> {
         let mut disaster_run = DisasterRun { cluster: self, clients, rng };

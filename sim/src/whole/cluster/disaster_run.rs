@@ -5,6 +5,7 @@ use crate::shared::check::dump::segment_path;
 use crate::shared::rng::Rng;
 use crate::shared::tier::StoreOutage;
 use crate::whole::client::SimClient;
+use crate::whole::client_host::ClientHost;
 use crate::whole::history::PartitionKey;
 use crate::whole::machine::CrashKind;
 use crate::whole::workload::disaster_client::{DisasterClient, SurvivingRecords};
@@ -17,7 +18,6 @@ use highwater_core::metadata::PartitionState;
 use highwater_core::sorted::SortedSet;
 use highwater_core::tier::ManifestPointer;
 use highwater_protocol::topics::TopicRef;
-use madsim::runtime::NodeHandle;
 use std::fmt::Display;
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 /// data loss. Its methods identify nodes by their index in the cluster.
 pub(super) struct DisasterRun<'a> {
     pub(super) cluster: &'a mut SimCluster,
-    pub(super) clients: &'a NodeHandle,
+    pub(super) clients: &'a ClientHost,
     pub(super) rng: Rng,
 }
 

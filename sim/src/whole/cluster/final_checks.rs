@@ -5,13 +5,13 @@ use super::{SimCluster, liveness};
 use crate::shared::rng::Rng;
 use crate::shared::scenario::{DisasterKind, RecoveryKind, RunEnding, StoreEnding};
 use crate::whole::client::{SimClient, TopicInfo};
+use crate::whole::client_host::ClientHost;
 use crate::whole::workload::last_member::LeavingMember;
 use crate::whole::workload::share_group::{SHARE_GROUP, ShareGroupMember};
 use crate::whole::workload::tools::{self, AdminTool};
 use crate::whole::workload::{
     self, audited_requests, deadlines, failing_clients, mixed_topic, stale_requests,
 };
-use madsim::runtime::NodeHandle;
 use std::time::Duration;
 
 /// How long a client may take to finish after the stop signal.
@@ -46,7 +46,7 @@ const STORE_AUDIT_SALT: u64 = 0x4255_434b_4554_0000;
 pub(super) async fn run_final_checks(
     plan: &ClusterPlan,
     cluster: &mut SimCluster,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     mut rng: Rng,
     workload: workload::RunningWorkload,
 ) -> Option<()> {
@@ -142,7 +142,7 @@ fn draw_ending(plan: &ClusterPlan, rng: &mut Rng) -> Option<RunEnding> {
 async fn run_idle_audits(
     plan: &ClusterPlan,
     cluster: &mut SimCluster,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     rng: &mut Rng,
     orders_topic: &TopicInfo,
 ) -> Option<()> {

@@ -7,8 +7,8 @@ use super::offline_disks::OfflineDiskInjector;
 use super::plan::{ClusterPlan, RunPart};
 use super::settings::SettingsInjector;
 use crate::shared::rng::Rng;
+use crate::whole::client_host::ClientHost;
 use crate::whole::workload::RunningWorkload;
-use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 
 const OFFLINE_DISK_SALT: u64 = 0x4f46_464c_494e_4500;
@@ -67,7 +67,7 @@ impl OperatorFaultInjector {
     pub(super) fn start_clients(
         &mut self,
         cluster: &SimCluster,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         workload: &mut RunningWorkload,
     ) {
         if let Some(late_requests) = &mut self.late_requests {
@@ -80,7 +80,7 @@ impl OperatorFaultInjector {
     pub(super) async fn start_upgrade(
         &mut self,
         cluster: &mut SimCluster,
-        clients: &NodeHandle,
+        clients: &ClientHost,
     ) -> Option<JoinHandle<()>> {
         self.settings.as_mut()?.start_upgrade(cluster, clients).await
     }

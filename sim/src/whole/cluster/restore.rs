@@ -6,6 +6,7 @@ use super::{SimCluster, oracle_state};
 use crate::shared::rng::Rng;
 use crate::shared::transactions::{PAYMENTS, RECEIPTS};
 use crate::whole::client::{SimClient, TopicInfo};
+use crate::whole::client_host::ClientHost;
 use crate::whole::history::{PartitionHistory, PartitionKey, RunHistory};
 use crate::whole::machine::{COMPACTED_TOPICS, CrashKind};
 use crate::whole::store::committed::CommittedLog;
@@ -18,7 +19,6 @@ use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{ConfigResource, MetadataImage, Record, Topic};
 use highwater_core::security::SecurityRecord;
 use highwater_core::sorted::SortedMap;
-use madsim::runtime::NodeHandle;
 
 /// The topics that are read and checked after a restore, if the run has them.
 pub(super) const CHECKED_TOPICS: [&str; 7] =
@@ -98,7 +98,7 @@ impl SimCluster {
     /// logs that `backup` covers.
     pub(super) async fn check_restored(
         &mut self,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         rng: &mut Rng,
         backup: &MetadataImage,
         restored: RestoredTopics<'_>,
@@ -205,7 +205,7 @@ impl SimCluster {
     /// Reads the topic `name`, which was `saved` in `backup`, and compares it with the `lost` logs.
     async fn check_restored_records(
         &mut self,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         rng: &mut Rng,
         backup: &MetadataImage,
         (saved, name): (&Topic, &str),
@@ -241,7 +241,7 @@ impl SimCluster {
     /// key, so the workload's other topics cannot take them.
     pub(super) async fn check_accepts_writes(
         &mut self,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         rng: &mut Rng,
         name: &str,
     ) -> Option<()> {

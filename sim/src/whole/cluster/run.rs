@@ -13,7 +13,8 @@ use crate::shared::rng::Rng;
 use crate::shared::scenario::ReconfigurationKind;
 use crate::shared::schemas;
 use crate::shared::small_scale::SMALL_STEPS;
-use crate::whole::client::{CLIENTS_HOST, SimClient, SimWorld};
+use crate::whole::client::{SimClient, SimWorld};
+use crate::whole::client_host::ClientHost;
 use crate::whole::machine::CrashKind;
 use crate::whole::network::NetFaults;
 use crate::whole::run::{self, RunResult, WorldSlot};
@@ -22,7 +23,7 @@ use crate::whole::workload::tools::{self, AdminTool};
 use crate::whole::workload::{self, acl_clients, deadlines, mixed_topic, scripted};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::ListenerSettings;
-use madsim::runtime::{Handle, NodeHandle};
+use madsim::runtime::Handle;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -153,8 +154,7 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
     if plan.has_address_changes {
         cluster.enable_address_changes(address_change_rng.fork());
     }
-    let ip = CLIENTS_HOST.parse().expect("an address");
-    let clients = Handle::current().create_node().name("clients").ip(ip).build();
+    let clients = ClientHost::create();
     for index in 0..nodes {
         cluster.start(index).await;
     }
@@ -259,7 +259,7 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
 async fn start_extra_clients(
     plan: &ClusterPlan,
     world: &Arc<SimWorld>,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     workload: &mut workload::RunningWorkload,
 ) {
     if plan.has_mixed_topic {

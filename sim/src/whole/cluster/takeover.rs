@@ -3,10 +3,10 @@
 
 use super::{SimCluster, oracle_state};
 use crate::whole::client::{SimClient, TopicInfo};
+use crate::whole::client_host::ClientHost;
 use crate::whole::machine::CrashKind;
 use crate::whole::workload::writing;
 use bytes::Bytes;
-use madsim::runtime::NodeHandle;
 use std::time::Duration;
 
 /// The longest acceptable time until a new leader acknowledges writes. A takeover usually needs about a second.
@@ -19,7 +19,7 @@ impl SimCluster {
     /// cannot spare a node.
     pub(super) async fn audit_takeover(
         &mut self,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         client: SimClient,
         topic: &TopicInfo,
     ) -> Option<()> {

@@ -7,6 +7,7 @@ use super::SimCluster;
 use crate::shared::rng::Rng;
 use crate::shared::tier::{StoreClock, StoreOutage, check_no_garbage};
 use crate::whole::client::{SimClient, TopicInfo};
+use crate::whole::client_host::ClientHost;
 use crate::whole::history::PartitionKey;
 use crate::whole::machine::SimMachine;
 use crate::whole::store::committed::CommittedLog;
@@ -23,7 +24,6 @@ use highwater_core::metadata::is_internal;
 use highwater_core::replica::Replica;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
-use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -175,7 +175,7 @@ impl SimCluster {
     /// run has no object store.
     pub(super) async fn audit_store(
         &mut self,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         rng: &mut Rng,
         orders_topic: &TopicInfo,
     ) -> Option<()> {

@@ -8,6 +8,7 @@ use super::RunningWorkload;
 use super::reading::{EARLIEST, list_offset};
 use crate::shared::rng::Rng;
 use crate::whole::client::{CLIENTS_HOST, RequestTarget, SimClient, SimWorld, TopicInfo, node_host};
+use crate::whole::client_host::ClientHost;
 use highwater_client::Login;
 use highwater_core::metadata::resource_type::{GROUP as OF_GROUP, TOPIC};
 use highwater_core::security::Operation::{
@@ -19,7 +20,6 @@ use highwater_core::security::{
 };
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Request};
-use madsim::runtime::NodeHandle;
 use std::fmt::Display;
 use std::sync::{Arc, Weak};
 
@@ -57,7 +57,7 @@ pub fn is_enabled_on_nodes(world: &SimWorld, name: &str) -> Option<bool> {
 }
 
 /// Starts the administrator that changes the ACLs, and two clients that are subject to them.
-pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut RunningWorkload) {
+pub fn start(world: &Arc<SimWorld>, clients: &ClientHost, rng: &mut Rng, workload: &mut RunningWorkload) {
     let Some(topic) = workload.topics.first() else { return };
     workload
         .tasks
@@ -75,7 +75,7 @@ pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workloa
 /// the ACLs change.
 pub fn start_edge_cases(
     world: &Arc<SimWorld>,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     rng: &mut Rng,
     topic: TopicInfo,
     workload: &mut RunningWorkload,

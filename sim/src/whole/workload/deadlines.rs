@@ -13,12 +13,12 @@ use super::{RunningWorkload, admin, failing_clients, writing};
 use crate::shared::check::sharing::LeaderTerm;
 use crate::shared::rng::Rng;
 use crate::whole::client::{RequestTarget, SimClient, SimWorld, TopicInfo};
+use crate::whole::client_host::ClientHost;
 use bytes::Bytes;
 use highwater_core::share::AcknowledgementKind;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use highwater_protocol::{ErrorCode, messages as wire};
-use madsim::runtime::NodeHandle;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,7 @@ const LOCK_ATTEMPTS_MAX: usize = 5;
 
 /// Starts a producer and a consumer that die, a consumer that stalls, and a client that connects but sends
 /// nothing.
-pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut RunningWorkload) {
+pub fn start(world: &Arc<SimWorld>, clients: &ClientHost, rng: &mut Rng, workload: &mut RunningWorkload) {
     let Some(topic) = workload.topics.first() else { return };
     let mut client = |name: &str| SimClient::new(world, rng.fork(), name);
     let producer = Producer::new(client("dying"), topic.clone(), true).with_pace(Duration::from_millis(40));

@@ -5,10 +5,10 @@ use super::RunningWorkload;
 use crate::shared::group_members::{GroupActor, MemberContext, MemberRequest, WorkloadTopics};
 use crate::shared::rng::Rng;
 use crate::whole::client::{RequestTarget, SimClient, SimWorld};
+use crate::whole::client_host::ClientHost;
 use highwater_core::coordinator::group::assigned::{ConsumerHeartbeatReply, StreamsHeartbeatReply};
 use highwater_core::coordinator::group::{GroupReply, GroupRequest};
 use highwater_protocol::{ApiKey, messages as wire};
-use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,7 +20,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(25);
 const METADATA_AGE_MAX: Duration = Duration::from_millis(1500);
 
 /// Starts a client for each simulated group member and for the groups' operator.
-pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut RunningWorkload) {
+pub fn start(world: &Arc<SimWorld>, clients: &ClientHost, rng: &mut Rng, workload: &mut RunningWorkload) {
     let Some(main_topic) = workload.topics.first().map(|topic| topic.name.clone()) else { return };
     let actors = GroupActor::create_all(rng, &mut world.history().memberships);
     let has_settled = Arc::new(AtomicBool::new(false));

@@ -36,11 +36,11 @@ pub mod writing;
 use crate::shared::rng::Rng;
 use crate::shared::scenario::ReconfigurationKind;
 use crate::whole::client::{SimClient, SimWorld, TopicInfo};
+use crate::whole::client_host::ClientHost;
 use admin::AdminOperator;
 use consumer::Consumer;
 use group::{ClassicGroupMember, RegisterClient};
 use group_reader::GroupReader;
-use madsim::runtime::NodeHandle;
 use producer::Producer;
 use reshape::ReconfigurationOperator;
 use share_group::ShareGroupMember;
@@ -69,7 +69,7 @@ pub struct RunningWorkload {
 
 /// Creates the basic topics, and starts the producers, consumers, group members and operator. Returns an empty
 /// workload if the run stops before the topics exist.
-pub async fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng) -> RunningWorkload {
+pub async fn start(world: &Arc<SimWorld>, clients: &ClientHost, rng: &mut Rng) -> RunningWorkload {
     let client = |name: &str, rng: &mut Rng| SimClient::new(world, rng.fork(), name);
     let mut setup = client("setup", rng);
     let created = clients.spawn(async move {
@@ -125,7 +125,7 @@ fn register_topics(world: &SimWorld, topics: &[(&TopicInfo, bool)]) {
 /// topic.
 pub fn start_cluster_clients(
     world: &Arc<SimWorld>,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     rng: &mut Rng,
     reshape: &[ReconfigurationKind],
     has_scripted_groups: bool,
@@ -165,7 +165,7 @@ pub fn start_cluster_clients(
 /// `with_retiring_producer`, an additional producer deletes its keys permanently.
 pub async fn start_compaction_clients(
     world: &Arc<SimWorld>,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     rng: &mut Rng,
     with_retiring_producer: bool,
     workload: &mut RunningWorkload,
@@ -194,7 +194,7 @@ pub async fn start_compaction_clients(
 /// share requests. Some runs also add partitions to the topic.
 pub async fn start_share_group(
     world: &Arc<SimWorld>,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     rng: &mut Rng,
     workload: &mut RunningWorkload,
 ) {

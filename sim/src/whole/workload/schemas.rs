@@ -8,9 +8,9 @@ use super::{RunningWorkload, patient};
 use crate::shared::rng::Rng;
 use crate::shared::schemas::{CallOutcome, RegistryActor, RegistryCall, RegistryResponse};
 use crate::whole::client::{SimClient, SimWorld};
+use crate::whole::client_host::ClientHost;
 use highwater_client::Connection;
 use highwater_protocol::messages::SchemaRegistryRequest;
-use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ const RESPONSE_TIME_MAX: Duration = CALL_TIMEOUT.saturating_add(Duration::from_m
 /// the cluster and checks the responses.
 pub(crate) fn start(
     world: &Arc<SimWorld>,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     rng: &mut Rng,
     actors: Vec<RegistryActor>,
     workload: &mut RunningWorkload,

@@ -12,7 +12,7 @@ use super::{READERS, RunningWorkload, register_topics};
 use crate::shared::rng::Rng;
 use crate::shared::scenario;
 use crate::whole::client::{SimClient, SimWorld};
-use madsim::runtime::NodeHandle;
+use crate::whole::client_host::ClientHost;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// empty workload if the run stops before the topic exists.
 pub async fn start(
     world: &Arc<SimWorld>,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     rng: &mut Rng,
     partitions: i32,
     spec: &scenario::Workload,

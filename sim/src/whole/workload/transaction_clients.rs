@@ -8,13 +8,13 @@ use crate::shared::transactions::{
     TransactionAction, TransactionActor, TransactionOperation, TransactionRequest, TransactionResponse,
 };
 use crate::whole::client::{RequestTarget, SimClient, SimWorld, TopicInfo};
+use crate::whole::client_host::ClientHost;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::batch::{TransactionMarker, ValidBatch};
 use highwater_core::coordinator::ProducerIdAndEpoch;
 use highwater_core::ids::{Offset, ProducerEpoch, ProducerId};
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::{ErrorCode, Request, messages as wire};
-use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ type TransactionResult = Result<TransactionResponse, ErrorCode>;
 /// Creates the topics of the transaction workload, and starts its clients.
 pub async fn start(
     world: &Arc<SimWorld>,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     rng: &mut Rng,
     workload: &mut RunningWorkload,
 ) {

@@ -25,7 +25,8 @@ use super::run::random_cluster_config;
 use crate::direct::{FaultProfile, PlannedFault};
 use crate::shared::rng::Rng;
 use crate::shared::scenario::{ReconfigurationKind, Scenario};
-use crate::whole::client::{CLIENTS_HOST, SimClient, SimWorld, TopicInfo};
+use crate::whole::client::{SimClient, SimWorld, TopicInfo};
+use crate::whole::client_host::ClientHost;
 use crate::whole::machine::{CrashKind, HTTP_PORT, HTTP_SETTING};
 use crate::whole::network::NetFaults;
 use crate::whole::run::{RunResult, WorldSlot, repro_env_vars, run_on_new_thread};
@@ -35,7 +36,7 @@ use client::{HttpClient, Identity};
 use consumer::Consumer;
 use highwater_core::guard::Guard;
 use highwater_core::sync::Mutex;
-use madsim::runtime::{Handle, NodeHandle};
+use madsim::runtime::Handle;
 use madsim::task::JoinHandle;
 use model::HttpModel;
 use std::sync::Arc;
@@ -134,8 +135,7 @@ async fn simulate(plan: HttpPlan, world_slot: WorldSlot) {
     config.extend(CONFIG.map(|(name, value)| (name.to_owned(), value.to_owned())));
     config.insert(HTTP_SETTING.to_owned(), format!("0.0.0.0:{HTTP_PORT}"));
     let cluster = SimCluster::new(&world, &mut rng, nodes, &config);
-    let ip = CLIENTS_HOST.parse().expect("an address");
-    let clients = Handle::current().create_node().name("clients").ip(ip).build();
+    let clients = ClientHost::create();
     let mut run = HttpRun { cluster, clients, rng, model: Arc::default(), producers: Vec::new() };
     if run.run_phases(&plan).await.is_some() {
         world.history().totals.endings += 1;
@@ -150,7 +150,7 @@ async fn simulate(plan: HttpPlan, world_slot: WorldSlot) {
 /// The driver of one run. Its methods return `None` after a violation, which the run's history has recorded.
 struct HttpRun {
     cluster: SimCluster,
-    clients: NodeHandle,
+    clients: ClientHost,
     rng: Rng,
     model: Arc<Mutex<HttpModel>>,
     producers: Vec<JoinHandle<()>>,

@@ -20,9 +20,9 @@ use crate::shared::scenario::{
     FollowUpNode, ForwardedChange, LateRequestFault, LateRequestFaultKind, RequestCopy,
 };
 use crate::whole::client::{SimClient, SimWorld};
+use crate::whole::client_host::ClientHost;
 use crate::whole::workload::{RunningWorkload, acl_clients, schemas};
 use highwater_core::sync::Mutex;
-use madsim::runtime::NodeHandle;
 use round::{Round, RoundOrigin};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ impl LateRequestInjector {
     pub(super) fn start_client(
         &mut self,
         world: &Arc<SimWorld>,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         workload: &mut RunningWorkload,
     ) {
         if self.origin == RoundOrigin::Random || !self.planned.is_empty() {

@@ -39,7 +39,8 @@ use super::SimCluster;
 use super::run::{TRANSACTION_CONFIG, random_cluster_config};
 use crate::shared::rng::Rng;
 use crate::shared::scenario::{MirrorScenario, Scenario};
-use crate::whole::client::{CLIENTS_HOST, SimClient, SimWorld};
+use crate::whole::client::{SimClient, SimWorld};
+use crate::whole::client_host::ClientHost;
 use crate::whole::machine::CrashKind;
 use crate::whole::network::NetFaults;
 use crate::whole::run::{RunResult, WorldSlot, run_on_new_thread};
@@ -47,7 +48,7 @@ use features::MirrorFeatures;
 use highwater_core::guard::Guard;
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use history::MigrationStage;
-use madsim::runtime::{Handle, NodeHandle};
+use madsim::runtime::Handle;
 use madsim::task::JoinHandle;
 use std::sync::Arc;
 use std::time::Duration;
@@ -146,7 +147,7 @@ async fn run_simulation(plan: MirrorPlan, world_slot: WorldSlot) {
 struct ClusterPair {
     target: SimCluster,
     source: SimCluster,
-    clients: NodeHandle,
+    clients: ClientHost,
     migration: Arc<MigrationContext>,
     rng: Rng,
     /// The client tasks that have not been awaited yet, each with the stage of the migration at which it exits.
@@ -165,8 +166,7 @@ impl ClusterPair {
             let cluster = SimCluster::new(world, &mut rng, NODES, &config);
             SimCluster { migration: Some((side, migration.clone())), ..cluster }
         });
-        let ip = CLIENTS_HOST.parse().expect("an address");
-        let clients = Handle::current().create_node().name("clients").ip(ip).build();
+        let clients = ClientHost::create();
         Self { target, source, clients, migration, rng, tasks: Vec::new() }
     }
 

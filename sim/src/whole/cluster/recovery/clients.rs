@@ -12,6 +12,7 @@ use highwater_core::security::{Operation, PatternType, Permission, ResourceType}
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, Request, messages as wire};
 use madsim::task::{JoinHandle, spawn_local};
+use std::pin::Pin;
 
 /// Kafka's `ElectionType` code for an unclean leader election.
 const UNCLEAN: i8 = 1;
@@ -30,7 +31,8 @@ fn spawn_attempts<T: 'static>(
     mut client: SimClient,
     mut attempt: impl AsyncFnMut(&mut SimClient) -> Option<T> + 'static,
 ) -> JoinHandle<Option<T>> {
-    spawn_local(async move {
+    // Boxed for the same reason as in `ClientHost::spawn`.
+    let attempts: Pin<Box<dyn Future<Output = Option<T>>>> = Box::pin(async move {
         let deadline = tokio::time::Instant::now() + STEP_TIMEOUT;
         while tokio::time::Instant::now() < deadline {
             if let Some(value) = attempt(&mut client).await {
@@ -40,7 +42,8 @@ fn spawn_attempts<T: 'static>(
             client.back_off().await;
         }
         None
-    })
+    });
+    spawn_local(attempts)
 }
 
 impl RecoveryRun<'_> {

@@ -8,9 +8,9 @@ use crate::shared::healing::{ClusterView, DELAY, HealingScript, RNG_SALT, Script
 use crate::shared::rng::Rng;
 use crate::shared::scenario::{HealingEnding, RunEnding};
 use crate::whole::client::RequestTarget;
+use crate::whole::client_host::ClientHost;
 use crate::whole::cluster::{ClusterPlan, SimCluster, oracle_state};
 use highwater_core::ids::BrokerId;
-use madsim::runtime::NodeHandle;
 
 const POLL_INTERVAL_MS: u64 = 100;
 
@@ -45,7 +45,7 @@ impl SimCluster {
     pub(in crate::whole::cluster) async fn run_healing_ending(
         &mut self,
         ending: HealingEnding,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         rng: Rng,
     ) -> Option<()> {
         let mut run = RecoveryRun::new(self, clients, rng);

@@ -33,6 +33,7 @@ use super::budget::FaultBudget;
 use super::{SimCluster, oracle_state};
 use crate::shared::rng::Rng;
 use crate::shared::scenario::RecoveryKind;
+use crate::whole::client_host::ClientHost;
 use crate::whole::history::RunHistory;
 use crate::whole::machine::{CrashKind, SimMachine};
 use crate::whole::workload::{acl_clients, schemas};
@@ -43,7 +44,6 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
 use highwater_core::transport::PeerAddress;
 use lost_history::ControllerLoss;
-use madsim::runtime::NodeHandle;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +67,7 @@ const SMALL_INTERNAL_TOPICS: [(&str, &str); 3] = [
 /// after a violation.
 struct RecoveryRun<'a> {
     cluster: &'a mut SimCluster,
-    clients: &'a NodeHandle,
+    clients: &'a ClientHost,
     rng: Rng,
     /// The producer ids that the ending's clients have received.
     producer_ids: SortedSet<i64>,
@@ -80,7 +80,7 @@ impl SimCluster {
     pub(super) async fn run_recovery(
         &mut self,
         kind: RecoveryKind,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         rng: Rng,
     ) -> Option<()> {
         let kind = if self.len() < 3 { RecoveryKind::DamagedSurvivor } else { kind };
@@ -140,7 +140,7 @@ impl SimCluster {
 }
 
 impl<'a> RecoveryRun<'a> {
-    fn new(cluster: &'a mut SimCluster, clients: &'a NodeHandle, rng: Rng) -> Self {
+    fn new(cluster: &'a mut SimCluster, clients: &'a ClientHost, rng: Rng) -> Self {
         // An operator who recovers a cluster does not also move its nodes.
         cluster.address_change_rng = None;
         let is_blind = cluster.world.history().are_oracles_disabled;

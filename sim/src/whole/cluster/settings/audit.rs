@@ -7,10 +7,10 @@ use super::model::{NodeModel, ProcessFiles};
 use super::oracle::find_wrong_value;
 use crate::shared::rng::Rng;
 use crate::whole::client::SimClient;
+use crate::whole::client_host::ClientHost;
 use crate::whole::workload::tools::healthy_cluster::{self, ReportedSettings};
 use highwater_broker::node::Node;
 use highwater_core::metadata::ConfigResource;
-use madsim::runtime::NodeHandle;
 
 /// XORed into the seed to give the audit its own random generator.
 const AUDIT_SALT: u64 = 0x4147_5245_4544_0000;
@@ -23,7 +23,7 @@ impl SimCluster {
     /// after a violation.
     pub(in crate::whole::cluster) async fn check_agreed_settings(
         &mut self,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         seed: u64,
     ) -> Option<()> {
         if self.settings_oracle.is_none() || self.world.history().are_oracles_disabled {

@@ -12,13 +12,13 @@ use super::write_entries;
 use crate::shared::rng::Rng;
 use crate::shared::scenario::{RunEnding, SettingsEnding};
 use crate::whole::client::SimClient;
+use crate::whole::client_host::ClientHost;
 use crate::whole::history::PartitionKey;
 use crate::whole::machine::CrashKind;
 use crate::whole::workload::disaster_client::DisasterClient;
 use crate::whole::workload::tools::healthy_cluster;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::PartitionState;
-use madsim::runtime::NodeHandle;
 
 /// The probability, in thousandths, that a run with changed settings has this ending.
 const ENDING_PERMILLE: u32 = 300;
@@ -93,7 +93,7 @@ impl SimCluster {
     pub(in crate::whole::cluster) async fn run_settings_ending(
         &mut self,
         ending: SettingsEnding,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         mut rng: Rng,
     ) -> Option<()> {
         self.enable_settings_oracle();

@@ -21,9 +21,9 @@ use super::SimCluster;
 use super::operator_faults::ScheduledStart;
 use crate::shared::rng::Rng;
 use crate::shared::scenario::{SettingFault, SettingFaultKind};
+use crate::whole::client_host::ClientHost;
 use crate::whole::workload::acl_clients::{ALLOW_UNPROTECTED, AUTHORIZER};
 use highwater_core::config::ConfigMap;
-use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 use rolling::RollingChanges;
 use std::ops::Range;
@@ -106,7 +106,7 @@ impl SettingsInjector {
     pub(super) async fn start_upgrade(
         &mut self,
         cluster: &mut SimCluster,
-        clients: &NodeHandle,
+        clients: &ClientHost,
     ) -> Option<JoinHandle<()>> {
         self.upgrade.as_ref()?.start(cluster, clients, &mut self.rng).await
     }
@@ -160,7 +160,7 @@ impl SimCluster {
     /// `STEP_TIMEOUT_MS`.
     async fn run_operator<T: Send + 'static>(
         &mut self,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         operator: impl Future<Output = Option<T>> + Send + 'static,
     ) -> Option<T> {
         let limit = Duration::from_millis(STEP_TIMEOUT_MS);

@@ -11,6 +11,7 @@ use super::{STEP_TIMEOUT_MS, write_entries};
 use crate::shared::rng::Rng;
 use crate::shared::scenario::SettingFault;
 use crate::whole::client::SimClient;
+use crate::whole::client_host::ClientHost;
 use crate::whole::machine::CrashKind;
 use crate::whole::workload::tools::levels::{self, OLDEST_LEVEL};
 use crate::whole::workload::tools::logins;
@@ -23,7 +24,6 @@ use highwater_core::metadata::{
     MetadataImage, Plan, PlanContext, Record, StoreLease,
 };
 use highwater_core::security::first_users;
-use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -79,7 +79,7 @@ impl MetadataUpgrade {
     pub(super) async fn start(
         &self,
         cluster: &mut SimCluster,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         rng: &mut Rng,
     ) -> Option<JoinHandle<()>> {
         let world = cluster.world.clone();
@@ -154,7 +154,7 @@ impl SimCluster {
     /// that level can, and then prevents an upgrade until an operator unregisters it.
     async fn check_older_broker(
         &mut self,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         operator: SimClient,
         level: i16,
     ) -> Option<()> {

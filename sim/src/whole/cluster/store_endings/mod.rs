@@ -31,7 +31,7 @@ use super::SimCluster;
 use super::disaster_run::DisasterRun;
 use crate::shared::rng::Rng;
 use crate::shared::scenario::StoreEnding;
-use madsim::runtime::NodeHandle;
+use crate::whole::client_host::ClientHost;
 use std::pin::Pin;
 
 /// The name of the topic that a [`Ledger`](crate::whole::workload::tiers::Ledger) usually models.
@@ -49,7 +49,7 @@ const RETAIN_ALL_OBJECTS: [(&str, &str); 1] = [(DELETE_DELAY, "900000")];
 /// returns `None` after a violation.
 struct StoreRun<'a> {
     cluster: &'a mut SimCluster,
-    clients: &'a NodeHandle,
+    clients: &'a ClientHost,
     rng: Rng,
 }
 
@@ -66,7 +66,7 @@ impl SimCluster {
     pub(super) async fn run_store_ending(
         &mut self,
         ending: StoreEnding,
-        clients: &NodeHandle,
+        clients: &ClientHost,
         rng: Rng,
     ) -> Option<()> {
         let mut run = StoreRun { cluster: self, clients, rng };

@@ -8,12 +8,12 @@ use crate::shared::rng::Rng;
 use crate::shared::small_scale::SMALL_STORE;
 use crate::shared::tier::BucketObjects;
 use crate::whole::client::SimWorld;
+use crate::whole::client_host::ClientHost;
 use crate::whole::cluster::SimCluster;
 use crate::whole::cluster::run::{TRANSACTION_CONFIG, random_cluster_config};
 use crate::whole::machine::CrashKind;
 use crate::whole::store::{RunStore, STORE_URL, SimBucket};
 use highwater_core::config::ConfigMap;
-use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 
 /// The settings on which the endings rely in a small side cluster. It backs up all topics, seven records of a
@@ -58,7 +58,7 @@ impl SideClusterSpec {
 pub(super) struct SideCluster {
     cluster: SimCluster,
     main_world: Arc<SimWorld>,
-    clients: NodeHandle,
+    clients: ClientHost,
     rng: Rng,
 }
 

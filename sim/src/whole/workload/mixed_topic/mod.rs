@@ -12,10 +12,10 @@ use super::share_group::GROUP_RESOURCE;
 use super::{RunningWorkload, admin, topic_operator};
 use crate::shared::rng::Rng;
 use crate::whole::client::{SimClient, SimWorld};
+use crate::whole::client_host::ClientHost;
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
-use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 
 /// The name of the topic that mixes transactions, non-transactional records and a share group. The share group
@@ -67,7 +67,7 @@ impl MixedTopicHistory {
 /// if the setup does not complete.
 pub async fn start(
     world: &Arc<SimWorld>,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     rng: &mut Rng,
     workload: &mut RunningWorkload,
 ) {

@@ -20,7 +20,7 @@ use super::producer::Producer;
 use super::{RunningWorkload, admin, register_topics};
 use crate::shared::rng::Rng;
 use crate::whole::client::{SimClient, SimWorld};
-use madsim::runtime::NodeHandle;
+use crate::whole::client_host::ClientHost;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub(crate) const LATE_READ_TOPICS: [&str; 6] = [
 /// operator that changes tiering configs.
 pub(crate) async fn start(
     world: &Arc<SimWorld>,
-    clients: &NodeHandle,
+    clients: &ClientHost,
     rng: &mut Rng,
     workload: &mut RunningWorkload,
 ) {

@@ -1,7 +1,8 @@
 //! Runs a client in a simulation without brokers, for unit tests of the checks that clients make.
 
 use crate::shared::rng::Rng;
-use crate::whole::client::{CLIENTS_HOST, SimClient, SimWorld, TopicInfo};
+use crate::whole::client::{SimClient, SimWorld, TopicInfo};
+use crate::whole::client_host::ClientHost;
 use crate::whole::history::OracleViolation;
 use crate::whole::network::NetFaults;
 use crate::whole::run::run_on_new_thread;
@@ -19,8 +20,7 @@ pub(crate) fn violation_without_brokers<F: Future<Output = ()> + Send + 'static>
     let outcome = run_on_new_thread(0, &[], |world_slot| async move {
         let world = SimWorld::new(1, NetFaults::new(Rng::new(0), 0), false, false);
         *world_slot.lock() = Some(world.clone());
-        let ip = CLIENTS_HOST.parse().expect("an address");
-        let clients = madsim::runtime::Handle::current().create_node().ip(ip).build();
+        let clients = ClientHost::create();
         let client = SimClient::new(&world, Rng::new(0), "client");
         clients.spawn(test(client)).await.expect("the task is never cancelled");
     });

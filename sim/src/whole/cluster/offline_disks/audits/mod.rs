@@ -16,13 +16,13 @@ mod stalls;
 use crate::shared::rng::Rng;
 use crate::shared::tier::StoreOutage;
 use crate::whole::client::{SimClient, TopicInfo};
+use crate::whole::client_host::ClientHost;
 use crate::whole::cluster::disaster_run::DisasterRun;
 use crate::whole::cluster::plan::{ClusterPlan, RunPart};
 use crate::whole::cluster::{SimCluster, oracle_state};
 use crate::whole::machine::CrashKind;
 use crate::whole::workload::disaster_client::DisasterClient;
 use client::TopicClient;
-use madsim::runtime::NodeHandle;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ impl SimCluster {
     pub(in crate::whole::cluster) async fn audit_disks(
         &mut self,
         plan: &ClusterPlan,
-        clients: &NodeHandle,
+        clients: &ClientHost,
     ) -> Option<()> {
         if !plan.has_operator_faults || !plan.is_enabled(RunPart::OfflineDisks) || plan.ending.is_some() {
             return Some(());
