@@ -275,6 +275,17 @@ pub fn is_signal_ignored(signal: libc::c_int) -> bool {
     result.is_ok() && unsafe { action.assume_init() }.sa_sigaction == libc::SIG_IGN
 }
 
+/// Terminates this process as if it had installed no handler for `signal`.
+pub fn terminate_by_signal(signal: libc::c_int) -> ! {
+    // SAFETY: neither call takes a pointer, and `SIG_DFL` is a valid disposition.
+    unsafe {
+        libc::signal(signal, libc::SIG_DFL);
+        libc::raise(signal);
+    }
+    // The first process of a container survives a signal without a handler. Shells report a signal with this code.
+    std::process::exit(128 + signal)
+}
+
 /// Whether this process is the leader of its process group, as it is when an interactive shell, `setsid` or a
 /// service manager starts it.
 pub fn is_process_group_leader() -> bool {

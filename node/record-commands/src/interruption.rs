@@ -1,8 +1,9 @@
 //! Turns SIGINT, SIGTERM and SIGHUP into a request to stop, so that a command can clean up and report first.
 
 use highwater_command_support::hangup::Hangup;
-use highwater_os::os::is_signal_ignored;
-use std::future::pending;
+use highwater_command_support::output::note;
+use highwater_operations::CliError;
+use highwater_os::os::{is_signal_ignored, terminate_by_signal};
 use std::io;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -17,28 +18,48 @@ pub(crate) enum IgnoredSigint {
 
 /// Reports the first signal. A second signal exits the process at once.
 #[derive(Clone, Debug)]
-pub(crate) struct Interruption(watch::Receiver<()>);
+pub(crate) struct Interruption {
+    sender: watch::Sender<Option<SignalKind>>,
+    /// Never marks the signal as seen.
+    receiver: watch::Receiver<Option<SignalKind>>,
+}
+
+/// Runs `command`. If a signal interrupted it, prints its error and terminates the process by that signal, because a
+/// shell continues its script after a command that merely exits.
+pub(crate) fn run_interruptible(
+    command: impl FnOnce(&Interruption) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let interruption = Interruption::new();
+    let result = command(&interruption);
+    let Some(signal) = *interruption.receiver.borrow() else { return result };
+    if let Err(error) = result
+        && !error.is_quiet()
+    {
+        note(error.to_string());
+    }
+    terminate_by_signal(signal.as_raw_value())
+}
 
 impl Interruption {
+    pub(crate) fn new() -> Self {
+        let (sender, receiver) = watch::channel(None);
+        Self { sender, receiver }
+    }
+
     /// Installs the signal handlers on the current runtime.
-    pub(crate) fn listen(ignored: IgnoredSigint) -> Self {
-        let (sender, receiver) = watch::channel(());
+    pub(crate) fn listen(&self, ignored: IgnoredSigint) {
         // Without a handler, the signal's default action terminates the process.
-        let _ = forward_signals(sender, ignored);
-        Self(receiver)
+        let _ = forward_signals(self.sender.clone(), ignored);
     }
 
     /// Whether a signal has arrived. This costs one atomic load.
     pub(crate) fn is_requested(&self) -> bool {
-        self.0.has_changed().unwrap_or(false)
+        self.receiver.has_changed().unwrap_or(false)
     }
 
     /// Waits for the first signal.
     pub(crate) async fn wait(&self) {
-        // Only the clone marks the change as seen.
-        if self.0.clone().changed().await.is_err() {
-            pending::<()>().await;
-        }
+        self.receiver.clone().changed().await.expect("`self` holds a sender");
     }
 
     /// Waits for the first signal, and then for `grace_period`.
@@ -48,26 +69,24 @@ impl Interruption {
     }
 }
 
-fn forward_signals(sender: watch::Sender<()>, ignored: IgnoredSigint) -> io::Result<()> {
+fn forward_signals(sender: watch::Sender<Option<SignalKind>>, ignored: IgnoredSigint) -> io::Result<()> {
     let sigint = SignalKind::interrupt();
     let is_sigint_handled = ignored == IgnoredSigint::Handle || !is_signal_ignored(sigint.as_raw_value());
     let mut interrupt = signal(sigint)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = Hangup::listen()?;
     tokio::spawn(async move {
-        let mut is_repeated = false;
         loop {
-            tokio::select! {
+            let received = tokio::select! {
                 biased;
-                _ = terminate.recv() => {}
-                () = hangup.recv() => {}
-                _ = interrupt.recv(), if is_sigint_handled => {}
-            }
+                _ = terminate.recv() => SignalKind::terminate(),
+                () = hangup.recv() => SignalKind::hangup(),
+                _ = interrupt.recv(), if is_sigint_handled => sigint,
+            };
+            let is_repeated = sender.send_replace(Some(received)).is_some();
             if is_repeated {
                 std::process::exit(130);
             }
-            is_repeated = true;
-            sender.send_replace(());
         }
     });
     Ok(())

@@ -10,7 +10,7 @@ mod rows;
 mod target;
 mod transactions;
 
-use crate::interruption::{IgnoredSigint, Interruption};
+use crate::interruption::{IgnoredSigint, Interruption, run_interruptible};
 use crate::produce::CodecArg;
 use clap::Args;
 use highwater_command_support::Output;
@@ -127,6 +127,10 @@ struct Workload {
 
 /// Runs every row, `--rounds` times on each broker in turn.
 pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
+    run_interruptible(|interruption| measure_and_report(args, output, interruption))
+}
+
+fn measure_and_report(args: &BenchArgs, output: Output, interruption: &Interruption) -> Result<(), CliError> {
     if let Some(port) = args.serve_floor {
         return floor::serve(port, &args.floor_dir, args.floor_key.as_deref(), args.until_input_ends);
     }
@@ -148,19 +152,19 @@ pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
     let bare =
         args.floor.then(|| floor::Process::start(&args.floor_dir, dial.protocol().has_tls)).transpose()?;
     connect::block_on(async {
-        let interruption = Interruption::listen(IgnoredSigint::KeepIgnoring);
+        interruption.listen(IgnoredSigint::KeepIgnoring);
         let mut targets = vec![
             Target::prepare(
                 &dial,
                 (args.connect.bootstrap()?, "--bootstrap"),
                 &args.pid,
                 layout,
-                &interruption,
+                interruption,
             )
             .await?,
         ];
         if let Some(address) = &args.against {
-            match Target::prepare(&dial, (address, "--against"), &args.against_pid, layout, &interruption)
+            match Target::prepare(&dial, (address, "--against"), &args.against_pid, layout, interruption)
                 .await
             {
                 Ok(target) => targets.push(target),

@@ -73,6 +73,8 @@ impl<'a> Reading<'a> {
         decoding: Option<Decoding>,
         printer: Printer<'a>,
     ) -> Self {
+        let interruption = Interruption::new();
+        interruption.listen(IgnoredSigint::Handle);
         Self {
             args,
             reader,
@@ -84,7 +86,7 @@ impl<'a> Reading<'a> {
             decoding,
             printer,
             in_doubt: SortedMap::new(),
-            interruption: Interruption::listen(IgnoredSigint::Handle),
+            interruption,
         }
     }
 

@@ -9,7 +9,7 @@ mod placement;
 mod schemas;
 mod tally;
 
-use crate::interruption::{IgnoredSigint, Interruption};
+use crate::interruption::{IgnoredSigint, Interruption, run_interruptible};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use dry_run::DryRun;
@@ -172,12 +172,21 @@ fn parse_header(text: &str) -> Result<Header, CliError> {
 
 /// Sends the input's records and waits until each is delivered or given up.
 pub fn run(args: &ProduceArgs, output: Output) -> Result<(), CliError> {
+    run_interruptible(|interruption| produce_and_report(args, output, interruption))
+}
+
+fn produce_and_report(
+    args: &ProduceArgs,
+    output: Output,
+    interruption: &Interruption,
+) -> Result<(), CliError> {
     let has_keys = args.key.is_some() || args.key_separator.is_some() || args.from_json;
     if args.schemas.has_key_schema() && !has_keys {
         return Err(CliError::usage("--key-schema needs keys: give --key or --key-separator"));
     }
     let input = input::Input::open(args.file.as_deref())?;
-    let summary = args.connect.run(|cluster| async move { produce(args, input, cluster).await })?;
+    let summary =
+        args.connect.run(|cluster| async move { produce(args, input, cluster, interruption).await })?;
     if args.dry_run {
         if summary.resume_after.is_some() {
             let checked = count(summary.records, "record", "records");
@@ -201,7 +210,12 @@ pub fn run(args: &ProduceArgs, output: Output) -> Result<(), CliError> {
     }
 }
 
-async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Result<Summary, CliError> {
+async fn produce(
+    args: &ProduceArgs,
+    input: input::Input,
+    cluster: Client,
+    interruption: &Interruption,
+) -> Result<Summary, CliError> {
     let partitions = check_topic(args, &cluster).await?;
     let encoders = args.schemas.encoders(&args.topic, &args.connect, &cluster).await?;
     let settings = limit::settings(&args.topic, &cluster).await;
@@ -219,7 +233,7 @@ async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Re
     // Bounds the number of tracked in-flight records. The producer itself bounds their bytes.
     let (in_flight, deliveries) = mpsc::channel(10_000);
     let (tally, stopped) = Tally::new(args.unit(), args.skip);
-    let interruption = Interruption::listen(IgnoredSigint::KeepIgnoring);
+    interruption.listen(IgnoredSigint::KeepIgnoring);
     let tally = tokio::spawn(tally.run(deliveries, interruption.clone()));
     let mut pipeline =
         Pipeline { dry_run, loading, encoders, limit, producer: &producer, in_flight, stopped };

@@ -27,7 +27,7 @@ fn an_interrupted_produce_resumes_without_gaps_or_duplicates() {
     let stdout = process.take_stdout();
     wait_for_output(&broker, "consume t", "10\n");
     let (code, log) = process.stop();
-    assert_eq!(code, Some(1), "{log}");
+    assert_eq!(code, None, "the signal must terminate the process: {log}");
     let summary: Value = serde_json::from_reader(stdout).unwrap();
     assert_eq!(summary["records"], summary["resume_after"]);
     let skip = format!("--skip {}", summary["resume_after"]);
@@ -60,7 +60,7 @@ fn an_interrupted_bench_deletes_its_topic() {
         let process = spawn(&broker, &format!("bench --row {row} --seconds 3600"));
         wait_for_output(&broker, "topic list", "highwater-bench-");
         let (code, log) = process.stop();
-        assert!(code == Some(1) && log.contains("interrupted"), "{row}: {code:?} {log}");
+        assert!(code.is_none() && log.contains("interrupted"), "{row}: {code:?} {log}");
         assert!(!broker.run("topic list").ok().contains("highwater-bench-"), "{row}");
     }
 }
