@@ -26,15 +26,6 @@ pub fn count(n: u64, one: &str, many: &str) -> String {
     format!("{n} {}", if n == 1 { one } else { many })
 }
 
-/// Joins the first three texts, and counts the others.
-pub fn abbreviated_list(texts: &[String]) -> String {
-    const LISTED_MAX: usize = 3;
-    match texts.len().saturating_sub(LISTED_MAX) {
-        0 => texts.join(", "),
-        more => format!("{}, and {more} more", texts[..LISTED_MAX].join(", ")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -33,9 +33,7 @@ impl ClientSettingsArgs {
     /// Loads the settings. A flag overrides a variable, and a variable overrides the file.
     pub(crate) fn load(&self) -> Result<ConfigMap, CliError> {
         let mut settings = match &self.command_config {
-            Some(path) => {
-                read(path).map_err(|cause| CliError::usage(format!("{}: {cause}", path.display())))?
-            }
+            Some(path) => read(path).map_err(|error| error.context(path.display()))?,
             None => ConfigMap::new(),
         };
         settings.extend(
@@ -66,28 +64,29 @@ pub fn client_settings() -> impl Iterator<Item = &'static str> {
 }
 
 /// Reads the settings of a connection from a `client.properties`. The error does not name the file.
-pub fn read(path: &Path) -> Result<ConfigMap, String> {
+pub fn read(path: &Path) -> Result<ConfigMap, CliError> {
     read_with(path, &[])
 }
 
 /// Like [`read`], and also retains the settings in `more`.
-pub fn read_with(path: &Path, more: &[&str]) -> Result<ConfigMap, String> {
-    let text = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1)?;
-    let entries =
-        properties::parse(&text).map_err(|error| format!("line {}: {}", error.line, error.message))?;
+pub fn read_with(path: &Path, more: &[&str]) -> Result<ConfigMap, CliError> {
+    let text =
+        text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1).map_err(CliError::invalid_input)?;
+    let entries = properties::parse(&text)
+        .map_err(|error| CliError::usage(format!("line {}: {}", error.line, error.message)))?;
     let (read, others): (ConfigMap, ConfigMap) = entries
         .into_iter()
         .map(|(_, name, value)| (name.trim().to_owned(), value))
         .partition(|(name, _)| is_read(name) || more.contains(&name.as_str()));
     if others.contains_key("listeners") {
-        return Err(
-            "this file has the settings of a broker, and the command needs those of a client".to_owned()
-        );
+        return Err(CliError::usage(
+            "this file has the settings of a broker, and the command needs those of a client",
+        ));
     }
     if read.is_empty() {
-        return Err(format!(
+        return Err(CliError::usage(format!(
             "this file has no settings of a connection, such as {BOOTSTRAP} or security.protocol"
-        ));
+        )));
     }
     // A name without a dot may be a line of a key that has lost its backslash.
     let unused = Vec::from_iter(

@@ -172,7 +172,7 @@ pub fn addresses_for(protocol: SecurityProtocol, bootstrap: &str) -> Result<Stri
 fn addresses(text: &str) -> Result<String, CliError> {
     let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
     let addresses: Vec<String> = words
-        .map(|word| match HostPort::parse(word, Some(CLIENT_PORT)).map_err(CliError::usage)? {
+        .map(|word| match HostPort::parse(word, Some(CLIENT_PORT)).map_err(CliError::invalid_input)? {
             HostPort { port: 0, .. } => {
                 Err(CliError::usage(format!("nobody can connect to port 0 of '{word}'")))
             }

@@ -1,12 +1,27 @@
 //! Parses the network addresses that users write: `HOST:PORT` and its common variants.
 
-use std::net::Ipv6Addr;
+use std::net::{AddrParseError, Ipv6Addr};
 
 /// Kafka's default port for clients.
 pub const CLIENT_PORT: u16 = 9092;
 
 /// The schemes that request TLS or SASL. `HostPort::parse` rejects an address with one of these prefixes.
 const UNSUPPORTED_SCHEMES: [&str; 4] = ["SSL", "SASL_SSL", "SASL_PLAINTEXT", "https"];
+
+/// The reason why a text is not a valid [`HostPort`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    #[error("'{0}' is not HOST:PORT")]
+    Malformed(String),
+    #[error("'{text}' asks for {scheme}, but only PLAINTEXT is spoken yet")]
+    UnsupportedScheme { text: String, scheme: String },
+    #[error("'{host}' is no IPv6 address")]
+    InvalidIpv6 { host: String, source: AddrParseError },
+    #[error("an IPv6 address in '{text}' needs brackets: {suggestion}")]
+    MissingBrackets { text: String, suggestion: String },
+    #[error("'{0}' is no port between 0 and 65535")]
+    InvalidPort(String),
+}
 
 /// A host and a port, as `HOST:PORT` or `[IPv6]:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,13 +37,16 @@ impl HostPort {
     /// (`PLAINTEXT://HOST:PORT`). A prefix that requests TLS or SASL is an error.
     ///
     /// `default_port` applies if the text has no port. If `default_port` is `None`, a missing port is an error.
-    pub fn parse(text: &str, default_port: Option<u16>) -> Result<Self, String> {
+    pub fn parse(text: &str, default_port: Option<u16>) -> Result<Self, AddressError> {
         let text = text.trim();
         let authority = match text.split_once("://") {
             Some((name, _))
                 if UNSUPPORTED_SCHEMES.iter().any(|protocol| protocol.eq_ignore_ascii_case(name)) =>
             {
-                return Err(format!("'{text}' asks for {name}, but only PLAINTEXT is spoken yet"));
+                return Err(AddressError::UnsupportedScheme {
+                    text: text.to_owned(),
+                    scheme: name.to_owned(),
+                });
             }
             Some((_, authority)) => authority.strip_suffix('/').unwrap_or(authority),
             None => text,
@@ -39,7 +57,9 @@ impl HostPort {
                 // The resolver interprets the zone id (`fe80::1%eth0`), so only the part before it is
                 // validated.
                 let address = host.split('%').next().unwrap_or_default();
-                address.parse::<Ipv6Addr>().map_err(|_| format!("'{host}' is no IPv6 address"))?;
+                address
+                    .parse::<Ipv6Addr>()
+                    .map_err(|source| AddressError::InvalidIpv6 { host: host.to_owned(), source })?;
                 match rest.strip_prefix(':') {
                     None if !rest.is_empty() => return Err(invalid_address_error(text)),
                     port_text => (host, port_text),
@@ -72,27 +92,27 @@ impl HostPort {
     }
 }
 
-fn parse_port(port: &str) -> Result<u16, String> {
+fn parse_port(port: &str) -> Result<u16, AddressError> {
     let is_number = port.bytes().all(|byte| byte.is_ascii_digit());
     let number = port.parse().ok().filter(|_| is_number);
-    number.ok_or_else(|| format!("'{port}' is no port between 0 and 65535"))
+    number.ok_or_else(|| AddressError::InvalidPort(port.to_owned()))
 }
 
-fn invalid_address_error(text: &str) -> String {
-    format!("'{text}' is not HOST:PORT")
+fn invalid_address_error(text: &str) -> AddressError {
+    AddressError::Malformed(text.to_owned())
 }
 
-/// Returns an error message that suggests brackets if `authority` is an IPv6 address without them, with or
+/// Returns an error that suggests brackets if `authority` is an IPv6 address without them, with or
 /// without a port. `text` is the user's complete input, which the message quotes, and `authority` is its
 /// `HOST:PORT` part.
-fn missing_brackets_error(text: &str, authority: &str) -> Option<String> {
+fn missing_brackets_error(text: &str, authority: &str) -> Option<AddressError> {
     let is_address = |text: &str| text.parse::<Ipv6Addr>().is_ok();
     let suggestion = match authority.rsplit_once(':') {
         Some((host, port)) if is_address(host) => format!("[{host}]:{port}"),
         _ if is_address(authority) => format!("[{authority}]"),
         _ => return None,
     };
-    Some(format!("an IPv6 address in '{text}' needs brackets: {suggestion}"))
+    Some(AddressError::MissingBrackets { text: text.to_owned(), suggestion })
 }
 
 impl std::fmt::Display for HostPort {
@@ -105,9 +125,9 @@ impl std::fmt::Display for HostPort {
 }
 
 impl std::str::FromStr for HostPort {
-    type Err = String;
+    type Err = AddressError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, AddressError> {
         Self::parse(text, None)
     }
 }
@@ -151,7 +171,7 @@ mod tests {
             ("[::z]:9092", "'::z' is no IPv6 address"),
             ("SSL://a:9093", "asks for SSL, but only PLAINTEXT"),
         ] {
-            let error = HostPort::parse(text, Some(7)).expect_err(text);
+            let error = HostPort::parse(text, Some(7)).expect_err(text).to_string();
             assert!(error.contains(expected_error), "{text}: {error}");
         }
         assert!("a".parse::<HostPort>().is_err(), "FromStr has no default port");

@@ -12,5 +12,5 @@ pub mod number;
 pub mod position;
 pub mod text;
 
-pub use address::{CLIENT_PORT, HostPort};
+pub use address::{AddressError, CLIENT_PORT, HostPort};
 pub use error::InputError;

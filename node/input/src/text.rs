@@ -38,6 +38,17 @@ pub enum TextDecodeError {
     Binary(usize),
 }
 
+/// The reason why [`read_file`] failed.
+#[derive(Debug, thiserror::Error)]
+pub enum TextFileError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("the file is larger than {bytes_max} bytes")]
+    TooLarge { bytes_max: usize },
+    #[error(transparent)]
+    Decode(#[from] TextDecodeError),
+}
+
 /// Opens a file, or standard input for `-`.
 pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
     Ok(if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) })
@@ -45,15 +56,15 @@ pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
 
 /// Reads and decodes a text file, or standard input for `-`. Fails if the input exceeds `bytes_max` bytes. The
 /// error does not name the file.
-pub fn read_file(path: &Path, bytes_max: usize, fallback: EncodingFallback) -> Result<String, String> {
-    let file = open(path).map_err(|error| error.to_string())?;
+pub fn read_file(path: &Path, bytes_max: usize, fallback: EncodingFallback) -> Result<String, TextFileError> {
+    let file = open(path)?;
     let mut bytes = Vec::new();
     // The file's reported size cannot enforce the limit, because devices and pipes report none.
-    file.take(bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    file.take(bytes_max as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > bytes_max {
-        return Err(format!("the file is larger than {bytes_max} bytes"));
+        return Err(TextFileError::TooLarge { bytes_max });
     }
-    decode(&bytes, fallback).map_err(|error| error.to_string())
+    Ok(decode(&bytes, fallback)?)
 }
 
 /// Decodes UTF-8 or UTF-16 bytes into a string, without the byte-order mark. `fallback` decides how to treat
@@ -314,6 +325,6 @@ mod tests {
     fn endless_file_is_rejected() {
         let error =
             read_file(Path::new("/dev/zero"), 1000, EncodingFallback::Latin1).expect_err("it has no end");
-        assert!(error.contains("larger than 1000 bytes"), "{error}");
+        assert!(error.to_string().contains("larger than 1000 bytes"), "{error}");
     }
 }

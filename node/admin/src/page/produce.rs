@@ -11,8 +11,8 @@ use highwater_core::client::producer::{NewRecord, Settings};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
+use highwater_core::text::format_name_list;
 use highwater_operations::CliError;
-use highwater_operations::words::abbreviated_list;
 use highwater_records::codec::{CodecOptions, DataFormat, EncodeError, Encoder, Encoders, RecordPart};
 use highwater_registry_client::{Deleted, RegistryError};
 use highwater_schema::frame::is_subject_of;
@@ -215,7 +215,7 @@ async fn check_record_name_subjects(
     subjects.retain(|subject| {
         is_subject_of(subject, &request.topic, false) && viewer.can_describe_subject(subject)
     });
-    let names = abbreviated_list(&subjects);
+    let names = format_name_list(&subjects);
     if subjects.is_empty() {
         Ok(None)
     } else if request.use_default_subjects {

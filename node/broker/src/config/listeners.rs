@@ -4,6 +4,7 @@
 use highwater_core::config::split_list;
 use highwater_core::security::SecurityProtocol;
 use highwater_core::transport::PEER_LISTENER;
+use highwater_input::AddressError;
 use highwater_input::{CLIENT_PORT, HostPort};
 
 /// A client listener's name and addresses.
@@ -60,7 +61,7 @@ pub(super) enum EndpointError {
     #[error("'{entry}' is not NAME://HOST:PORT")]
     Malformed { entry: String },
     #[error("{0}")]
-    Address(String),
+    Address(#[source] AddressError),
     #[error("there are two listeners {name}")]
     DuplicateName { name: String },
     #[error("{other} and {name} have the same address {address}")]

@@ -27,6 +27,7 @@ mod toml_file;
 mod warnings;
 
 pub use explain::{SettingExplanation, TopicSetting, explain, group_settings, topic_settings};
+use highwater_input::AddressError;
 pub use highwater_input::{CLIENT_PORT, HostPort, text};
 pub use http::HttpSettings;
 pub use http_access::{HttpAccess, SaslSource};
@@ -108,7 +109,11 @@ enum SettingError {
     #[error(transparent)]
     ControllerListener(#[from] listeners::ListenerSettingError),
     #[error("{setting}: {reason}")]
-    Address { setting: String, reason: String },
+    Address {
+        setting: String,
+        #[source]
+        reason: AddressError,
+    },
 }
 
 /// Selects where the admin port listens, if at all. The port serves metrics, health checks and the web UI.

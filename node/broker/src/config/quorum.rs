@@ -8,6 +8,7 @@ use super::listeners::{self, ListenerSettingError};
 use super::{InitialController, Roles, effective};
 use highwater_core::config::{ConfigMap, split_list};
 use highwater_core::ids::BrokerId;
+use highwater_input::AddressError;
 use highwater_input::HostPort;
 
 const VOTERS: &str = "controller.quorum.voters";
@@ -29,7 +30,7 @@ pub(super) enum QuorumSettingError {
     )]
     VoterNotController { id: BrokerId, roles: Roles, voter_list: String },
     #[error("{BOOTSTRAP}: {0}")]
-    MalformedServer(String),
+    MalformedServer(#[source] AddressError),
     #[error("{BOOTSTRAP}: '{entry}' is nowhere to connect to")]
     IncompleteServer { entry: String },
 }

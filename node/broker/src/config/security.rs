@@ -33,7 +33,7 @@ pub(super) enum SecuritySettingError {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum JaasFileError {
     #[error("{0}")]
-    Unreadable(String),
+    Unreadable(#[source] text::TextFileError),
     #[error(transparent)]
     Syntax(#[from] jaas::JaasError),
     #[error("it has no section KafkaServer")]

@@ -55,7 +55,7 @@ impl FromStr for Format {
                     None => return Err(CliError::usage("a % at the end; %% is a percent sign")),
                 },
                 '\\' => {
-                    literal.push(escape(&mut chars).map_err(CliError::usage)?);
+                    literal.push(escape(&mut chars)?);
                     continue;
                 }
                 c => {

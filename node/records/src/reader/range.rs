@@ -5,9 +5,9 @@ use super::{OffsetRanges, Order, ReaderOptions, RecordReader, ScanEvent};
 use highwater_client::Lane;
 use highwater_cluster_client::CliError;
 use highwater_cluster_client::offsets::{EARLIEST, LATEST, PartitionName};
-use highwater_cluster_client::words::abbreviated_list;
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::SortedMap;
+use highwater_core::text::format_name_list;
 use highwater_input::datetime;
 use highwater_input::position::{EndPosition, LogPosition};
 use std::ops::Range;
@@ -219,5 +219,5 @@ fn describe_outside(offset: i64, logs: &OffsetRanges) -> Option<String> {
     }));
     let advice = if offset >= TIMESTAMP_MIN { format!("; a time is @{offset}") } else { String::new() };
     (!outside.is_empty())
-        .then(|| format!("offset {offset} is outside of the log: {}{advice}", abbreviated_list(&outside)))
+        .then(|| format!("offset {offset} is outside of the log: {}{advice}", format_name_list(&outside)))
 }

@@ -32,7 +32,7 @@ const OFFSETS: &[&str] = &[
 pub(super) fn read(path: &Path, group: &str) -> Result<SortedMap<PartitionName, i64>, CliError> {
     // Topic names are ASCII, but other fields may use a legacy encoding.
     let offsets = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1)
-        .map_err(CliError::usage)
+        .map_err(CliError::invalid_input)
         .and_then(|text| parse(&text, group));
     offsets.map_err(|error| error.context(format!("--from-file {}", path.display())))
 }

@@ -62,9 +62,10 @@ impl SourceArgs {
     /// Reads the file, and the stores that it names.
     pub(super) fn load(&self) -> Result<SourceAccess, CliError> {
         let origin = self.source_config.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
-        let usage_error = |reason| CliError::usage(format!("{origin}: {reason}"));
+        let usage_error = |reason: String| CliError::usage(format!("{origin}: {reason}"));
         let mut settings = match &self.source_config {
-            Some(path) => client_settings::read_with(path, &[REQUEST_TIMEOUT]).map_err(usage_error)?,
+            Some(path) => client_settings::read_with(path, &[REQUEST_TIMEOUT])
+                .map_err(|error| error.context(&origin))?,
             None => ConfigMap::new(),
         };
         let dial =

@@ -86,7 +86,7 @@ pub(super) fn run(args: &ImportArgs, output: Output) -> Result<(), CliError> {
     block_on(async {
         if is_file {
             let contents = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Reject)
-                .map_err(CliError::usage)
+                .map_err(CliError::invalid_input)
                 .and_then(|it| Contents::from_json(&it))
                 .map_err(|error| error.context(format!("--from {}", args.from)))?;
             return once(args, contents, target(args).await?, output).await;

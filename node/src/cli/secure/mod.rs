@@ -74,7 +74,7 @@ pub(super) struct InitArgs {
 }
 
 fn parse_node(text: &str) -> Result<HostPort, CliError> {
-    let at = HostPort::parse(text, Some(CLIENT_PORT)).map_err(CliError::usage)?;
+    let at = HostPort::parse(text, Some(CLIENT_PORT)).map_err(CliError::invalid_input)?;
     if at.is_wildcard() {
         Err(CliError::usage("a certificate needs the name or address by which clients reach the node"))
     } else {

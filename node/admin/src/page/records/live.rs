@@ -5,10 +5,10 @@ use super::{OpenQuery, PAGE_OPTIONS, RecordQuery};
 use crate::page::live::View;
 use crate::page::viewer::Viewer;
 use highwater_core::security::{Operation, Resource};
+use highwater_core::text::format_name_list;
 use highwater_input::position::{EndPosition, LogPosition};
 use highwater_operations::CliError;
 use highwater_operations::offsets::PartitionName;
-use highwater_operations::words::abbreviated_list;
 use highwater_records::reader::{
     Fetch, OffsetRanges, Order, PartitionRecords, ReaderOptions, RecordStream, Shortlist,
 };
@@ -134,7 +134,7 @@ impl LiveRecords {
             recovered.push(format!("{} from offset {offset}", PartitionName::from(name)));
         }
         if !recovered.is_empty() {
-            self.notes.push(format!("Available again: {}.", abbreviated_list(&recovered)));
+            self.notes.push(format!("Available again: {}.", format_name_list(&recovered)));
         }
     }
 

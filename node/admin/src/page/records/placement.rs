@@ -7,8 +7,8 @@ use highwater_client::Topic;
 use highwater_core::client::partitioner::partition_for_key;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedSet;
+use highwater_core::text::format_name_list;
 use highwater_operations::CliError;
-use highwater_operations::words::abbreviated_list;
 use serde::Deserialize;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -100,7 +100,7 @@ impl Sample {
         let advice = if partitions.is_empty() {
             "Search for this key to find its partition.".to_owned()
         } else {
-            format!("Recent records with this key are in partition {}.", abbreviated_list(&partitions))
+            format!("Recent records with this key are in partition {}.", format_name_list(&partitions))
         };
         format!(
             "This topic's recent keys are not placed by murmur2: a producer uses another partitioner, such as \

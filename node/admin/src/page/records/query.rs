@@ -9,11 +9,11 @@ use highwater_core::ids::PartitionIndex;
 use highwater_core::replica::Isolation;
 use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
+use highwater_core::text::format_name_list;
 use highwater_input::datetime;
 use highwater_input::position::{self, EndPosition, LogPosition};
 use highwater_operations::CliError;
 use highwater_operations::offsets::PartitionName;
-use highwater_operations::words::abbreviated_list;
 use highwater_records::codec::{CodecOptions, Decoder};
 use highwater_records::filter::{Filter, Selector, TimeRange};
 use highwater_records::reader::{
@@ -265,7 +265,7 @@ fn describe_omitted(leaderless: &[Lane], unreachable: &[Lane]) -> Option<String>
 }
 
 fn partition_list(partitions: &[Lane]) -> String {
-    abbreviated_list(&Vec::from_iter(
+    format_name_list(&Vec::from_iter(
         partitions.iter().map(|partition| PartitionName::from(partition).to_string()),
     ))
 }
