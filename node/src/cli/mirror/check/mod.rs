@@ -150,7 +150,7 @@ async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
             users_to_create.iter_mut().for_each(|users| users.retain(|user| !local.contains(user)));
         }
         Err(reason) => {
-            findings.extend(target::without_target(&target::first_line(reason), &catalog, &options))
+            findings.extend(target::without_target(&target::first_line(reason), &catalog, &options));
         }
     }
     findings.extend(target::access_findings(source_access, target_access));
