@@ -264,7 +264,7 @@ impl BrokerAccess {
         &self.node.shell().pattern_pool
     }
 
-    pub(super) fn cold_reader(&self) -> &crate::tiering::ColdReader {
+    pub(super) fn cold_reader(&self) -> &crate::partition::ColdReader {
         &self.node.shell().cold
     }
 

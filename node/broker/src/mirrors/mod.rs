@@ -8,14 +8,13 @@ pub use highwater_mirror_link::{MirrorService, OpenSource, SourceDial};
 
 use crate::controller::ControllerCell;
 use crate::controller::features::SHARE_VERSION;
-use crate::partition::{Partition, PartitionShell};
+use crate::partition::{ColdReader, Partition, PartitionShell};
 use crate::peers::{FrameHandler, Peers};
 use crate::requests::backlog::first_batch_from;
 use crate::runtime::clock::Clock;
 use crate::schemas::SchemaRegistryService;
 use crate::share::ShareService;
 use crate::storage::log::DataDir;
-use crate::tiering::ColdReader;
 use crate::view::NodeView;
 use bytes::Bytes;
 use highwater_core::batch::BatchHeader;

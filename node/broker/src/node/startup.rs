@@ -11,7 +11,10 @@ use crate::maintenance::journal::JournalCheckpointWorker;
 use crate::maintenance::scrubbing::Scrubber;
 use crate::maintenance::worker::{MaintenanceContext, MaintenanceWorker};
 use crate::mirrors::{self, NodeMirrors};
-use crate::partition::{GrownPartitions, PartitionShell, RecheckWorker, RolledPartitions, TransactionRouter};
+use crate::partition::{
+    ColdReader, GrownPartitions, PartitionShell, RecheckWorker, RolledPartitions, TransactionRouter,
+    UploadQueue,
+};
 use crate::peers::calls::PeerCalls;
 use crate::registration::healing::HealingService;
 use crate::registration::{BrokerMembership, BrokerRegistrar};
@@ -35,10 +38,7 @@ use crate::storage::disk::Disk;
 use crate::storage::flusher::{FLUSHER_THREADS, Flusher};
 use crate::storage::integrity::IntegrityStats;
 use crate::storage::metered::DiskMeter;
-use crate::tiering::{
-    BackupRequests, Bucket, ColdReader, StoreMaintenance, StoreTasks, UploadDriver, UploadQueue,
-    run_cold_reads,
-};
+use crate::tiering::{BackupRequests, Bucket, StoreMaintenance, StoreTasks, UploadDriver, run_cold_reads};
 use crate::view::NodeView;
 use highwater_core::fetch::FetchSessionLimits;
 use highwater_core::random;

@@ -8,6 +8,8 @@
 
 pub(crate) mod awaited_offsets;
 pub mod checkpoints;
+mod cold_reader;
+mod cold_responses;
 mod damage;
 mod grown;
 mod open;
@@ -22,8 +24,10 @@ mod storage;
 mod tier;
 mod transactions;
 mod truncation;
+mod upload_queue;
 mod waiter;
 
+pub use cold_reader::ColdReader;
 pub use grown::GrownPartitions;
 pub(crate) use grown::LogGrowth;
 pub use highwater_core::cell::{FollowChange, IsrProposal};
@@ -38,6 +42,7 @@ pub use tier::UploadBacklog;
 pub(crate) use tier::UploaderEnvironment;
 pub(crate) use transactions::PartitionLocator;
 pub use transactions::TransactionRouter;
+pub use upload_queue::UploadQueue;
 pub use waiter::{PartitionWaiter, WakeTarget};
 
 use crate::peers::Peers;
@@ -52,7 +57,6 @@ use crate::storage::disk::{OpId, SpareSpace};
 use crate::storage::flusher::{FlushableLog, Flusher};
 use crate::storage::integrity::IntegrityStats;
 use crate::storage::log::{FlushJob, FlushTicket, JournaledLog, Log, LogAccess, LogStartTicket};
-use crate::tiering::UploadQueue;
 use highwater_core::batch::ValidBatch;
 use highwater_core::batch::complete_batches;
 use highwater_core::cell::PartitionCell;
@@ -132,7 +136,7 @@ pub struct PartitionShell {
     /// The partitions that wait for their turn to upload records to the object store.
     pub upload_queue: UploadQueue,
     /// Reads records that exist only in the object store.
-    pub cold: Arc<crate::tiering::ColdReader>,
+    pub cold: Arc<ColdReader>,
     /// The bytes that clients have produced to and fetched from each topic.
     pub traffic: TrafficByTopic,
     /// The node's record of damaged and lost records.

@@ -2,7 +2,7 @@
 //!
 //! Offsets below the replica's local start offset are cold: only the object store has them. Under the
 //! partition's lock, a reader obtains just a description of the cold part of the log ([`ColdLog`]). The node's
-//! [`ColdReader`](crate::tiering::ColdReader) then reads the records, immediately or asynchronously.
+//! [`ColdReader`](crate::partition::ColdReader) then reads the records, immediately or asynchronously.
 
 use super::{OFFLINE, Partition, PartitionWaiter};
 use crate::storage::log::{LogAccess, LogError, ReadPlan, TimestampOffset};

@@ -6,8 +6,8 @@
 
 use super::bucket::Bucket;
 use super::tasks::StoreTasks;
-use super::upload_queue::{UploadLimits, UploadQueue};
-use crate::partition::{Partition, PartitionShell, UploaderEnvironment};
+use super::upload_limits::UploadLimits;
+use crate::partition::{Partition, PartitionShell, UploadQueue, UploaderEnvironment};
 use crate::registration::BrokerMembership;
 use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use crate::runtime::jobs::JobQueue;

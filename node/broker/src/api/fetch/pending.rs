@@ -198,7 +198,9 @@ impl PendingFetch {
         self.client.progress.record_response(&reply);
         if self.cold_bytes.load(Relaxed) > 0 {
             let reads = reply.results.iter_mut().flat_map(|(_, outcome)| outcome);
-            self.broker.cold_reader().track_response(&responder, reads.map(|read| &mut read.records.cold));
+            self.broker
+                .cold_reader()
+                .track_response(responder.connection(), reads.map(|read| &mut read.records.cold));
         }
         let (broker, isolation) = (&self.broker, self.params.isolation);
         if reply.results.iter().flat_map(|(_, outcome)| outcome).any(|read| read.records.unchecked.is_some())

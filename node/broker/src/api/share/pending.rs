@@ -89,7 +89,9 @@ impl PendingShareFetch {
         );
         results.values().for_each(|result| result.records.count_as_fetched());
         let records = results.values_mut().flat_map(|result| &mut result.records.stored);
-        self.broker.cold_reader().track_response(&responder, records.filter_map(BatchLocation::cold_mut));
+        self.broker
+            .cold_reader()
+            .track_response(responder.connection(), records.filter_map(BatchLocation::cold_mut));
         let lock_duration = self.broker.shares().lock_duration(&self.group_id);
         response::send(
             responder,
