@@ -90,7 +90,7 @@ impl AccessPlan {
         let revoked = Vec::from_iter(saved.iter().filter(|acl| !is_kept(acl)).cloned());
         if !revoked.is_empty() {
             self.notes.push(format!(
-                "These ACLs were removed after the backup and do not return; `highwater acl allow` grants them again: {}.",
+                "This cluster lacks these ACLs of the backup, so they do not return; `highwater acl allow` grants them: {}.",
                 format_acls(&revoked)
             ));
         }
