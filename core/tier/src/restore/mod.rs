@@ -222,6 +222,8 @@ pub struct RestorePlan {
     pub transactional_ids: SortedMap<ProducerId, String>,
     /// Whether the original of a restored topic has records that its cluster could not upload.
     pub may_lack_latest_records: bool,
+    /// The offsets that the live original had when the restore began, and that the store lacks.
+    pub uncopied: Vec<command::PartitionRange>,
     /// The records that a restore without a time omits, because they were uploaded after the backup.
     pub later_uploads: Vec<LaterUpload>,
     /// The ACLs that may or may not have applied to the restored records.

@@ -9,7 +9,7 @@ mod status;
 
 pub(super) use now::try_back_up;
 pub(super) use rescue::describe_saved_records;
-pub(super) use status::status;
+pub(super) use status::{logs, status};
 
 use super::restore::target;
 use clap::Subcommand;

@@ -124,7 +124,7 @@ fn partition_names(topic: &TopicBackupStatus) -> impl Iterator<Item = PartitionN
 }
 
 /// Fetches the offset ranges from the leaders. An unresponsive leader leaves only its own topics unknown.
-pub(super) async fn logs(client: &Client, status: &BackupOverview) -> OffsetRanges {
+pub(in crate::cli) async fn logs(client: &Client, status: &BackupOverview) -> OffsetRanges {
     let query =
         async |topics| tokio::time::timeout(LIST_OFFSETS_TIMEOUT, logs_of(client, topics)).await.ok()?.ok();
     if let Some(logs) = query(&status.topics[..]).await {

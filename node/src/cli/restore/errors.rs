@@ -137,11 +137,11 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             refusal(format!("the cluster has a topic {name}\n  {USE_NEW_NAME}\n  {STOP_CLIENTS}"))
         }
         StaleCopy { name, restored_at } => refusal(format!(
-            "the topic {name} was restored before, at {}, and lacks records that the store has now\n  {REPLACE_TOPIC}",
+            "the topic {name} was restored before, at {}, and lacks records that this request selects now\n  {REPLACE_TOPIC}",
             datetime::format(restored_at)
         )),
         ConsumersRunning { name, groups } => refusal(format!(
-            "these groups still consume another topic that had the name {name}, and could skip restored records: {}\n  \
+            "these groups may have read other records under the name {name}, and could skip restored records: {}\n  \
              stop their consumers until the restore is done; a killed one counts until its session.timeout.ms ends\n  \
              {USE_NEW_NAME}",
             format_name_list(&groups)

@@ -3,6 +3,7 @@
 //! `highwater_tier::restore::command` makes all decisions. This module parses the flags, sends the requests, prints
 //! the result, and waits until the restored partitions serve clients.
 
+mod consumers;
 mod errors;
 mod host;
 mod leaders;
@@ -231,7 +232,7 @@ async fn finish(
             output.print(&Report::of(source, &selection, &plan, Outcome::Restored, notes), Report::text)?;
             leaders::wait_for_plan(client, &plan).await
         }
-        RestoreOutcome::RestoredBefore { restored_at, state_time } => {
+        RestoreOutcome::RestoredBefore { restored_at, state_time, trimmed } => {
             let topic = args.new_name.as_ref().or(args.topic.as_ref());
             let time = datetime::format(restored_at);
             let mut text = match topic {
@@ -241,7 +242,15 @@ async fn finish(
             text.extend(
                 state_time.map(|time| format!(" That restore selected the time {}.", datetime::format(time))),
             );
-            if topic.is_some() {
+            if let Some(name) = topic
+                && !trimmed.is_empty()
+            {
+                text.push_str(&format!(
+                    " Warning: trimming or retention has since removed {}. To get these records back, {}.",
+                    omissions::format_ranges(name, &trimmed),
+                    errors::REPLACE_TOPIC
+                ));
+            } else if topic.is_some() {
                 text.push_str(&format!(" For a newer state, {}.", errors::REPLACE_TOPIC));
             }
             if args.removed_denials().is_some() {

@@ -5,7 +5,7 @@ use highwater_core::security::Acl;
 use highwater_input::datetime;
 use highwater_operations::client::Client;
 use highwater_registry_client::{Deleted, Registry};
-use highwater_tier::restore::command::{Selection, TopicPresence};
+use highwater_tier::restore::command::{PartitionRange, Selection, TopicPresence};
 use highwater_tier::restore::{AclChanges, RestorePlan};
 use serde::Serialize;
 
@@ -62,6 +62,7 @@ impl LaterUploads {
 pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> Vec<String> {
     let mut notes = notes_on_acls(&plan.acl_changes, selection.presence);
     notes.extend(notes_on_users(&plan.acl_changes));
+    notes.extend(note_on_ends(selection, plan));
     if !plan.deleted_subjects.is_empty() {
         notes.push(format!(
             "Warning: these subjects of the original were deleted, and the restore does not undelete them: {}. If \
@@ -79,6 +80,44 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
         notes.push(format!("Warning: {} It needs {requirement}.", later.describe()));
     }
     notes
+}
+
+/// Lists `ranges` of `topic` with their first and last offsets.
+pub(super) fn format_ranges(topic: &str, ranges: &[PartitionRange]) -> String {
+    format_name_list(&Vec::from_iter(ranges.iter().map(|PartitionRange { index, offsets }| {
+        format!("{topic}-{index} (offsets {} to {})", offsets.start.0, offsets.end.0 - 1)
+    })))
+}
+
+/// Names the records of a live original that a copy lacks. Without a live original, says where the saved records end.
+fn note_on_ends(selection: &Selection, plan: &RestorePlan) -> Option<String> {
+    let name = &plan.restoration.protection.topic.as_ref()?.name;
+    if !plan.uncopied.is_empty() {
+        let qualifier = if selection.point.is_some() { ", which may precede that time" } else { "" };
+        return Some(format!(
+            "Warning: the copy lacks {}{qualifier}. The original has these records, but they could not be uploaded. \
+             `highwater backup now {name}` names the cause; afterwards, delete the copy and restore it again.",
+            format_ranges(name, &plan.uncopied)
+        ));
+    }
+    // The notes on cuts and on later uploads already explain those ends.
+    if selection.presence == TopicPresence::Exists
+        || selection.point.is_some()
+        || !plan.later_uploads.is_empty()
+    {
+        return None;
+    }
+    let ends = plan.partitions.iter().map(|end| {
+        format!(
+            "offset {} of {name}-{}",
+            end.saved.map_or(0, |pointer| pointer.end.0),
+            end.partition.partition
+        )
+    });
+    Some(format!(
+        "The backup ends before {}. Later records, if there were any, had not been uploaded and do not come back.",
+        format_name_list(&Vec::from_iter(ends))
+    ))
 }
 
 /// Names the restored topic's subjects whose latest version differs from the backup's. A restore neither deletes nor

@@ -420,7 +420,7 @@ fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
                 .to_owned(),
         );
     }
-    if plan.may_lack_latest_records {
+    if plan.may_lack_latest_records && plan.uncopied.is_empty() {
         notes.push(
             "Warning: the original's latest records could not be uploaded, so the copy may lack them. `highwater backup now` names \
              the cause; afterwards, delete the copy and restore it again.".to_owned(),

@@ -2,20 +2,23 @@
 
 use super::errors::describe;
 use super::source::StoreArgs;
-use super::{RestoreArgs, with_progress};
+use super::{RestoreArgs, consumers, with_progress};
 use crate::cli::backup;
 use bytes::Bytes;
 use highwater_core::coordinator::schemas::ExportedVersion;
+use highwater_core::ids::Offset;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_core::security::{Acl, AclFilter, ResourceType};
 use highwater_operations::client::Client;
-use highwater_operations::{CliError, access, groups};
+use highwater_operations::{CliError, access};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
 use highwater_registry_client::Registry;
 use highwater_registry_client::import::{self, Import};
 use highwater_tier::control::BackupOverview;
-use highwater_tier::restore::command::{ImportMode, RestoreError, RestoreStore, RestoreTarget};
+use highwater_tier::restore::command::{
+    ImportMode, PartitionRange, RestoreError, RestoreStore, RestoreTarget,
+};
 use std::time::{Duration, Instant};
 
 /// How long the command retries a request. A node with thousands of new partitions responds once it has opened them.
@@ -77,17 +80,18 @@ impl RestoreTarget for ConnectedCluster<'_> {
     }
 
     async fn consuming_groups(&self, name: &str) -> Result<Vec<String>, CommandError> {
-        let mut active = groups::list::listing(self.client, None, drop).await.map_err(CommandError)?;
-        active.retain(|group| group.protocol_type == "consumer" && group.state != "Empty");
-        let mut consuming = Vec::new();
-        for listed in active {
-            let group = groups::describe::describe(self.client, &listed.group).await.map_err(CommandError)?;
-            if group.partitions.iter().any(|partition| partition.topic == name && partition.member.is_some())
-            {
-                consuming.push(listed.group);
-            }
-        }
-        Ok(consuming)
+        consumers::subscribed_groups(self.client, name).await.map_err(CommandError)
+    }
+
+    async fn log_ranges(&self, name: &str) -> Option<Vec<PartitionRange>> {
+        let status = backup::status(self.client, &[name.to_owned()]).await.ok()?;
+        let logs = backup::logs(self.client, &status).await;
+        let ranges = logs
+            .values()
+            .enumerate()
+            .map(|(index, log)| PartitionRange { index, offsets: Offset(log.start)..Offset(log.end) });
+        let is_complete = logs.len() == status.topics.first()?.backup_ends.len();
+        is_complete.then_some(ranges.collect())
     }
 
     async fn has_schemas(&self, versions: &[ExportedVersion]) -> bool {

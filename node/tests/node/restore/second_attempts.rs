@@ -5,7 +5,8 @@ use super::{Fixture, address, numbers};
 use crate::broker::client::Client;
 use bytes::Bytes;
 use highwater_protocol::messages::{
-    JoinGroupRequest, JoinGroupRequestProtocol, SyncGroupRequest, SyncGroupRequestAssignment,
+    ConsumerGroupHeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol, SyncGroupRequest,
+    SyncGroupRequestAssignment,
 };
 
 const COPY: &str = "restore URL --topic orders --as copy";
@@ -139,4 +140,39 @@ async fn consumers_of_an_earlier_attempt_block_only_a_different_log() {
     fixture.run_ok(&bootstrap, "topic delete copy");
     fixture.assert_fails(&bootstrap, COPY, "could skip restored records: billing");
     fixture.run_ok(&bootstrap, "restore URL --topic copy");
+}
+
+#[tokio::test]
+async fn subscribers_block_the_same_topic_of_another_branch() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let at = at_now();
+    fixture.run_all(&address(&old), &[PRODUCE, "backup now"]);
+    old.kill();
+
+    let new = fixture.idle_broker("new");
+    let bootstrap = address(&new);
+    fixture.run_all(&bootstrap, &[&format!("restore URL --force {at}"), PRODUCE]);
+    let client = Client::connect(new.address()).await;
+    for (group, topic, pattern) in
+        [("idle", "other", Some("ord")), ("named", "orders", None), ("pattern", "other", Some("ord.*"))]
+    {
+        fixture
+            .run_ok(&bootstrap, &format!("group reset-offsets {group} --topic orders --to-latest --execute"));
+        let join = ConsumerGroupHeartbeatRequest {
+            group_id: group.to_owned(),
+            member_id: "member".to_owned(),
+            rebalance_timeout_ms: 45_000,
+            subscribed_topic_names: Some(vec![topic.to_owned()]),
+            subscribed_topic_regex: pattern.map(str::to_owned),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        assert!(!client.connection.send(&join).await.unwrap().error_code.is_error());
+    }
+    assert_eq!(fixture.run(&bootstrap, "topic delete orders").2, "");
+    fixture.assert_fails(&bootstrap, "restore URL --topic orders --branch 0", "records: named, pattern");
+    fixture.run_ok(&bootstrap, "restore URL --topic orders --branch 1");
+    assert_line(&fixture.run_ok(&bootstrap, "group describe idle"), &["committed nothing"]);
 }

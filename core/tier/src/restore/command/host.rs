@@ -1,7 +1,7 @@
 //! The interfaces through which a [`RestoreCommand`](super::RestoreCommand) reaches the clock, the operator and
 //! the cluster.
 
-use super::{RestoreError, RestoreStore, Selection};
+use super::{PartitionRange, RestoreError, RestoreStore, Selection};
 use crate::control::BackupOverview;
 use crate::restore::RestorePlan;
 use highwater_core::coordinator::schemas::ExportedVersion;
@@ -84,9 +84,14 @@ pub trait RestoreTarget {
         async { Ok(None) }
     }
 
-    /// Queries the consumer groups whose members are assigned partitions of the topic name.
+    /// Queries the groups whose running members may have positions in a topic of this name.
     fn consuming_groups(&self, _name: &str) -> impl Future<Output = Result<Vec<String>, Self::Error>> {
         async { Ok(Vec::new()) }
+    }
+
+    /// Queries the offsets that the topic `name` has now. Returns `None` if a leader does not respond.
+    fn log_ranges(&self, _name: &str) -> impl Future<Output = Option<Vec<PartitionRange>>> {
+        async { Some(Vec::new()) }
     }
 
     /// Returns whether the cluster's registry is known to have each of these schemas under the same id.

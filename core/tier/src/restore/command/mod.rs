@@ -9,6 +9,7 @@
 mod cluster;
 mod error;
 mod host;
+mod ranges;
 mod repeat;
 mod select;
 mod source;
@@ -18,6 +19,7 @@ mod watch;
 
 pub use error::{BackupSearch, Candidate, ReceiptDifference, RestoreError, TopicPresence};
 pub use host::{ImportMode, RestoreActivity, RestoreHost, RestoreTarget};
+pub use ranges::PartitionRange;
 pub use select::Selection;
 
 use super::{RemovedDenials, RestoreOptions, RestorePlan, RestoreProgress};
@@ -93,6 +95,8 @@ pub enum RestoreOutcome {
         restored_at: Timestamp,
         /// The time of the restored state, if that run has recorded it.
         state_time: Option<Timestamp>,
+        /// The offsets that a restored topic has since lost to trimming or retention.
+        trimmed: Vec<PartitionRange>,
     },
 }
 

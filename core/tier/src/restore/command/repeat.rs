@@ -1,8 +1,8 @@
 //! Recognises a restore that an earlier run has completed, so that the operator can repeat an interrupted command.
 
 use super::{
-    ReceiptDifference, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreParams,
-    RestoreStore, RestoreTarget, Selection,
+    PartitionRange, ReceiptDifference, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome,
+    RestoreParams, RestoreStore, RestoreTarget, Selection, ranges,
 };
 use crate::history::{self, ReceiptDetails, RequestedTime, RestoreReceipt, partitions_of};
 use crate::ownership::OwnershipMarker;
@@ -70,7 +70,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             Some(_) if selects_own_backup => Err(own_backups),
             Some(difference) => Err(RestoreError::ClusterRestoredDifferently(difference)),
             None if self.has_deleted_topic(home, marker.generation, summary).await? => Err(own_backups),
-            None => Ok(restored_before(&earlier, marker.created_at)),
+            None => Ok(restored_before(&earlier, marker.created_at, Vec::new())),
         }
     }
 
@@ -121,7 +121,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if self.is_copy_stale(target, summary, &earlier, options).await? {
             return Err(RestoreError::StaleCopy { name, restored_at });
         }
-        Ok(restored_before(&earlier, restored_at))
+        let logs = target.log_ranges(&name).await.unwrap_or_default();
+        Ok(restored_before(&earlier, restored_at, ranges::trimmed(&earlier.details.partitions, &logs)))
     }
 
     /// Returns whether the request of the `earlier` topic restore now selects records that it did not copy.
@@ -154,13 +155,21 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             result => result?,
         };
         let Some(id) = selection.topic_id.filter(|id| Some(*id) == details.topic_id) else { return Ok(true) };
+        let copied_end =
+            |index: usize| details.partitions.get(index).map_or(Offset::ZERO, |copied| copied.original_end);
+        let is_live = existing.into_iter().flatten().any(|topic| topic.id == id);
+        if at.is_none() && is_live && selection.is_on_branch_of(options.generation) {
+            let logs = target.log_ranges(name).await.unwrap_or_default();
+            if logs.iter().any(|log| log.tail(copied_end(log.index)).is_some()) {
+                return Ok(true);
+            }
+        }
         let scope = RestoreScope::Topic(id, name);
         let state =
             self.read_state(&selection.selected.backup, selection.point.as_ref(), scope, options).await?;
         let Some(original) = state.image.topic_by_id(id) else { return Ok(false) };
         Ok(partitions_of(original).enumerate().any(|(index, partition)| {
-            let copied_end = details.partitions.get(index).map_or(Offset::ZERO, |copied| copied.original_end);
-            state.image.pointer(partition).is_some_and(|pointer| pointer.end > copied_end)
+            state.image.pointer(partition).is_some_and(|pointer| pointer.end > copied_end(index))
         }))
     }
 
@@ -200,8 +209,12 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     }
 }
 
-fn restored_before(earlier: &RestoreReceipt, restored_at: Timestamp) -> RestoreOutcome {
+fn restored_before(
+    earlier: &RestoreReceipt,
+    restored_at: Timestamp,
+    trimmed: Vec<PartitionRange>,
+) -> RestoreOutcome {
     let state_time =
         earlier.details.time.as_ref().map(|time| time.at).or(earlier.backup.map(|backup| backup.time));
-    RestoreOutcome::RestoredBefore { restored_at, state_time }
+    RestoreOutcome::RestoredBefore { restored_at, state_time, trimmed }
 }

@@ -7,7 +7,7 @@
 use super::target::IdentifiedCluster;
 use super::{
     ImportMode, POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome,
-    RestoreStore, RestoreTarget, Selection, TopicPresence, Verification,
+    RestoreStore, RestoreTarget, Selection, TopicPresence, Verification, ranges,
 };
 use crate::backup::BackupName;
 use crate::garbage::RestoreHold;
@@ -70,7 +70,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let usage = self.recent_name_usage(home, new_name).await?;
         let (selection, mut plan, schemas) = self.plan_topic(target, &summary, name, options).await?;
         plan.leap_over_epoch(usage.highest_epoch);
-        if usage.last_topic.is_some() && usage.last_topic != selection.topic_id {
+        if self.may_diverge(&usage, &selection, generation) {
             check_no_consumers(target, new_name).await?;
         }
         self.check_losses(&plan)?;
@@ -110,6 +110,16 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.commit(target, home, selection, plan).await
     }
 
+    /// Whether consumers of the restored name may have read other records than the copy has at the same offsets.
+    fn may_diverge(&self, usage: &NameUsage, selection: &Selection, generation: u32) -> bool {
+        let is_unused_name = usage.last_topic.is_none() && self.params.new_name.is_some();
+        // Branches and clones share topic ids, so an id identifies a log only within this cluster's branch.
+        let is_same_log = usage.last_topic == selection.topic_id
+            && !self.params.is_read_only
+            && selection.is_on_branch_of(generation);
+        !is_unused_name && !is_same_log
+    }
+
     /// Returns what the recent backups in `home` record for topics with this `name`.
     async fn recent_name_usage(&self, home: &RestoreStore, name: &str) -> Result<NameUsage, RestoreError> {
         let backups = self.list_backups(home).await?;
@@ -128,14 +138,17 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     ) -> Result<(Selection, RestorePlan, BackupSchemas), RestoreError> {
         let existing = (!self.params.is_read_only).then_some(&summary.topics[..]);
         let live = existing.into_iter().flatten().find(|topic| topic.name == name);
+        // The query precedes the upload, so that records written during the restore do not count as missing.
+        let live_logs = if live.is_some() { target.log_ranges(name).await } else { None };
         let is_saved = live.is_none() || target.back_up(name).await;
         let selection = self.select(options, existing).await?;
         let (mut plan, schemas) = self.plan(&selection, options).await?;
         let is_own_branch = selection.is_on_branch_of(options.generation);
         let is_live = selection.topic_id == live.map(|topic| topic.id);
-        if is_live {
-            let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
-            plan.may_lack_latest_records = !is_saved && !is_exact_backup && !plan.is_cut_everywhere();
+        let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
+        if is_live && is_own_branch && !is_exact_backup && !plan.is_cut_everywhere() {
+            plan.may_lack_latest_records = !is_saved || live_logs.is_none();
+            plan.uncopied = ranges::uncopied(&plan, &live_logs.unwrap_or_default());
         }
         if !is_own_branch && !self.params.is_read_only {
             self.add_denials_of_branch(&selection, &mut plan).await?;
@@ -317,7 +330,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     }
 }
 
-/// Fails if group members still have positions in the deleted topic `name`, which is not the original.
+/// Fails if group members may still have positions in a deleted topic `name`, whose log differs from the copy.
 ///
 /// The copied batches keep their leader epochs, so such a consumer would place the divergence of the two logs at the
 /// end of the copy, and skip restored records.

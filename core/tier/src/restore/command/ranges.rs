@@ -1,0 +1,44 @@
+//! Compares the offsets of a copy with those of a live topic.
+
+use crate::history::CopiedPartition;
+use crate::restore::{CutReason, RestorePlan};
+use highwater_core::ids::Offset;
+use std::ops::Range;
+
+/// Consecutive offsets in one partition of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionRange {
+    /// The partition's index.
+    pub index: usize,
+    pub offsets: Range<Offset>,
+}
+
+impl PartitionRange {
+    fn non_empty(index: usize, offsets: Range<Offset>) -> Option<Self> {
+        (!offsets.is_empty()).then_some(Self { index, offsets })
+    }
+
+    /// Returns the part of the range from `start` on, if there is any.
+    pub(super) fn tail(&self, start: Offset) -> Option<Self> {
+        Self::non_empty(self.index, start.max(self.offsets.start)..self.offsets.end)
+    }
+}
+
+/// Returns the offsets of the `original` that follow the ends of `plan`, except where the requested time ends a log.
+pub(super) fn uncopied(plan: &RestorePlan, original: &[PartitionRange]) -> Vec<PartitionRange> {
+    Vec::from_iter(original.iter().filter_map(|log| {
+        let end = plan.partitions.get(log.index);
+        if end.and_then(|end| end.cut.as_ref()).is_some_and(|cut| cut.reason != CutReason::EndOfStore) {
+            return None;
+        }
+        log.tail(end.and_then(|end| end.saved).map_or(Offset::ZERO, |pointer| pointer.end))
+    }))
+}
+
+/// Returns the `copied` offsets that the `current` logs of the copy no longer have.
+pub(super) fn trimmed(copied: &[CopiedPartition], current: &[PartitionRange]) -> Vec<PartitionRange> {
+    Vec::from_iter(current.iter().filter_map(|log| {
+        let copy = copied.get(log.index)?;
+        PartitionRange::non_empty(log.index, copy.pointer?.start..log.offsets.start.min(copy.original_end))
+    }))
+}
