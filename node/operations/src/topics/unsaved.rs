@@ -3,60 +3,225 @@
 //! Uploads stop at the last stable offset, so an open transaction also holds back the later records of other producers.
 
 use crate::client::Client;
-use crate::offsets::{self, LATEST, PartitionName};
+use crate::offsets::{self, EARLIEST, LATEST, PartitionName};
+use crate::random::random;
 use crate::tiers;
 use highwater_core::replica::Isolation;
+use highwater_core::sorted::SortedMap;
 use highwater_core::text::format_name_list;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::RestoreRequest;
+use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupOverview, BackupRequest};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The longest that the search delays a deletion.
+/// The longest that each step of the search delays a deletion.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How to save the records while their topic still exists.
-pub const REMEDY: &str = "to save them, run `highwater backup now TOPIC` before the deletion; it waits for open \
-    transactions, which `highwater txn list` shows and `highwater txn abort ID` ends";
+/// The interval between queries of an upload's progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The offsets of a backed-up partition from the start of its oldest open transaction to its high watermark.
+/// How to save the records while their topic still exists.
+pub const REMEDY: &str = "to save them, run `highwater backup now TOPIC` before the deletion; it names any obstacle, and \
+    waits for open transactions, which `highwater txn list` shows and `highwater txn abort ID` ends";
+
+/// The reason why records are not in the backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    OpenTransaction,
+    UploadsDisabled,
+    StoreUnavailable,
+    OtherOwner,
+    UploadIncomplete,
+    Unauthorized,
+}
+
+impl Cause {
+    const fn explanation(self) -> &'static str {
+        match self {
+            Self::OpenTransaction => {
+                "the backup ends at a transaction that is open during the deletion, so it also lacks any later \
+                 records of other producers"
+            }
+            Self::UploadsDisabled => "uploads are turned off, for example by remote.log.copy.disable=true",
+            Self::StoreUnavailable => {
+                "the cluster cannot use its object store; see `highwater backup status`"
+            }
+            Self::OtherOwner => "another cluster owns the object store; see `highwater backup reclaim`",
+            Self::UploadIncomplete => "the last upload did not finish in time",
+            Self::Unauthorized => "you lack the permission on the cluster to check the last upload",
+        }
+    }
+}
+
+/// The offsets of a backed-up partition from the first that the backup may lack to the high watermark.
 #[derive(Debug, Serialize)]
 pub struct UnsavedRange {
     #[serde(flatten)]
     pub partition: PartitionName,
     pub first_offset: i64,
     pub last_offset: i64,
+    #[serde(skip)]
+    cause: Cause,
 }
 
-/// Returns the ranges that open transactions keep out of the backup of `topics`. Omits partitions whose leader does not
-/// respond in time, because such a topic must remain deletable.
+/// The offsets of a backed-up partition on its leader.
+struct LogOffsets {
+    partition: PartitionName,
+    start: i64,
+    uploaded_end: i64,
+    stable_end: i64,
+    end: i64,
+}
+
+impl LogOffsets {
+    fn unsaved_from(&self, first_offset: i64, cause: Cause) -> Option<UnsavedRange> {
+        (first_offset < self.end).then(|| UnsavedRange {
+            partition: self.partition.clone(),
+            first_offset,
+            last_offset: self.end - 1,
+            cause,
+        })
+    }
+
+    fn is_upload_enabled(&self, status: &BackupOverview) -> bool {
+        status.topics.iter().any(|topic| topic.name == self.partition.topic && topic.is_upload_enabled)
+    }
+
+    /// Returns the range that an upload cannot save.
+    fn predict(&self, status: &Result<BackupOverview, Cause>) -> Option<UnsavedRange> {
+        match status {
+            Ok(status) if self.is_upload_enabled(status) => {
+                self.unsaved_from(self.stable_end, Cause::OpenTransaction)
+            }
+            Ok(_) => self.unsaved_from(self.uploaded_end, Cause::UploadsDisabled),
+            // The new owner may discard anything that this cluster has uploaded.
+            Err(Cause::OtherOwner) => self.unsaved_from(self.start, Cause::OtherOwner),
+            Err(cause) => self.unsaved_from(self.uploaded_end, *cause),
+        }
+    }
+
+    /// Returns the end of the partition in the newest backup, if an upload should advance it.
+    fn pending_from(&self, status: &BackupOverview) -> Option<i64> {
+        let topic = status.topics.iter().find(|topic| topic.name == self.partition.topic)?;
+        let saved = topic.backup_ends.get(usize::try_from(self.partition.partition.0).ok()?)?;
+        let saved_end = saved.map_or(self.start, |(end, _)| end.0.max(self.start));
+        (topic.is_upload_enabled && saved_end < self.stable_end).then_some(saved_end)
+    }
+}
+
+/// Predicts the ranges that the last backup of `topics` will lack. Omits partitions whose leader does not respond in
+/// time, because such a topic must remain deletable.
 pub async fn find(cluster: &Client, topics: &[String]) -> Vec<UnsavedRange> {
-    timeout(SEARCH_TIMEOUT, query(cluster, topics)).await.ok().flatten().unwrap_or_default()
+    let Ok(Some(logs)) = timeout(SEARCH_TIMEOUT, query_logs(cluster, topics)).await else {
+        return Vec::new();
+    };
+    let status = query_status(cluster).await;
+    logs.iter().filter_map(|log| log.predict(&status)).collect()
 }
 
-async fn query(cluster: &Client, topics: &[String]) -> Option<Vec<UnsavedRange>> {
-    let backed_up = Vec::from_iter(tiers::of_topics(cluster, topics).await.into_keys());
+/// Like [`find`], but first backs up the pending records, and so also finds the failures that only an upload reveals.
+pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> Vec<UnsavedRange> {
+    let Ok(Some(logs)) = timeout(SEARCH_TIMEOUT, query_logs(cluster, topics)).await else {
+        return Vec::new();
+    };
+    let mut status = query_status(cluster).await;
+    let mut failure = None;
+    if status.as_ref().is_ok_and(|status| logs.iter().any(|log| log.pending_from(status).is_some())) {
+        failure = timeout(SEARCH_TIMEOUT, back_up(cluster, topics)).await.ok().and_then(Result::err);
+        status = query_status(cluster).await;
+    }
+    Vec::from_iter(logs.iter().filter_map(|log| {
+        match status.as_ref().ok().and_then(|status| log.pending_from(status)) {
+            Some(offset) => log.unsaved_from(offset, failure.unwrap_or(Cause::UploadIncomplete)),
+            None => log.predict(&status),
+        }
+    }))
+}
+
+/// Returns `None` if no partition is backed up, or a query fails.
+async fn query_logs(cluster: &Client, topics: &[String]) -> Option<Vec<LogOffsets>> {
+    let tiers = tiers::of_topics(cluster, topics).await;
+    if tiers.is_empty() {
+        return None;
+    }
+    let backed_up = Vec::from_iter(tiers.keys().cloned());
+    let starts = offsets::list(cluster, &backed_up, EARLIEST).await.ok()?;
     // In the opposite order, a record appended between the queries would look like an open transaction.
     let ends = offsets::list(cluster, &backed_up, LATEST).await.ok()?;
     let stable_ends =
         offsets::list_readable(cluster, &backed_up, LATEST, Isolation::ReadCommitted).await.ok()?;
-    let ranges = stable_ends.into_iter().filter_map(|(partition, first_offset)| {
-        let last_offset = *ends.get(&partition)? - 1;
-        (first_offset <= last_offset).then_some(UnsavedRange { partition, first_offset, last_offset })
+    let logs = tiers.into_iter().filter_map(|(partition, tiers)| {
+        let start = *starts.get(&partition)?;
+        Some(LogOffsets {
+            start,
+            uploaded_end: tiers.store_end_offset.map_or(start, |end| end.max(start)),
+            stable_end: *stable_ends.get(&partition)?,
+            end: *ends.get(&partition)?,
+            partition,
+        })
     });
-    Some(ranges.collect())
+    Some(logs.collect())
+}
+
+/// Returns the state of the backups, or the reason why the cluster may be unable to write another.
+async fn query_status(cluster: &Client) -> Result<BackupOverview, Cause> {
+    let BackupControlReply::Status(status) = send(cluster, &BackupControlRequest::Status).await? else {
+        return Err(Cause::StoreUnavailable);
+    };
+    // The controller notices a takeover only at its next periodic check.
+    let owner_query = BackupControlRequest::Reclaim { expected_generation: None, execute: false };
+    if let Ok(BackupControlReply::Owner(owner)) = send(cluster, &owner_query).await
+        && owner.marker.is_some()
+        && !owner.is_owned
+    {
+        return Err(Cause::OtherOwner);
+    }
+    if status.may_write && status.fault.is_none() { Ok(status) } else { Err(Cause::StoreUnavailable) }
+}
+
+async fn back_up(cluster: &Client, topics: &[String]) -> Result<(), Cause> {
+    let id = u64::from_le_bytes(random().map_err(|_| Cause::UploadIncomplete)?);
+    let request = BackupControlRequest::BackUp(BackupRequest {
+        id,
+        topics: topics.to_vec(),
+        ..BackupRequest::default()
+    });
+    while let BackupControlReply::InProgress(_) = send(cluster, &request).await? {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+async fn send(cluster: &Client, command: &BackupControlRequest) -> Result<BackupControlReply, Cause> {
+    let request = RestoreRequest {
+        restoration: command.encode(),
+        validate_only: *command == BackupControlRequest::Status,
+    };
+    let sending = async { cluster.any().await?.restore(&request).await };
+    let Ok(Ok(response)) = timeout(SEARCH_TIMEOUT, sending).await else {
+        return Err(Cause::StoreUnavailable);
+    };
+    if response.error_code == ErrorCode::ClusterAuthorizationFailed {
+        return Err(Cause::Unauthorized);
+    }
+    BackupControlReply::decode(&response.survey).ok_or(Cause::StoreUnavailable)
 }
 
 /// Describes the loss of `ranges`, if there are any.
 pub fn describe(ranges: &[UnsavedRange]) -> Option<String> {
-    let name = |range: &UnsavedRange| {
-        format!("{} (offsets {} to {})", range.partition, range.first_offset, range.last_offset)
-    };
-    let names = Vec::from_iter(ranges.iter().map(name));
-    (!names.is_empty()).then(|| {
-        format!(
-            "no restore will bring back {}: the backup ends at a transaction that is open during the deletion, so it \
-             also lacks any later records of other producers",
-            format_name_list(&names)
-        )
-    })
+    let mut by_cause: SortedMap<Cause, Vec<String>> = SortedMap::new();
+    for UnsavedRange { partition, first_offset, last_offset, cause } in ranges {
+        by_cause
+            .entry(*cause)
+            .or_default()
+            .push(format!("{partition} (offsets {first_offset} to {last_offset})"));
+    }
+    let losses = Vec::from_iter(by_cause.into_iter().map(|(cause, names)| {
+        let is_certain = matches!(cause, Cause::OpenTransaction | Cause::UploadsDisabled);
+        let verdict = if is_certain { "no restore will bring back" } else { "a restore may not bring back" };
+        format!("{verdict} {}: {}", format_name_list(&names), cause.explanation())
+    }));
+    (!losses.is_empty()).then(|| losses.join("; "))
 }

@@ -145,11 +145,14 @@ async fn back_up(
         let gaps = run_backup(client, request, reason).await?;
         check_missing(&gaps.missing)?;
         not_reuploaded.extend(partitions_with(&gaps, UploadShortfall::DiskLacksRecords));
-        let mut after = status(client, &args.topics).await?;
+        let mut after = status_with_owner(client, &args.topics).await?;
         after.topics.retain(|topic| before.topics.iter().any(|known| known.name == topic.name));
         // Another controller may have sent the status, and would not know of the gaps yet.
         after.lost_ranges.clone_from(&gaps.lost_ranges);
         let report = Report::of(&after, &target_ranges);
+        if after.backups.is_empty() {
+            report.check_store()?;
+        }
         let short = report.topics.iter().filter(|row| row.is_uploaded && row.unsaved_records != Some(0));
         let lacking = Vec::from_iter(short.map(|row| row.topic.clone()));
         if lacking.is_empty() {

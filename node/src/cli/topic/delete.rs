@@ -42,11 +42,12 @@ struct DeletionReport<'a> {
 pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
     let mode = args.dry_run.mode();
     let (outcome, failures, mut not_backed_up) = args.connect.run(|cluster| async move {
-        let not_backed_up = unsaved::find(&cluster, &args.topics).await;
         if mode.is_dry_run() {
+            let not_backed_up = unsaved::find(&cluster, &args.topics).await;
             let missing = if args.if_exists { IfMissing::Skip } else { IfMissing::Fail };
             return Ok((preview(&cluster, &args.topics, missing).await?, Vec::new(), not_backed_up));
         }
+        let not_backed_up = unsaved::find_after_upload(&cluster, &args.topics).await;
         let affected = unsaved_offsets::affected_topics(&cluster).await;
         let (outcome, failures) = delete(&cluster, &args.topics, args.if_exists).await?;
         if let Some(warning) = unsaved_offsets::warning(&affected, &outcome.deleted) {

@@ -71,11 +71,12 @@ fn status_names_a_new_owner_and_reclaim_names_the_records_that_it_abandons() {
     }
     let owner: Value =
         serde_json::from_str(&fixture.run_ok(&address(&rival), "backup reclaim --json")).unwrap();
-    for args in ["backup status", "backup now --dry-run"] {
+    for args in ["backup status", "backup now --dry-run", "backup now"] {
         let output = assert_output(run(args), 1, &[owner["cluster_id"].as_str().unwrap(), "backup reclaim"]);
         assert!(!output.contains("backup now"), "{output}");
     }
 
+    assert_output(run("topic delete orders --dry-run"), 0, &["offsets 0 to 9", "another cluster"]);
     assert_output(run("backup reclaim --execute"), 1, &["still renews the lease", "of orders"]);
     let result = assert_output(run("backup reclaim --execute --force"), 0, &["of orders", "old branch"]);
     let rescue = result.split('`').find_map(|part| part.strip_prefix("highwater restore ")).unwrap();
@@ -124,4 +125,41 @@ fn unsetting_does_not_warn_if_the_node_was_started_with_backups() {
     let broker = start_with_orders(&fixture);
     fixture.run_ok(&address(&broker), "config set highwater.tiering.backup=true");
     assert_eq!(fixture.run(&address(&broker), "config unset highwater.tiering.backup").2, "");
+}
+
+#[test]
+fn copies_and_deletions_name_the_records_behind_paused_uploads() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    let run = |args| fixture.run(&address(&broker), args);
+    fixture.run_all(&address(&broker), &["topic alter orders -c remote.log.copy.disable=true", PRODUCE]);
+    let (copy, range) = ("restore URL --topic orders --as copy", "orders-0 (offsets 10 to 19)");
+    assert_output(run(copy), 0, &[range]);
+    assert_output(run(copy), 1, &["lacks records"]);
+    for args in ["topic delete orders --dry-run", "topic delete orders"] {
+        assert_output(run(args), 0, &[range, "remote.log.copy.disable"]);
+    }
+    assert_output(run("restore URL --topic orders"), 0, &["ends before offset 10 of orders-0"]);
+}
+
+#[test]
+fn a_deletion_names_the_records_that_an_unavailable_store_lacks() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    fixture.run_ok(&address(&broker), PRODUCE);
+    let store = fixture.dir.path().join("store");
+    std::fs::rename(&store, store.with_extension("moved")).unwrap();
+    std::fs::write(&store, "").unwrap();
+    for args in ["topic delete orders --dry-run", "topic delete orders"] {
+        assert_output(fixture.run(&address(&broker), args), 0, &["orders-0 (offsets 10 to 19)"]);
+    }
+}
+
+#[test]
+fn a_repeated_restore_names_trimmed_records() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    let copy = "restore URL --topic orders --as copy";
+    fixture.run_all(&address(&broker), &[copy, "topic trim copy:0 --before-offset 4 --execute"]);
+    assert_output(fixture.run(&address(&broker), copy), 0, &["removed copy-0 (offsets 0 to 3)"]);
 }
