@@ -5,7 +5,7 @@
 pub enum Decision {
     /// The target allows access that the source does not.
     Acls,
-    /// A group's offsets come from a deleted copy, and may be those of a trial.
+    /// A group's offsets in the target are ahead of the source's, and may be those of a trial.
     Offsets,
     /// No mirror copies the source's schema registry.
     Schemas,

@@ -37,6 +37,12 @@ pub(crate) const REGISTRY_TOPIC_UNUSED: &str =
 pub(crate) const SCHEMAS_MISSING: &str =
     "--schemas none has left it so, and records that use it may not decode here.";
 
+/// The start of the finding for a topic to which the source denies all writes.
+pub(crate) const SOURCE_FENCED: &str = "an ACL denies all writes at the source, and is not copied.";
+
+/// The start of the finding for a copied ACL that blocks a producer.
+pub(crate) const WRITES_DENIED: &str = "This copied ACL denies writes here, too: ";
+
 /// How a difference between a mirror's source and target clusters affects a migration. The variants are ordered
 /// by increasing severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -116,6 +122,25 @@ impl MirrorFinding {
         Self { text: text.unwrap_or(&self.text).to_owned(), ..self }
     }
 
+    /// Returns this finding as it applies once all its topics are writable, when nothing is left to decide.
+    pub fn after_promotion(mut self) -> Self {
+        if self.is_uncopied_registry() {
+            self.text
+                .push_str(" After the last promotion, use `highwater schema import --from URL` instead.");
+        }
+        self.without_decision()
+    }
+
+    /// Whether this finding says that the source denies all writes to its topics.
+    pub fn is_source_fenced(&self) -> bool {
+        self.text.starts_with(SOURCE_FENCED)
+    }
+
+    /// Whether this finding names a copied ACL that blocks a producer in the target.
+    pub fn is_write_denied(&self) -> bool {
+        self.text.starts_with(WRITES_DENIED)
+    }
+
     /// Whether this finding names selected topics that belong to another mirror of the same source.
     pub fn is_in_other_mirror(&self) -> bool {
         self.verdict == FindingVerdict::Excluded && self.text.ends_with(IN_OTHER_MIRROR)
@@ -146,7 +171,7 @@ impl MirrorFinding {
         let mut sentences = self.text.split_inclusive(". ");
         let first = sentences.next();
         let text = String::from_iter(first.into_iter().chain(sentences.filter(is_applicable)));
-        Self { text: text.trim_end().to_owned(), ..self }.without_decision()
+        Self { text: text.trim_end().to_owned(), ..self }.after_promotion()
     }
 
     /// Whether this finding names selected topics that a deleted mirror has made writable.
@@ -161,7 +186,7 @@ impl MirrorFinding {
 
     /// Whether this finding says that the source has a schema registry which the mirror does not copy.
     pub fn is_uncopied_registry(&self) -> bool {
-        self.text == REGISTRY_NOT_COPIED || self.text == REGISTRY_TOPIC_UNUSED
+        self.text.starts_with(REGISTRY_NOT_COPIED) || self.text.starts_with(REGISTRY_TOPIC_UNUSED)
     }
 
     /// Restricts the finding to the topics that `is_selected` accepts. Returns `None` if no affected topic

@@ -5,6 +5,7 @@
 //! active on that topic in the target. From then on the mirror only checks whether the group's offsets in the
 //! target may be wrong. The active controller calls `TargetOffsets::compare` periodically.
 
+use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
 use crate::promotion::is_earlier_stage;
@@ -86,6 +87,19 @@ struct TrackedOffsets {
     /// already writable in the target and the group had no members at the source. Reset when the group has
     /// members there.
     late_commits: u8,
+    had_source_members: bool,
+    presence: SourcePresence,
+}
+
+/// Whether a group with its own offsets in the target was last seen running at the source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum SourcePresence {
+    #[default]
+    None,
+    /// It has members only at the source, and had none there at the last comparison.
+    Rejoined,
+    /// It has had members only at the source, and has not worked in the target since.
+    LastSeen,
 }
 
 /// How one group's offsets in one topic have changed, in source and target, since the mirror last compared
@@ -98,6 +112,7 @@ struct GroupActivity {
     /// a member that left.
     is_committing_without_members: bool,
     target_change: TargetOffsetChange,
+    presence: SourcePresence,
 }
 
 /// How a group's offsets in the target have changed since the last comparison.
@@ -121,13 +136,26 @@ impl GroupOffsetTracker {
 
     /// Stores a group's current source and target offsets in one topic, and returns how they changed since the
     /// last comparison. The first call for a group and topic reports no change.
-    fn observe(&mut self, pair: &GroupTopicOffsets<'_>) -> GroupActivity {
+    fn observe(&mut self, pair: &GroupTopicOffsets<'_>, has_target_members: bool) -> GroupActivity {
         let by_topic = self.0.entry(pair.group.id.clone()).or_default();
         let target = pair.target.is_active_locally.then(|| pair.target.offsets.clone());
+        let is_idle_in_copy = target.is_some() && !has_target_members && !pair.is_writable();
         let Some(before) = by_topic.get_mut(&pair.topic_id) else {
+            let had_source_members = pair.group.has_members;
+            let presence = if is_idle_in_copy && had_source_members {
+                SourcePresence::LastSeen
+            } else {
+                SourcePresence::None
+            };
             by_topic.insert(
                 pair.topic_id,
-                TrackedOffsets { source: pair.committed.clone(), target, late_commits: 0 },
+                TrackedOffsets {
+                    source: pair.committed.clone(),
+                    target,
+                    late_commits: 0,
+                    had_source_members,
+                    presence,
+                },
             );
             return GroupActivity::default();
         };
@@ -154,6 +182,7 @@ impl GroupOffsetTracker {
         // entries are kept.
         before.source.extend(pair.committed.clone());
         before.target = target;
+        before.observe_members(pair.group.has_members, is_idle_in_copy, target_change);
         if pair.group.has_members {
             before.late_commits = 0;
         } else if has_committed_at_source && pair.is_writable() {
@@ -163,7 +192,27 @@ impl GroupOffsetTracker {
             has_committed_at_source,
             is_committing_without_members: before.late_commits > 1 && !pair.committed.is_empty(),
             target_change,
+            presence: before.presence,
         }
+    }
+}
+
+impl TrackedOffsets {
+    fn observe_members(
+        &mut self,
+        has_source_members: bool,
+        is_idle_in_copy: bool,
+        change: TargetOffsetChange,
+    ) {
+        let is_remembered = self.presence != SourcePresence::None && change == TargetOffsetChange::Unchanged;
+        self.presence = if is_idle_in_copy && has_source_members && !self.had_source_members {
+            SourcePresence::Rejoined
+        } else if is_idle_in_copy && (has_source_members || is_remembered) {
+            SourcePresence::LastSeen
+        } else {
+            SourcePresence::None
+        };
+        self.had_source_members = has_source_members;
     }
 }
 
@@ -183,6 +232,9 @@ impl GroupActivity {
         match (before, self.target_change) {
             (_, TargetOffsetChange::Rewound) if !self.has_committed_at_source => None,
             (Some(OffsetConflict::Returned | OffsetConflict::Truncated), _) => before,
+            (_, TargetOffsetChange::Unchanged) if self.presence == SourcePresence::Rejoined => {
+                Some(OffsetConflict::Returned)
+            }
             (_, TargetOffsetChange::Advanced) if !self.has_committed_at_source => None,
             _ if !self.has_committed_at_source => before,
             // The group moved to the target right after its last commit at the source.
@@ -281,7 +333,8 @@ impl<'a> TargetOffsets<'a> {
             }
             let mut changed = Vec::new();
             for pair in &pairs {
-                let activity = tracker.observe(pair);
+                let activity =
+                    tracker.observe(pair, self.groups.get(&group.id).is_some_and(|it| it.has_members));
                 if pair.target.is_active_locally {
                     if let Some(conflict) = conflict_from_history(*self, group, pair.topic_id, &returned) {
                         comparison
@@ -547,7 +600,7 @@ impl<'a> TargetOffsets<'a> {
             && !has_members
             && let Some(note) = self.trial_note(pair)
         {
-            note
+            if activity.presence == SourcePresence::None { note } else { note.needing(Decision::Offsets) }
         } else {
             return;
         };

@@ -47,7 +47,8 @@ pub fn findings_for_groups(
         };
         let verdict =
             if state == SavedOffsetsState::Pending { pending_verdict } else { FindingVerdict::Note };
-        let finding = MirrorFinding::for_topic(verdict, &topic.name, describe(image, key, saved, state));
+        let finding =
+            MirrorFinding::for_topic(verdict, &topic.name, describe(image, mirror, key, saved, state));
         let may_skip_records = matches!(state, SavedOffsetsState::Pending | SavedOffsetsState::Restored)
             && is_copying(image, topic)
             && !offsets_ahead(image, key, saved).is_empty();
@@ -94,6 +95,26 @@ fn forget_remedy(cluster_id: &str, group: &str) -> String {
     format!("After a trial, `highwater mirror forget {cluster_id} --group {group} --execute` discards them.")
 }
 
+/// The restore may happen before the operator reads this, and `forget` then fails.
+fn pending_remedy(
+    image: &MetadataImage,
+    mirror: &str,
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+) -> String {
+    let SavedOffsetsKey { cluster_id, group, .. } = key;
+    let has_source_offsets = offsets_left_at_source(image, key).is_some_and(|it| !it.offsets.is_empty());
+    let command = if has_source_offsets && !saved.is_share {
+        format!("mirror attach {mirror} {group} --execute")
+    } else {
+        format!("group delete-offsets {group} --topic {}", saved.topic)
+    };
+    format!(
+        "After a trial, `highwater {command}` then gives it the source's offsets. Only before the copy catches up, \
+         `highwater mirror forget {cluster_id} --group {group} --execute` discards them."
+    )
+}
+
 /// Restored offsets are no longer saved ones: they are the group's committed offsets.
 fn restored_remedy(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> String {
     let group = &key.group;
@@ -126,6 +147,7 @@ fn list_offsets(introduction: &str, saved: &SavedOffsets) -> String {
 
 fn describe(
     image: &MetadataImage,
+    mirror: &str,
     key: &SavedOffsetsKey,
     saved: &SavedOffsets,
     state: SavedOffsetsState,
@@ -134,7 +156,7 @@ fn describe(
     let offsets = list_offsets("They were", saved);
     let reason = match state {
         SavedOffsetsState::Pending => {
-            let remedy = forget_remedy(&key.cluster_id, group);
+            let remedy = pending_remedy(image, mirror, key, saved);
             return format!(
                 "the group {group} {RESTORE_PENDING}, unless it has returned to the source. {remedy}"
             );

@@ -77,6 +77,16 @@ impl MirrorService {
         let selection = MirrorSelection::compile(mirror, options)?;
         let catalog = self.read_new_source(image, name, mirror, &selection).await?;
         mirror.cluster_id.clone_from(&catalog.cluster_id);
+        if let Some(url) = &mirror.schemas_url
+            && image.mirrors().get(name).is_some_and(|it| it.schemas_url != mirror.schemas_url)
+            && !crate::schemas::should_copy_schemas(image, name)
+            && catalog.topics.iter().all(|topic| image.topic(&topic.name).is_some())
+        {
+            return Err(MirrorRejection::invalid(format!(
+                "Nothing is changed, because a mirror copies no schemas once all its topics are writable. \
+                 `highwater schema import --from {url}` copies them."
+            )));
+        }
         Ok((catalog, self.narrowing_notes(image, name, &selection)))
     }
 

@@ -9,7 +9,7 @@ use crate::source::request_timeout;
 use crate::{MirrorRun, MirrorService};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
-use highwater_core::metadata::Mirror;
+use highwater_core::metadata::{MetadataImage, Mirror};
 use highwater_core::sync::Mutex;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::decode_client_settings;
@@ -169,7 +169,7 @@ pub(crate) async fn wait_for_copy_after(mirrors: &MirrorService, run: &MirrorRun
     // Changing a mirror replaces its run, and only the new run copies.
     while let Some(run) = mirrors.find_run(&run.name)
         && mirrors.host.is_active_controller()
-        && should_copy_schemas(mirrors, &run)
+        && should_copy_schemas(&mirrors.host.image(), &run.name)
         && request_copy_after(&run, time).is_some()
         && run.schemas.state.lock().failure.is_none()
     {
@@ -177,19 +177,18 @@ pub(crate) async fn wait_for_copy_after(mirrors: &MirrorService, run: &MirrorRun
     }
 }
 
-/// Whether the mirror `run` must still copy schemas from the source's registry. This is true in three cases:
+/// Whether the named mirror must still copy schemas from the source's registry. This is true in three cases:
 ///
 /// - The mirror has no topics yet.
 /// - One of its topics is not writable on the target yet.
 /// - Another mirror of the same source has such a topic, and copies no registry itself.
-fn should_copy_schemas(mirrors: &MirrorService, run: &MirrorRun) -> bool {
-    let image = mirrors.host.image();
+pub(crate) fn should_copy_schemas(image: &MetadataImage, mirror: &str) -> bool {
     let all_mirrors = image.mirrors();
     let has_copies = |name: &str| all_mirrors.topics_of(name).any(|(_, copy)| !copy.phase.is_writable());
     let relies_on_this =
         |name: &str| all_mirrors.get(name).is_some_and(|it| it.schemas_url.is_none()) && has_copies(name);
-    let has_no_topic = all_mirrors.topics_of(&run.name).next().is_none();
-    has_no_topic || has_copies(&run.name) || all_mirrors.siblings(&run.name).any(relies_on_this)
+    let has_no_topic = all_mirrors.topics_of(mirror).next().is_none();
+    has_no_topic || has_copies(mirror) || all_mirrors.siblings(mirror).any(relies_on_this)
 }
 
 /// Requests a full copy of the source's schema registry that starts after `time`, so that the target has the
@@ -307,7 +306,7 @@ async fn run_round(
 fn can_copy_now(mirrors: &MirrorService, run: &MirrorRun) -> bool {
     let image = mirrors.host.image();
     image.mirrors().get(&run.name).is_some_and(|it| !it.is_paused || run.schemas.state.lock().is_requested())
-        && should_copy_schemas(mirrors, run)
+        && should_copy_schemas(&image, &run.name)
 }
 
 #[cfg(test)]

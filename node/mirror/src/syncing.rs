@@ -244,19 +244,21 @@ fn missed_record_findings(
     name: &str,
     reports: &PartitionReports,
 ) -> Vec<MirrorFinding> {
-    let text = format!(
-        "the source deleted records before they were copied. `highwater mirror resume {name} --accept-missed` ends this note."
-    );
-    let mut topics = plan::mirrored_topics(image, name);
-    topics.retain(|(topic, _)| {
-        plan::missed_offsets(image, topic, reports).iter().any(|missed| missed.count > 0)
-    });
-    topics
-        .iter()
-        .map(|(topic, _)| {
-            MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, &text).needing(Decision::Gaps)
-        })
-        .collect()
+    let mut findings = Vec::new();
+    for (topic, _) in plan::mirrored_topics(image, name) {
+        let count: i64 = plan::missed_offsets(image, topic, reports).iter().map(|missed| missed.count).sum();
+        if count > 0 {
+            let text = format!(
+                "the source deleted records before they were copied. Missed offsets: {count}. \
+                 `highwater mirror resume {name} {} --accept-missed` ends this note.",
+                topic.name
+            );
+            findings.push(
+                MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text).needing(Decision::Gaps),
+            );
+        }
+    }
+    findings
 }
 
 async fn check_late_writes(

@@ -10,7 +10,7 @@ use super::consumers::MigratedConsumers;
 use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::decision::Decision;
-use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::finding::{FindingVerdict, MirrorFinding, SOURCE_FENCED, WRITES_DENIED};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use crate::selection::MirrorSelection;
 use highwater_core::metadata::{CopiedRule, Record};
@@ -383,10 +383,13 @@ impl SyncDraft<'_> {
             return narrowed;
         }
         let spans_stages = topics.is_used_after_migration(acl);
+        let covers_unrelated = !topics.covered_by(acl, TopicOrigin::Unrelated).is_empty();
         for origin in [TopicOrigin::Planned, TopicOrigin::Copied, TopicOrigin::Promoted] {
             let is_needed = origin == TopicOrigin::Planned || (origin == TopicOrigin::Copied && spans_stages);
             let parts = topics.covered_by(acl, origin).into_iter().map(|topic| narrow_to_topic(acl, topic));
             narrowed.extend(parts.filter(|part| {
+                let is_new_copy = origin == TopicOrigin::Copied && self.image().topic(&part.name).is_none();
+                let is_needed = is_needed || (is_new_copy && (covers_unrelated || !is_write_denial(acl)));
                 self.image().security().acls.contains(part)
                     || (is_needed && !consumers.is_any_blocked_by(part))
             }));
@@ -396,13 +399,15 @@ impl SyncDraft<'_> {
 
     /// Reports an ACL that denies all writes to `topic`. Unless `promote --fence` has created it, it may be policy.
     fn fence_finding(&self, topic: &str) -> MirrorFinding {
-        let text = "an ACL denies all writes at the source, and is not copied.";
         let copy = self.image().topic(topic).and_then(|it| self.image().mirrors().topic(it.id));
         if copy.is_none_or(|copy| copy.is_fenced || copy.phase.is_writable()) {
-            return MirrorFinding::for_topic(FindingVerdict::Note, topic, text);
+            return MirrorFinding::for_topic(FindingVerdict::Note, topic, SOURCE_FENCED);
         }
         let text = format!(
-            "{text} `highwater acl deny --user '*' --operation write --topic {topic}` keeps it read-only here."
+            "{SOURCE_FENCED} If an earlier `promote --fence` left it, accept it to move the producers here, or remove \
+             it to restart them there: {}. Only if nobody may write in either cluster, run \
+             `highwater acl deny --user '*' --operation write --topic {topic}` here.",
+            super::unfence_command(self.mirror, &[topic])
         );
         MirrorFinding::for_topic(FindingVerdict::Note, topic, text).needing(Decision::Acls)
     }
@@ -435,7 +440,7 @@ impl SyncDraft<'_> {
                 } else {
                     ""
                 };
-                let sentence = format!("This copied ACL denies writes here, too: {denial}.{remedy}");
+                let sentence = format!("{WRITES_DENIED}{denial}.{remedy}");
                 self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(covered));
             }
         }

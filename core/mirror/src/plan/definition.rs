@@ -149,11 +149,19 @@ pub fn deletion_notes(image: &MetadataImage, name: &str) -> Vec<String> {
         let topics = Vec::from_iter(fenced.iter().map(|(topic, _)| &*topic.name));
         notes.push(format!(
             "An unfinished `promote --fence` may still deny all writes at the source to {}. Remove its ACLs there \
-             before you restart the producers: `kafka-acls.sh --bootstrap-server {} --remove --deny-principal \
-             'User:*' --operation Write --topic {}`.",
-            format_name_list(&topics), mirror.bootstrap, topics.join(" --topic ")));
+             before you restart the producers: {}.",
+            format_name_list(&topics), unfence_command(mirror, &topics)));
     }
     notes
+}
+
+/// Returns the quoted command that removes the ACLs of `promote --fence` at the source.
+pub fn unfence_command(mirror: &Mirror, topics: &[&str]) -> String {
+    format!(
+        "`kafka-acls.sh --bootstrap-server {} --remove --deny-principal 'User:*' --operation Write --topic {}`",
+        mirror.bootstrap,
+        topics.join(" --topic ")
+    )
 }
 
 /// Returns the refusal to delete a mirror that still copies the listed `topics`.

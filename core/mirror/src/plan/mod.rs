@@ -18,7 +18,7 @@ pub use cutover::{expire_cutover, fail_over, promote, promotion_scope, start_fai
 pub use defaults::preserve_defaults;
 pub use definition::{
     DELETED_TOPICS_PREFIX, check_definition, create, delete, deletion_notes, set_options,
-    still_copying_rejection,
+    still_copying_rejection, unfence_command,
 };
 pub use follow::{NEW_TOPICS_MAX, REGISTRY_TOPIC, follow};
 pub(crate) use history::source_record;

@@ -8,10 +8,11 @@ use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
 use highwater_core::metadata::MirrorPhase;
+use highwater_mirror::decision::Decision;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::{
-    DELETED_TOPICS_PREFIX, HISTORY_SAVED_PREFIX, format_name_list, still_copying_rejection,
+    DELETED_TOPICS_PREFIX, HISTORY_SAVED_PREFIX, format_name_list, still_copying_rejection, unfence_command,
 };
 use highwater_mirror::saved_offsets::SAVED_GROUPS_PREFIX;
 use highwater_mirror::selection::MirrorSelection;
@@ -131,6 +132,11 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             let notes = controller::notes(controller::send(&client, &command).await?)?;
             found.notes.extend(notes.into_iter().filter(|note| !note.starts_with(DELETED_TOPICS_PREFIX)));
         }
+        if let Some(status) = known {
+            let is_rolled_back =
+                |topic: &str| kept_topics.is_empty() || deleted_topics.iter().any(|it| it == topic);
+            found.notes.extend(blocked_client_notes(status, is_rolled_back, &found.notes));
+        }
         let stranded = compared.and_then(|status| stranded_groups_note(&status, &all, &found.notes));
         found.notes.extend(stranded);
         drop_superseded_loss(&mut found.notes);
@@ -147,6 +153,33 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         note("nothing is deleted yet; --execute does it");
     }
     Ok(())
+}
+
+/// Says where the source still blocks the clients of rolled-back topics, unless the `reported` notes do.
+fn blocked_client_notes(
+    status: &MirrorStatus,
+    is_rolled_back: impl Fn(&str) -> bool,
+    reported: &[String],
+) -> Vec<String> {
+    let (fences, others): (Vec<_>, Vec<_>) = status
+        .findings()
+        .iter()
+        .filter_map(|finding| finding.restricted_to(&is_rolled_back))
+        .partition(MirrorFinding::is_source_fenced);
+    let fenced = Vec::from_iter(fences.iter().flat_map(|it| &it.topics).map(String::as_str));
+    let command = unfence_command(&status.mirror, &fenced);
+    let mut notes = Vec::new();
+    if !fenced.is_empty() && !reported.iter().any(|note| note.contains(&command)) {
+        notes.push(format!(
+            "The source still denies all writes to {}. Where `promote --fence` did that and the producers return to \
+             the source, remove its ACLs there: {command}.", format_name_list(&fenced)));
+    }
+    if others.iter().any(|it| !it.topics.is_empty() && it.decision() == Some(Decision::Acls)) {
+        let note = "The source blocks clients that have access here. If that was meant to move them, undo it there \
+                    first, because a new mirror copies it as the source's policy.";
+        notes.push(note.to_owned());
+    }
+    notes
 }
 
 /// Names the unmoved groups whose offsets no other mirror copies. Another mirror takes over only if the controller's

@@ -132,7 +132,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         });
         findings.extend(registry_notes(&before.mirror));
         let undecided = args.accepted.undecided(&before, &findings);
-        let findings = Vec::from_iter(findings.into_iter().map(MirrorFinding::without_decision));
+        let findings = Vec::from_iter(findings.into_iter().map(MirrorFinding::after_promotion));
         let keeps_longer = before.mirror.has_local_retention;
         let has_gap = |it: &PartitionStatus| {
             it.report
@@ -181,6 +181,8 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         }
         text += &if promoted.is_empty() {
             format!("mirror {mirror} has no topic to promote\n")
+        } else if findings.iter().any(MirrorFinding::is_write_denied) {
+            "producers can write here now, except those that the ACLs below deny\n".to_owned()
         } else {
             "producers can write here now\n".to_owned()
         };

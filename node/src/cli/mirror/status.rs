@@ -1,6 +1,6 @@
 //! `highwater mirror status`
 
-use super::findings::FindingsReport;
+use super::findings::{FindingsReport, drop_past_decisions};
 use super::values::{moment, span};
 use super::{controller, lines, or_unknown, wait};
 use clap::Args;
@@ -58,6 +58,12 @@ pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
             for view in &mut views {
                 *view = wait::until_current(&client, &scope(&view.name)).await?;
             }
+        }
+        for view in &mut views {
+            drop_past_decisions(
+                &mut view.findings,
+                view.topics.iter().map(|it| (&it.name, it.state.is_writable())),
+            );
         }
         Ok(views)
     })?;

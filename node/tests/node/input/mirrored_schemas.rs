@@ -267,4 +267,8 @@ fn a_promotion_without_the_registry_does_not_claim_to_be_complete() {
             .ok()
             .contains("this mirror copies no schemas: orders")
     );
+    target
+        .run(&format!("mirror create old --schemas {} --wait", url(&source)))
+        .assert_exit(1, &["schema import"]);
+    assert!(target.run("mirror verify old").ok().contains("schema import"));
 }

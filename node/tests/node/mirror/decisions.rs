@@ -67,7 +67,7 @@ fn restored_offsets_need_a_decision_until_the_group_commits() {
         new.mirror(old);
         commit(new, 6);
         new.run_ok("mirror delete old --delete-topics --execute");
-        new.mirror(old);
+        assert!(new.mirror(old).contains("mirror attach old billing --execute"));
         new.assert_output("mirror promote old", 1, "--accept offsets");
         new.run_ok("mirror promote old --accept offsets");
         let reset = "group reset-offsets billing --topic orders:0 --to-offset 2 --execute";
@@ -114,5 +114,63 @@ fn commands_account_for_the_other_mirrors_of_the_source() {
         new.assert_output(&create, 1, "orders: the mirror old has it");
         new.run_ok("mirror promote old");
         assert!(!new.run_ok("mirror delete old").contains("no longer follow"));
+    });
+}
+
+#[test]
+fn a_group_that_ran_at_the_source_after_a_trial_blocks_the_promotion() {
+    for has_rejoined in [true, false] {
+        with_pair(start_broker, |old, new| {
+            create_orders(old, 2);
+            old.run_ok("topic create quiet --partitions 1");
+            if has_rejoined {
+                new.mirror(old);
+                commit(new, 6);
+                new.run_ok("mirror verify old");
+            }
+            let member = old.spawn("consume quiet --group billing --follow");
+            if !has_rejoined {
+                new.mirror(old);
+                commit(new, 6);
+            }
+            new.until("mirror verify old", "may skip records");
+            drop(member);
+            new.assert_output("mirror promote old", 1, "mirror attach old billing");
+            new.run_ok("mirror attach old billing --execute");
+            new.run_ok("mirror promote old");
+            assert_eq!(committed(new), 2);
+        });
+    }
+}
+
+#[test]
+fn moved_producers_keep_their_access_when_a_promoted_topic_is_copied_again() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create first");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
+        old.run_ok("acl allow --user revoked --operation write --topic first");
+        new.mirror(old);
+        old.run_ok("acl deny --user denied --operation write --topic first");
+        old.run_ok("acl remove --user revoked");
+        new.run_ok("mirror promote old --accept acls");
+        let acls = new.run_ok("acl list");
+        new.run_ok("topic delete first");
+        new.mirror(old);
+        assert_eq!(new.run_ok("acl list"), acls);
+        assert!(new.assert_output("mirror promote old", 1, "User:denied").contains("User:revoked"));
+        new.assert_output("mirror delete old --delete-topics --execute", 0, "undo it there");
+    });
+}
+
+#[test]
+fn a_rollback_names_the_fence_of_a_completed_promotion() {
+    with_pair(start_with_acls, |old, new| {
+        create_open_topics(old);
+        new.mirror(old);
+        new.run_ok("mirror promote old first --fence");
+        new.run_ok("topic delete first");
+        new.mirror(old);
+        new.assert_output("mirror promote old --fence", 1, "If an earlier `promote --fence` left it");
+        new.assert_output("mirror delete old --delete-topics --execute", 0, "Write --topic first`");
     });
 }

@@ -259,7 +259,7 @@ fn accepted_gaps_and_late_partitions_count_as_missing() {
     old.until_empty("orders");
     old.run_ok("config unset retention.ms --topic orders");
     new.run_ok("mirror resume old");
-    new.until("mirror status", "--accept-missed");
+    new.until("mirror status", "Missed offsets: 5. `highwater mirror resume old orders --accept-missed`");
     new.assert_output("mirror promote old", 1, "--accept gaps");
     new.run_ok("mirror resume old --accept-missed");
     new.assert_output("mirror promote old", 0, "promoted without old records");

@@ -169,6 +169,8 @@ async fn settled_comparison(
             && findings.iter().all(|finding| finding.verdict != FindingVerdict::Pending);
         if is_settled || started.elapsed() >= SETTLE_TIMEOUT {
             findings.extend(unseen);
+            let topics = status.topics.iter().map(|it| (&it.name, it.phase.is_writable()));
+            findings::drop_past_decisions(&mut findings, topics);
             return Ok((status, catalog, findings));
         }
         if let Some(pending) = findings
