@@ -8,11 +8,12 @@ use jiff::civil::Time;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Span, SpanRelativeTo, Timestamp as Instant};
+use std::borrow::Cow;
 use std::time::Duration;
 
 /// Parses a point in time: `2026-11-22`, `2026-11-22T19:30`, `2026-11-22 19:30:05.250+0200`, `1h ago`, `-1h`,
-/// `now`, or `@` followed by a Unix timestamp. An integer of at least 10 digits needs no `@`. A date without a
-/// UTC offset is in UTC.
+/// `now`, or `@` followed by a Unix timestamp. An integer of at least 10 digits needs no `@`, unless it also
+/// spells a date and time, as `202611221930` does. A date without a UTC offset is in UTC.
 pub fn parse(text: &str) -> Result<Timestamp, InputError> {
     parse_at(text, Instant::now())
 }
@@ -76,6 +77,12 @@ fn parse_at(text: &str, now: Instant) -> Result<Timestamp, InputError> {
         return Err(InputError::TimeOfDay(text.to_owned()));
     }
     let is_unix_timestamp = digits.len() >= 10 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    if is_unix_timestamp
+        && !has_at_prefix
+        && let Some(instant) = parse_compact_date_time(digits)
+    {
+        return Err(InputError::AmbiguousTime { digits: digits.to_owned(), date_time: instant.to_string() });
+    }
     let parsed = if has_at_prefix || is_unix_timestamp { parse_unix_timestamp(digits) } else { None };
     let parsed = parsed.or_else(|| match trimmed {
         "now" => Some(to_timestamp(now)),
@@ -118,8 +125,27 @@ pub fn parse_time_of_day_nanos(text: &str) -> Option<i128> {
     text.parse::<Time>().ok().map(|time| time.duration_since(Time::midnight()).as_nanos())
 }
 
+/// Parses `YYYYMMDDhh`, with optional minutes and seconds, in the years 2000 to 2099.
+fn parse_compact_date_time(digits: &str) -> Option<Instant> {
+    let (date, time) = digits.split_at_checked(8)?;
+    let is_compact = date.starts_with("20") && matches!(time.len(), 2 | 4 | 6);
+    if is_compact { parse_date_time(&format!("{date}T{time}")) } else { None }
+}
+
+/// Converts a zone that follows a space, as in `19:30 +0200` or `19:30 UTC`, to ISO 8601's form.
+fn normalize_zone(text: &str) -> Cow<'_, str> {
+    match text.rsplit_once(' ') {
+        Some((time, "UTC" | "utc" | "GMT" | "gmt" | "Z")) if time.contains(':') => format!("{time}Z").into(),
+        Some((time, offset)) if time.contains(':') && offset.starts_with(['+', '-']) => {
+            format!("{time}{offset}").into()
+        }
+        _ => text.into(),
+    }
+}
+
 fn parse_date_time(text: &str) -> Option<Instant> {
-    let components = Pieces::parse(text).ok()?;
+    let text = normalize_zone(text);
+    let components = Pieces::parse(text.as_bytes()).ok()?;
     // A named time zone would require a time zone database.
     if components.time_zone_annotation().is_some() {
         return None;
@@ -171,6 +197,9 @@ mod tests {
             ("2025-11-22t14:03:20.123-05:30", NOW),
             ("2025-11-22T21:33:20.123+0200", NOW),
             ("2025-11-22T21:33:20.123+02", NOW),
+            ("2025-11-22 21:33:20.123 +0200", NOW),
+            ("2025-11-22 14:03:20.123 -05:30", NOW),
+            ("2025-11-22 19:33:20.123 UTC", NOW),
             (" 2025-11-22T19:33:20.123 ", NOW),
         ] {
             assert_eq!(parse_millis(text), Some(ms), "{text}");
@@ -191,6 +220,20 @@ mod tests {
         ] {
             assert_eq!(parse_millis(text), Some(ms), "{text}");
         }
+    }
+
+    #[test]
+    fn rejects_a_number_that_is_also_a_compact_time() {
+        for digits in ["2027010212", "202701021200", "20270102120000"] {
+            let error = parse(digits).expect_err(digits).to_string();
+            assert!(
+                error.contains("2027-01-02T12:00:00Z") && error.contains(&format!("@{digits}")),
+                "{error}"
+            );
+        }
+        assert_eq!(parse_millis("@202701021200"), Some(202_701_021_200));
+        assert_eq!(parse_millis("202713021200"), Some(202_713_021_200));
+        assert_eq!(parse_millis("2027010212000"), Some(2_027_010_212_000));
     }
 
     #[test]
@@ -240,6 +283,8 @@ mod tests {
             "2025-02-29",
             "2025-11-22T25:00",
             "2025-11-22T",
+            "2025-11-22 10:00 CST",
+            "2025-11-22 10:00+02:00 UTC",
             "@-1",
             "@",
             "@17.5",

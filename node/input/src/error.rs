@@ -9,6 +9,10 @@ pub enum InputError {
     Time(String),
     #[error("{0:?} is a time of day without a date; write 2026-11-22T09:00:00Z, or \"9h ago\" for an age")]
     TimeOfDay(String),
+    #[error(
+        "{digits} is ambiguous; write {date_time} for that date and time, or @{digits} for a Unix timestamp"
+    )]
+    AmbiguousTime { digits: String, date_time: String },
     #[error("{0:?} is no duration; write a time such as 500ms, 90s, 5m, 2d or PT30M")]
     Duration(String),
     #[error("the duration must not be zero; write a time such as 90s or 5m")]
