@@ -45,8 +45,7 @@ impl Operand {
     pub(super) fn unquoted(text: &str) -> Self {
         let number = parse_integer(text).map(|integer| integer.to_string());
         let number = number.or_else(|| parse_finite(text).map(|_| text.to_owned()));
-        let instant =
-            instant(text).or_else(|| Some(i128::from(datetime::parse(text).ok()?.0) * NANOS_PER_MILLI));
+        let instant = instant(text).or_else(|| command_line_instant(text));
         Self {
             text: text.to_owned(),
             is_quoted: false,
@@ -103,7 +102,14 @@ impl Operand {
                 as_time.or_else(|| self.compare_number(number))
             }
         };
-        typed.or_else(|| Some(value.text().cmp(&self.text)))
+        typed.or_else(|| self.compare_text(value.text()))
+    }
+
+    /// Compares by characters. An unquoted number has no such order, except as the year of a date: `day>2026`.
+    fn compare_text(&self, text: &str) -> Option<Ordering> {
+        let is_date = || text.split_once(['-', '/', '.']).is_some_and(|(first, _)| is_year(first));
+        let is_comparable = self.is_quoted || self.number.is_none() || (is_year(&self.text) && is_date());
+        is_comparable.then(|| text.cmp(&self.text))
     }
 
     fn compare_time(&self, text: &str) -> Option<Ordering> {
@@ -131,6 +137,20 @@ impl Operand {
             None => Ordering::Equal,
         }))
     }
+}
+
+fn is_year(text: &str) -> bool {
+    text.len() == 4 && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Parses a time in any form that commands accept, to nanoseconds since 1970.
+fn command_line_instant(text: &str) -> Option<i128> {
+    let timestamp = match datetime::parse(text) {
+        // A condition cannot refuse such a number, because the field may be an id.
+        Err(InputError::AmbiguousTime { digits, .. }) => datetime::parse(&format!("@{digits}")),
+        parsed => parsed,
+    };
+    Some(i128::from(timestamp.ok()?.0) * NANOS_PER_MILLI)
 }
 
 fn parse_finite(text: &str) -> Option<f64> {
