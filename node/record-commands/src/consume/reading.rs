@@ -168,6 +168,9 @@ impl<'a> Reading<'a> {
         if self.aborted > 0 && io::stderr().is_terminal() {
             note(format!("{} skipped", count(self.aborted, "aborted record was", "aborted records were")));
         }
+        if let Some(missing_fields) = self.selector.as_ref().and_then(Selector::missing_fields_note) {
+            note(missing_fields);
+        }
         let Some((undecoded, error)) = self.selector.as_ref().and_then(Selector::undecoded) else {
             return Ok(());
         };

@@ -47,6 +47,29 @@ fn keys_and_values_have_their_own_formats() {
 }
 
 #[test]
+fn conditions_do_not_order_text_against_numbers() {
+    let broker = start();
+    let values = ["N/A", "", "500", "2026-03-01"].map(|n| json!({ "n": n }).to_string());
+    broker.run_with("produce t", values.join("\n").as_bytes()).ok();
+    for (condition, offsets) in
+        [("n>100", "2"), ("n<1", ""), ("n>2026", "3"), ("n>'100'", "023"), ("n>M", "0")]
+    {
+        let run = broker.run(&format!("consume t --format %o --where {condition}"));
+        assert_eq!(run.ok(), offsets, "{condition}");
+    }
+}
+
+#[test]
+fn consume_reports_a_field_that_no_record_has() {
+    let broker = start();
+    broker.run_with("produce t", br#"{"n":5}"#).ok();
+    broker
+        .run("consume t --where nope=1")
+        .assert_exit(0, &["No scanned record has a value in the field nope"]);
+    assert_eq!(broker.run("consume t --where n=1").err, "");
+}
+
+#[test]
 fn conditions_compare_protobuf_durations_by_value() {
     let broker = start();
     let schema = br#"syntax = "proto3"; import "google/protobuf/duration.proto";
