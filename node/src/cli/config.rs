@@ -2,6 +2,8 @@
 
 mod running;
 
+pub(super) use running::unknown_name_warnings;
+
 use crate::cli::settings::{self, SettingsArgs};
 use clap::{Args, Subcommand, ValueEnum};
 use highwater_broker::config::{

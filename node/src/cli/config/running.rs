@@ -220,6 +220,7 @@ fn change(
         let names: Vec<&str> = changes.iter().map(|change| change.name.as_str()).collect();
         let mut notes = collect_warnings(&client, target, &names).await;
         notes.extend(backup_warning);
+        notes.extend(unknown_name_warnings(kind, &changes));
         let (set, unset): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| change.value.is_some());
         Ok(Changed {
             of: target.to_string(),
@@ -302,20 +303,30 @@ fn variable(name: &str) -> String {
     if name.starts_with("HIGHWATER_") { name } else { format!("HIGHWATER_{name}") }
 }
 
+/// Returns a warning for each unknown name that a cluster accepts without an error. Kafka stores any setting of a
+/// broker, and unsets any setting of a topic or group.
+pub(in crate::cli) fn unknown_name_warnings(
+    resource_type: i8,
+    changes: &[IncrementalAlterConfigsRequestAlterableConfig],
+) -> Vec<String> {
+    let unvalidated = changes.iter().filter(|change| resource_type == BROKER || change.value.is_none());
+    let errors = unvalidated.filter_map(|change| match resource_type {
+        TOPIC => known::TOPIC.lookup(&change.name).err(),
+        GROUP => known::GROUP.lookup(&change.name).err(),
+        _ => known::BROKER.lookup(&change.name).err(),
+    });
+    errors.map(|error| error.to_string()).collect()
+}
+
 /// Lists reasons why a change may have no effect: a broker overrides it, or Highwater ignores the setting.
 async fn collect_warnings(client: &Client, target: &Resource, names: &[&str]) -> Vec<String> {
     let mut notes = Vec::new();
     let Ok(responses) = describe(client, target, Some(names)).await else { return notes };
     let is_highwater_cluster = is_highwater(client).await;
-    let of_brokers = matches!(target, Resource::AllBrokers | Resource::Broker(_));
     for name in names {
         let idle = target.definition(name).is_some_and(|known| known.class == SupportLevel::Accepted);
         if idle && is_highwater_cluster {
             notes.push(format!("{name} is accepted, but has no effect yet"));
-        }
-        if of_brokers && let Err(unknown) = known::BROKER.lookup(name) {
-            // Kafka stores unknown settings without an error.
-            notes.push(unknown.to_string());
         }
         if *target == Resource::AllBrokers {
             let own = |(id, configs): &(BrokerId, Vec<DescribeConfigsResourceResult>)| {

@@ -1,9 +1,11 @@
 //! `highwater topic alter`
 
+use crate::cli::config::unknown_name_warnings;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::alter::{ChangeArgs, Changes, TOPIC, alter_one};
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::note;
 use highwater_operations::CliError;
 use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_operations::client::Client;
@@ -51,6 +53,7 @@ pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
         }
         alter(&cluster, args, mode).await
     })?;
+    unknown_name_warnings(TOPIC, &args.changes.requested()).iter().for_each(note);
     let altered =
         Altered { topic: &args.topic, partitions: args.partitions, changes: args.changes.summary() };
     output.print(&altered, human)

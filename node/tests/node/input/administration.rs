@@ -30,6 +30,16 @@ fn dynamic_settings_are_set_read_and_unset() {
 }
 
 #[test]
+fn unsetting_a_misspelled_setting_warns() {
+    let broker = Broker::start();
+    broker.run("topic create t").ok();
+    for command in ["config unset --topic t", "config unset --topic t --dry-run", "topic alter t -u"] {
+        broker.run(&format!("{command} retention.mss")).assert_exit(0, &["did you mean retention.ms?"]);
+        assert_eq!(broker.run(&format!("{command} retention.ms")).err, "");
+    }
+}
+
+#[test]
 fn an_invalid_config_change_suggests_the_remedy() {
     let broker = Broker::start();
     broker.run("config set log.dirs=/data").assert_exit(1, &["HIGHWATER_LOG_DIRS", "restart the broker"]);
