@@ -125,10 +125,10 @@ pub fn parse_time_of_day_nanos(text: &str) -> Option<i128> {
     text.parse::<Time>().ok().map(|time| time.duration_since(Time::midnight()).as_nanos())
 }
 
-/// Parses `YYYYMMDDhh`, with optional minutes and seconds, in the years 2000 to 2099.
+/// Parses `YYYYMMDDhhmm`, with optional seconds, in the years 2000 to 2099. Ten digits are always Unix seconds.
 fn parse_compact_date_time(digits: &str) -> Option<Instant> {
     let (date, time) = digits.split_at_checked(8)?;
-    let is_compact = date.starts_with("20") && matches!(time.len(), 2 | 4 | 6);
+    let is_compact = date.starts_with("20") && matches!(time.len(), 4 | 6);
     if is_compact { parse_date_time(&format!("{date}T{time}")) } else { None }
 }
 
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn rejects_a_number_that_is_also_a_compact_time() {
-        for digits in ["2027010212", "202701021200", "20270102120000"] {
+        for digits in ["202701021200", "20270102120000"] {
             let error = parse(digits).expect_err(digits).to_string();
             assert!(
                 error.contains("2027-01-02T12:00:00Z") && error.contains(&format!("@{digits}")),
