@@ -1,9 +1,11 @@
 //! `highwater group alter`: a group's own settings.
 
+use crate::cli::config::unknown_name_warnings;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::alter::{ChangeArgs, Changes, alter_one, set};
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::note;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::settings::GROUP;
@@ -43,6 +45,7 @@ pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
     connect.run(|cluster| async move {
         alter_one(&cluster, (GROUP, group), changes.requested(), changes.dry_run.is_set()).await
     })?;
+    unknown_name_warnings(GROUP, &changes.requested()).iter().for_each(note);
     let altered = Altered { group, changes: changes.summary() };
     output.print(&altered, |altered| altered.changes.line("group", altered.group, None))
 }
