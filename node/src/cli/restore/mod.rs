@@ -230,7 +230,14 @@ async fn finish(
                 ));
             }
             output.print(&Report::of(source, &selection, &plan, Outcome::Restored, notes), Report::text)?;
-            leaders::wait_for_plan(client, &plan).await
+            leaders::wait_for_plan(client, &plan).await?;
+            // With a time, the uncopied records may be later than that time.
+            if selection.point.is_none() && !plan.uncopied.is_empty() {
+                return Err(CliError::new(
+                    "the copy is incomplete; see the warning about the records that it lacks",
+                ));
+            }
+            Ok(())
         }
         RestoreOutcome::RestoredBefore { restored_at, state_time, trimmed } => {
             let topic = args.new_name.as_ref().or(args.topic.as_ref());

@@ -8,8 +8,10 @@ use bytes::Bytes;
 use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::ids::Offset;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
+use highwater_core::replica::Isolation;
 use highwater_core::security::{Acl, AclFilter, ResourceType};
 use highwater_operations::client::Client;
+use highwater_operations::offsets::{self, LATEST};
 use highwater_operations::{CliError, access};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
@@ -85,7 +87,14 @@ impl RestoreTarget for ConnectedCluster<'_> {
 
     async fn log_ranges(&self, name: &str) -> Option<Vec<PartitionRange>> {
         let status = backup::status(self.client, &[name.to_owned()]).await.ok()?;
-        let logs = backup::logs(self.client, &status).await;
+        let mut logs = backup::logs(self.client, &status).await;
+        // Uploads end at the last stable offset, so the records of open transactions do not count as missing.
+        let partitions = Vec::from_iter(logs.keys().cloned());
+        let stable_ends =
+            offsets::list_readable(self.client, &partitions, LATEST, Isolation::ReadCommitted).await.ok()?;
+        for partition in &partitions {
+            logs.get_mut(partition)?.end = *stable_ends.get(partition)?;
+        }
         let ranges = logs
             .values()
             .enumerate()

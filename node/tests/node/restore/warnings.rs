@@ -1,6 +1,7 @@
 //! Commands name the records that they leave out of the backup, and the cluster that has taken the store.
 
 use super::{Fixture, address, numbers};
+use crate::broker::client::Client;
 use crate::broker::harness::Broker;
 use highwater_client::{Cluster, ClusterOptions, ProducerOptions, TransactionOptions, TransactionalProducer};
 use highwater_core::client::producer::NewRecord;
@@ -32,6 +33,17 @@ fn assert_output(
         "{code}, {parts:?}\n{output}"
     );
     output
+}
+
+/// `topic delete` requests the last upload itself, so only another client shows that the broker does it too.
+#[tokio::test]
+async fn a_deletion_by_a_kafka_client_saves_the_last_records() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    fixture.run_ok(&address(&broker), PRODUCE);
+    Client::connect(broker.address()).await.delete_topic("orders").await;
+    fixture.run_ok(&address(&broker), "restore URL --topic orders");
+    assert_eq!(fixture.run_ok(&address(&broker), "consume orders"), numbers(0..10).repeat(2));
 }
 
 #[tokio::test]
@@ -134,7 +146,7 @@ fn copies_and_deletions_name_the_records_behind_paused_uploads() {
     let run = |args| fixture.run(&address(&broker), args);
     fixture.run_all(&address(&broker), &["topic alter orders -c remote.log.copy.disable=true", PRODUCE]);
     let (copy, range) = ("restore URL --topic orders --as copy", "orders-0 (offsets 10 to 19)");
-    assert_output(run(copy), 0, &[range]);
+    assert_output(run(copy), 1, &[range, "incomplete"]);
     assert_output(run(copy), 1, &["lacks records"]);
     for args in ["topic delete orders --dry-run", "topic delete orders"] {
         assert_output(run(args), 0, &[range, "remote.log.copy.disable"]);
