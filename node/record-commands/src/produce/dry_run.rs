@@ -1,6 +1,6 @@
 //! The checks of `produce --dry-run`, which predict whether the broker would accept the records.
 
-use super::limit::single_batch;
+use super::limit::{single_batch, with_timestamp_advice};
 use highwater_command_support::output::note;
 use highwater_core::batch::{self, Codec, ValidationRules};
 use highwater_core::client::producer::NewRecord;
@@ -41,6 +41,8 @@ impl DryRun {
 
     pub(super) fn check(&self, record: &NewRecord, codec: Codec) -> Result<(), CliError> {
         let rules = ValidationRules { now: highwater_os::wall_time(), ..self.rules };
-        batch::validate(single_batch(record, codec), &rules).map(drop).map_err(CliError::new)
+        batch::validate(single_batch(record, codec), &rules)
+            .map(drop)
+            .map_err(|error| CliError::new(with_timestamp_advice(&error)))
     }
 }

@@ -6,16 +6,16 @@ use highwater_input::text::{self, BomStrippingReader, detect_utf16_without_bom};
 use highwater_operations::CliError;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// A longer record is a mistake, because no broker accepts it.
 const RECORD_BYTES_MAX: usize = 256 << 20;
-/// How many records are handed over at once.
-const CHUNK_RECORDS_MAX: usize = 1000;
-/// A chunk also ends at this size, which bounds the read-ahead when lines are long.
-const CHUNK_BYTES: usize = 1 << 20;
-/// The reader and the sender each hold one more chunk, and each chunk can end with a record of [`RECORD_BYTES_MAX`].
+/// The size of one read. A chunk consists of the records that one read completes.
+const CHUNK_BYTES: usize = 64 << 10;
+/// The reader and the sender each hold one more chunk, and each chunk can start with a record of [`RECORD_BYTES_MAX`].
 const QUEUED_CHUNKS_MAX: usize = 1;
 /// How long the reader withholds a pipe's unterminated last record. Ctrl-C also kills the pipe's writer, perhaps in the
 /// middle of a record. The delay lets the command notice the signal before it would send the truncated record.
@@ -43,6 +43,42 @@ pub(super) struct Input {
 /// Some records, or the error that ended the input.
 pub(super) type Chunk = Result<Vec<Bytes>, CliError>;
 
+/// The records that the reader thread has read.
+pub(super) struct Source {
+    pub(super) chunks: mpsc::Receiver<Chunk>,
+    read: Arc<AtomicU64>,
+}
+
+impl Source {
+    /// The number of complete records taken from the input, including those that `chunks` has yet to return.
+    pub(super) fn records_read(&self) -> u64 {
+        self.read.load(Ordering::Relaxed)
+    }
+}
+
+/// The reader thread's end of a [`Source`].
+struct Sink {
+    chunks: mpsc::Sender<Chunk>,
+    read: Arc<AtomicU64>,
+    is_interrupted: Box<dyn Fn() -> bool + Send>,
+    /// See [`PIPE_END_DELAY`].
+    end_delay: Duration,
+}
+
+impl Sink {
+    /// Hands over `records`, and returns whether to continue reading.
+    fn send(&self, records: Vec<Bytes>) -> bool {
+        self.read.fetch_add(records.len() as u64, Ordering::Relaxed);
+        self.chunks.blocking_send(Ok(records)).is_ok() && !(self.is_interrupted)()
+    }
+
+    /// Waits for a signal that may have ended the input in the middle of a record.
+    fn is_truncated(&self) -> bool {
+        std::thread::sleep(self.end_delay);
+        (self.is_interrupted)()
+    }
+}
+
 impl Input {
     /// A file, else standard input. `-` is standard input, too.
     pub(super) fn open(path: Option<&Path>) -> Result<Self, CliError> {
@@ -53,37 +89,44 @@ impl Input {
         Ok(Self { name, reader, len: metadata.map(|metadata| metadata.len()) })
     }
 
-    /// Starts the reader thread, and returns the receiver of its records.
-    pub(super) fn records(self, framing: Framing) -> mpsc::Receiver<Chunk> {
+    /// Starts the reader thread, which reads until the input ends or `is_interrupted` returns true.
+    pub(super) fn records(
+        self,
+        framing: Framing,
+        is_interrupted: impl Fn() -> bool + Send + 'static,
+    ) -> Source {
         let (chunks, records) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let end_delay = if self.len.is_some() { Duration::ZERO } else { PIPE_END_DELAY };
+        let read = Arc::new(AtomicU64::new(0));
+        let sink =
+            Sink { chunks, read: Arc::clone(&read), is_interrupted: Box::new(is_interrupted), end_delay };
         std::thread::spawn(move || {
             let Self { name, reader, .. } = self;
             let failed = match framing {
-                Framing::Whole => read_whole(reader, end_delay, &chunks),
-                Framing::At(end) => Records::new(reader, end, false, end_delay).read(&chunks),
+                Framing::Whole => read_whole(reader, &sink),
+                Framing::At(end) => Records::new(reader, end, false).read(&sink),
                 Framing::Lines => {
-                    Records::new(BomStrippingReader::new(reader), vec![b'\n'], true, end_delay).read(&chunks)
+                    Records::new(BomStrippingReader::new(reader), vec![b'\n'], true).read(&sink)
                 }
             };
             if let Err(error) = failed {
                 // The command may have ended before its input.
-                let _ = chunks.blocking_send(Err(CliError::new(format!("{name}: {error}"))));
+                let _ = sink.chunks.blocking_send(Err(CliError::new(format!("{name}: {error}"))));
             }
         });
-        records
+        Source { chunks: records, read }
     }
 }
 
-fn read_whole(reader: impl Read, end_delay: Duration, chunks: &mpsc::Sender<Chunk>) -> Result<(), CliError> {
+fn read_whole(reader: impl Read, sink: &Sink) -> Result<(), CliError> {
     let mut record = Vec::new();
     reader.take(RECORD_BYTES_MAX as u64 + 1).read_to_end(&mut record).map_err(unreadable)?;
     if record.len() > RECORD_BYTES_MAX {
         return Err(too_long(1));
     }
-    std::thread::sleep(end_delay);
-    // A dropped receiver is not an error.
-    let _ = chunks.blocking_send(Ok(vec![record.into()]));
+    if !sink.is_truncated() {
+        sink.send(vec![record.into()]);
+    }
     Ok(())
 }
 
@@ -99,18 +142,16 @@ struct Records<R> {
     reader: BufReader<R>,
     end: Vec<u8>,
     is_text: bool,
-    /// See [`PIPE_END_DELAY`].
-    end_delay: Duration,
     /// The number of records read so far.
     read: u64,
 }
 
 impl<R: Read> Records<R> {
-    fn new(reader: R, end: Vec<u8>, is_text: bool, end_delay: Duration) -> Self {
-        Self { reader: BufReader::with_capacity(256 << 10, reader), end, is_text, end_delay, read: 0 }
+    fn new(reader: R, end: Vec<u8>, is_text: bool) -> Self {
+        Self { reader: BufReader::with_capacity(CHUNK_BYTES, reader), end, is_text, read: 0 }
     }
 
-    fn read(mut self, chunks: &mpsc::Sender<Chunk>) -> Result<(), CliError> {
+    fn read(mut self, sink: &Sink) -> Result<(), CliError> {
         let head = if self.is_text { self.reader.fill_buf().map_err(unreadable)? } else { &[] };
         if let Some(encoding) = detect_utf16_without_bom(head).filter(|_| head.len() >= 4) {
             let encoding = encoding.name();
@@ -120,28 +161,25 @@ impl<R: Read> Records<R> {
             )));
         }
         let mut records = Vec::new();
-        let mut chunk_bytes = 0;
-        loop {
-            let next = self.next()?;
-            let is_end = next.is_none();
-            chunk_bytes += next.as_ref().map_or(0, Bytes::len);
-            records.extend(next);
-            let is_full = records.len() >= CHUNK_RECORDS_MAX || chunk_bytes >= CHUNK_BYTES;
-            // Send interactive input at once, and a file in larger chunks.
-            let is_due = is_end || is_full || self.reader.buffer().is_empty();
-            if is_due && !records.is_empty() {
-                chunk_bytes = 0;
-                if chunks.blocking_send(Ok(std::mem::take(&mut records))).is_err() {
-                    return Ok(());
-                }
+        while let Some(record) = self.next(sink)? {
+            records.push(record);
+            // The next read may block or fail, so hand over the complete records first.
+            if !self.has_buffered_record() && !sink.send(std::mem::take(&mut records)) {
+                break;
             }
-            if is_end {
-                return Ok(());
-            }
+        }
+        Ok(())
+    }
+
+    fn has_buffered_record(&self) -> bool {
+        let buffer = self.reader.buffer();
+        match self.end.as_slice() {
+            [byte] => buffer.contains(byte),
+            end => buffer.windows(end.len()).any(|window| window == end),
         }
     }
 
-    fn next(&mut self) -> Result<Option<Bytes>, CliError> {
+    fn next(&mut self, sink: &Sink) -> Result<Option<Bytes>, CliError> {
         let mut record = Vec::new();
         let last = *self.end.last().expect("a separator has at least one byte");
         let is_ended = loop {
@@ -160,8 +198,8 @@ impl<R: Read> Records<R> {
         }
         if is_ended {
             record.truncate(record.len() - self.end.len());
-        } else {
-            std::thread::sleep(self.end_delay);
+        } else if sink.is_truncated() {
+            return Ok(None);
         }
         self.read += 1;
         if self.is_text {
@@ -184,7 +222,7 @@ mod tests {
 
     fn records(input: &'static [u8], framing: Framing) -> Result<Vec<Bytes>, CliError> {
         let input = Input { name: "input".into(), reader: Box::new(input), len: None };
-        let mut chunks = input.records(framing);
+        let mut chunks = input.records(framing, || false).chunks;
         let mut records = Vec::new();
         while let Some(chunk) = chunks.blocking_recv() {
             records.extend(chunk?);
@@ -213,10 +251,10 @@ mod tests {
 
     #[test]
     fn long_lines_form_small_chunks() {
-        let line = "x".repeat(CHUNK_BYTES / 2) + "\n";
+        let line = "x".repeat(CHUNK_BYTES / 2 - 1) + "\n";
         let input =
             Input { name: "input".into(), reader: Box::new(io::Cursor::new(line.repeat(5))), len: None };
-        let mut chunks = input.records(Framing::Lines);
+        let mut chunks = input.records(Framing::Lines, || false).chunks;
         let read_ahead = (chunks.max_capacity() + 2) * (CHUNK_BYTES + RECORD_BYTES_MAX);
         assert!(read_ahead < 1 << 30, "the longest lines take {read_ahead} bytes");
         let lengths = std::iter::from_fn(|| chunks.blocking_recv()).map(|chunk| chunk.unwrap().len());

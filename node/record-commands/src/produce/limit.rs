@@ -44,6 +44,17 @@ impl Limit {
     }
 }
 
+/// Returns the `reason` why a record was rejected, with the topic's settings if it concerns the timestamp.
+pub(super) fn with_timestamp_advice(reason: &impl ToString) -> String {
+    let mut text = reason.to_string();
+    if text.contains("its timestamp") {
+        text += "\n  the topic's settings message.timestamp.before.max.ms and message.timestamp.after.max.ms limit how far \
+                 a timestamp may be in the past and in the future\n  \
+                 correct the timestamp, or raise the limit with `highwater topic alter TOPIC --config SETTING=MS`";
+    }
+    text
+}
+
 /// Encodes `record` as a batch of its own.
 pub(super) fn single_batch(record: &NewRecord, codec: Codec) -> bytes::Bytes {
     let mut batch = BatchBuilder::new(codec);

@@ -3,6 +3,7 @@
 use super::ProduceArgs;
 use super::dump::{Dumped, DumpedPart};
 use super::placement::PlacementCheck;
+use super::rounding::{find_rounded, may_have_large_number};
 use bytes::Bytes;
 use highwater_client::ConsumedRecord;
 use highwater_command_support::output::{count, note};
@@ -80,7 +81,10 @@ impl<'a> Loading<'a> {
             Some(TransactionState::Open | TransactionState::Unknown) => {
                 return Err(CliError::new(
                     "its transaction was not known to be committed at the time of the dump\n  \
-                     dump with --isolation-level read_committed, or remove the field \"transaction\" to send it anyway",
+                     either dump again with --isolation-level read_committed, and load all of that into an empty topic, \
+                     without --skip\n  \
+                     or correct each such line of this dump: set \"transaction\" to \"aborted\" to omit the record, or \
+                     remove that field to send it",
                 ));
             }
         }
@@ -160,10 +164,35 @@ impl<'a> Loading<'a> {
                 _ => encoders.encode_part(part, Bytes::copy_from_slice(json.as_bytes())),
             }
         };
+        self.check_unrounded(&original, part, dumped, json).await?;
         *bytes_mut(record, part) = Some(encoded.map_err(CliError::new)?);
         // The header names the schema of the old bytes.
         record.headers.retain(|header| header.key != part.header_name().as_bytes());
         Ok(())
+    }
+
+    /// Rejects `json` if it has a rounded copy of an integer in the original bytes.
+    async fn check_unrounded(
+        &self,
+        original: &ConsumedRecord,
+        part: RecordPart,
+        dumped: &DumpedPart<'_>,
+        json: &str,
+    ) -> Result<(), CliError> {
+        if !may_have_large_number(json) {
+            return Ok(());
+        }
+        let decoded = self.decoder(dumped).decode_part(original, part).await;
+        let Some(Decoded { json: Ok(stored), .. }) = decoded else { return Ok(()) };
+        let Some((exact, rounded)) = find_rounded(&stored, json) else { return Ok(()) };
+        let name = part.name();
+        let flag = if part == RecordPart::Key { "--key-schema" } else { "--schema" };
+        Err(CliError::new(format!(
+            "{name}_decoded has {rounded} where the original has {exact}: a tool has probably rounded it\n  \
+             restore the number, or edit the dump with a tool that keeps large integers, such as Python\n  \
+             if you intend the change, replace the field {name} or {name}_base64 with \"{name}\":null, and load with \
+             {flag} SUBJECT or --{name}-format FORMAT"
+        )))
     }
 
     /// Returns the record as a reader of the target topic would receive it.

@@ -6,6 +6,8 @@ mod input;
 mod limit;
 mod loading;
 mod placement;
+mod position;
+mod rounding;
 mod schemas;
 mod tally;
 
@@ -26,14 +28,18 @@ use highwater_operations::client::{Client, Route, named_topic};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MetadataRequest;
 use indicatif::ProgressBar;
-use input::Framing;
+use input::{Framing, Source};
 use limit::Limit;
 use loading::Loading;
+use position::Position;
 use schemas::{Encoders, SchemaArgs};
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 use tally::{GRACE_PERIOD, Summary, Tally};
 use tokio::sync::{mpsc, watch};
+
+/// The part of [`GRACE_PERIOD`] in which the command still sends the records that it has taken from a pipe.
+const DRAIN_PERIOD: Duration = Duration::from_secs(2);
 
 /// Flags of `highwater produce`.
 #[derive(Debug, Args)]
@@ -93,9 +99,10 @@ pub struct ProduceArgs {
     /// With --from-json, choose each record's partition from its key, and ignore the partition number in the input
     #[arg(long, requires = "from_json", conflicts_with = "partition")]
     repartition: bool,
-    /// Skip the first N records of the input. By default, each line is one record
-    #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "raw", hide_default_value = true)]
-    skip: u64,
+    /// Skip the first N records of the input. By default, each line is one record. With N:CHECKSUM, which a stopped
+    /// run prints, send nothing if those records have changed
+    #[arg(long, value_name = "N", default_value = "0", value_parser = Position::parse, conflicts_with = "raw", hide_default_value = true)]
+    skip: Position,
     /// Send empty values as null. In a compacted topic, a null value is a tombstone: it marks earlier records with the
     /// same key for deletion
     #[arg(short = 'Z', long)]
@@ -197,7 +204,7 @@ fn produce_and_report(
         let records = count(summary.records, "record", "records");
         return output.print(&document, |_| format!("{records} would be sent to {}\n", args.topic));
     }
-    let printed = output.print(&summary, |summary| human(&args.topic, summary));
+    let printed = output.print(&summary, |summary| human(args, summary));
     match &summary.error {
         None => printed,
         Some(detail) if summary.resume_after.is_some() => {
@@ -235,21 +242,28 @@ async fn produce(
     let (tally, stopped) = Tally::new(args.unit(), args.skip);
     interruption.listen(IgnoredSigint::KeepIgnoring);
     let tally = tokio::spawn(tally.run(deliveries, interruption.clone()));
-    let mut pipeline =
-        Pipeline { dry_run, loading, encoders, limit, producer: &producer, in_flight, stopped };
-    let mut stats = InputStats::default();
-    let sent = tokio::select! {
-        biased;
-        () = interruption.wait() => Ok(()),
-        sent = send_all(args, input, &mut pipeline, &mut stats, &bar) => sent,
+    // A task starts the period at the signal, even if the command is still draining a pipe.
+    let signal = interruption.clone();
+    let grace_period = tokio::spawn(async move { signal.wait_with_grace(GRACE_PERIOD).await });
+    let mut pipeline = Pipeline {
+        dry_run,
+        loading,
+        encoders,
+        limit,
+        producer: &producer,
+        in_flight,
+        stopped,
+        position: Position::START,
     };
+    let mut stats = InputStats::default();
+    let sent = send_until_interrupted(args, input, &mut pipeline, &mut stats, &bar, interruption).await;
     let placement_warning = pipeline.loading.as_ref().and_then(Loading::placement_warning);
     // Closes the tally's channel.
     drop(pipeline);
     tokio::select! {
         biased;
         () = flush(args, &producer, &cluster) => {}
-        () = interruption.wait_with_grace(GRACE_PERIOD) => {}
+        _ = grace_period => {}
     }
     bar.finish_and_clear();
     let tally =
@@ -395,61 +409,93 @@ struct Pipeline<'a> {
     in_flight: mpsc::Sender<tally::Sent>,
     /// Changes when a record was not delivered.
     stopped: watch::Receiver<bool>,
+    /// The position after the last record that was submitted or skipped.
+    position: Position,
 }
 
-/// Sends the whole input, or stops at the first failed delivery, because later records must not arrive without it.
-async fn send_all(
+/// Sends the input. A pipe cannot be read again, so its records that were read before a signal are sent or counted.
+async fn send_until_interrupted(
     args: &ProduceArgs,
     input: input::Input,
     pipeline: &mut Pipeline<'_>,
     stats: &mut InputStats,
     bar: &ProgressBar,
+    interruption: &Interruption,
+) -> Result<(), CliError> {
+    let should_drain = input.len.is_none() && !args.dry_run;
+    let signal = interruption.clone();
+    let mut source = input.records(args.framing(), move || signal.is_requested());
+    let sent = tokio::select! {
+        biased;
+        () = interruption.wait(), if !should_drain => Ok(()),
+        () = interruption.wait_with_grace(DRAIN_PERIOD) => Ok(()),
+        sent = send_all(args, &mut source, pipeline, stats, bar, interruption) => sent,
+    };
+    let unsent = source.records_read().saturating_sub(pipeline.position.records.max(args.skip.records));
+    if should_drain && interruption.is_requested() && unsent > 0 {
+        note(format!("{} read from the input but not sent", count(unsent, "record was", "records were")));
+    }
+    sent
+}
+
+/// Sends the whole input, or stops at the first failed delivery, because later records must not arrive without it.
+async fn send_all(
+    args: &ProduceArgs,
+    source: &mut Source,
+    pipeline: &mut Pipeline<'_>,
+    stats: &mut InputStats,
+    bar: &ProgressBar,
+    interruption: &Interruption,
 ) -> Result<(), CliError> {
     let mut pace = args.rate.map(Pace::new);
-    let mut values = input.records(args.framing());
-    let mut skipped = 0;
     loop {
+        let is_drained = source.records_read() == pipeline.position.records;
         let chunk = tokio::select! {
             biased;
             _ = pipeline.stopped.changed() => return Ok(()),
-            chunk = values.recv() => chunk,
+            chunk = source.chunks.recv() => chunk,
+            () = interruption.wait(), if is_drained => return Ok(()),
         };
-        let Some(chunk) = chunk else { return Ok(()) };
+        let Some(chunk) = chunk else { break };
         for line in chunk? {
-            if skipped < args.skip {
-                skipped += 1;
-                continue;
+            let after = pipeline.position.after(&line);
+            if after.records == args.skip.records {
+                args.skip.verify(after, args.unit())?;
             }
-            if let Some(pace) = &mut pace {
-                pace.wait().await;
+            if after.records > args.skip.records {
+                if let Some(pace) = &mut pace {
+                    pace.wait().await;
+                }
+                if pipeline.stopped.has_changed().unwrap_or(true) {
+                    return Ok(());
+                }
+                let prepared = pipeline.prepare(args, line, stats).await;
+                let prepared = prepared.map_err(|error| input_error(args, pipeline.position, &error))?;
+                if let Some((record, partition)) = prepared {
+                    stats.count(args, &record);
+                    let size_bytes = record.size_bytes();
+                    pipeline.send(args, record, partition.map(PartitionIndex), after).await?;
+                    bar.inc(size_bytes as u64);
+                }
             }
-            if pipeline.stopped.has_changed().unwrap_or(true) {
-                return Ok(());
-            }
-            let prepared = pipeline.prepare(args, line, stats).await;
-            let Some((record, partition)) =
-                prepared.map_err(|error| input_error(args, skipped + stats.records, &error))?
-            else {
-                skipped += 1;
-                continue;
-            };
-            stats.count(args, &record);
-            let size_bytes = record.size_bytes();
-            pipeline.send(args, record, partition.map(PartitionIndex), skipped + stats.records).await?;
-            bar.inc(size_bytes as u64);
+            pipeline.position = after;
         }
         bar.set_message(count(stats.records, "record", "records"));
     }
+    if pipeline.position.records < args.skip.records && !interruption.is_requested() {
+        return args.skip.verify(pipeline.position, args.unit());
+    }
+    Ok(())
 }
 
-/// Returns the error for the line after the first `before` lines.
-fn input_error(args: &ProduceArgs, before: u64, detail: &CliError) -> CliError {
-    let resume = if before == 0 || args.dry_run {
+/// Returns the error for the line that follows the position `before`.
+fn input_error(args: &ProduceArgs, before: Position, detail: &CliError) -> CliError {
+    let resume = if before.records == 0 || args.dry_run {
         String::new()
     } else {
-        format!("\n  once it is corrected, --skip {before} goes on there")
+        format!("\n  once it is corrected in this input, --skip {before} goes on there")
     };
-    CliError::new(format!("{} {} of the input: {detail}{resume}", args.unit(), before + 1))
+    CliError::new(format!("{} {} of the input: {detail}{resume}", args.unit(), before.records + 1))
 }
 
 impl Pipeline<'_> {
@@ -480,12 +526,12 @@ impl Pipeline<'_> {
         args: &ProduceArgs,
         record: NewRecord,
         partition: Option<PartitionIndex>,
-        number: u64,
+        after: Position,
     ) -> Result<(), CliError> {
         if let Some(dry_run) = &self.dry_run {
             return dry_run
                 .check(&record, args.compression.codec())
-                .map_err(|error| input_error(args, number - 1, &error));
+                .map_err(|error| input_error(args, self.position, &error));
         }
         let size_bytes = record.size_bytes();
         // Reserve first, so that an interruption cannot cancel this call between sending and tracking the record.
@@ -499,12 +545,12 @@ impl Pipeline<'_> {
             None => match self.producer.send(&args.topic, partition, record).await {
                 Ok(sent) => Ok(sent),
                 Err(error) => {
-                    let what = format!("{} {number} of the input was not sent", args.unit());
+                    let what = format!("{} {} of the input was not sent", args.unit(), after.records);
                     return Err(CliError::send(what, &error));
                 }
             },
         };
-        slot.send(tally::Sent { outcome, size_bytes, number });
+        slot.send(tally::Sent { outcome, size_bytes, before: self.position, after });
         Ok(())
     }
 }
@@ -561,9 +607,10 @@ impl Pace {
     }
 }
 
-fn human(topic: &str, summary: &Summary) -> String {
+fn human(args: &ProduceArgs, summary: &Summary) -> String {
+    let topic = &args.topic;
     if summary.records == 0 && summary.error.is_none() {
-        note("the input was empty");
+        note(if args.skip.records == 0 { "the input was empty" } else { "--skip left no records to send" });
     }
     if summary.empty > 0 {
         let sent = count(summary.empty, "empty record was", "empty records were");

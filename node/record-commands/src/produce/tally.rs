@@ -1,5 +1,7 @@
 //! Counts the delivered records of each partition, and the failures.
 
+use super::limit::with_timestamp_advice;
+use super::position::Position;
 use crate::interruption::Interruption;
 use highwater_client::{InFlight, SendError};
 use highwater_command_support::output::count;
@@ -19,8 +21,10 @@ pub(super) struct Sent {
     /// The pending delivery, or the reason why this record cannot be sent. That does not stop the other records.
     pub(super) outcome: Result<InFlight, CliError>,
     pub(super) size_bytes: usize,
-    /// The record's position in the input, starting at 1.
-    pub(super) number: u64,
+    /// The input position before the record.
+    pub(super) before: Position,
+    /// The input position after the record.
+    pub(super) after: Position,
 }
 
 pub(super) struct Tally {
@@ -33,7 +37,7 @@ pub(super) struct Tally {
     first_rejection: Option<String>,
     failure: Option<DeliveryFailure>,
     /// The input position of the last delivered record, or of the last one that `--skip` omits.
-    last_delivered: u64,
+    last_delivered: Position,
     ending: Ending,
     partitions: SortedMap<i32, PartitionTally>,
     /// Tells the reader of the input when a record was not delivered.
@@ -52,8 +56,8 @@ enum Ending {
 
 /// Where delivery has ended.
 struct DeliveryFailure {
-    /// The first record that was not delivered.
-    at: u64,
+    /// The position before the first record that was not delivered.
+    at: Position,
     /// The number of later records that were delivered, because other partitions had already received them.
     beyond: u64,
     reason: String,
@@ -106,13 +110,16 @@ pub(super) struct Summary {
     /// The number of input records to skip when resuming, if delivery stopped early.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) resume_after: Option<u64>,
+    /// The value of `--skip` for resuming: `resume_after` with a checksum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) resume_skip: Option<String>,
     pub(super) elapsed_ms: u64,
     pub(super) partitions: Vec<PartitionTally>,
 }
 
 impl Tally {
     /// Also returns a receiver that changes when the sender must stop.
-    pub(super) fn new(unit: &'static str, skipped: u64) -> (Self, watch::Receiver<bool>) {
+    pub(super) fn new(unit: &'static str, skipped: Position) -> (Self, watch::Receiver<bool>) {
         let (stop, stopped) = watch::channel(false);
         let tally = Self {
             unit,
@@ -142,7 +149,8 @@ impl Tally {
     }
 
     async fn count_all(&mut self, mut deliveries: mpsc::Receiver<Sent>) {
-        while let Some(Sent { outcome, size_bytes, number }) = deliveries.recv().await {
+        while let Some(Sent { outcome, size_bytes, before, after }) = deliveries.recv().await {
+            let number = after.records;
             let in_flight = match outcome {
                 Ok(in_flight) => in_flight,
                 Err(detail) => {
@@ -155,26 +163,29 @@ impl Tally {
             match in_flight.delivered().await {
                 Ok(metadata) => {
                     self.records += 1;
-                    self.last_delivered = number;
+                    self.last_delivered = after;
                     self.bytes += size_bytes as u64;
                     self.failure.iter_mut().for_each(|end| end.beyond += 1);
                     let partition = self.partitions.entry(metadata.partition.0).or_default();
                     partition.partition = metadata.partition.0;
                     partition.count(metadata.offset.0);
                 }
-                Err(error) => self.lost(number, &error),
+                Err(error) => self.lost(before, &error),
             }
         }
     }
 
     /// Counts a failed delivery, and stops the sender.
-    fn lost(&mut self, number: u64, error: &SendError) {
+    fn lost(&mut self, before: Position, error: &SendError) {
+        let number = before.records + 1;
         self.failed += 1;
         let _ = self.stop.send(true); // the whole input may have been sent
         let rank = Rank::of(error);
-        let reason = || format!("{} {number} of the input: {}", self.unit, send_error_text(error));
+        let reason = || {
+            format!("{} {number} of the input: {}", self.unit, with_timestamp_advice(&send_error_text(error)))
+        };
         match &mut self.failure {
-            None => self.failure = Some(DeliveryFailure { at: number, beyond: 0, reason: reason(), rank }),
+            None => self.failure = Some(DeliveryFailure { at: before, beyond: 0, reason: reason(), rank }),
             Some(end) if end.rank < rank => (end.reason, end.rank) = (reason(), rank),
             Some(_) => {}
         }
@@ -193,9 +204,9 @@ impl Tally {
     }
 
     pub(super) fn summary(self, topic: &str, elapsed: Duration) -> Summary {
-        let (error, resume_after) = match &self.failure {
+        let (error, resume) = match &self.failure {
             Some(end) => {
-                (Some(end.text(self.unit, self.records, self.first_rejection.as_deref())), Some(end.at - 1))
+                (Some(end.text(self.unit, self.records, self.first_rejection.as_deref())), Some(end.at))
             }
             None if self.ending == Ending::Finished => (self.first_rejection, None),
             None => (Some(self.interruption_text()), Some(self.last_delivered)),
@@ -208,7 +219,8 @@ impl Tally {
             empty: 0,
             without_key: 0,
             error,
-            resume_after,
+            resume_after: resume.map(|position| position.records),
+            resume_skip: resume.as_ref().map(Position::to_string),
             elapsed_ms: u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
             partitions: self.partitions.into_values().collect(),
         }
@@ -225,8 +237,9 @@ impl DeliveryFailure {
             text += &format!("\n  {first_rejection}");
         }
         text += &match records - beyond {
-            0 => format!("\n  no {unit} before it is stored"),
-            stored => format!("\n  stored before it: {}; --skip {} continues there", units(stored), at - 1),
+            0 if at.records == 0 => format!("\n  no {unit} before it is stored"),
+            0 => format!("\n  no {unit} before it is stored by this run; --skip {at} continues there"),
+            stored => format!("\n  stored before it: {}; --skip {at} continues there", units(stored)),
         };
         if *beyond > 0 {
             text += &format!(
@@ -256,7 +269,7 @@ mod tests {
     fn a_failed_delivery_reports_where_to_resume() {
         let describe = |at, beyond, records| {
             let end = DeliveryFailure {
-                at,
+                at: Position::parse(at).unwrap(),
                 beyond,
                 reason: "line 4 of the input: why".to_owned(),
                 rank: Rank::Own,
@@ -264,10 +277,10 @@ mod tests {
             end.text("line", records, None)
         };
         assert_eq!(
-            describe(4, 0, 3),
-            "line 4 of the input: why\n  stored before it: 3 lines; --skip 3 continues there"
+            describe("3:0000abcd", 0, 3),
+            "line 4 of the input: why\n  stored before it: 3 lines; --skip 3:0000abcd continues there"
         );
-        let nothing = describe(1, 2, 2);
+        let nothing = describe("0", 2, 2);
         assert!(!nothing.contains("--skip") && nothing.contains("in other partitions: 2 lines"), "{nothing}");
     }
 }

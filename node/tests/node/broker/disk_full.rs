@@ -165,7 +165,7 @@ async fn produce_reports_a_full_disk_and_the_line_to_resume_from() {
         "{output}"
     );
     let stored = client.read_all("words", 0).await.len();
-    let skip = format!("--skip {stored} continues there");
+    let skip = format!("--skip {stored}:");
     assert!(stored > 0 && stored < lines.len() && output.contains(&skip), "{stored} are stored: {output}");
 
     client.delete_topic("ballast").await;

@@ -116,3 +116,54 @@ fn a_reencoded_protobuf_record_keeps_its_message_type() {
     let bytes = |span: &str| broker.run(&format!("consume t --raw --format %k%v {span}"));
     assert_eq!(bytes("--from 2").ok(), bytes("--until 2").ok());
 }
+
+#[test]
+fn a_load_resumes_only_if_the_skipped_lines_are_unchanged() {
+    let broker = Broker::start();
+    broker.run("topic create t").ok();
+    let [first, second, last] = [r#"{"value":"a"}"#, r#"{"value":"b"}"#, r#"{"value":"c"}"#];
+    let open = r#"{"value":"x","transaction":"open"}"#;
+    let load = |skip: &str, lines: &[&str]| {
+        broker.run_with(&format!("produce t --from-json --skip {skip}"), lines.join("\n").as_bytes())
+    };
+    let stopped = load("0", &[first, second, open, last]).err;
+    let skip = stopped.split(' ').find(|word| word.starts_with("2:")).unwrap();
+    load(skip, &[second, first, last]).assert_exit(1, &["has changed", "empty topic"]);
+    load("9", &[first]).assert_exit(1, &["only 1 line"]);
+    load("1", &[first]).assert_exit(0, &["left no records"]);
+    load(skip, &[first, second, &open.replace("open", "aborted"), last]).ok();
+    assert_eq!(broker.run("consume t").ok(), "a\nb\nc\n");
+}
+
+#[test]
+fn a_rounded_integer_stops_the_load() {
+    let broker = Broker::with(&["--listen", "127.0.0.1:0", "--schemas", "127.0.0.1:0"], &[]);
+    broker.run("topic create t").ok();
+    let schema = br#"{"type":"record","name":"R","fields":[{"name":"id","type":"long"}]}"#;
+    broker.run(&format!("schema register t-value {}", broker.file("r.avsc", schema))).ok();
+    broker.run_with("produce t --schema t-value", br#"{"id":9007199254740993}"#).ok();
+    let dump = broker.run("consume t --json").out;
+    for flag in ["--keep-schemas", "--schema t-value"] {
+        let load = |id: &str| {
+            broker.run_with(
+                &format!("produce t --from-json {flag}"),
+                dump.replace("9007199254740993", id).as_bytes(),
+            )
+        };
+        load("9007199254740992").assert_exit(1, &["9007199254740993", "rounded"]);
+        load("9007199254740994").ok();
+    }
+    let intended = br#"{"value":null,"value_decoded":{"id":9007199254740992}}"#;
+    broker.run_with("produce t --from-json --schema t-value", intended).ok();
+}
+
+#[test]
+fn a_rejected_timestamp_names_the_settings() {
+    let broker = Broker::start();
+    broker.run("topic create t --config message.timestamp.before.max.ms=1000").ok();
+    for line in ["produce t --from-json", "produce t --from-json --dry-run"] {
+        broker
+            .run_with(line, br#"{"value":"a","timestamp":5}"#)
+            .assert_exit(1, &["message.timestamp.before.max.ms"]);
+    }
+}

@@ -30,7 +30,7 @@ fn an_interrupted_produce_resumes_without_gaps_or_duplicates() {
     assert_eq!(code, None, "the signal must terminate the process: {log}");
     let summary: Value = serde_json::from_reader(stdout).unwrap();
     assert_eq!(summary["records"], summary["resume_after"]);
-    let skip = format!("--skip {}", summary["resume_after"]);
+    let skip = format!("--skip {}", summary["resume_skip"].as_str().unwrap());
     assert!(log.contains(&skip), "{log}");
     broker.run(&format!("{produce} {skip}")).ok();
     assert_eq!(broker.run("consume t").ok(), lines);
@@ -44,9 +44,9 @@ fn an_interrupted_produce_drops_an_incomplete_line() {
     let mut process =
         Background::spawn(produce.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()));
     let mut stdin = process.child.stdin.take().unwrap();
-    stdin.write_all(b"whole\n").unwrap();
+    stdin.write_all(b"whole\ninc").unwrap();
     wait_for_output(&broker, "consume t", "whole");
-    stdin.write_all(b"incompl").unwrap();
+    stdin.write_all(b"ompl").unwrap();
     signal(process.child.id(), "-TERM");
     let printed = read_to_string(process.take_stdout()).unwrap();
     assert!(printed.starts_with("1 record "), "{printed}");
@@ -63,4 +63,20 @@ fn an_interrupted_bench_deletes_its_topic() {
         assert!(code.is_none() && log.contains("interrupted"), "{row}: {code:?} {log}");
         assert!(!broker.run("topic list").ok().contains("highwater-bench-"), "{row}");
     }
+}
+
+#[test]
+fn an_interrupted_produce_sends_or_counts_the_lines_from_a_pipe() {
+    let broker = Broker::start();
+    broker.run("topic create t").ok();
+    let mut produce = command(&["produce", "t", "--rate", "2", "--bootstrap", &broker.address]);
+    let mut process =
+        Background::spawn(produce.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()));
+    let mut stdin = process.child.stdin.take().unwrap();
+    stdin.write_all("x\n".repeat(200).as_bytes()).unwrap();
+    wait_for_output(&broker, "consume t", "x");
+    signal(process.child.id(), "-TERM");
+    let log = read_to_string(process.child.stderr.take().unwrap()).unwrap();
+    let unsent = 200 - broker.run("consume t").ok().lines().count();
+    assert!(log.contains(&format!("{unsent} records were read from the input but not sent")), "{log}");
 }
