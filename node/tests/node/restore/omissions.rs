@@ -155,6 +155,7 @@ fn the_advice_after_a_takeover_with_skipped_damage_leads_to_a_backup() {
     let bootstrap = address(&new);
     fixture.run_ok(&bootstrap, "restore URL --force --skip-damaged");
     fixture.assert_fails(&bootstrap, "backup now", "--as NEW --skip-damaged");
+    fixture.assert_fails(&bootstrap, "backup now", "--before-offset OFFSET --execute");
     fixture.assert_fails(&bootstrap, "backup status", "how to give them up");
     fixture.run_all(
         &bootstrap,
