@@ -3,7 +3,7 @@
 //! topic, if they affect anybody.
 
 use crate::backup::BackupName;
-use crate::history::{History, load_backup, newest_backup};
+use crate::history::{Branch, History, load_backup, newest_backup};
 use crate::store::{Store, StoreError};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::metadata::restoration::{DefaultAccess, OriginalTopic};
@@ -32,13 +32,13 @@ pub struct AclChanges {
     pub revoked_grants: Vec<Acl>,
     /// The denials that only a topic's earlier backups have. See [`RemovedDenials`].
     pub earlier_denials: Vec<Acl>,
-    /// The denials of the branch's newest backup that a restored cluster lacks.
+    /// The denials of a branch's newest backup that a restored cluster lacks.
     pub missing_denials: Vec<Acl>,
-    /// The grants of a restored cluster that the branch's newest backup no longer has, except `revoked_grants`.
+    /// The grants of a restored cluster that a branch's newest backup no longer has, except `revoked_grants`.
     pub outdated_grants: Vec<Acl>,
     /// The users whose passwords the next backup has removed or changed. The restore includes these changes.
     pub revoked_users: Vec<String>,
-    /// The users of a restored cluster whose passwords the branch's newest backup has removed or changed.
+    /// The users of a restored cluster whose passwords a branch's newest backup has removed or changed.
     pub outdated_users: Vec<String>,
     /// All ACLs of a deleted topic in its last backup.
     pub(super) at_deletion: Vec<Acl>,
@@ -63,7 +63,8 @@ impl AclChanges {
         }
     }
 
-    /// Compares a cluster that is `restored` from `backup` with the newest readable backup of the same branch.
+    /// Compares a cluster that is `restored` from `backup` with the newest readable backup of each branch that has
+    /// later ones.
     pub(super) async fn compare_with_newest(
         &mut self,
         store: &dyn Store,
@@ -78,8 +79,46 @@ impl AclChanges {
             self.outdated_users = users_with_revoked_credentials(restored, &newest.backup.image);
             self.missing_denials = changes.later_denials;
             self.outdated_grants = changes.revoked_grants;
-            self.outdated_grants.retain(|grant| !self.revoked_grants.contains(grant));
         }
+        for branch in &history.branches {
+            if !branch.backups.contains(&backup) && branch.backups.last() > Some(&backup) {
+                Box::pin(self.add_changes_of_branch(store, branch, restored)).await?;
+            }
+        }
+        self.outdated_grants.retain(|grant| !self.revoked_grants.contains(grant));
+        for acls in [&mut self.outdated_grants, &mut self.missing_denials] {
+            acls.sort();
+            acls.dedup();
+        }
+        self.outdated_users.sort();
+        self.outdated_users.dedup();
+        Ok(())
+    }
+
+    /// Adds the access that `restored` allows, and that another `branch` has revoked or denied since it began.
+    async fn add_changes_of_branch(
+        &mut self,
+        store: &dyn Store,
+        branch: &Branch,
+        restored: &MetadataImage,
+    ) -> Result<(), StoreError> {
+        let Some(newest) = newest_backup(store, &branch.backups).await? else { return Ok(()) };
+        let newest = &newest.backup.image;
+        let mut changes = Self::between(restored, newest, None);
+        // The oldest readable backup stands in for a parent that is gone.
+        let names = Vec::from_iter(branch.backups.iter().rev().copied().chain(branch.parent));
+        if let Some(start) = newest_backup(store, &names).await? {
+            let image = &start.backup.image;
+            if branch.parent == Some(start.backup.name) {
+                changes.later_denials.retain(|denial| !image.security().acls.contains(denial));
+            }
+            changes.revoked_grants.retain(|grant| image.security().acls.contains(grant));
+            self.outdated_grants.extend(changes.revoked_grants);
+            let revoked_users = users_with_revoked_credentials(image, newest);
+            let users = users_with_revoked_credentials(restored, newest);
+            self.outdated_users.extend(users.into_iter().filter(|user| revoked_users.contains(user)));
+        }
+        self.missing_denials.extend(changes.later_denials);
         Ok(())
     }
 }

@@ -8,6 +8,7 @@ use super::reader::PartitionObjectReader;
 use super::schemas::find_used_schemas;
 use super::{DamagedObject, RestoreOptions, RestorePlan, RestoreProgress};
 use crate::chunk::{Chunk, ChunkFooter};
+use crate::history::CopiedPartition;
 use crate::manifest::{Manifest, ManifestEntry};
 use crate::names::ObjectName;
 use crate::parallel;
@@ -111,6 +112,33 @@ impl RestorePlan {
         self.add_damage(damage);
         self.repairs.clear();
         Ok(used_schemas)
+    }
+
+    /// Returns whether a partition of the plan's topic has more readable data in `store` than its earlier copy received.
+    pub(super) async fn exceeds_copies(
+        &self,
+        store: &dyn Store,
+        progress: &RestoreProgress,
+        copies: &[CopiedPartition],
+    ) -> Result<bool, StoreError> {
+        for (end, copy) in self.partitions.iter().zip(copies) {
+            let Some(pointer) = end.restored else { continue };
+            let Some(id) = pointer.manifest else { continue };
+            let mut reader =
+                PartitionObjectReader::new(store, &self.repairs, progress, &end.topic, end.partition);
+            let Some(manifest) = reader.manifest(id, &pointer).await? else { continue };
+            let entries = reader.flatten(&manifest.entries, pointer.start).await?;
+            let mut bytes = 0_u64;
+            for entry in entries {
+                if entry.is_chunk() && reader.chunk(&entry).await?.is_some() {
+                    bytes += entry.bytes;
+                }
+            }
+            if bytes > copy.pointer.map_or(0, |copied| copied.bytes) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn jobs<'a>(&'a self, params: CopyParams<'a>) -> Vec<PartitionCopyJob<'a>> {

@@ -163,7 +163,7 @@ fn notes_on_users(changes: &AclChanges) -> Vec<String> {
         ),
         (
             &changes.outdated_users,
-            "Warning: these users return with passwords that the branch's newest backup no longer has; \
+            "Warning: these users return with passwords that a branch's newest backup no longer has; \
              `highwater user remove` revokes them again",
         ),
     ];
@@ -193,11 +193,11 @@ fn notes_on_acls(changes: &AclChanges, presence: TopicPresence) -> Vec<String> {
         (&changes.earlier_denials, earlier),
         (
             &changes.missing_denials,
-            "Warning: the restore lacks these denials of the branch's newest backup; `highwater acl deny` adds them",
+            "Warning: the restore lacks these denials of a branch's newest backup; `highwater acl deny` adds them",
         ),
         (
             &changes.outdated_grants,
-            "Warning: these grants return, although the branch's newest backup no longer has them; \
+            "Warning: these grants return, although a branch's newest backup no longer has them; \
              `highwater acl remove` revokes them again",
         ),
     ];

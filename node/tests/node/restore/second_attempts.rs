@@ -52,6 +52,51 @@ fn a_repeated_restore_fails_if_the_copy_lacks_requested_records() {
 }
 
 #[test]
+fn a_repeated_restore_fails_once_skipped_damage_is_repaired() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.objects_named(".piece").iter().for_each(|chunk| std::fs::write(chunk, "damaged").unwrap());
+    let restore = format!("{COPY} --skip-damaged --download");
+    fixture.run_all(&bootstrap, &[&restore, &restore, "backup now orders --anew"]);
+    fixture.assert_fails(&bootstrap, &restore, "lacks records");
+}
+
+#[test]
+fn access_that_another_branch_revoked_is_named() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), &["user add bob", "acl allow -u bob -o read -t orders"]);
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let restore = format!("restore URL --force {}", at_now());
+    fixture.run_all(
+        &address(&old),
+        &[PRODUCE, "user add zoe", "acl allow -u zoe -o read -t orders", "backup now"],
+    );
+    old.kill();
+
+    let first = fixture.idle_broker("first");
+    fixture.run_all(
+        &address(&first),
+        &[
+            &restore,
+            "user remove bob",
+            "acl remove --user bob --topic orders",
+            "acl deny -u eve -o read -t orders",
+            "backup now",
+        ],
+    );
+    first.kill();
+
+    let report = fixture.run_ok("", "restore URL --branch 0 --dry-run");
+    assert_line(&report, &["these users return", ": bob."]);
+    assert_line(&report, &["these grants return", "User:bob"]);
+    assert_line(&report, &["lacks these denials", "User:eve"]);
+    assert!(!report.contains("User:zoe"), "{report}");
+}
+
+#[test]
 fn revoked_passwords_are_omitted_or_named() {
     let fixture = Fixture::new();
     let old = fixture.idle_broker("old");

@@ -137,7 +137,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let details = &earlier.details;
         let at = details.time.as_ref().map(|time| time.at).or(self.params.at);
         let is_exact_backup = earlier.backup.is_some_and(|backup| Some(backup.time) == at);
-        if is_exact_backup || details.partitions.is_empty() {
+        if (is_exact_backup && !details.has_skipped_damage) || details.partitions.is_empty() {
             return Ok(false);
         }
         let mut params = RestoreParams { at, branch: details.branch, ..self.params.clone() };
@@ -145,7 +145,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if existing.is_some() && self.restored_name(name) == name {
             // The name now also fits the copy itself.
             params.topic_id = details.topic_id;
-        } else if existing.is_some_and(|topics| topics.iter().any(|topic| topic.name == name)) {
+        } else if !is_exact_backup
+            && existing.is_some_and(|topics| topics.iter().any(|topic| topic.name == name))
+        {
             // If the upload fails, a new restore would not have these records either.
             target.back_up(name).await;
         }
@@ -161,6 +163,16 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if at.is_none() && is_live && selection.is_on_branch_of(options.generation) {
             let logs = target.log_ranges(name).await.unwrap_or_default();
             if logs.iter().any(|log| log.tail(copied_end(log.index)).is_some()) {
+                return Ok(true);
+            }
+        }
+        if details.has_skipped_damage {
+            let options =
+                RestoreOptions { download_all: options.download_all || earlier.download_all, ..options };
+            let (plan, _) = Box::pin(repetition.plan(&selection, options)).await?;
+            let comparing =
+                plan.exceeds_copies(&*self.source.store, &self.source.progress, &details.partitions);
+            if self.read_source(comparing).await? {
                 return Ok(true);
             }
         }

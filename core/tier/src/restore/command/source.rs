@@ -63,7 +63,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.request(store, "listing the backups", backup::list(&*store.store)).await
     }
 
-    async fn read_source<T>(
+    pub(super) async fn read_source<T>(
         &self,
         reads: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, RestoreError> {
