@@ -17,6 +17,10 @@ pub const SOURCE_QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// for this long. Otherwise an unattended promotion could complete the next time that the producers pause.
 pub const PROMOTION_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Warns against deleting a writable topic to copy it again. End offsets do not show what the source still has.
+pub const ONLY_COPY_WARNING: &str =
+    "If the source has trimmed or recreated a topic, this cluster has the only copy of its older records.";
+
 /// A snapshot of the end offsets of one topic at the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceEnds {
@@ -121,9 +125,8 @@ pub fn late_write_finding(
     })?;
     let text = format!(
         "the source has received records since an earlier mirror promoted it, for example in partition {partition} \
-         from offset {end} on. If nobody needs what was written here, `highwater topic delete {topic}` lets a mirror \
-         copy it again. Otherwise save the source's records, and run \
-         `highwater mirror create {mirror} --exclude-topics {topic}`."
+         from offset {end} on. Save them with `highwater consume {topic}` at the source, and run \
+         `highwater mirror create {mirror} --exclude-topics {topic}`. {ONLY_COPY_WARNING}"
     );
     Some(MirrorFinding::for_topic(FindingVerdict::Differs, topic, text))
 }

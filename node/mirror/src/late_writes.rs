@@ -8,7 +8,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::plan;
-use highwater_mirror::promotion::{earlier_promotions, late_write_finding};
+use highwater_mirror::promotion::{ONLY_COPY_WARNING, earlier_promotions, late_write_finding};
 use highwater_mirror::selection::MirrorSelection;
 
 /// The records that a mirror's source received after their topics became writable on the target. These records
@@ -97,8 +97,8 @@ impl LateWrites {
             let sentence = format!(
                 "{topic} has {offsets} {noun} at the source that came too late to be copied. Check that no producer still \
                  writes there. `highwater mirror status {name} --partitions` shows where the copy ended. If the source mirrors \
-                 this cluster now, `highwater mirror delete {name} --force` ends this. If nobody needs what was written here, \
-                 `highwater topic delete {topic}` lets a mirror copy it again. Otherwise save the source's records."
+                 this cluster now, `highwater mirror delete {name} --force` ends this. Otherwise save the late records \
+                 with `highwater consume {topic}` at the source. {ONLY_COPY_WARNING}"
             );
             Some(MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics([topic]))
         };

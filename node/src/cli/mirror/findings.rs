@@ -55,8 +55,7 @@ pub(super) fn drop_past_decisions<'a>(
 pub(super) fn nothing_to_copy(findings: &[MirrorFinding]) -> Option<String> {
     let topics = format_name_list(&findings.iter().find(|finding| finding.is_moved_earlier())?.topics);
     Some(format!(
-        "There is nothing to copy, because an earlier mirror has moved {topics} here. If nobody needs what was \
-         written here, `highwater topic delete TOPIC` lets a mirror copy it again. Otherwise select other --topics."
+        "There is nothing to copy, because an earlier mirror has moved {topics} here. Select other --topics."
     ))
 }
 
