@@ -126,12 +126,12 @@ impl SyncDraft<'_> {
             && !compile_exclusion(&self.options.excluded_acls).is_some_and(|it| matches_acl(&it, acl))
     }
 
-    /// Reports the grants of deleted mirrors that no longer follow the source, after `forget` or with `--no-acls`.
+    /// Reports the copied grants that no longer follow the source, after `forget` or with `--no-acls`.
     pub(super) fn report_leftover_grants(&mut self, catalog: &SourceCatalog, topics: &TargetTopics) {
         let mirrors = self.image().mirrors();
         let is_unchecked =
             !mirrors.iter().any(|(_, it)| it.cluster_id == catalog.cluster_id && it.should_copy_rules);
-        for rule in &self.inherited_rules {
+        for rule in &self.copied_rules {
             let (acl, reason) = match (rule, &catalog.acls) {
                 (CopiedRule::ReleasedAcl(acl), _) if !self.image().security().acls.contains(acl) => {
                     if !self.is_full() && !self.mirror.is_paused {
@@ -148,8 +148,10 @@ impl SyncDraft<'_> {
                 _ => continue,
             };
             if self.needs_decision(acl, topics) {
+                let copier =
+                    if self.inherited_rules.contains(rule) { "An earlier mirror" } else { "This mirror" };
                 let sentence = format!(
-                    "An earlier mirror copied this ACL, and {reason}: {acl}. `highwater acl remove` ends it. To keep \
+                    "{copier} copied this ACL, and {reason}: {acl}. `highwater acl remove` ends it. To keep \
                      it, name its user or resource in `highwater mirror create {} --exclude-acls`.",
                     self.name
                 );
