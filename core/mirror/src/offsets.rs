@@ -618,7 +618,10 @@ impl<'a> TargetOffsets<'a> {
         }
         // `promote` shows this note once the topic is writable, when `attach` skips it.
         let remedy = if pair.mirror_topic.is_some_and(|it| it.phase == MirrorPhase::Promoting) {
-            format!("`highwater group reset-offsets {id} --topic {}` sets its position.", pair.topic_name)
+            format!(
+                "`highwater group reset-offsets {id} --topic {} --to-earliest --execute` lets it read all records.",
+                pair.topic_name
+            )
         } else {
             self.remedy_text(pair)
         };
