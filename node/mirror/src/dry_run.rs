@@ -44,6 +44,7 @@ impl MirrorService {
         self: &Arc<Self>,
         scope: &MirrorScope,
     ) -> Result<Vec<String>, MirrorRejection> {
+        crate::promoting::check_late_fence(&self.host.image(), scope)?;
         let mut preview = self.preview_promotion(scope).await?;
         let run = self.current_run(&scope.mirror)?;
         if !preview.topics.is_empty() {

@@ -144,6 +144,9 @@ impl MirrorService {
         scope: &MirrorScope,
         should_fence: bool,
     ) -> Result<MirrorControlReply, MirrorRejection> {
+        if should_fence {
+            check_late_fence(&self.host.image(), scope)?;
+        }
         let (_, selection) = run.source().map_err(|error| MirrorRejection::invalid(error.to_string()))?;
         let effective_scope = |image: &MetadataImage| plan::promotion_scope(image, scope, selection);
         self.renew_cutover_request(run, &effective_scope(&self.host.image())?)?;
@@ -385,6 +388,26 @@ impl MirrorService {
             sleep(STOP_POLL_INTERVAL).await;
         }
     }
+}
+
+/// Rejects `--fence` for topics that were promoted without it. A command that names no topics and still has some to
+/// promote applies only to those.
+pub(crate) fn check_late_fence(image: &MetadataImage, scope: &MirrorScope) -> Result<(), MirrorRejection> {
+    let mut topics = plan::topics_in_scope(image, scope)?;
+    if scope.topics.is_empty() && topics.iter().any(|(_, copy)| !copy.phase.is_writable()) {
+        return Ok(());
+    }
+    topics.retain(|(_, copy)| matches!(copy.phase, MirrorPhase::Promoted(_)) && !copy.is_fenced);
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let names = Vec::from_iter(topics.iter().map(|(topic, _)| topic.name.to_string()));
+    Err(MirrorRejection::invalid(format!(
+        "--fence cannot fence topics that are already promoted: {}. Leave them out. To fence them, run \
+         `highwater acl deny --user '*' --operation write --topic {}` at the source.",
+        plan::format_name_list(&names),
+        names.join(" --topic ")
+    )))
 }
 
 async fn fence_source_producers(run: &MirrorRun, pending: &PendingTopics) -> Result<(), SourceError> {

@@ -174,3 +174,26 @@ fn a_rollback_names_the_fence_of_a_completed_promotion() {
         new.assert_output("mirror delete old --delete-topics --execute", 0, "Write --topic first`");
     });
 }
+
+#[test]
+fn a_late_fence_is_refused_and_late_records_get_safe_advice() {
+    with_pair(start_with_acls, |old, new| {
+        create_open_topics(old);
+        new.mirror(old);
+        new.run_ok("mirror promote old first");
+        new.assert_output("mirror promote old first --fence", 1, "--operation write --topic first`");
+        old.produce("first", 0..1);
+        assert!(!new.assert_output("mirror verify old", 1, "the only copy").contains("topic delete"));
+    });
+}
+
+#[test]
+fn turning_off_acls_reports_the_copied_grants() {
+    with_pair(start_with_acls, |old, new| {
+        create_open_topics(old);
+        old.run_ok("acl allow --user gone --operation read --topic first");
+        new.mirror(old);
+        new.run_ok("mirror create old --no-acls");
+        assert!(new.assert_output("mirror verify old", 1, "This mirror copied this ACL").contains("gone"));
+    });
+}
