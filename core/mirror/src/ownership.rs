@@ -11,7 +11,6 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 pub(crate) enum TopicOrigin {
     /// The mirror is about to create the topic.
     Planned,
-    /// A mirror copies the topic, or is about to copy it again after its promotion was rolled back.
     Copied,
     /// A mirror made the topic writable. An operator may have deleted or recreated it since.
     Promoted,
@@ -79,10 +78,7 @@ impl TargetTopics {
     pub(crate) fn with_catalog(image: &MetadataImage, catalog: &SourceCatalog) -> Self {
         let mut topics = Self::new(image, &catalog.cluster_id);
         for topic in catalog.topics.iter().filter(|topic| image.topic(&topic.name).is_none()) {
-            // The source may still block the producers that moved in the first attempt. That is not its policy.
-            let was_promoted = topics.origins.get(&topic.name) == Some(&TopicOrigin::Promoted);
-            let origin = if was_promoted { TopicOrigin::Copied } else { TopicOrigin::Planned };
-            topics.origins.insert(topic.name.clone(), origin);
+            topics.origins.insert(topic.name.clone(), TopicOrigin::Planned);
         }
         // The history keeps a promoted topic's name until its new copy exists, but the rollback is complete now.
         if image.mirrors().history().migrated_names(&catalog.cluster_id).next().is_some() {

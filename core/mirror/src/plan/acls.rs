@@ -383,13 +383,10 @@ impl SyncDraft<'_> {
             return narrowed;
         }
         let spans_stages = topics.is_used_after_migration(acl);
-        let covers_unrelated = !topics.covered_by(acl, TopicOrigin::Unrelated).is_empty();
         for origin in [TopicOrigin::Planned, TopicOrigin::Copied, TopicOrigin::Promoted] {
             let is_needed = origin == TopicOrigin::Planned || (origin == TopicOrigin::Copied && spans_stages);
             let parts = topics.covered_by(acl, origin).into_iter().map(|topic| narrow_to_topic(acl, topic));
             narrowed.extend(parts.filter(|part| {
-                let is_new_copy = origin == TopicOrigin::Copied && self.image().topic(&part.name).is_none();
-                let is_needed = is_needed || (is_new_copy && (covers_unrelated || !is_write_denial(acl)));
                 self.image().security().acls.contains(part)
                     || (is_needed && !consumers.is_any_blocked_by(part))
             }));

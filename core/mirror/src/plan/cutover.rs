@@ -5,17 +5,14 @@
 //! `Copying`.
 
 use super::{
-    MirrorPlanResult, MirroredTopic, find_mirror, source_record, topic_record, topics_in_scope,
-    with_bumped_epochs,
+    MirrorPlanResult, MirroredTopic, find_mirror, topic_record, topics_in_scope, with_bumped_epochs,
 };
 use crate::message::{MirrorRejection, MirrorScope};
 use crate::promotion::{SourceEnds, is_from_current_leader, promotion_blockers};
 use crate::selection::{MirrorSelection, is_mirror_maker_topic};
 use crate::status::{CopyState, PartitionReports};
 use highwater_core::ids::{TopicId, TopicPartition};
-use highwater_core::metadata::{
-    CopiedRule, MetadataImage, MirrorPhase, MirrorTopic, PartitionState, Record, SourceRecord,
-};
+use highwater_core::metadata::{MetadataImage, MirrorPhase, MirrorTopic, PartitionState, Record};
 use highwater_core::replica::PROMOTED_EPOCH_MIN;
 
 /// Returns the topics that `promote` makes writable. If `scope` lists no topics, omits those that a vendor's
@@ -156,13 +153,6 @@ fn make_writable(image: &MetadataImage, id: TopicId, phase: MirrorPhase, records
             partition,
             state: with_bumped_epochs(state, PROMOTED_EPOCH_MIN),
         });
-    }
-    // An operator may delete the topic before the next round records its name.
-    if let Some(mirror) = image.mirrors().get(&mirror_topic.mirror)
-        && image.supports_redundancy()
-    {
-        let rule = CopiedRule::MigratedName(topic.name.to_string());
-        records.push(source_record(SourceRecord::Rule(mirror.cluster_id.clone(), rule, true)));
     }
     records.push(topic_record(
         id,

@@ -180,8 +180,7 @@ pub(super) fn record_migrated_names(
     }
     let known = SortedSet::from_iter(image.mirrors().history().migrated_names(cluster_id));
     let added = topics.names(TopicOrigin::Promoted).filter(|name| !known.contains(name));
-    let removed =
-        topics.names(TopicOrigin::Copied).filter(|name| known.contains(name) && image.topic(name).is_some());
+    let removed = topics.names(TopicOrigin::Copied).filter(|name| known.contains(name));
     let record = |name: &str| {
         let rule = CopiedRule::MigratedName(name.to_owned());
         source_record(SourceRecord::Rule(cluster_id.to_owned(), rule, !known.contains(&name)))
