@@ -1,6 +1,6 @@
 //! The checks of `produce --dry-run`, which predict whether the broker would accept the records.
 
-use super::limit::{single_batch, with_timestamp_advice};
+use super::limit::{rejection_advice, single_batch};
 use highwater_command_support::output::note;
 use highwater_core::batch::{self, Codec, ValidationRules};
 use highwater_core::client::producer::NewRecord;
@@ -43,6 +43,6 @@ impl DryRun {
         let rules = ValidationRules { now: highwater_os::wall_time(), ..self.rules };
         batch::validate(single_batch(record, codec), &rules)
             .map(drop)
-            .map_err(|error| CliError::new(with_timestamp_advice(&error)))
+            .map_err(|error| CliError::new(format!("{error}{}", rejection_advice(error.code()))))
     }
 }

@@ -11,6 +11,7 @@ use highwater_core::config::ConfigMap;
 use highwater_core::security::Operation;
 use highwater_operations::client::Client;
 use highwater_operations::permissions::is_denied_on_topic;
+use highwater_protocol::ErrorCode;
 
 const SETTING: &str = "max.message.bytes";
 
@@ -44,15 +45,16 @@ impl Limit {
     }
 }
 
-/// Returns the `reason` why a record was rejected, with the topic's settings if it concerns the timestamp.
-pub(super) fn with_timestamp_advice(reason: &impl ToString) -> String {
-    let mut text = reason.to_string();
-    if text.contains("its timestamp") {
-        text += "\n  the topic's settings message.timestamp.before.max.ms and message.timestamp.after.max.ms limit how far \
-                 a timestamp may be in the past and in the future\n  \
-                 correct the timestamp, or raise the limit with `highwater topic alter TOPIC --config SETTING=MS`";
+/// Returns the lines to append to the message of a rejection with `code`. Most codes need none.
+pub(super) const fn rejection_advice(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::InvalidTimestamp => {
+            "\n  the topic's settings message.timestamp.before.max.ms and message.timestamp.after.max.ms limit how far \
+             a timestamp may be in the past and in the future\n  \
+             correct the timestamp, or raise the limit with `highwater topic alter TOPIC --config SETTING=MS`"
+        }
+        _ => "",
     }
-    text
 }
 
 /// Encodes `record` as a batch of its own.

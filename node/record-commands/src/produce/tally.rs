@@ -1,11 +1,11 @@
 //! Counts the delivered records of each partition, and the failures.
 
-use super::limit::with_timestamp_advice;
+use super::limit::rejection_advice;
 use super::position::Position;
 use crate::interruption::Interruption;
 use highwater_client::{InFlight, SendError};
 use highwater_command_support::output::count;
-use highwater_core::client::producer::FailureCause;
+use highwater_core::client::producer::{DeliveryError, FailureCause};
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
 use highwater_operations::error::send_error_text;
@@ -181,9 +181,13 @@ impl Tally {
         self.failed += 1;
         let _ = self.stop.send(true); // the whole input may have been sent
         let rank = Rank::of(error);
-        let reason = || {
-            format!("{} {number} of the input: {}", self.unit, with_timestamp_advice(&send_error_text(error)))
+        let advice = match error {
+            SendError::Delivery(DeliveryError { cause: FailureCause::Refused(code), .. }) => {
+                rejection_advice(*code)
+            }
+            _ => "",
         };
+        let reason = || format!("{} {number} of the input: {}{advice}", self.unit, send_error_text(error));
         match &mut self.failure {
             None => self.failure = Some(DeliveryFailure { at: before, beyond: 0, reason: reason(), rank }),
             Some(end) if end.rank < rank => (end.reason, end.rank) = (reason(), rank),
