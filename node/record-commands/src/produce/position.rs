@@ -39,6 +39,10 @@ impl Position {
 
     /// Checks that the `skipped` records are those that this value of `--skip` describes.
     pub(super) fn verify(self, skipped: Self, unit: &str) -> Result<(), CliError> {
+        // A plain number may skip the header of a file that turns out to be empty.
+        if self.checksum.is_none() {
+            return Ok(());
+        }
         let units = count(skipped.records, unit, &format!("{unit}s"));
         if skipped.records < self.records {
             return Err(CliError::new(format!(
@@ -46,7 +50,7 @@ impl Position {
                  give the whole input of the earlier run, or omit --skip to send all of this one"
             )));
         }
-        if self.checksum.is_some() && self != skipped {
+        if self != skipped {
             return Err(CliError::new(format!(
                 "--skip {self}: the input has changed within its first {units}, so nothing was sent\n  \
                  resume with the original input, or load all of this one into an empty topic without --skip\n  \

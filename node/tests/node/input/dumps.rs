@@ -129,7 +129,8 @@ fn a_load_resumes_only_if_the_skipped_lines_are_unchanged() {
     let stopped = load("0", &[first, second, open, last]).err;
     let skip = stopped.split(' ').find(|word| word.starts_with("2:")).unwrap();
     load(skip, &[second, first, last]).assert_exit(1, &["has changed", "empty topic"]);
-    load("9", &[first]).assert_exit(1, &["only 1 line"]);
+    load("9:0", &[first]).assert_exit(1, &["only 1 line"]);
+    load("9", &[first]).assert_exit(0, &["--skip left no records"]);
     load("1", &[first]).assert_exit(0, &["left no records"]);
     load(skip, &[first, second, &open.replace("open", "aborted"), last]).ok();
     assert_eq!(broker.run("consume t").ok(), "a\nb\nc\n");
