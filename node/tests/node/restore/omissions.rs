@@ -25,7 +25,7 @@ impl Fixture {
         }
     }
 
-    fn objects_named(&self, part: &str) -> Vec<PathBuf> {
+    pub(super) fn objects_named(&self, part: &str) -> Vec<PathBuf> {
         self.objects().into_iter().filter(|path| path.to_string_lossy().contains(part)).collect()
     }
 }
