@@ -180,8 +180,8 @@ fn a_write_denial_is_copied_only_if_it_is_as_old_as_the_grants() {
             .iter()
             .filter(|it| it.starts_with("Note") && it.contains("ACL") && !it.contains("authorizer"))
             .count(),
-        4,
-        "{findings:?}"
+        late.len() + 1,
+        "each late ACL has a note, and so does the fence of the uncopied topic: {findings:?}"
     );
 
     fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
