@@ -85,8 +85,8 @@ pub struct ProduceArgs {
     /// Add a header to every record; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
     headers: Vec<Header>,
-    /// Send every record to this partition [default: choose the partition by key; batches of records without a key go
-    /// to the partitions in turn]
+    /// Send every record to this partition [default: choose the partition by key; records without a key stay on one
+    /// partition for many records, and then move to another]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     /// Send the whole input as one record
