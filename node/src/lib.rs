@@ -38,7 +38,7 @@ pub mod meta_store {
     pub use highwater_broker::storage::meta_store::*;
 }
 
-/// The way to other nodes, and its listener on a real socket.
+/// The transport between nodes, and its listener on a real socket.
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod peers {
     pub use crate::platform::{InternalClientListener, PeerListener};

@@ -166,9 +166,9 @@ pub struct Decoding {
     reported_errors: Vec<Arc<str>>,
     /// The topics and parts for which a guessed schema was reported.
     guessed: SortedSet<(Arc<str>, RecordPart)>,
-    /// The topics and parts for which an ambiguous context was reported.
+    /// The topics and parts for which a warning has said that a schema id differs between registry contexts.
     ambiguous: SortedSet<(Arc<str>, RecordPart)>,
-    /// Whether a Protobuf message other than its file's first was reported.
+    /// Whether a warning has said that a record's Protobuf message type is not the first in its schema.
     has_reported_message: bool,
 }
 

@@ -29,7 +29,7 @@ pub fn unset(name: &str) -> IncrementalAlterConfigsRequestAlterableConfig {
     IncrementalAlterConfigsRequestAlterableConfig { name, config_operation: DELETE, value: None }
 }
 
-/// The operations on one topic, broker or group.
+/// Builds the part of an IncrementalAlterConfigs request that changes one topic, broker or group.
 pub const fn resource(
     resource_type: i8,
     resource_name: String,

@@ -48,7 +48,7 @@ pub(super) fn for_reset(error: CliError) -> CliError {
     error.with_message(message)
 }
 
-/// Adds the command to the flag in a redrive's summary.
+/// Expands `--all` in a redrive's summary to the whole command, because the web UI has no flags.
 pub(super) fn for_redrive(summary: &str) -> String {
     summary.replace(": --all sends", ": `highwater dlq redrive --all` sends")
 }

@@ -8,7 +8,7 @@ const INEXACT_MIN: f64 = 9_007_199_254_740_992.0;
 /// The number of digits of [`INEXACT_MIN`].
 const INEXACT_DIGITS_MIN: usize = 16;
 
-/// A quick test that saves decoding the original bytes of most records.
+/// Whether `json` may contain a number of 2^53 or more. Other records need no comparison with their unedited form.
 pub(super) fn may_have_large_number(json: &str) -> bool {
     json.contains("e+")
         || json

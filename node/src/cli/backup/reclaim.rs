@@ -161,7 +161,7 @@ fn loss(found: &OwnershipReport) -> Option<String> {
     ))
 }
 
-/// Returns the lines to append about the records that a reclaim has abandoned. Empty if there are none.
+/// Describes the records that only the store's previous owner backed up, and how to restore them. Empty if there are none.
 fn describe_abandoned(found: &OwnershipReport) -> String {
     let Some((records, written_at)) = describe_records_ahead(found).zip(found.newest_backup_at) else {
         return String::new();

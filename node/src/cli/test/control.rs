@@ -99,7 +99,7 @@ enum Command {
 
 /// Leaves room for `send` with a large record in Base64.
 const BODY_BYTES_MAX: usize = 64 << 20;
-/// Shorter than the timeouts of HTTP clients.
+/// The longest that one poll waits for an order to kill a service. It is shorter than the timeouts of HTTP clients.
 const SERVICE_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// How to reach a cluster: the line that `--serve` prints, and the response to `describe`.

@@ -58,7 +58,7 @@ pub(super) struct Controls {
 
 struct ControlRun {
     results: TestResults,
-    /// Empty if the run is not used for comparisons.
+    /// What each of the run's clusters recorded. Empty if the run is not used for comparisons.
     clusters: Vec<Details>,
     /// The tests whose fixtures replayed a file of their own, so that they did not run without faults.
     tests_with_faults: SortedSet<String>,
@@ -73,7 +73,7 @@ impl Experiment {
         }
     }
 
-    /// Returns `None` if there has been no control run.
+    /// Says how often the test fails with and without faults. Returns `None` if there has been no control run.
     pub(super) fn describe(&self) -> Option<String> {
         let Self { with_faults: with, without_faults: without, .. } = self;
         let times = |counts: &Counts| format!("{} of {} times", counts.failed, counts.runs);

@@ -23,7 +23,7 @@ enum Outcome {
 #[derive(Default)]
 pub(super) struct UnpassedTests(SortedMap<String, Outcome>);
 
-/// The outcomes of the marked tests in each run without faults.
+/// The test outcomes that fixtures reported in each run without faults.
 pub(super) struct UsualOutcomes(Vec<SortedMap<String, Outcome>>);
 
 impl UsualOutcomes {

@@ -26,7 +26,7 @@ pub(super) fn to_toml(replay: &Setup, required: &[Fault]) -> Result<String, CliE
     Ok(text)
 }
 
-/// Returns the marked faults of a valid replay file.
+/// Returns the faults that a valid replay file marks as required for its failure.
 pub(super) fn read(path: Option<&Path>) -> Result<Vec<Fault>, CliError> {
     // A pipe cannot be read for a second time.
     let Some(path) = path.filter(|path| path.is_file()) else { return Ok(Vec::new()) };

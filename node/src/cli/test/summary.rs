@@ -31,7 +31,7 @@ pub(super) struct GroupKey {
     category: Category,
     row: Option<RowKind>,
     test: Option<String>,
-    /// Whether no fixture marked the test, so that `row` may belong to another one.
+    /// Whether `row` covers the whole run, and so other tests too, because no fixture reported when this test ran.
     #[serde(rename = "whole_run")]
     is_whole_run: bool,
     #[serde(skip)]

@@ -95,7 +95,7 @@ impl Runner<'_> {
         self.run(&setup)
     }
 
-    /// Clusters that the command starts with release 547a25a of our packages get `legacy_options`.
+    /// Runs the command once. Clusters that it starts with the fixtures of release 547a25a get `legacy_options`.
     pub(super) fn run_with(&self, setup: &Setup, legacy_options: &Options) -> Result<Trial, CliError> {
         self.check_interruption()?;
         let started_at = Instant::now();

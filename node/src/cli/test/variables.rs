@@ -10,7 +10,8 @@ const BOOTSTRAP_VARIABLES: [&str; 4] =
     ["HIGHWATER_BOOTSTRAP", "KAFKA_BOOTSTRAP_SERVERS", "SPRING_KAFKA_BOOTSTRAP_SERVERS", "KAFKA_BROKERS"];
 /// The schema registry's variables: the conventional one, and Spring Boot's.
 const SCHEMA_REGISTRY: [&str; 2] = ["SCHEMA_REGISTRY_URL", "SPRING_KAFKA_PROPERTIES_SCHEMA_REGISTRY_URL"];
-/// Records over HTTP. A broker would mistake a name with `KAFKA_` or `HIGHWATER_` for one of its settings.
+/// The environment variable with the URL of the HTTP port for records.
+/// A broker would mistake a name with `KAFKA_` or `HIGHWATER_` for one of its settings.
 const REST_PROXY: &str = "REST_PROXY_URL";
 /// The address for the test's own clients.
 const FAULT_FREE: &str = "HIGHWATER_FAULT_FREE_BOOTSTRAP";
