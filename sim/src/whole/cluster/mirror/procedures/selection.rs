@@ -30,14 +30,21 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     compete_for_promoted_topic(session).await
 }
 
+/// Expects only the note about the source's [`REGISTRY_TOPIC`], which every mirror without `--schemas` reports.
+fn reset_findings(session: &mut OperatorSession) {
+    session.findings.resolve_all();
+    session.findings.expect(Note, "The source has a schema registry.");
+}
+
 /// A vendor's topic is copied only if the pattern names it. It is then copied until somebody deletes it.
 async fn copy_named_vendor_topic(session: &mut OperatorSession) -> Checked {
     session.select_mirror("pick");
+    reset_findings(session);
     session.mirror.topics = format!("{NAMED_VENDOR_TOPIC}|absent");
     session.define().await?;
     session.findings.expect(Note, "The source has no topic absent.");
     session.verify().await?;
-    session.findings.resolve_all();
+    reset_findings(session);
     session.mirror.topics = "none-.*".to_owned();
     session.command_with_note(session.define_command(), "go on being copied ... _confluent-named.").await?;
     session.write((NAMED_VENDOR_TOPIC, 0), 2).await?;
@@ -91,7 +98,7 @@ async fn compete_for_promoted_topic(session: &mut OperatorSession) -> Checked {
         .await?;
     session.command_with_note(delete_first_mirror, "There is no mirror named 'pick'").await?;
     check_equal("the copy remains", session.image(Target).await.topic(NAMED_VENDOR_TOPIC).is_some(), false)?;
-    session.findings.resolve_all();
+    reset_findings(session);
     session.findings.expect(Excluded, "pick-a: an earlier mirror has moved it here.");
     session.verify().await?;
 
@@ -118,6 +125,6 @@ async fn compete_for_promoted_topic(session: &mut OperatorSession) -> Checked {
 async fn define_competitor(session: &mut OperatorSession, name: &'static str) -> Checked {
     session.select_mirror(name);
     session.mirror.topics = COPIED.to_owned();
-    session.findings.resolve_all();
+    reset_findings(session);
     session.define().await
 }
