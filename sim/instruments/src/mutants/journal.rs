@@ -1,10 +1,10 @@
-//! Runs jobs with and without a mutant, and appends each result to a journal file, so that an interrupted
+//! Runs jobs with and without mutants, and appends each result to a journal file, so that an interrupted
 //! command can resume.
 
 use crate::error::{IoResultExt, Result};
 use crate::sweep::TestJob;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -12,12 +12,6 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// The timeout of a simulator seed or test that runs with no mutant active.
-const UNMUTATED_TIME_MAX: Duration = Duration::from_secs(600);
-/// With a mutant active, the timeout of a seed or test is this multiple of its unmutated run time, plus
-/// [`TIME_MARGIN`].
-const SLOWDOWN_MAX: u32 = 5;
-const TIME_MARGIN: Duration = Duration::from_secs(30);
 /// The memory limit of the process that runs a seed or test, in KiB. It stops a mutant that allocates in an
 /// endless loop.
 const MEMORY_KIB_MAX: u64 = 4 << 20;
@@ -28,14 +22,12 @@ pub(super) struct JobResult {
     pub(super) has_passed: bool,
     pub(super) is_timed_out: bool,
     pub(super) time: Duration,
-    /// For each mutant number, how often the mutant would have changed the code's behaviour, as
-    /// `1 + log2(count)` summed over the job's processes. Filled only for a run with no mutant active.
-    pub(super) differences: BTreeMap<usize, u32>,
+    /// The mutants, active or not, whose code the run reached with values for which they make a difference.
+    pub(super) reached: BTreeSet<usize>,
 }
 
-/// Identifies a run in the result journal: the name of the seed or test, and the number of the active mutant,
-/// if any.
-type JournalKey = (String, Option<usize>);
+/// Identifies a run in the result journal: the name of the seed or test, and the numbers of the active mutants.
+type JournalKey = (String, Vec<usize>);
 
 /// A file-backed cache of the results of seeds and tests, for one source tree with one set of mutants. It lets
 /// an interrupted `mutants` command resume.
@@ -56,38 +48,37 @@ impl ResultJournal {
         Ok(Self { path: path.to_owned(), state: Mutex::new((file, results)) })
     }
 
-    /// Runs `job` with no mutant active, and records which mutants would have changed its behaviour. Returns
-    /// the result from the journal if the job has already run.
-    pub(super) fn run_unmutated(&self, job: &TestJob) -> Result<JobResult> {
-        self.run_cached((job.name.clone(), None), || {
-            let log = self.path.with_extension(format!("{:x}", super::sites::hash(job.name.bytes())));
-            fs::write(&log, "").with_path(&log)?;
-            let mut outcome =
-                run(command_with_limits(job, UNMUTATED_TIME_MAX).env("HIGHWATER_MUTANT_LOG", &log))?;
-            for mutant in
-                fs::read_to_string(&log).with_path(&log)?.lines().filter_map(|line| line.parse().ok())
-            {
-                *outcome.differences.entry(mutant).or_default() += 1;
-            }
-            fs::remove_file(&log).with_path(&log)?;
-            Ok(outcome)
+    /// Runs `job` with the mutants in `active`, or returns the result from the journal.
+    ///
+    /// The failure of a single mutant counts only if a second run fails too, because tests with real processes
+    /// can be flaky. A run that exceeds `time_max` is not repeated.
+    pub(super) fn run(&self, job: &TestJob, active: &[usize], time_max: Duration) -> Result<JobResult> {
+        self.run_cached((job.name.clone(), active.to_vec()), || {
+            let first = self.run_once(job, active, time_max)?;
+            let needs_confirmation = active.len() == 1 && !first.has_passed && !first.is_timed_out;
+            if needs_confirmation { self.run_once(job, active, time_max) } else { Ok(first) }
         })
     }
 
-    /// Runs `job` with `mutant` active, or returns the result from the journal. The timeout is derived from the
-    /// run time in `unmutated`. A failure other than a timeout counts only if a second run fails too, because
-    /// tests with real processes can be flaky.
-    pub(super) fn run_with_mutant(
-        &self,
-        job: &TestJob,
-        unmutated: &JobResult,
-        mutant: usize,
-    ) -> Result<JobResult> {
-        self.run_cached((job.name.clone(), Some(mutant)), || {
-            let mut command = command_with_limits(job, unmutated.time * SLOWDOWN_MAX + TIME_MARGIN);
-            command.env("HIGHWATER_MUTANT", mutant.to_string());
-            let first = run(&mut command)?;
-            if first.has_passed || first.is_timed_out { Ok(first) } else { run(&mut command) }
+    fn run_once(&self, job: &TestJob, active: &[usize], time_max: Duration) -> Result<JobResult> {
+        const TIMED_OUT: i32 = 124;
+        // Each job runs on one thread at a time, so its name makes the file unique.
+        let log = self.path.with_extension(format!("{:x}", super::sites::hash(job.name.bytes())));
+        fs::write(&log, "").with_path(&log)?;
+        let numbers: Vec<_> = active.iter().map(usize::to_string).collect();
+        let mut command = command_with_limits(job, time_max);
+        command.env("HIGHWATER_MUTANT", numbers.join(",")).env("HIGHWATER_MUTANT_LOG", &log);
+
+        let started_at = Instant::now();
+        let status = command.status().with_path("sh")?;
+        let time = started_at.elapsed();
+        let logged = fs::read_to_string(&log).with_path(&log)?;
+        fs::remove_file(&log).with_path(&log)?;
+        Ok(JobResult {
+            has_passed: status.success(),
+            is_timed_out: status.code() == Some(TIMED_OUT),
+            time,
+            reached: logged.lines().filter_map(|line| line.parse().ok()).collect(),
         })
     }
 
@@ -118,16 +109,4 @@ fn command_with_limits(job: &TestJob, time_max: Duration) -> Command {
     command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command
-}
-
-fn run(command: &mut Command) -> Result<JobResult> {
-    const TIMED_OUT: i32 = 124;
-    let started_at = Instant::now();
-    let status = command.status().with_path("sh")?;
-    Ok(JobResult {
-        has_passed: status.success(),
-        is_timed_out: status.code() == Some(TIMED_OUT),
-        time: started_at.elapsed(),
-        differences: BTreeMap::new(),
-    })
 }

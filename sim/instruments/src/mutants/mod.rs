@@ -1,9 +1,8 @@
 //! The `mutants` command (mutation testing): inserts a random sample of mutants into a copy of the source tree,
 //! and prints the mutants that no seed or test detects.
 //!
-//! All mutants are compiled into one build, each guarded by a runtime switch (`switch.rs`). Seeds and tests
-//! first run with no mutant active, and record which mutants would have changed their behaviour. Each mutant
-//! then runs only with those seeds and tests, until one of them fails.
+//! All mutants are compiled into one build, each guarded by a runtime switch (`switch.rs`). Every seed and
+//! test then runs with the mutants that have survived so far (`trial.rs`).
 
 mod changes;
 mod journal;
@@ -26,6 +25,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::time::Duration;
 use tree::SourceTree;
 use trial::{MutantDetector, MutantResult, MutationTrial};
@@ -47,8 +47,8 @@ pub(crate) struct MutantsOptions {
     /// Try only these mutants, given by the names that a report prints
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     only: Vec<String>,
-    /// The time budget of each mutant per simulator and per test binary, in seconds
-    #[arg(long, default_value_t = 20)]
+    /// The seconds after which a run with all surviving mutants is stopped, and repeated with fewer mutants
+    #[arg(long, default_value_t = 90)]
     seconds: u64,
     /// Run only these test binaries, such as `highwater_core,core`, or `none`
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
@@ -59,6 +59,9 @@ pub(crate) struct MutantsOptions {
     /// Use only ordinary tests to detect mutants, and do not build the simulators
     #[arg(long)]
     no_simulators: bool,
+    /// Print all mutants from which the sample would be drawn, and stop
+    #[arg(long)]
+    list: bool,
     /// Stop once the mutants are built
     #[arg(long)]
     build_only: bool,
@@ -96,16 +99,28 @@ impl MutantsOptions {
 pub(crate) fn run(root: &Path, options: &MutantsOptions) -> Result<()> {
     let work_dir = root.join("target/mutants");
     fs::create_dir_all(&work_dir).with_path(&work_dir)?;
-    let mutated = build_mutated_copy(root, &work_dir, options)?;
+    let tree = SourceTree::read(root)?;
+    let mut candidates = tree.mutants(&options.paths())?;
+    if let Some(range) = &options.changed_in {
+        range.retain_in_changed_functions(&mut candidates, root, &work_dir, options.sweep.jobs.into())?;
+    }
+    eprintln!("there are {} mutants to choose from", candidates.len());
+    if options.list {
+        for mutant in &candidates {
+            println!("{}", describe(mutant));
+        }
+        return Ok(());
+    }
+    let mutated = build_mutated_copy(&tree, candidates, &work_dir, options)?;
     if options.build_only {
         return Ok(());
     }
     let is_selected = |mutant: &Mutant| options.only.is_empty() || options.only.contains(&mutant.name);
     let selected = mutated.sample.iter().enumerate().filter(|(_, mutant)| is_selected(mutant));
-    let mut trial = MutationTrial {
+    let trial = MutationTrial {
         journal: ResultJournal::open(&work_dir.join(format!("journal-{:016x}.jsonl", mutated.fingerprint)))?,
-        results: selected.map(|(number, _)| (number, MutantResult::default())).collect(),
-        budget: Duration::from_secs(options.seconds),
+        results: Mutex::new(selected.map(|(number, _)| (number, MutantResult::default())).collect()),
+        first_run_time_max: Duration::from_secs(options.seconds),
         threads: options.sweep.jobs.into(),
     };
     if let Some(simulators) = &mutated.simulators {
@@ -131,13 +146,12 @@ pub(crate) fn run(root: &Path, options: &MutantsOptions) -> Result<()> {
 /// `--no-simulators`). If a function does not compile, replaces all its mutants with the next candidates.
 ///
 /// A failed attempt costs only a type check of the crate, because the compiler stops before code generation.
-fn build_mutated_copy(root: &Path, work_dir: &Path, options: &MutantsOptions) -> Result<MutatedBuild> {
-    let tree = SourceTree::read(root)?;
-    let mut candidates = tree.mutants(&options.paths())?;
-    if let Some(range) = &options.changed_in {
-        range.retain_in_changed_functions(&mut candidates, root, work_dir, options.sweep.jobs.into())?;
-    }
-    eprintln!("there are {} mutants to choose from", candidates.len());
+fn build_mutated_copy(
+    tree: &SourceTree,
+    mut candidates: Vec<Mutant>,
+    work_dir: &Path,
+    options: &MutantsOptions,
+) -> Result<MutatedBuild> {
     candidates.sort_by_cached_key(|mutant| sites::hash(format!("{} {}", options.seed, mutant.name).bytes()));
     // Uncompilable mutants are saved, so that a resumed command produces the same copy at once and needs no
     // rebuild.
@@ -242,7 +256,7 @@ fn describe(mutant: &Mutant) -> String {
 
 fn report(sample: &[Mutant], trial: &MutationTrial) {
     let mut results: Vec<_> =
-        trial.results.iter().map(|(number, result)| (&sample[*number], result)).collect();
+        trial.results().iter().map(|(number, result)| (&sample[*number], result.clone())).collect();
     results.sort_by_key(|(mutant, _)| (&mutant.file, mutant.line));
     let groups = [
         ("killed by the simulators", Some(MutantDetector::Simulators)),
@@ -256,17 +270,14 @@ fn report(sample: &[Mutant], trial: &MutationTrial) {
         let members: Vec<_> = results.iter().filter(|(_, result)| is_member(result)).collect();
         counts.push(format!("{} {heading}", members.len()));
         println!("## {heading}");
-        for (mutant, MutantResult { killed_by, seeds, tests }) in members {
+        for (mutant, MutantResult { killed_by, passed_seeds, passed_tests }) in members {
             println!("{}", describe(mutant));
             if detector != Some(MutantDetector::Simulators) {
-                println!(
-                    "    passed {} of the {} seeds in which it makes a difference",
-                    seeds.tried, seeds.affected
-                );
+                println!("    passed all {passed_seeds} seeds in which it makes a difference");
             }
             match killed_by {
                 Some((_, job)) => println!("    killed by {job}"),
-                None => println!("    passed {} of {} such tests", tests.tried, tests.affected),
+                None => println!("    passed all {passed_tests} such tests"),
             }
         }
         println!();

@@ -57,7 +57,7 @@ pub(super) fn find(file: &str, source: &str) -> syn::Result<Vec<Mutant>> {
 }
 
 /// Returns `source` with the given mutants inserted. Each is paired with a number, and is wrapped in a call to
-/// `switch.rs` so that it takes effect only when `HIGHWATER_MUTANT` holds that number.
+/// `switch.rs` so that it takes effect only when `HIGHWATER_MUTANT` lists that number.
 pub(super) fn insert_mutants(source: &str, mutants: &[(usize, &Mutant)]) -> String {
     // Mutants can be nested. At the same position, inner mutants close first and outer mutants open first.
     let mut edits: Vec<(Range<usize>, isize, String)> = Vec::new();

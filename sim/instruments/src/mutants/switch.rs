@@ -1,35 +1,38 @@
 //! The runtime switches that activate mutants. This file is added as a module to each mutated crate, only in
 //! the copy of the tree. The code that `sites.rs` inserts calls these functions by name.
 //!
-//! `HIGHWATER_MUTANT` holds the number of the active mutant. If `HIGHWATER_MUTANT_LOG` names a file, a mutant's
-//! number is appended to that file the 1st, 2nd, 4th, 8th... time that the mutant would have changed the code's
-//! behaviour.
+//! `HIGHWATER_MUTANT` holds the numbers of the active mutants, separated by commas. If `HIGHWATER_MUTANT_LOG`
+//! names a file, a mutant's number is appended to that file when the mutant would first change the code's
+//! behaviour, whether or not it is active.
 
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The maximum number of mutants in one build.
 pub(crate) const MUTANTS_MAX: usize = 4096;
 
-static ACTIVE_MUTANT: LazyLock<Option<usize>> =
-    LazyLock::new(|| std::env::var("HIGHWATER_MUTANT").ok()?.parse().ok());
-static DIFFERENCES: [AtomicU64; MUTANTS_MAX] = [const { AtomicU64::new(0) }; MUTANTS_MAX];
+static IS_ACTIVE: LazyLock<[bool; MUTANTS_MAX]> = LazyLock::new(|| {
+    let mut is_active = [false; MUTANTS_MAX];
+    for number in std::env::var("HIGHWATER_MUTANT").unwrap_or_default().split_terminator(',') {
+        is_active[number.parse::<usize>().expect("HIGHWATER_MUTANT lists numbers")] = true;
+    }
+    is_active
+});
+static IS_LOGGED: [AtomicBool; MUTANTS_MAX] = [const { AtomicBool::new(false) }; MUTANTS_MAX];
 
-/// Records that `mutant` would change the code's behaviour at this call, and returns whether it is the active
-/// mutant.
+/// Records that `mutant` would change the code's behaviour at this call, and returns whether it is active.
 #[inline(never)]
 fn record_hit(mutant: usize) -> bool {
-    let count = DIFFERENCES[mutant].fetch_add(1, Ordering::Relaxed) + 1;
-    if count.is_power_of_two()
+    if !IS_LOGGED[mutant].swap(true, Ordering::Relaxed)
         && let Some(path) = std::env::var_os("HIGHWATER_MUTANT_LOG")
     {
         // Use one unbuffered write, because tests kill their processes and several processes share the file.
         let log = OpenOptions::new().create(true).append(true).open(path);
         log.and_then(|mut log| log.write_all(format!("{mutant}\n").as_bytes())).expect("the log is writable");
     }
-    *ACTIVE_MUTANT == Some(mutant)
+    IS_ACTIVE[mutant]
 }
 
 /// Returns whether the statement that `mutant` would skip must run, which it must unless `mutant` is active.
