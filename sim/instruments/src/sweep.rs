@@ -1,7 +1,7 @@
 //! Builds the simulators and lists the jobs of a seed sweep, for both the coverage tool and the mutation tool.
 //! A sweep runs a range of seeds and the scenario files, each in a separate process. It covers the direct
-//! driver, which simulates only the core's state machines, and the full-node driver, which simulates whole
-//! brokers.
+//! driver, which simulates only the core's state machines, the storage driver, which simulates logs and the
+//! journal, and the full-node driver, which simulates whole brokers.
 
 use crate::cargo::{self, Executable};
 use crate::error::{Error, IoResultExt, Result};
@@ -23,8 +23,11 @@ pub(crate) const PACKAGES: [&str; 8] = [
     "highwater-sim",
 ];
 
-/// The test that runs the selected seed, in each test binary of the full-node driver.
+/// The test that runs the selected seeds, in each test binary of the storage and full-node drivers.
 const SWEEP_TEST: &str = "no_oracle_reports_a_violation";
+
+/// A seed of the storage driver takes milliseconds, so one process runs this many.
+const STORAGE_SEEDS_PER_JOB: u16 = 100;
 
 /// The number of seeds that a sweep runs in each simulator, starting at seed 0, and how many run at a time.
 #[derive(Debug, Args)]
@@ -41,6 +44,12 @@ pub(crate) struct SweepOptions {
     /// Number of seeds for two clusters of full nodes with a mirror
     #[arg(long, default_value_t = 20, value_name = "COUNT")]
     mirror: u64,
+    /// Number of seeds for full nodes with HTTP clients
+    #[arg(long, default_value_t = 10, value_name = "COUNT")]
+    http: u64,
+    /// Number of seeds for the storage driver, which simulates only the logs and the journal
+    #[arg(long, default_value_t = 500, value_name = "COUNT")]
+    storage: u64,
     /// Skip the scenario files in scenarios/
     #[arg(long)]
     no_scenarios: bool,
@@ -103,18 +112,24 @@ pub(crate) fn build_command(root: &Path) -> Command {
     // The tests need highwater-test to link, but no sweep executes it, so skip its optimisation.
     cargo.args(["--config", "profile.sim.package.highwater-test.opt-level=0"]);
     cargo.args(["build", "-p", "highwater-sim", "--profile", "sim"]);
-    cargo.args(["--bin", "highwater-sim", "--test", "cluster", "--test", "seeds", "--test", "mirror"]);
+    cargo.args(["--bin", "highwater-sim"]);
+    for test in ["cluster", "seeds", "mirror", "http", "storage"] {
+        cargo.args(["--test", test]);
+    }
     cargo
 }
 
 /// The simulator executables that [`build_command`] builds. `direct` simulates only the core's state machines,
-/// `cluster` a cluster of full brokers, `single` one full broker, and `mirror` two clusters with a mirror.
+/// `cluster` a cluster of full brokers, `single` one full broker, `mirror` two clusters with a mirror, `http` a
+/// cluster with HTTP clients, and `storage` one data directory.
 #[derive(Debug)]
 pub(crate) struct SimulatorBinaries {
     direct: Executable,
     cluster: Executable,
     single: Executable,
     mirror: Executable,
+    http: Executable,
+    storage: Executable,
 }
 
 impl SimulatorBinaries {
@@ -132,6 +147,8 @@ impl SimulatorBinaries {
             cluster: executable("cluster", true),
             single: executable("seeds", true),
             mirror: executable("mirror", true),
+            http: executable("http", true),
+            storage: executable("storage", true),
         }
     }
 
@@ -148,27 +165,27 @@ impl SimulatorBinaries {
         Ok(simulators)
     }
 
-    pub(crate) fn all(&self) -> [&Executable; 4] {
-        [&self.direct, &self.cluster, &self.single, &self.mirror]
+    pub(crate) fn all(&self) -> [&Executable; 6] {
+        [&self.direct, &self.cluster, &self.single, &self.mirror, &self.http, &self.storage]
     }
 
     /// Returns one job for each seed that `options` selects and, unless `options` excludes them, for the
     /// scenarios in `root/scenarios`. Writes copies of the direct scenarios to the directory `work`.
     ///
-    /// The jobs form two labelled groups: first those of the direct driver, which simulates only the core's
-    /// state machines and is cheaper, then those that simulate full brokers.
+    /// The jobs form one labelled group for each driver, with the cheapest driver first.
     pub(crate) fn jobs(
         &self,
         options: &SweepOptions,
         root: &Path,
         work: &Path,
-    ) -> Result<[(&'static str, Vec<TestJob>); 2]> {
+    ) -> Result<[(&'static str, Vec<TestJob>); 3]> {
         let mut direct: Vec<_> = (0..options.direct).map(|seed| self.direct_seed(seed)).collect();
         let mut full_node: Vec<_> = (0..options.single).map(|seed| self.single_seed(seed)).collect();
         full_node
             .extend((0..options.cluster).map(|seed| self.cluster_job(format!("cluster seed {seed}"), seed)));
         full_node
             .extend((0..options.mirror).map(|seed| self.mirror_job(format!("mirror seed {seed}"), seed)));
+        full_node.extend((0..options.http).map(|seed| self.http_job(format!("http seed {seed}"), seed)));
         let files =
             if options.no_scenarios { Vec::new() } else { files_below(&root.join("scenarios"), "toml")? };
         for file in files {
@@ -188,11 +205,19 @@ impl SimulatorBinaries {
                 let job = self.mirror_job(format!("mirror scenario {name}"), seed);
                 full_node.push(job.with_env("HIGHWATER_MIRROR_SCENARIO", &name));
             }
+            if tiers.contains(&"http".into()) {
+                let job = self.http_job(format!("http scenario {name}"), seed);
+                full_node.push(job.with_env("HIGHWATER_HTTP_SCENARIO", &name));
+            }
             if tiers.contains(&"direct".into()) {
                 direct.push(self.direct_scenario(&name, scenario, work)?);
             }
         }
-        Ok([("the direct driver", direct), ("the full-node driver", full_node)])
+        Ok([
+            ("the storage driver", self.storage_jobs(options.storage)),
+            ("the direct driver", direct),
+            ("the full-node driver", full_node),
+        ])
     }
 
     fn direct_seed(&self, seed: u64) -> TestJob {
@@ -214,6 +239,19 @@ impl SimulatorBinaries {
 
     fn mirror_job(&self, name: String, seed: u64) -> TestJob {
         TestJob::new(name, &self.mirror, &[SWEEP_TEST]).with_env("HIGHWATER_MIRROR_SEED", seed)
+    }
+
+    fn http_job(&self, name: String, seed: u64) -> TestJob {
+        TestJob::new(name, &self.http, &[SWEEP_TEST]).with_env("HIGHWATER_HTTP_SEED", seed)
+    }
+
+    fn storage_jobs(&self, seed_count: u64) -> Vec<TestJob> {
+        let job = |first: u64| {
+            let seeds = format!("{first}..{}", seed_count.min(first + u64::from(STORAGE_SEEDS_PER_JOB)));
+            TestJob::new(format!("storage seeds {seeds}"), &self.storage, &[SWEEP_TEST])
+                .with_env("HIGHWATER_STORAGE_SEEDS", seeds)
+        };
+        (0..seed_count).step_by(STORAGE_SEEDS_PER_JOB.into()).map(job).collect()
     }
 
     /// Returns a job that runs `scenario` in the direct driver, the simulator of the core's state machines. The

@@ -1,16 +1,7 @@
-//! Sweeps the storage driver, and proves that its oracle detects each missing guard of the journal.
+//! Replays the storage driver's regression seeds, and proves that its oracle detects each missing guard of the
+//! journal.
 
 use highwater_sim::storage;
-
-/// `HIGHWATER_STORAGE_SEEDS=7..8` selects other seeds.
-#[test]
-fn acknowledged_records_survive_crashes_and_removed_ones_stay_removed() {
-    let seeds = std::env::var("HIGHWATER_STORAGE_SEEDS").unwrap_or_else(|_| "0..500".to_owned());
-    let (first, end) = seeds.split_once("..").expect("the seeds are a range such as 7..8");
-    let run = |seed| Some(format!("seed {seed}: {}", storage::run(seed).err()?));
-    let failures: Vec<_> = (first.parse().unwrap()..end.parse().unwrap()).filter_map(run).collect();
-    assert!(failures.is_empty(), "{} seeds fail:\n{}", failures.len(), failures.join("\n"));
-}
 
 #[test]
 fn crash_during_a_reset_is_not_taken_for_corruption() {
