@@ -1,5 +1,6 @@
 //! The checks that follow the faults of a cluster run, and the choice of the run's ending.
 
+use super::obsolete_files::ObsoleteFileOracle;
 use super::plan::{ClusterPlan, RunPart};
 use super::{SimCluster, liveness};
 use crate::shared::rng::Rng;
@@ -53,6 +54,7 @@ pub(super) async fn run_final_checks(
     let world = cluster.world.clone();
     let mut client = |name| SimClient::new(&world, rng.fork(), name);
     let orders_topic = workload.topics.first()?.clone();
+    cluster.obsolete_files = Some(ObsoleteFileOracle::default());
     for group in workload.groups {
         let (first, second) = (client("describer"), client("describer"));
         let settled = clients.spawn(async move {
@@ -97,6 +99,7 @@ pub(super) async fn run_final_checks(
     let mut store_rng = Rng::new(plan.seed ^ STORE_AUDIT_SALT);
     cluster.audit_store(clients, &mut store_rng, &orders_topic).await?;
     run_idle_audits(plan, cluster, clients, &mut audits_rng, &orders_topic).await?;
+    cluster.obsolete_files = None;
     let ending = plan.ending.or_else(|| cluster.draw_settings_ending(plan, &mut audits_rng));
     let ending = ending.or_else(|| cluster.draw_healing_ending(plan));
     let ending = ending.or_else(|| draw_ending(plan, &mut audits_rng));

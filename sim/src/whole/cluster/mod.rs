@@ -18,6 +18,7 @@ pub mod http;
 mod late_requests;
 mod liveness;
 pub mod mirror;
+mod obsolete_files;
 mod offline_disks;
 mod operator_faults;
 mod oracle_state;
@@ -78,6 +79,8 @@ pub struct SimCluster {
     lost_logs: Vec<offline_disks::LostLog>,
     follower_log_starts: replicas::FollowerLogStarts,
     local_logs: tiers::LocalLogRanges,
+    /// The oracle for undeleted files. `None` during the faults, the disk audits and the ending.
+    obsolete_files: Option<obsolete_files::ObsoleteFileOracle>,
     /// The oracle for the settings and the metadata level. `None` unless the run changes them.
     settings_oracle: Option<settings::SettingsOracle>,
     /// A copy of the object store's contents, taken at a random time during fault injection. The run may end by
@@ -108,6 +111,7 @@ impl SimCluster {
             lost_logs: Vec::new(),
             follower_log_starts: replicas::FollowerLogStarts::default(),
             local_logs: tiers::LocalLogRanges::default(),
+            obsolete_files: None,
             settings_oracle: None,
             bucket_copy: None,
             address_change_rng: None,
@@ -304,6 +308,9 @@ impl SimCluster {
             self.follower_log_starts.poll(&self.world, &self.machines);
             self.poll_store_oracles();
             self.poll_settings_oracle();
+            if let Some(oracle) = &mut self.obsolete_files {
+                oracle.poll(&self.world, &self.machines);
+            }
         }
         self.release_fault_budget();
     }
