@@ -16,10 +16,25 @@
 #![cfg(madsim)]
 
 use highwater_sim::direct::FaultProfile;
-use highwater_sim::shared::scenario::Scenario;
+use highwater_sim::shared::scenario::{Scenario, Simulator};
 use highwater_sim::whole::cluster::{ClusterPlan, RunPart, run, shrink};
-use highwater_sim::whole::sweep::SeedSweep;
-use std::path::Path;
+use highwater_sim::whole::sweep::{SeedSweep, is_env_flag_set, read_scenario};
+
+/// Panics on a misspelt `HIGHWATER_CLUSTER_*` variable, with which the sweep would pass without the intended faults.
+fn reject_unknown_variables() {
+    let known = [
+        "BLIND", "DURABLE", "ENDING", "MS", "MS_MAX", "NODES", "PROFILE", "SCENARIO", "SEED", "SEEDS",
+        "WITHOUT",
+    ];
+    for (name, _) in std::env::vars_os() {
+        if let Some(suffix) = name.to_string_lossy().strip_prefix("HIGHWATER_CLUSTER_") {
+            assert!(
+                known.contains(&suffix),
+                "HIGHWATER_CLUSTER_{suffix} is unknown; the suffixes are {known:?}"
+            );
+        }
+    }
+}
 
 fn env_number(variable: &str) -> Option<u64> {
     let number = |text: String| text.parse().unwrap_or_else(|_| panic!("{variable} must be a number"));
@@ -29,7 +44,9 @@ fn env_number(variable: &str) -> Option<u64> {
 /// Parses the environment variable `variable` as the field `key` of a scenario file, and returns that scenario.
 /// Returns `None` if the variable is unset, and panics if its value is invalid.
 fn env_scenario(variable: &str, key: &str) -> Option<Scenario> {
-    let text = format!("tier = ['cluster']\n{key} = '{}'", std::env::var(variable).ok()?);
+    // Without a fixed size, each seed chooses one, and replaces or skips an ending that needs more nodes.
+    let nodes = env_number("HIGHWATER_CLUSTER_NODES").unwrap_or(5);
+    let text = format!("tier = ['cluster']\nnodes = {nodes}\n{key} = '{}'", std::env::var(variable).ok()?);
     Some(Scenario::parse(&text).unwrap_or_else(|error| panic!("{variable}: {error}")))
 }
 
@@ -39,7 +56,12 @@ fn omitted_parts() -> Vec<RunPart> {
     let names = std::env::var("HIGHWATER_CLUSTER_WITHOUT").unwrap_or_default();
     let part = |name: &str| RunPart::all().find(|part| part.name() == name);
     let names = names.split(',').filter(|name| !name.is_empty());
-    names.map(|name| part(name).unwrap_or_else(|| panic!("{name} is not a part of a run"))).collect()
+    let known: Vec<_> = RunPart::all().map(RunPart::name).collect();
+    names
+        .map(|name| {
+            part(name).unwrap_or_else(|| panic!("{name} is not a part of a run; use one of {known:?}"))
+        })
+        .collect()
 }
 
 /// Builds the cluster configuration that all seeds share, from a scenario file or the defaults. The
@@ -47,10 +69,7 @@ fn omitted_parts() -> Vec<RunPart> {
 /// both a scenario and overrides.
 fn base_plan() -> ClusterPlan {
     let plan = match std::env::var("HIGHWATER_CLUSTER_SCENARIO") {
-        Ok(name) => {
-            let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../scenarios/{name}.toml"));
-            ClusterPlan::from_scenario(&Scenario::read(&file).unwrap_or_else(|error| panic!("{error}")))
-        }
+        Ok(name) => ClusterPlan::from_scenario(&read_scenario(&name, Simulator::Cluster)),
         Err(_) => plan_with_all_features(),
     };
     ClusterPlan {
@@ -94,13 +113,14 @@ fn plan_with_all_features() -> ClusterPlan {
 
 #[test]
 fn no_oracle_reports_a_violation() {
+    reject_unknown_variables();
     let sweep = SeedSweep::from_env("HIGHWATER_CLUSTER_SEED", 0..10);
     let base_plan = base_plan();
     // Anything that the environment does not specify is drawn from the seed.
     let plan = |seed| ClusterPlan {
         seed,
         disabled_guards: sweep.disabled_guards.clone(),
-        are_oracles_disabled: std::env::var_os("HIGHWATER_CLUSTER_BLIND").is_some(),
+        are_oracles_disabled: is_env_flag_set("HIGHWATER_CLUSTER_BLIND"),
         is_printing: sweep.is_printing,
         ..base_plan.clone()
     };

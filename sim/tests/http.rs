@@ -11,7 +11,7 @@ use highwater_sim::shared::scenario::{Scenario, Simulator};
 use highwater_sim::whole::cluster::http::{HttpPlan, run};
 use highwater_sim::whole::history::HttpTotals;
 use highwater_sim::whole::run::RunResult;
-use highwater_sim::whole::sweep::SeedSweep;
+use highwater_sim::whole::sweep::{SeedSweep, read_scenario};
 use std::path::{Path, PathBuf};
 
 /// The number of consecutive seeds, starting at a scenario's own seed, that may be tried to reproduce its bug.
@@ -39,10 +39,6 @@ fn scenario_folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios")
 }
 
-fn read_scenario(name: &str) -> Scenario {
-    Scenario::read(&scenario_folder().join(format!("{name}.toml"))).unwrap_or_else(|error| panic!("{error}"))
-}
-
 /// Runs `plan`, and adds the name of its scenario to the command that reproduces the run.
 fn run_scenario(name: &str, plan: &HttpPlan) -> RunResult {
     let result = run(plan);
@@ -53,8 +49,10 @@ fn run_scenario(name: &str, plan: &HttpPlan) -> RunResult {
 fn no_oracle_reports_a_violation() {
     let sweep = SeedSweep::from_env("HIGHWATER_HTTP_SEED", 0..SWEEP_SEEDS);
     let scenario = std::env::var("HIGHWATER_HTTP_SCENARIO").ok();
-    let base =
-        scenario.as_ref().map(|name| HttpPlan::from_scenario(&read_scenario(name))).unwrap_or_default();
+    let base = scenario
+        .as_ref()
+        .map(|name| HttpPlan::from_scenario(&read_scenario(name, Simulator::Http)))
+        .unwrap_or_default();
     let summary = sweep.run(|seed| {
         let disabled_guards = sweep.disabled_guards.clone();
         let plan = HttpPlan { seed, disabled_guards, is_printing: sweep.is_printing, ..base.clone() };
@@ -106,7 +104,7 @@ fn each_guard_accepts_and_rejects() {
 #[test]
 fn paused_nodes_make_the_port_abandon_a_batch() {
     let guard = Guard::HttpAbandonedBatchFenced;
-    let base = HttpPlan::from_scenario(&read_scenario("http-abandoned-batch"));
+    let base = HttpPlan::from_scenario(&read_scenario("http-abandoned-batch", Simulator::Http));
     let is_reached = |seed| {
         run(&HttpPlan { seed, disabled_guards: vec![guard], ..base.clone() }).guards.contains_key(&guard)
     };
@@ -120,7 +118,8 @@ fn scenarios_fail_only_without_their_guard() {
         Vec::from_iter(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));
     files.sort();
     for name in files.iter().filter_map(|file| file.strip_suffix(".toml")) {
-        let scenario = read_scenario(name);
+        let file = scenario_folder().join(format!("{name}.toml"));
+        let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
         if scenario.simulators.contains(&Simulator::Http) {
             let seed = find_failing_seed(name, &scenario).unwrap_or(scenario.seed);
             let baseline = run_scenario(name, &HttpPlan { seed, ..HttpPlan::from_scenario(&scenario) });

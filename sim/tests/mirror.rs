@@ -6,7 +6,8 @@
 
 use highwater_sim::shared::scenario::{Scenario, Simulator};
 use highwater_sim::whole::cluster::mirror::{MirrorPlan, run};
-use highwater_sim::whole::sweep::SeedSweep;
+use highwater_sim::whole::run::RunResult;
+use highwater_sim::whole::sweep::{SeedSweep, read_scenario};
 use std::path::{Path, PathBuf};
 
 /// The number of consecutive seeds, starting at a scenario's own seed, that may be tried to reproduce its bug.
@@ -16,24 +17,28 @@ fn scenario_folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios")
 }
 
-fn read_scenario(file: &Path) -> Scenario {
-    Scenario::read(file).unwrap_or_else(|error| panic!("{error}"))
+/// Runs `plan`, and adds the name of its scenario to the command that reproduces the run.
+fn run_scenario(name: &str, plan: &MirrorPlan) -> RunResult {
+    let result = run(plan);
+    RunResult {
+        repro_command: format!("HIGHWATER_MIRROR_SCENARIO={name} {}", result.repro_command),
+        ..result
+    }
 }
 
 #[test]
 fn no_oracle_reports_a_violation() {
     let sweep = SeedSweep::from_env("HIGHWATER_MIRROR_SEED", 0..4);
-    let base = std::env::var("HIGHWATER_MIRROR_SCENARIO").map_or_else(
-        |_| MirrorPlan::default(),
-        |name| MirrorPlan::from_scenario(&read_scenario(&scenario_folder().join(format!("{name}.toml")))),
-    );
+    let scenario = std::env::var("HIGHWATER_MIRROR_SCENARIO").ok();
+    let base = scenario
+        .as_ref()
+        .map(|name| MirrorPlan::from_scenario(&read_scenario(name, Simulator::Mirror)))
+        .unwrap_or_default();
     let summary = sweep.run(|seed| {
-        run(&MirrorPlan {
-            seed,
-            disabled_guards: sweep.disabled_guards.clone(),
-            should_print_trace: sweep.is_printing,
-            ..base.clone()
-        })
+        let disabled_guards = sweep.disabled_guards.clone();
+        let plan =
+            MirrorPlan { seed, disabled_guards, should_print_trace: sweep.is_printing, ..base.clone() };
+        scenario.as_ref().map_or_else(|| run(&plan), |name| run_scenario(name, &plan))
     });
     summary.print();
     summary.assert_no_violations();
@@ -58,12 +63,12 @@ fn scenarios_fail_only_without_their_guard() {
     files.retain(|file| file.extension().is_some_and(|extension| extension == "toml"));
     files.sort();
     for file in files {
-        let scenario = read_scenario(&file);
+        let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
         if !scenario.simulators.contains(&Simulator::Mirror) {
             continue;
         }
         let plan = MirrorPlan::from_scenario(&scenario);
-        let baseline = run(&plan);
+        let baseline = run_scenario(&file.file_stem().unwrap_or_default().to_string_lossy(), &plan);
         assert_eq!(baseline.violation, None, "{}\n{}", file.display(), baseline.report());
         let procedures = scenario.mirror.as_ref().map_or(0, |mirror| mirror.procedures.len());
         assert_eq!(baseline.totals.mirror.procedures, procedures as u64, "{}", file.display());

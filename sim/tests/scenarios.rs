@@ -10,6 +10,7 @@ use highwater_sim::shared::scenario::{ReconfigurationKind, Scenario, Simulator};
 use highwater_sim::whole::cluster::{self, ClusterPlan};
 use highwater_sim::whole::history::RunTotals;
 use highwater_sim::whole::run::{RunResult, SingleNodePlan, run};
+use highwater_sim::whole::sweep::read_scenario;
 use std::path::Path;
 
 /// The number of consecutive seeds, starting at a scenario's own seed, that may be tried to reproduce its bug.
@@ -59,6 +60,13 @@ fn scenarios_for(simulator: Simulator) -> Vec<(String, Scenario)> {
         all_scenarios.filter(|(_, scenario)| scenario.simulators.contains(&simulator)).collect();
     assert!(scenarios.len() >= 3, "too few scenario files were found");
     if let Some(name) = selected_scenario() {
+        // A misspelt name, or the scenario of another simulator, would otherwise select nothing and pass.
+        let tiers = read_scenario(&name, Simulator::Cluster).simulators;
+        assert!(
+            tiers.contains(&Simulator::Madsim) || tiers.contains(&Simulator::Cluster),
+            "{name} is a scenario of the direct driver; use `highwater sim run {name}`"
+        );
+        assert!(!name.contains('/'), "HIGHWATER_SCENARIO takes the name of a file in scenarios/, not a path");
         scenarios.retain(|(file, _)| Path::new(file).file_stem().is_some_and(|stem| *stem == *name));
     }
     scenarios

@@ -8,7 +8,7 @@ mod report;
 use batch::{SeedBatch, SeedRange};
 use clap::{Args, Parser, Subcommand};
 use highwater_sim::direct::{RunOptions, RunResult, RunVerdict, run as run_scenario, shrink};
-use highwater_sim::shared::scenario::Scenario;
+use highwater_sim::shared::scenario::{Scenario, Simulator};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -102,6 +102,12 @@ fn run_all(args: &RunArgs) -> Result<RunVerdict, Box<dyn std::error::Error>> {
     // Silence the panic hook: a failed assertion in a machine is caught and reported as the run's verdict.
     std::panic::set_hook(Box::new(|_| {}));
     let mut scenario = load_scenario(args.scenario.as_deref())?;
+    let name = args.scenario.as_deref().map(Path::new).and_then(Path::file_stem).unwrap_or_default();
+    scenario.validate_for(Simulator::Direct, &name.to_string_lossy())?;
+    // This is no error, because the files that `--shrink` writes can schedule a recovery after the end.
+    if let Some(at_ms) = scenario.first_unreachable_fault_ms() {
+        eprintln!("the run omits the faults from {at_ms} ms on; raise `seconds` to include them");
+    }
     if let Some(removed) = &args.removed {
         scenario.disabled_guard = Some(removed.clone());
         scenario.guard_to_disable()?;

@@ -13,6 +13,7 @@ mod operator_faults;
 mod recoveries;
 mod settings;
 mod store_endings;
+mod validation;
 
 pub use disasters::DisasterKind;
 pub use ending::RunEnding;
@@ -30,6 +31,9 @@ use crate::shared::tier::StoreFaults;
 use highwater_core::guard::Guard;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
+
+/// Follows each parse error, because serde's list of expected values lacks the operators' faults.
+const FORMAT_HINT: &str = "scenarios/README.md describes the format, and docs/internals/operator-faults.md lists more kinds of faults";
 
 /// The simulator that runs a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -360,7 +364,8 @@ impl Scenario {
 
     /// Parses and validates a scenario in TOML.
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
-        let scenario = Self::from_toml(text).map_err(|error| ScenarioError(error.to_string()))?;
+        let scenario =
+            Self::from_toml(text).map_err(|error| ScenarioError(format!("{error}{FORMAT_HINT}")))?;
         scenario.validate()?;
         Ok(scenario)
     }
@@ -409,95 +414,6 @@ impl Scenario {
             .map(Some)
             .ok_or_else(|| ScenarioError(format!("{name} is no guard of core/src/guard/names.rs")))
     }
-
-    fn validate(&self) -> Result<(), ScenarioError> {
-        let invalid = |message: &str| Err(ScenarioError(message.to_owned()));
-        self.guard_to_disable()?;
-        if !(1..=9).contains(&self.nodes) {
-            return invalid("nodes: 1 to 9");
-        }
-        if !(1..=self.nodes).contains(&usize::try_from(self.replication_factor).unwrap_or(0)) {
-            return invalid("replication_factor: 1 to the number of nodes");
-        }
-        if !(1..=200).contains(&self.partitions) {
-            return invalid("partitions: 1 to 200");
-        }
-        if self.min_isr == 0 || self.seconds == 0 || self.workload_or_default().batch_interval_us == 0 {
-            return invalid("min_isr, seconds and pace_us: above 0");
-        }
-        let faults = self.faults.iter().flatten();
-        let names_unknown_node =
-            |planned: &PlannedFault| planned.fault.nodes().any(|node| !(1..=self.nodes).contains(&node));
-        let uses_full_nodes = self.simulators.iter().any(|simulator| *simulator != Simulator::Direct);
-        if uses_full_nodes && faults.clone().any(|planned| planned.fault.needs_direct_driver()) {
-            return invalid(
-                "tier: logs that fail alone, and planned faults of the store, take the direct driver",
-            );
-        }
-        let workload = self.workload_or_default();
-        if uses_full_nodes
-            && (workload.leader_moves_permille > 0
-                || workload.partitions_permille > 0
-                || workload.share_members > 0)
-        {
-            return invalid(
-                "tier: sharers, and operators who move leaders or add partitions, take the direct driver",
-            );
-        }
-        if self.simulators.contains(&Simulator::Madsim) && self.workload.is_some() {
-            return invalid("workload: that of a node that is alone is drawn");
-        }
-        if (self.has_random_settings || self.store.is_some() || self.has_mirror) && uses_full_nodes {
-            return invalid("varies, store, has_mirror: the direct driver only");
-        }
-        if (self.is_generated || self.has_address_changes) && self.simulators != [Simulator::Cluster] {
-            return invalid("drawn, roams: whole nodes only");
-        }
-        if (self.has_share_group || self.has_log_damage) && !self.is_generated {
-            return invalid("shares, damages: drawn runs only");
-        }
-        if self.mirror.is_some() && self.simulators != [Simulator::Mirror] {
-            return invalid("[mirror]: tier \"mirror\" only");
-        }
-        self.validate_cluster_fields()?;
-        if let Some(voters) = self.voters
-            && (!(1..=self.nodes).contains(&voters) || self.simulators != [Simulator::Direct])
-        {
-            return invalid("voters: from 1 to the number of nodes, and for the direct driver only");
-        }
-        if !self.reconfigurations.is_empty() && self.nodes < 3 {
-            return invalid("reshape: three nodes or more");
-        }
-        match faults.clone().find(|planned| names_unknown_node(planned)) {
-            Some(PlannedFault { fault, .. }) => Err(ScenarioError(format!("no such node: {fault:?}"))),
-            None => Ok(()),
-        }
-    }
-
-    /// Validates the fields that only a cluster of full nodes supports.
-    fn validate_cluster_fields(&self) -> Result<(), ScenarioError> {
-        let invalid = |message: &str| Err(ScenarioError(message.to_owned()));
-        let has_healing_ending = matches!(self.ending, Some(RunEnding::Healing(_)));
-        if has_healing_ending && self.nodes < 3 {
-            return invalid("a healing ending: three nodes or more");
-        }
-        let is_direct_ending = has_healing_ending && self.simulators == [Simulator::Direct];
-        let needs_cluster = self.has_operator_faults
-            || !self.operator_faults.is_empty()
-            || (self.ending.is_some() && !is_direct_ending)
-            || self.has_compacted_topic
-            || !self.known_failure.is_empty();
-        if needs_cluster && self.simulators != [Simulator::Cluster] {
-            return invalid("keeps, ending, known_failure, and operators' faults: tier \"cluster\" only");
-        }
-        if !self.operator_faults.disks.is_empty() && self.nodes < 3 {
-            return invalid("faults of a stopped node's disk: three nodes or more");
-        }
-        match self.operator_faults.nodes().find(|node| !(1..=self.nodes).contains(node)) {
-            Some(node) => Err(ScenarioError(format!("no such node: {node}"))),
-            None => Ok(()),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -535,6 +451,11 @@ mod tests {
         for text in [
             "nodes = 0",
             "nodes = 3\nreplication_factor = 4",
+            "tier = ['cluster']\nnodes = 1\nending = 'firewalled-node'",
+            "tier = ['cluster']\nending = 'longest-log'",
+            "tier = ['cluster']\nseconds = 1\nfaults = [{ at_ms = 1001, kind = 'kill', node = 1 }]",
+            "tier = ['cluster']\nseconds = 1\nfaults = [{ at_ms = 1001, kind = 'remount', node = 1 }]",
+            "tier = ['cluster']\ndrawn = true\nfaults = [{ at_ms = 1, kind = 'remount', node = 1 }]",
             "removed = 'Nothing'",
             "colour = 'red'",
             "[[faults]]\nat_ms = 1\nkind = 'kill'\nnode = 4",

@@ -4,12 +4,14 @@
 //! `sim/tests/cluster.rs`.
 
 use crate::shared::request_coverage::RequestCoverage;
+use crate::shared::scenario::{Scenario, Simulator};
 use crate::whole::history::RunTotals;
 use crate::whole::run::RunResult;
 use highwater_core::guard::Guard;
 use highwater_core::guard::run::GuardCounts;
 use highwater_core::sorted::SortedMap;
 use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 /// The maximum number of failure reports that a failed sweep includes in its panic message.
@@ -66,8 +68,9 @@ impl SeedSweep {
             parse_seed(from)..parse_seed(to)
         });
         let seeds = single.map(|seed| seed..seed + 1).or(range).unwrap_or(default_seeds);
-        let is_set = |name: &str| std::env::var_os(name).is_some();
-        let (is_printing, should_keep_going) = (is_set("HIGHWATER_TRACE"), is_set("HIGHWATER_KEEP_GOING"));
+        assert!(!seeds.is_empty(), "{variable}S selects no seed; the end of its range is exclusive");
+        let is_printing = is_env_flag_set("HIGHWATER_TRACE");
+        let should_keep_going = is_env_flag_set("HIGHWATER_KEEP_GOING");
         Self { seeds, disabled_guards: disabled_guards_from_env(), is_printing, should_keep_going }
     }
 
@@ -87,6 +90,19 @@ impl SeedSweep {
         summary.cpu = cpu_time().saturating_sub(cpu_at_start);
         summary
     }
+}
+
+/// Reads the file `scenarios/{name}.toml`. Panics if it is invalid, or if `simulator` cannot run it.
+pub fn read_scenario(name: &str, simulator: Simulator) -> Scenario {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../scenarios/{name}.toml"));
+    let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
+    scenario.validate_for(simulator, name).unwrap_or_else(|error| panic!("{error}"));
+    scenario
+}
+
+/// Whether the environment variable `name` is set to a value other than 0.
+pub fn is_env_flag_set(name: &str) -> bool {
+    std::env::var_os(name).is_some_and(|value| value != "0")
 }
 
 fn disabled_guards_from_env() -> Vec<Guard> {

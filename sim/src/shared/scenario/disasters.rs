@@ -60,4 +60,27 @@ impl DisasterKind {
         Self::UnregisteredLeader,
         Self::UnmountedDisk,
     ];
+
+    pub(super) const fn nodes_min(self) -> usize {
+        match self {
+            Self::DamagedRecords
+            | Self::DamagedOffsets
+            | Self::Blackout
+            | Self::LostLastCopy
+            | Self::LostMarker
+            | Self::FailedRemoval
+            | Self::DamagedDerivedFiles
+            | Self::FullDisk
+            | Self::SearchDuringStall => 1,
+            Self::WrongClock | Self::FirewalledNode => 2,
+            Self::LostLeader
+            | Self::UnmountedDisk
+            | Self::UnregisteredLeader
+            | Self::RepeatedDamage
+            | Self::StalledDisk
+            | Self::DuplicateNodeId
+            | Self::ClonedNode => 3,
+            Self::LongestLog | Self::RolledBackLeader => 5,
+        }
+    }
 }

@@ -46,6 +46,13 @@ impl OperatorFaults {
         *self == Self::default()
     }
 
+    /// Returns the time for which each fault is scheduled.
+    pub(super) fn times_ms(&self) -> impl Iterator<Item = u64> {
+        let disks = self.disks.iter().map(|fault| fault.at_ms);
+        let settings = self.settings.iter().map(|fault| fault.at_ms);
+        disks.chain(settings).chain(self.late_requests.iter().map(|fault| fault.at_ms))
+    }
+
     /// Returns the id of the node that each fault affects.
     pub(super) fn nodes(&self) -> impl Iterator<Item = usize> {
         let disks = self.disks.iter().map(|fault| fault.node);

@@ -286,7 +286,14 @@ impl ClusterPlan {
             variables += &format!(" HIGHWATER_CLUSTER_MS_MAX={ms}");
         }
         // Pass on the variables that configured this plan.
-        for name in ["CLUSTER_NODES", "CLUSTER_MS", "CLUSTER_PROFILE", "CLUSTER_ENDING", "CLUSTER_SCENARIO"] {
+        for name in [
+            "CLUSTER_NODES",
+            "CLUSTER_DURABLE",
+            "CLUSTER_MS",
+            "CLUSTER_PROFILE",
+            "CLUSTER_ENDING",
+            "CLUSTER_SCENARIO",
+        ] {
             if let Ok(value) = std::env::var(format!("HIGHWATER_{name}")) {
                 variables += &format!(" HIGHWATER_{name}={value}");
             }

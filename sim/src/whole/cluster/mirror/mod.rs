@@ -107,12 +107,8 @@ pub fn run(plan: &MirrorPlan) -> RunResult {
     let owned_plan = plan.clone();
     let variables =
         crate::whole::run::repro_env_vars("HIGHWATER_MIRROR_SEED", plan.seed, &plan.disabled_guards);
-    let replay_command = match plan.scenario {
-        Some(_) => format!("{variables} HIGHWATER_MIRROR_SCENARIO=NAME cargo sim --test mirror no_oracle"),
-        None => format!("{variables} cargo sim --test mirror no_oracle"),
-    };
     RunResult {
-        repro_command: replay_command,
+        repro_command: format!("{variables} cargo sim --test mirror no_oracle"),
         ..run_on_new_thread(plan.seed, &plan.disabled_guards, move |world_slot| {
             run_simulation(owned_plan, world_slot)
         })

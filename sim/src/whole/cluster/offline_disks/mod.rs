@@ -133,7 +133,10 @@ impl OfflineDiskInjector {
         let due: Vec<_> = self.planned.extract_if(.., |fault| fault.at_ms <= now_ms).collect();
         for fault in due {
             if let Err(error) = self.inject(cluster, fault.node - 1, fault.kind).await {
-                panic!("the scenario's {fault:?} cannot be injected: {error}");
+                panic!(
+                    "the scenario's {fault:?} cannot be injected: {error}; schedule it after its file, \
+                     sealed segment or `snapshot-disk` exists"
+                );
             }
         }
     }

@@ -48,7 +48,10 @@ pub(super) struct MetadataUpgrade {
 
 impl MetadataUpgrade {
     fn new(level: i16, at_ms: u64) -> Self {
-        assert!((OLDEST_LEVEL..FORMAT_NEWEST).contains(&level), "{level} is not an older metadata level");
+        assert!(
+            (OLDEST_LEVEL..FORMAT_NEWEST).contains(&level),
+            "`from_level` must be at least {OLDEST_LEVEL} and below {FORMAT_NEWEST}, but is {level}"
+        );
         Self { level, at_ms, is_due: Arc::default(), real_files: Vec::new() }
     }
 
