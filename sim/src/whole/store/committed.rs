@@ -131,9 +131,20 @@ impl CommittedLog {
         self.outcomes.get(&batch.header.base_offset.0).map(|marker| *marker == TransactionMarker::Commit)
     }
 
+    /// Returns the last offset before `end` whose record compaction had already removed from its batch when the
+    /// batch was copied. Ignores control batches and aborted batches, which delete no key.
+    fn last_missed_offset(&self, end: i64) -> Option<i64> {
+        let batches = self.batches_within(0..end).iter().rev();
+        batches.filter(|batch| self.is_visible(batch) != Some(false)).find_map(|batch| {
+            (batch.header.base_offset.0..batch.header.next_offset().0.min(end))
+                .rfind(|offset| batch.records.iter().all(|(copied, _)| copied != offset))
+        })
+    }
+
     /// Checks that a backup of this compacted log that ends at offset `end` has, for each key, the newest
     /// record committed before `end` or a later one (O75). A key may be missing if that record is a tombstone,
-    /// or precedes a gap in this log. Records in the ranges `lost` were damaged before their upload.
+    /// or precedes a gap in this log, between batches or within one. Records in the ranges `lost` were damaged
+    /// before their upload.
     ///
     /// `copy` maps each key to the offset of its newest committed record in the backup, including tombstones.
     pub(crate) fn check_values_at(
@@ -147,10 +158,12 @@ impl CommittedLog {
             newest
                 .extend(batch.keys.iter().map(|(key, offset, is_tombstone)| (key, (*offset, *is_tombstone))));
         }
+        let complete_from =
+            self.last_missed_offset(end).map_or(0, |missed| missed + 1).max(self.contiguous_from);
         for (key, (offset, is_tombstone)) in newest {
             let copy_offset = copy.get(key);
             // A gap may contain a newer record, or the tombstone of a key that the copy lacks.
-            let may_be_absent = copy_offset.is_none() && (is_tombstone || offset < self.contiguous_from);
+            let may_be_absent = copy_offset.is_none() && (is_tombstone || offset < complete_from);
             let is_marked_lost = lost.iter().any(|range| range.contains(&Offset(offset)));
             if !may_be_absent
                 && !is_marked_lost
@@ -169,4 +182,33 @@ impl CommittedLog {
 /// dumped.
 pub(crate) fn records_of(batch: &DumpedBatch) -> impl Iterator<Item = Record> + use<> {
     batch::records(&batch.bytes).into_iter().flatten().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use highwater_core::batch::{BatchBuilder, Codec};
+    use highwater_core::time::Timestamp;
+
+    /// Checks an empty backup against a batch of two records, which was copied without the offset `missed`.
+    fn check_empty_backup(missed: Option<i64>) -> Result<(), String> {
+        let mut builder = BatchBuilder::new(Codec::None);
+        for _ in 0..2 {
+            builder.push(Timestamp(0), Some(b"key"), Some(b"value"), &[]);
+        }
+        let built = builder.build();
+        let mut batch = DumpedBatch::decode(*built.header(), built.bytes().clone()).unwrap();
+        batch.records.retain(|(offset, _)| Some(*offset) != missed);
+        batch.keys.retain(|(_, offset, _)| Some(*offset) != missed);
+        let mut log = CommittedLog::default();
+        log.push(batch);
+        log.check_values_at(2, &SortedMap::new(), &[])
+    }
+
+    #[test]
+    fn key_may_be_absent_only_if_a_later_record_was_missed() {
+        assert_eq!(check_empty_backup(Some(1)), Ok(()));
+        assert!(check_empty_backup(Some(0)).is_err());
+        assert!(check_empty_backup(None).is_err());
+    }
 }
