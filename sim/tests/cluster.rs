@@ -16,7 +16,7 @@
 #![cfg(madsim)]
 
 use highwater_sim::direct::FaultProfile;
-use highwater_sim::shared::scenario::{Scenario, Simulator};
+use highwater_sim::shared::scenario::{RunEnding, Scenario, Simulator};
 use highwater_sim::whole::cluster::{ClusterPlan, RunPart, run, shrink};
 use highwater_sim::whole::sweep::{SeedSweep, is_env_flag_set, read_scenario};
 
@@ -44,9 +44,8 @@ fn env_number(variable: &str) -> Option<u64> {
 /// Parses the environment variable `variable` as the field `key` of a scenario file, and returns that scenario.
 /// Returns `None` if the variable is unset, and panics if its value is invalid.
 fn env_scenario(variable: &str, key: &str) -> Option<Scenario> {
-    // Without a fixed size, each seed chooses one, and replaces or skips an ending that needs more nodes.
-    let nodes = env_number("HIGHWATER_CLUSTER_NODES").unwrap_or(5);
-    let text = format!("tier = ['cluster']\nnodes = {nodes}\n{key} = '{}'", std::env::var(variable).ok()?);
+    // Every ending fits five nodes. `with_nodes_for_ending` checks the real size.
+    let text = format!("tier = ['cluster']\nnodes = 5\n{key} = '{}'", std::env::var(variable).ok()?);
     Some(Scenario::parse(&text).unwrap_or_else(|error| panic!("{variable}: {error}")))
 }
 
@@ -85,6 +84,18 @@ fn base_plan() -> ClusterPlan {
     }
 }
 
+/// Makes sure that the cluster is large enough for the plan's ending, which the run would otherwise skip or
+/// replace. Panics if the size is fixed and too small.
+fn with_nodes_for_ending(plan: ClusterPlan) -> ClusterPlan {
+    let nodes_min = plan.ending.map_or(1, RunEnding::nodes_min);
+    if nodes_min == 1 {
+        return plan;
+    }
+    let nodes = plan.nodes.unwrap_or(nodes_min);
+    assert!(nodes >= nodes_min, "this ending needs HIGHWATER_CLUSTER_NODES={nodes_min} or more");
+    ClusterPlan { nodes: Some(nodes), ..plan }
+}
+
 /// Returns the default plan of a seed sweep, which enables all workloads and fault kinds.
 fn plan_with_all_features() -> ClusterPlan {
     ClusterPlan {
@@ -115,7 +126,7 @@ fn plan_with_all_features() -> ClusterPlan {
 fn no_oracle_reports_a_violation() {
     reject_unknown_variables();
     let sweep = SeedSweep::from_env("HIGHWATER_CLUSTER_SEED", 0..10);
-    let base_plan = base_plan();
+    let base_plan = with_nodes_for_ending(base_plan());
     // Anything that the environment does not specify is drawn from the seed.
     let plan = |seed| ClusterPlan {
         seed,

@@ -108,6 +108,9 @@ fn run_all(args: &RunArgs) -> Result<RunVerdict, Box<dyn std::error::Error>> {
     if let Some(at_ms) = scenario.first_unreachable_fault_ms() {
         eprintln!("the run omits the faults from {at_ms} ms on; raise `seconds` to include them");
     }
+    if std::env::var_os("HIGHWATER_OFF").is_some() {
+        eprintln!("the direct driver ignores HIGHWATER_OFF; use --removed to disable a guard");
+    }
     if let Some(removed) = &args.removed {
         scenario.disabled_guard = Some(removed.clone());
         scenario.guard_to_disable()?;

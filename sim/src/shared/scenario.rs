@@ -456,6 +456,7 @@ mod tests {
             "tier = ['cluster']\nseconds = 1\nfaults = [{ at_ms = 1001, kind = 'kill', node = 1 }]",
             "tier = ['cluster']\nseconds = 1\nfaults = [{ at_ms = 1001, kind = 'remount', node = 1 }]",
             "tier = ['cluster']\ndrawn = true\nfaults = [{ at_ms = 1, kind = 'remount', node = 1 }]",
+            "tier = ['mirror']\nmirror.procedures = ['lag']\nfaults = [{ at_ms = 1, kind = 'kill', node = 1 }]",
             "removed = 'Nothing'",
             "colour = 'red'",
             "[[faults]]\nat_ms = 1\nkind = 'kill'\nnode = 4",

@@ -17,7 +17,7 @@ pub enum RunEnding {
 
 impl RunEnding {
     /// Returns the size of the smallest cluster in which this ending tests what its name says.
-    pub(super) const fn nodes_min(self) -> usize {
+    pub const fn nodes_min(self) -> usize {
         match self {
             Self::Disaster(kind) => kind.nodes_min(),
             Self::Recovery(RecoveryKind::DamagedSurvivor) | Self::Store(_) => 1,

@@ -87,6 +87,10 @@ impl Scenario {
         if self.mirror.is_some() && self.simulators != [Simulator::Mirror] {
             return invalid("[mirror]: tier \"mirror\" only");
         }
+        let has_procedures = self.mirror.as_ref().is_some_and(|mirror| !mirror.procedures.is_empty());
+        if has_procedures && faults.clone().next().is_some() {
+            return invalid("a run with `procedures` ignores `faults`; remove one of the two");
+        }
         self.validate_cluster_fields()?;
         if let Some(voters) = self.voters
             && (!(1..=self.nodes).contains(&voters) || self.simulators != [Simulator::Direct])
