@@ -64,6 +64,9 @@ pub struct ShareGroupMember {
     epoch: i32,
     assigned: Vec<i32>,
     sessions: SortedMap<i32, MemberShareSession>,
+    /// Whether the member has finished a record that a DeleteRecords request may have removed. If that request
+    /// failed, the broker still delivers the record, but the history does not count it. `drain` resets the flag.
+    has_finished_removable: bool,
 }
 
 /// Configures the share group to start at the earliest offset and to write dead letters to `DEAD_LETTER_TOPIC`.
@@ -128,7 +131,18 @@ impl ShareGroupMember {
         }
         let member_id = format!("sharer-{number}");
         let (assigned, sessions) = (Vec::new(), SortedMap::new());
-        Self { client, topic, number, member_id, may_renew, is_draining: false, epoch: 0, assigned, sessions }
+        Self {
+            client,
+            topic,
+            number,
+            member_id,
+            may_renew,
+            is_draining: false,
+            epoch: 0,
+            assigned,
+            sessions,
+            has_finished_removable: false,
+        }
     }
 
     /// Fetches and acknowledges records until the run stops.
@@ -435,7 +449,7 @@ impl ShareGroupMember {
     }
 
     fn record_ack_result(
-        &self,
+        &mut self,
         (partition, offset): (i32, i64),
         acquired: AcquiredRecord,
         exchange: ShareExchange,
@@ -444,6 +458,7 @@ impl ShareGroupMember {
         let position = record_position(&self.topic, partition, offset);
         let mut history = self.client.world.history();
         if offset < history.partition(self.topic.key(partition)).removable_before {
+            self.has_finished_removable |= code == Some(ErrorCode::None) && acquired.verdict().is_some();
             return;
         }
         match code {
@@ -484,7 +499,10 @@ impl ShareGroupMember {
                 steps = 0;
                 continue;
             }
-            steps += 1;
+            // Removable records can precede the others, but need not all be finished, so the checks below still run.
+            let is_advancing =
+                std::mem::take(&mut self.has_finished_removable) && self.client.world.store().is_some();
+            steps = if is_advancing { 0 } else { steps + 1 };
             if self.find_unfinished(&dead_letters.origins).is_none() && self.has_no_lag().await {
                 return;
             }
