@@ -109,8 +109,10 @@ pub(crate) fn build_command(root: &Path) -> Command {
             cargo.arg("--config").arg(format!("profile.sim.package.{package}.{setting}"));
         }
     }
-    // The tests need highwater-test to link, but no sweep executes it, so skip its optimisation.
-    cargo.args(["--config", "profile.sim.package.highwater-test.opt-level=0"]);
+    // A sweep spends less time in these crates than their optimisation would take.
+    for package in ["highwater-test", "highwater-http", "highwater-rest"] {
+        cargo.arg("--config").arg(format!("profile.sim.package.{package}.opt-level=0"));
+    }
     cargo.args(["build", "-p", "highwater-sim", "--profile", "sim"]);
     cargo.args(["--bin", "highwater-sim"]);
     for test in ["cluster", "seeds", "mirror", "http", "storage"] {
