@@ -19,9 +19,10 @@ impl Scenario {
     /// Checks that `simulator` can run this scenario, whose file is called `name`. A simulator may run another
     /// one's scenario, unless it would omit the scenario's faults, ending, mirror or HTTP clients.
     pub fn validate_for(&self, simulator: Simulator, name: &str) -> Result<(), ScenarioError> {
-        let Some(intended) = self.simulators.first().filter(|_| !self.simulators.contains(&simulator)) else {
+        if self.simulators.contains(&simulator) {
             return Ok(());
-        };
+        }
+        let Some(intended) = self.simulators.first() else { return Ok(()) };
         let reason = match intended {
             Simulator::Mirror => "it needs two clusters".to_owned(),
             Simulator::Http => "it needs HTTP clients".to_owned(),
@@ -139,8 +140,8 @@ impl Scenario {
         if self.is_generated && !self.operator_faults.is_empty() {
             return invalid("a drawn run ignores `faults`; remove one of the two");
         }
-        if let Some(at_ms) =
-            self.first_unreachable_fault_ms().filter(|_| self.simulators == [Simulator::Cluster])
+        if self.simulators == [Simulator::Cluster]
+            && let Some(at_ms) = self.first_unreachable_fault_ms()
         {
             return invalid(&format!("the fault at {at_ms} ms would never happen; raise `seconds`"));
         }

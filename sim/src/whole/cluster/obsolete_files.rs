@@ -32,6 +32,15 @@ type LogKey = (i32, [u8; 8], PathBuf);
 /// use has 0.
 type ObsoleteTimes = SortedMap<String, i64>;
 
+/// A file that has outlived its deletion delay.
+#[derive(Debug, thiserror::Error)]
+#[error("{path} has been obsolete for {obsolete_ms} ms; the log's segments start at {segment_bases:?}")]
+struct OverdueFile {
+    path: PathBuf,
+    obsolete_ms: i64,
+    segment_bases: Vec<Offset>,
+}
+
 /// Tracks for how long the files of all logs have been obsolete.
 #[derive(Debug, Default)]
 pub(super) struct ObsoleteFileOracle {
@@ -68,7 +77,10 @@ impl ObsoleteFileOracle {
 fn list_logs(machine: &SimMachine) -> Vec<LogListing> {
     let disk = machine.disk();
     let is_healthy = !machine.is_suspended() && disk.faults() == DiskFaults::default();
-    let Some(node) = machine.node().filter(|_| is_healthy) else { return Vec::new() };
+    if !is_healthy {
+        return Vec::new();
+    }
+    let Some(node) = machine.node() else { return Vec::new() };
     let check_interval_ms = node.broker_config().log_retention_check_interval_ms;
     let mut listings = Vec::new();
     for partition in node.partition_table().all() {
@@ -138,7 +150,7 @@ impl LogListing {
     }
 
     /// Advances the times of the `previous` listing by one interval. Fails if a deletion is overdue.
-    fn check(&self, previous: &ObsoleteTimes) -> Result<ObsoleteTimes, String> {
+    fn check(&self, previous: &ObsoleteTimes) -> Result<ObsoleteTimes, OverdueFile> {
         let mut times = ObsoleteTimes::new();
         for name in &self.file_names {
             let previous_ms = previous.get(name).copied();
@@ -153,11 +165,11 @@ impl LogListing {
             };
             let obsolete_ms = previous_ms.unwrap_or(0) + LISTING_INTERVAL_MS;
             if obsolete_ms > delay_ms.saturating_add(GRACE_MS) {
-                return Err(format!(
-                    "{} has been obsolete for {obsolete_ms} ms; the log's segments start at {:?}",
-                    self.dir.join(name).display(),
-                    self.segment_bases
-                ));
+                return Err(OverdueFile {
+                    path: self.dir.join(name),
+                    obsolete_ms,
+                    segment_bases: self.segment_bases.clone(),
+                });
             }
             times.insert(name.clone(), obsolete_ms);
         }
