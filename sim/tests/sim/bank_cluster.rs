@@ -8,11 +8,10 @@
 
 use highwater_core::guard::Guard;
 use highwater_sim::direct::{Fault, FaultProfile, PlannedFault};
-use highwater_sim::shared::scenario::{DisasterKind, ReconfigurationKind, RunEnding, Scenario, Workload};
+use highwater_sim::shared::scenario::{DisasterKind, ReconfigurationKind, RunEnding, Simulator, Workload};
 use highwater_sim::whole::cluster::{ClusterPlan, run};
 use highwater_sim::whole::history::{RunTotals, TierTotals};
-use highwater_sim::whole::sweep::SeedSweep;
-use std::path::Path;
+use highwater_sim::whole::sweep::{SeedSweep, read_scenario};
 
 /// The seed budget of each test. It is far larger than any bug needs, so that tests survive changes to the node
 /// that alter what each seed does.
@@ -102,8 +101,7 @@ fn detects_last_replica_leading_after_losing_records() {
 
 /// Returns the plan of the file `name` in `scenarios/`.
 pub(crate) fn scenario_plan(name: &str) -> ClusterPlan {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../scenarios/{name}.toml"));
-    ClusterPlan::from_scenario(&Scenario::read(&file).unwrap_or_else(|error| panic!("{error}")))
+    ClusterPlan::from_scenario(&read_scenario(name, Simulator::Cluster))
 }
 
 /// Checks that the oracles detect metadata records that count towards a commit before they are flushed (CQ-02,
