@@ -21,7 +21,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The limit on the simulated duration of a run. A share group can need 1,000 seconds to read its backlog from
+/// The limit on the simulated duration of a run. A share group can need many minutes to read its backlog from
 /// the object store in the smallest blocks.
 const RUN_TIME_MAX: Duration = Duration::from_secs(1800);
 

@@ -112,7 +112,7 @@ impl MutationTrial {
         time_max: Duration,
     ) -> Result<()> {
         for half in <[_; 2]>::from(suspects.split_at(suspects.len() / 2)) {
-            // Another thread may have killed some of the suspects meanwhile.
+            // Another thread may already have killed some of the suspects.
             let mut active = self.surviving_mutants();
             active.retain(|mutant| half.contains(mutant));
             if active.is_empty() {

@@ -16,7 +16,7 @@ pub enum RunEnding {
 }
 
 impl RunEnding {
-    /// Returns the size of the smallest cluster in which this ending tests what its name says.
+    /// Returns the size of the smallest cluster that can run this ending.
     pub const fn nodes_min(self) -> usize {
         match self {
             Self::Disaster(kind) => kind.nodes_min(),
