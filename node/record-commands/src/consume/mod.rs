@@ -1,6 +1,7 @@
 //! `highwater consume`: prints records, up to the end there is now or for ever.
 
 mod format;
+mod open_transactions;
 mod printer;
 mod reading;
 mod schemas;
@@ -16,6 +17,7 @@ use highwater_command_support::waiting::format_name_list;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_input::datetime::parse_positive_duration;
 use highwater_input::position::{self, EndPosition, LogPosition};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -47,7 +49,7 @@ const LOOKAHEAD_TIMEOUT: Duration = Duration::from_secs(1);
       reads as a member of a group, and commits the offsets of what it printed
   highwater consume orders --from '1h ago' --json | jq .value
   highwater consume orders --from '2h ago' --until '1h ago' --where customer.city=Paris
-  highwater consume orders --isolation-level read_committed --json >orders.jsonl
+  highwater consume orders --isolation-level read_committed --wait-for-transactions 2m --json >orders.jsonl
       dumps the topic; `highwater produce --from-json` loads it
 
 With --group, records can be delivered twice: if the command cannot write its output, for example because a pipe has \
@@ -112,6 +114,10 @@ pub struct ConsumeArgs {
     /// transactions, and stops before the first open transaction
     #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted", value_parser = ["read_uncommitted", "read_committed"])]
     isolation_level: String,
+    /// With `read_committed`, first wait this long at most for the transactions that are open now, so that the output
+    /// includes the committed records after them. If one stays open, the command prints no records and exits with 1
+    #[arg(long, value_name = "TIME", conflicts_with = "follow", value_parser = parse_positive_duration)]
+    wait_for_transactions: Option<Duration>,
     /// Skip records that cannot be read because they are damaged on a broker's disk, or were deleted while the command
     /// was running. The command prints the skipped offsets on standard error
     #[arg(long)]
@@ -160,6 +166,9 @@ pub fn run(args: &ConsumeArgs, output: Output) -> Result<(), CliError> {
             "--by-timestamp needs a time in --from or --until, and does not work with --from -N",
         ));
     }
+    if args.wait_for_transactions.is_some() && args.reader_options().isolation != Isolation::ReadCommitted {
+        return Err(CliError::usage("--wait-for-transactions needs --isolation-level read_committed"));
+    }
     args.connect.run(|cluster| async move { consume(args, output, cluster).await })
 }
 
@@ -173,13 +182,12 @@ async fn consume(args: &ConsumeArgs, output: Output, cluster: Client) -> Result<
     let partitions = Vec::from_iter(topics.iter().flat_map(|topic| partitions_of(topic)).filter(is_selected));
     let reader = RecordReader::new(cluster.clone(), &topics, args.reader_options());
     let start = if args.group.is_some() { LogPosition::Earliest } else { args.start() };
-    let range = reader.resolve(&partitions, start, args.end()).await?;
+    let resolve = async || reader.resolve(&partitions, start, args.end()).await;
+    let range = match args.wait_for_transactions {
+        Some(timeout) => open_transactions::wait(resolve, timeout).await?,
+        None => resolve().await.inspect(|range| open_transactions::warn(args, range))?,
+    };
     range.notes.iter().for_each(note);
-    if let Some((partition, _)) = range.unstable.iter().next() {
-        let name = PartitionName::from(partition);
-        let offset = range.offsets[partition].end;
-        note(format!("an open transaction holds {name} at offset {offset}; `highwater txn list` shows it"));
-    }
     let mut stream = args.stream(&reader, &range.offsets);
     if let Some(group) = &args.group {
         // If this lookup fails, the read reports the cause.

@@ -81,7 +81,8 @@ impl<'a> Loading<'a> {
             Some(TransactionState::Open | TransactionState::Unknown) => {
                 return Err(CliError::new(
                     "its transaction was not known to be committed at the time of the dump\n  \
-                     either dump again with --isolation-level read_committed, and load all of that into an empty topic, \
+                     either dump again with --isolation-level read_committed --wait-for-transactions 2m, and load \
+                     all of that into an empty topic, \
                      without --skip\n  \
                      or correct each such line of this dump: set \"transaction\" to \"aborted\" to omit the record, or \
                      remove that field to send it",

@@ -4,8 +4,11 @@ use super::super::dead_letters::highwater;
 use super::{
     Client, OK, Serve, TOPIC, Writer, read_committed, start, wait_until, with_small_internal_topics,
 };
+use crate::launcher::{command, run_to_exit};
 use highwater_protocol::messages::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 /// nisshi#689
 #[tokio::test]
@@ -28,6 +31,34 @@ async fn readers_stop_before_an_open_transaction_even_if_its_beginning_is_delete
     assert_eq!(client.fetch(TOPIC, 0, 3).await.last_stable_offset, 3);
     assert_eq!(slow.end(false).await, OK);
     assert_eq!(read_committed(&broker), "after");
+}
+
+#[tokio::test]
+async fn a_dump_waits_only_for_the_transactions_that_are_open_at_its_start() {
+    let (broker, client) = start().await;
+    let mut slow = Writer::new(&client, "slow").await;
+    let mut quick = Writer::new(&client, "quick").await;
+    quick.transact("before", true).await;
+    assert_eq!(slow.write("aborted").await, OK);
+    quick.transact("after", true).await;
+    assert!(read_committed(&broker).contains("add --wait-for-transactions"));
+    let dump = |timeout| {
+        let mut dump = command(&["consume", TOPIC, "--isolation-level", "read_committed"]);
+        dump.args(["--wait-for-transactions", timeout, "--bootstrap", &broker.address().to_string()]);
+        dump
+    };
+    let timed_out = run_to_exit(dump("100ms"), b"");
+    timed_out.assert_exit(1, &["holds words-0 at offset 2"]);
+    assert_eq!(timed_out.out, "");
+
+    let mut waiting = dump("30s").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut notes = BufReader::new(waiting.stderr.take().unwrap()).lines();
+    assert!(notes.any(|line| line.unwrap().contains("waiting: an open transaction")));
+    assert_eq!(quick.write("still open").await, OK);
+    assert_eq!(slow.end(false).await, OK);
+    let output = waiting.wait_with_output().unwrap();
+    assert!(output.status.success());
+    assert_eq!(output.stdout, b"before\nafter\n");
 }
 
 #[tokio::test]
