@@ -1,13 +1,13 @@
 //! `highwater backup now`: exits with 0 only if a backup has every record that was committed when the command started.
 
-use super::status::{Report, logs, status, status_with_owner};
+use super::status::{Report, broker_fault, find_fault, logs, status, status_with_faults};
 use super::{send_command, unreadable};
 use crate::cli::restore::target::POLL_INTERVAL;
 use crate::cli::restore::with_progress;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
-use highwater_command_support::waiting::format_name_list;
+use highwater_command_support::waiting::{ReportBackoff, format_name_list};
 use highwater_input::datetime::parse_positive_duration;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -108,7 +108,7 @@ impl BackupPreview {
 }
 
 async fn preview(args: &NowArgs, client: &Client, output: Output) -> Result<(), CliError> {
-    let overview = status_with_owner(client, &args.topics).await?;
+    let overview = status_with_faults(client, &args.topics).await?;
     let status = Report::of(&overview, &logs(client, &overview).await);
     let pending =
         status.topics.iter().filter(|row| row.is_uploaded && (args.anew || row.unsaved_records != Some(0)));
@@ -145,7 +145,10 @@ async fn back_up(
         let gaps = run_backup(client, request, reason).await?;
         check_missing(&gaps.missing)?;
         not_reuploaded.extend(partitions_with(&gaps, UploadShortfall::DiskLacksRecords));
-        let mut after = status_with_owner(client, &args.topics).await?;
+        let mut after = status(client, &args.topics).await?;
+        if after.backups.is_empty() {
+            find_fault(client, &mut after).await;
+        }
         after.topics.retain(|topic| before.topics.iter().any(|known| known.name == topic.name));
         // Another controller may have sent the status, and would not know of the gaps yet.
         after.lost_ranges.clone_from(&gaps.lost_ranges);
@@ -255,11 +258,19 @@ async fn run_backup(
     reason: &RefCell<String>,
 ) -> Result<BackupGaps, CliError> {
     let (command, started_at) = (BackupControlRequest::BackUp(request), Instant::now());
+    let mut fault_checks = ReportBackoff::new();
+    let mut fault = String::new();
     loop {
         match send_command(client, &command, "nothing is backed up").await? {
             // Most requests complete at once. Until this one is slow, keep displaying the reason for the retry.
             BackupControlReply::InProgress(_) if started_at.elapsed() < RETRY_PAUSE => {}
-            BackupControlReply::InProgress(cause) => drop(reason.replace(cause)),
+            BackupControlReply::InProgress(cause) => {
+                reason.replace(format!("{cause}{fault}"));
+                // The controller knows which broker it waits for, but not why that broker cannot upload.
+                if fault_checks.is_due(started_at.elapsed()) {
+                    fault = broker_fault(client).await.map(|fault| format!("; {fault}")).unwrap_or_default();
+                }
+            }
             BackupControlReply::BackedUp(gaps) => return Ok(gaps),
             BackupControlReply::Status(_) | BackupControlReply::Owner(_) => return Err(unreadable()),
         }

@@ -15,6 +15,7 @@ use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::lag::duration;
 use highwater_operations::offsets::{self, EARLIEST, PartitionName};
+use highwater_operations::tiers;
 use highwater_tier::control::{
     BackupControlReply, BackupControlRequest, BackupOverview, LostOffsetRange, TopicBackupStatus,
 };
@@ -81,13 +82,13 @@ pub(super) struct TopicRow {
 
 pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|client| async move {
-        let status = status_with_owner(&client, &args.topics).await?;
+        let status = status_with_faults(&client, &args.topics).await?;
         let logs = logs(&client, &status).await;
         let mut report = Report::of(&status, &logs);
         if args.max_age.is_some_and(|limit| !report.older_than(limit).is_empty()) {
             // The first record after an idle period is uploaded at once, so the last upload's age overstates its wait.
             tokio::time::sleep(UPLOAD_GRACE).await;
-            report = Report::of(&status_with_owner(&client, &args.topics).await?, &logs);
+            report = Report::of(&status_with_faults(&client, &args.topics).await?, &logs);
             report.topics.retain(|row| status.topics.iter().any(|known| known.name == row.topic));
         }
         output.print(&report, Report::text)?;
@@ -109,14 +110,34 @@ pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<
     Ok(status)
 }
 
-/// Like [`status`], but also reports a takeover of the store that the controller's periodic check has not found yet.
-pub(super) async fn status_with_owner(client: &Client, names: &[String]) -> Result<BackupOverview, CliError> {
+/// Like [`status`], but also reports the faults of [`find_fault`].
+pub(super) async fn status_with_faults(
+    client: &Client,
+    names: &[String],
+) -> Result<BackupOverview, CliError> {
     let mut overview = status(client, names).await?;
+    find_fault(client, &mut overview).await;
+    Ok(overview)
+}
+
+/// Adds a fault that the controller does not know: a takeover of the store since its last check, or a broker that
+/// cannot use the store.
+pub(super) async fn find_fault(client: &Client, overview: &mut BackupOverview) {
     // The controller lists no backups if another cluster wrote the newest one.
     if overview.backups.is_empty() && overview.may_write && overview.fault.is_none() {
         overview.fault = reclaim::describe_takeover(client).await;
     }
-    Ok(overview)
+    if overview.fault.is_none() {
+        overview.fault = broker_fault(client).await;
+    }
+}
+
+/// Returns the object store fault of the first broker that reports one. Skips brokers that do not respond.
+pub(super) async fn broker_fault(client: &Client) -> Option<String> {
+    let brokers = Vec::from_iter(client.brokers().keys().map(|id| id.0));
+    let activities = tiers::activities(client, &brokers).await;
+    let (id, activity) = activities.iter().find(|(_, activity)| !activity.store_trouble.is_empty())?;
+    Some(format!("broker {id} reports: {}", activity.store_trouble))
 }
 
 fn partition_names(topic: &TopicBackupStatus) -> impl Iterator<Item = PartitionName> {
@@ -263,7 +284,7 @@ impl Report {
         late
     }
 
-    /// Fails if the controller cannot use the store normally.
+    /// Fails if the controller or a broker cannot use the store normally.
     pub(super) fn check_store(&self) -> Result<(), CliError> {
         match &self.fault {
             Some(fault) => Err(CliError::new(format!("the object store has a fault: {fault}"))),

@@ -2,6 +2,7 @@
 
 use super::client::Client;
 use super::harness::{Broker, Serve, TEST_TIMEOUT};
+use super::quorum::{run_ok, try_run, wait_for_output};
 use crate::launcher::program;
 use crate::retry::Retry;
 use serde_json::Value;
@@ -31,7 +32,7 @@ fn metric(broker: &Broker, series: &str) -> Option<f64> {
 
 /// Returns the `object_store` field of partition 0 from `topic describe --json`.
 fn store_status(broker: &Broker, topic: &str) -> Value {
-    let output = super::quorum::wait_for_output(broker, &["topic", "describe", topic, "--json"], |_| true);
+    let output = wait_for_output(broker, &["topic", "describe", topic, "--json"], |_| true);
     let all: Value = serde_json::from_str(&output).unwrap();
     all["topics"][0]["partitions"][0]["object_store"].clone()
 }
@@ -114,4 +115,37 @@ async fn a_new_cluster_with_the_old_id_does_not_modify_the_store() {
         assert_eq!(metric(&new, &series), Some(0.0));
     }
     assert!(new.command("cluster nodes").contains("`highwater restore` takes it over"));
+}
+
+#[test]
+fn backup_commands_report_a_broker_that_cannot_upload() {
+    let root = tempfile::tempdir().unwrap();
+    let controller = serve(root.path(), "one").set("highwater.tiering.backup=true").start();
+    wait_for_output(&controller, &["backup", "status"], |_| true);
+
+    let controllers = format!("1@{}", controller.ready_value("peer").unwrap());
+    let elsewhere = tempfile::tempdir().unwrap();
+    let _misconfigured = serve(elsewhere.path(), "two")
+        .args(["--node-id", "2", "--initial-controllers", &controllers])
+        .set("highwater.tiering.backup=true")
+        .start();
+    let assert_reports_fault = |command: &[&str]| {
+        Retry::within(TEST_TIMEOUT).run(|| match try_run(&controller, command) {
+            Err(error) if error.contains("broker 2 reports: ") => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    };
+    // The broker leads no partition yet, so the backup itself is complete.
+    assert_reports_fault(&["backup", "status"]);
+
+    run_ok(&controller, &["topic", "create", "words", "--partitions", "2", "--replication-factor", "1"]);
+    let input = root.path().join("words.txt");
+    fs::write(&input, "word\n").unwrap();
+    for partition in ["0", "1"] {
+        run_ok(
+            &controller,
+            &["produce", "words", "--partition", partition, "--file", input.to_str().unwrap()],
+        );
+    }
+    assert_reports_fault(&["backup", "now", "--timeout", "3s"]);
 }
