@@ -109,7 +109,10 @@ fn warn_about_plain_password(connect: &ConnectArgs, user: &str) -> Result<(), Cl
     Ok(())
 }
 
-/// Refuses to overwrite a password without `--replace`, and to pretend that `--replace` has revoked a PLAIN password.
+/// Fails if `user` already has a SCRAM password and `--replace` is not set.
+///
+/// This command cannot replace a PLAIN password. If the command logs in as `user` with PLAIN, it warns that
+/// this password stays valid, or fails if `--replace` is set and there is no SCRAM password to replace.
 async fn check_existing_password(args: &AddArgs, cluster: &Client, user: &str) -> Result<(), CliError> {
     if args.replace && !is_own_plain_login(&args.connect, user)? {
         return Ok(());

@@ -64,7 +64,8 @@ fn resource(resource_type: i8, resource_name: String, setting: &str) -> Describe
     }
 }
 
-/// Reads the backup setting. Its synonyms have descending precedence, and ascending source numbers (KIP-226).
+/// Reads `highwater.tiering.backup`. The result lists its synonyms (KIP-226) from highest to lowest precedence,
+/// which is the ascending order of their `ConfigSource` values.
 async fn current_setting(client: &Client, broker: Option<BrokerId>) -> Option<DescribeConfigsResourceResult> {
     let id = broker.or_else(|| client.brokers().into_keys().next())?;
     let resources = vec![resource(BROKER, id.0.to_string(), BACKUP)];
