@@ -24,7 +24,7 @@ pub struct QuorumReplicaSnapshot {
     pub high_watermark: i64,
     /// The replica's log end offset.
     pub end: i64,
-    /// The offset up to which the log may be on the device: the flushed offset, or the log start if that is
+    /// The offset below which the log counts as durable: the flushed offset, or the log start if that is
     /// higher.
     pub durable_end: i64,
     /// The voter set in effect at the high watermark, followed by the voter set after each later change.

@@ -19,8 +19,8 @@ const READERS: usize = 2;
 /// Follow-up requests and the requests at the end of the run do not wait for it.
 const WRITE_INTERVAL_MS: u64 = 200;
 
-/// The number in the name of the subject in which each writing client registers a final version after fault
-/// injection ends. No earlier subject has this number.
+/// The generation that is reserved for the final subject. After fault injection ends, each writing client
+/// registers one last version under this previously unused subject.
 const LAST_GENERATION: u64 = u64::MAX;
 
 /// The longest pause of the scripted client between two contexts, in milliseconds.

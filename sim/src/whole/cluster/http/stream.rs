@@ -83,7 +83,7 @@ impl StreamReader {
     }
 }
 
-/// O118: sends requests that would show other keys to a bound token, and checks that none succeeds.
+/// Checks that a token that is restricted to one record key cannot read records with other keys (O118).
 pub(super) async fn request_other_keys(mut client: HttpClient) {
     let [own_key, other_key, ..] = KEYS;
     let requests = [

@@ -15,7 +15,8 @@ use highwater_protocol::{ErrorCode, messages as wire};
 /// The partition count of the topic that needs balancing of its own. No cluster size divides it.
 const WIDE_PARTITIONS: i32 = 7;
 
-/// The number of single-partition topics, which only the balancing of the totals moves.
+/// The number of single-partition topics. Each is balanced on its own, so a rebalance moves it only to even out
+/// the brokers' replica counts across all topics.
 const NARROW_TOPICS: usize = 3;
 
 /// Returns the replicas of all partitions, each with its partition index.

@@ -54,7 +54,7 @@ impl DisasterRun<'_> {
     }
 
     /// Deletes records, and then damages `recovery-points`. The node must retain the log's start and `end`,
-    /// must count all its records as flushed, and must not claim to be complete.
+    /// must count all its records as flushed, and must not report a clean shutdown.
     async fn audit_rebuilt_recovery_points(
         &mut self,
         index: usize,
