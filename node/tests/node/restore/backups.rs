@@ -2,6 +2,7 @@
 
 use super::{Fixture, address, numbers};
 use crate::broker::harness::{Broker, Serve, TEST_TIMEOUT};
+use crate::launcher::signal;
 use crate::retry::{Retry, ensure};
 use std::path::Path;
 use std::process::Command;
@@ -103,11 +104,14 @@ fn lost_objects_are_uploaded_again_from_the_disks() {
     fixture.fill(&address(&old), "orders");
     fixture.run_ok(&address(&old), "backup now");
     let is_chunk = |path: &std::path::PathBuf| path.extension().is_some_and(|it| it == "piece");
+    // The controller's periodic audit could otherwise repair the store before the dry run reads it.
+    signal(old.pid(), "-STOP");
     for chunk in fixture.objects().into_iter().filter(is_chunk) {
         std::fs::remove_file(chunk).unwrap();
     }
     fixture.assert_fails("", "restore URL --dry-run", "damaged or missing");
     fixture.run_ok("", "restore URL --dry-run --skip-damaged");
+    signal(old.pid(), "-CONT");
     fixture.run_ok(&address(&old), "backup now");
     old.kill();
 
