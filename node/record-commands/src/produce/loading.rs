@@ -2,6 +2,7 @@
 
 use super::ProduceArgs;
 use super::dump::{Dumped, DumpedPart};
+use super::key_order::{KeyOrderCheck, Origin};
 use super::placement::PlacementCheck;
 use super::rounding::{find_rounded, may_have_large_number};
 use bytes::Bytes;
@@ -28,6 +29,7 @@ pub(super) struct Loading<'a> {
     args: &'a ProduceArgs,
     partitions: usize,
     placement: PlacementCheck,
+    key_order: KeyOrderCheck,
     /// Retention deletes records before this time. `None` if it deletes none, or after the warning was printed.
     expired_before: Option<Timestamp>,
     resolver: Arc<SchemaResolver>,
@@ -62,6 +64,7 @@ impl<'a> Loading<'a> {
             args,
             partitions,
             placement: PlacementCheck::new(partitions),
+            key_order: KeyOrderCheck::default(),
             expired_before,
             resolver,
             missing: SortedSet::new(),
@@ -82,12 +85,16 @@ impl<'a> Loading<'a> {
                 return Err(CliError::new(
                     "its transaction was not known to be committed at the time of the dump\n  \
                      either dump again with --isolation-level read_committed --wait-for-transactions 2m, and load \
-                     all of that into an empty topic, \
-                     without --skip\n  \
+                     all of that into an empty topic, without --skip\n  \
                      or correct each such line of this dump: set \"transaction\" to \"aborted\" to omit the record, or \
                      remove that field to send it",
                 ));
             }
+        }
+        if self.ignores_dumped_partitions()
+            && let Some((key, partition)) = record.key.as_deref().zip(partition)
+        {
+            self.key_order.observe(key, Origin { partition, timestamp: record.timestamp })?;
         }
         let partition = self.partition(partition)?;
         self.encode(&mut record, RecordPart::Key, &key, encoders).await?;
@@ -111,8 +118,12 @@ impl<'a> Loading<'a> {
         self.placement.warning(&self.args.topic)
     }
 
+    const fn ignores_dumped_partitions(&self) -> bool {
+        self.args.repartition || self.args.partition.is_some()
+    }
+
     fn partition(&self, dumped: Option<i32>) -> Result<Option<i32>, CliError> {
-        if self.args.repartition || self.args.partition.is_some() {
+        if self.ignores_dumped_partitions() {
             return Ok(self.args.partition);
         }
         let exists = |index| usize::try_from(index).is_ok_and(|index| index < self.partitions);

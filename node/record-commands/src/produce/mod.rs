@@ -3,6 +3,7 @@
 mod dry_run;
 mod dump;
 mod input;
+mod key_order;
 mod limit;
 mod loading;
 mod placement;

@@ -28,6 +28,27 @@ fn a_dump_round_trips_unchanged() {
 }
 
 #[test]
+fn a_load_that_merges_partitions_refuses_to_reorder_a_key() {
+    const OLD: &str = r#"{"partition":1,"timestamp":1000,"key":"k","value":"old"}"#;
+    const NEW: &str = r#"{"partition":0,"timestamp":2000,"key":"k","value":"new"}"#;
+    let broker = Broker::start();
+    broker.run("topic create t --partitions 2 --config retention.ms=-1").ok();
+    let load = |flag: &str, lines: [&str; 2]| {
+        broker.run_with(&format!("produce t --from-json {flag}"), lines.join("\n").as_bytes())
+    };
+    for flag in ["--repartition", "--partition 0", "--repartition --dry-run"] {
+        load(flag, [NEW, OLD]).assert_exit(1, &["would follow a newer record", "sort_by"]);
+    }
+    assert!(!broker.run("consume t").ok().contains("old"));
+
+    load("--repartition", [OLD, NEW]).ok();
+    let from_same_partition = OLD.replace(r#""partition":1"#, r#""partition":0"#);
+    load("--repartition", [NEW, &from_same_partition]).ok();
+    let without_partition = OLD.replace(r#""partition":1,"#, "");
+    load("--repartition", [NEW, &without_partition]).ok();
+}
+
+#[test]
 fn a_load_into_more_partitions_warns_of_split_keys() {
     let broker = Broker::start();
     broker.run("topic create t --partitions 2").ok();
