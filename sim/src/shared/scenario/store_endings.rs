@@ -41,10 +41,19 @@ pub enum StoreEnding {
     StaleLeader,
     /// A client searches tiered records by timestamp after DeleteRecords has cut a batch in two.
     TrimmedBatch,
+    /// Topics and a cluster are restored to times between two backups, inside transactions and batches.
+    PointInTime,
+    /// A topic is restored to a time between two backups, from a store with lost and repaired objects.
+    DamagedUploads,
+    /// Topics whose ACLs have changed are restored after their deletion, and from another branch.
+    RestoredAccess,
+    /// A live topic with schemas is copied, and the command is repeated after the topic or its copy changes.
+    TopicCopies,
 }
 
 impl StoreEnding {
     /// The endings from which a run draws one. An ending that is listed twice is twice as likely.
+    /// Only scenarios run the other endings.
     pub const DRAWN: &[Self] = &[
         Self::RestoredCluster,
         Self::RestoredCluster,

@@ -5,17 +5,24 @@ use crate::whole::history::PartitionKey;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::batch::{BatchBuilder, Codec};
+use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{PartitionProduceData, ProduceRequest, TopicProduceData};
 
 /// Builds an acks=all Produce request with one record. `builder` supplies the batch's codec and producer
 /// fields.
-pub fn produce_request(
+pub fn produce_request(topic: &TopicInfo, index: i32, builder: BatchBuilder, value: &[u8]) -> ProduceRequest {
+    produce_request_at(topic, index, builder, value, Clock::wall())
+}
+
+/// Like [`produce_request`], for a record with the given `timestamp`.
+pub(crate) fn produce_request_at(
     topic: &TopicInfo,
     index: i32,
     mut builder: BatchBuilder,
     value: &[u8],
+    timestamp: Timestamp,
 ) -> ProduceRequest {
-    builder.push(Clock::wall(), None, Some(value), &[]);
+    builder.push(timestamp, None, Some(value), &[]);
     let partition_data = vec![PartitionProduceData { index, records: Some(builder.build().bytes().clone()) }];
     let topic_data = vec![TopicProduceData { name: topic.name.clone(), topic_id: topic.id, partition_data }];
     ProduceRequest { acks: -1, timeout_ms: 2000, topic_data, transactional_id: None }

@@ -226,7 +226,8 @@ impl StoreRun<'_> {
     pub(super) fn spawn_restore(&mut self, job: &RestoreJob) -> JoinHandle<Option<RestoreResult>> {
         self.cluster.world.record_key_event(format_args!("restore {:?} {:?}", job.params, job.interruptions));
         let client = self.client();
-        let job = job.clone();
+        let mut job = job.clone();
+        job.target_support = self.target_support;
         // The future is not `Send`, because the command runs on a single thread.
         self.clients.spawn(async move {
             let command = spawn_local(job.run(client));

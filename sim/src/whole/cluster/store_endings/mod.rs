@@ -11,20 +11,24 @@
 mod cloned_disks;
 mod commands;
 mod damaged_backup;
+mod damaged_uploads;
 mod invalid_payloads;
 mod lost_chunk;
 mod lost_ownership;
 mod moved_store;
+mod point_in_time;
 mod refused_restore;
 mod repaired_backup;
 mod repaired_segments;
 mod repeated_restores;
+mod restored_access;
 mod restores;
 mod side_cluster;
 mod staging_copy;
 mod stale_leader;
 mod steps;
 mod superseded;
+mod topic_copies;
 mod trimmed_batch;
 
 use super::SimCluster;
@@ -32,6 +36,7 @@ use super::disaster_run::DisasterRun;
 use crate::shared::rng::Rng;
 use crate::shared::scenario::StoreEnding;
 use crate::whole::client_host::ClientHost;
+use crate::whole::workload::tiers::TargetSupport;
 use std::pin::Pin;
 
 /// The name of the topic that a [`Ledger`](crate::whole::workload::tiers::Ledger) usually models.
@@ -51,6 +56,8 @@ struct StoreRun<'a> {
     cluster: &'a mut SimCluster,
     clients: &'a ClientHost,
     rng: Rng,
+    /// The support that the restores of these steps receive.
+    target_support: TargetSupport,
 }
 
 impl StoreRun<'_> {
@@ -69,7 +76,7 @@ impl SimCluster {
         clients: &ClientHost,
         rng: Rng,
     ) -> Option<()> {
-        let mut run = StoreRun { cluster: self, clients, rng };
+        let mut run = StoreRun { cluster: self, clients, rng, target_support: TargetSupport::Basic };
         // Boxing keeps the large futures of the endings out of the run's own future.
         let steps: Pin<Box<dyn Future<Output = Option<()>> + '_>> = match ending {
             StoreEnding::RestoredCluster => Box::pin(run.restore_lost_cluster()),
@@ -89,6 +96,10 @@ impl SimCluster {
             StoreEnding::MovedStore => Box::pin(run.move_store()),
             StoreEnding::StaleLeader => Box::pin(run.elect_stale_leader()),
             StoreEnding::TrimmedBatch => Box::pin(run.search_trimmed_batch()),
+            StoreEnding::PointInTime => Box::pin(run.restore_to_points_in_time()),
+            StoreEnding::DamagedUploads => Box::pin(run.restore_across_damage()),
+            StoreEnding::RestoredAccess => Box::pin(run.restore_protected_topics()),
+            StoreEnding::TopicCopies => Box::pin(run.copy_live_topic()),
         };
         steps.await
     }

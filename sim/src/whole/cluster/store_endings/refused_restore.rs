@@ -2,6 +2,7 @@
 //! succeeds with `--allow-weaker-settings`, into a smaller cluster that already has users and settings.
 
 use super::commands::topic_params;
+use super::restored_access::deny;
 use super::steps::ALL_BROKERS;
 use super::{LEDGER, RETAIN_ALL_OBJECTS, StoreRun};
 use crate::shared::tier::BucketObjects;
@@ -12,7 +13,7 @@ use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::resource_type::GROUP;
 use highwater_core::metadata::{ConfigResource, MetadataImage, QuotaEntity, Record};
-use highwater_core::security::{Acl, Operation, PatternType, Permission, ResourceType, SecurityRecord};
+use highwater_core::security::SecurityRecord;
 use highwater_core::time::Timestamp;
 use highwater_protocol::{ErrorCode, messages as wire};
 use highwater_tier::control::{BackupControlRequest, BackupRequest};
@@ -80,16 +81,7 @@ impl StoreRun<'_> {
         self.configure((GROUP, GROUP_ID), &[OLD_GROUP_SETTING]).await?;
         self.add_user(SHARED_USER, 1).await?;
         self.add_user(OLD_USER, 2).await?;
-        let acl = Acl {
-            resource_type: ResourceType::Topic,
-            pattern: PatternType::Literal,
-            name: LEDGER.to_owned(),
-            principal: format!("User:{OLD_USER}"),
-            host: "*".to_owned(),
-            operation: Operation::Read,
-            permission: Permission::Deny,
-        };
-        self.send(wire::CreateAclsRequest { creations: vec![acl.to_creation()] }).await?;
+        self.create_acls(&[deny(LEDGER, OLD_USER)]).await?;
         self.expect_backup_in(&self.bucket(), &ledger, BackupRequest::default()).await?;
         Some(ledger)
     }
@@ -101,7 +93,7 @@ impl StoreRun<'_> {
     }
 
     /// Gives `user` a password and a quota, which both derive from `variant`.
-    async fn add_user(&mut self, user: &str, variant: u8) -> Option<()> {
+    pub(super) async fn add_user(&mut self, user: &str, variant: u8) -> Option<()> {
         let upsertion = wire::ScramCredentialUpsertion {
             name: user.to_owned(),
             mechanism: 1,

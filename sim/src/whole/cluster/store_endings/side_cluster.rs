@@ -13,6 +13,7 @@ use crate::whole::cluster::SimCluster;
 use crate::whole::cluster::run::{TRANSACTION_CONFIG, random_cluster_config};
 use crate::whole::machine::CrashKind;
 use crate::whole::store::{RunStore, STORE_URL, SimBucket};
+use crate::whole::workload::tiers::TargetSupport;
 use highwater_core::config::ConfigMap;
 use std::sync::Arc;
 
@@ -65,7 +66,17 @@ pub(super) struct SideCluster {
 impl SideCluster {
     /// Returns the steps that act on this cluster.
     pub(super) fn run(&mut self) -> StoreRun<'_> {
-        StoreRun { cluster: &mut self.cluster, clients: &self.clients, rng: self.rng.fork() }
+        StoreRun {
+            cluster: &mut self.cluster,
+            clients: &self.clients,
+            rng: self.rng.fork(),
+            target_support: TargetSupport::Basic,
+        }
+    }
+
+    /// Like [`Self::run`], but restores also query ACLs and offsets, and accept schemas.
+    pub(super) fn run_with_full_support(&mut self) -> StoreRun<'_> {
+        StoreRun { target_support: TargetSupport::Full, ..self.run() }
     }
 }
 

@@ -13,7 +13,7 @@ use highwater_core::ids::Offset;
 use highwater_core::metadata::resource_type::BROKER;
 use highwater_core::tier::ManifestPointer;
 use highwater_protocol::{ErrorCode, Request, messages as wire};
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -51,6 +51,16 @@ impl StoreRun<'_> {
         description: impl Display,
     ) -> Option<()> {
         self.cluster.require(oracle, condition, description)
+    }
+
+    /// Checks that a restore has produced the `expected` value for `subject` (O75).
+    pub(super) fn expect_equal<T: PartialEq + Debug>(
+        &self,
+        subject: &str,
+        actual: &T,
+        expected: &T,
+    ) -> Option<()> {
+        self.check("O75", actual == expected, format_args!("{subject}: {actual:?}, and not {expected:?}"))
     }
 
     /// Reports a violation of `oracle`, and returns `None`.

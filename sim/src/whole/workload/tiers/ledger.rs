@@ -1,6 +1,10 @@
 //! A single-partition topic whose records the simulator knows exactly. The endings that test the object store
 //! write it, and compare backups and restored copies with it.
 
+mod checkpoints;
+
+pub(crate) use checkpoints::LedgerCheckpoint;
+
 use super::retries::Retries;
 use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
 use crate::whole::workload::{group, writing};
@@ -31,6 +35,8 @@ pub(crate) struct Ledger {
     pub(crate) topic: TopicInfo,
     /// The lowest offset that the next record may receive.
     pub(crate) end: i64,
+    /// Whether new timestamps include the hours that the simulator has skipped, as those of backups and markers do.
+    pub(crate) uses_node_clock: bool,
     records: SortedMap<i64, LedgerRecord>,
     /// The values that were sent without a durable acknowledgement. They may appear at any unused offset.
     unconfirmed: SortedSet<Bytes>,
@@ -53,7 +59,13 @@ pub(crate) struct CutTransaction {
 
 impl Ledger {
     pub(crate) fn new(topic: TopicInfo) -> Self {
-        Self { topic, end: 0, records: SortedMap::new(), unconfirmed: SortedSet::new() }
+        Self {
+            topic,
+            end: 0,
+            uses_node_clock: false,
+            records: SortedMap::new(),
+            unconfirmed: SortedSet::new(),
+        }
     }
 
     pub(crate) const fn partition(&self) -> TopicPartition {
@@ -73,7 +85,8 @@ impl Ledger {
         let mut remaining = count;
         while remaining > 0 {
             let value = new_value(client);
-            if let Some(offset) = writing::write(client, &self.topic, 0, &value).await {
+            let request = self.produce_request(client, BatchBuilder::new(Codec::None), &value);
+            if let Some(offset) = writing::send(client, self.topic.key(0), &request).await {
                 self.add(client, offset, value, true);
                 remaining -= 1;
                 client.sleep_between(pause_ms, pause_ms).await;
@@ -89,7 +102,7 @@ impl Ledger {
     pub(crate) async fn write_unreplicated(&mut self, client: &mut SimClient, count: usize) {
         for _ in 0..count {
             let value = new_value(client);
-            let request = writing::produce_request(&self.topic, 0, BatchBuilder::new(Codec::None), &value);
+            let request = self.produce_request(client, BatchBuilder::new(Codec::None), &value);
             writing::send(client, self.topic.key(0), &wire::ProduceRequest { acks: 1, ..request }).await;
             self.unconfirmed.insert(value);
         }
@@ -166,7 +179,7 @@ impl Ledger {
                 writer.producer.epoch,
                 sequence,
             );
-            let mut request = writing::produce_request(&self.topic, 0, builder.transactional(), &value);
+            let mut request = self.produce_request(client, builder.transactional(), &value);
             request.transactional_id = Some(writer.transactional_id.to_owned());
             let offset = loop {
                 match writing::send(client, self.topic.key(0), &request).await {

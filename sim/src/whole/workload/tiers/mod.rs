@@ -9,11 +9,12 @@ mod operator;
 mod restored_reader;
 mod restorer;
 mod retries;
+mod target_queries;
 
 pub(crate) use late_reader::LateReader;
-pub(crate) use ledger::{CutTransaction, Ledger};
+pub(crate) use ledger::{CutTransaction, Ledger, LedgerCheckpoint};
 pub(crate) use restored_reader::{RestoredReader, RestoredRecords};
-pub(crate) use restorer::{Interruption, RestoreFailure, RestoreJob};
+pub(crate) use restorer::{Interruption, RestoreFailure, RestoreJob, TargetSupport};
 pub(crate) use retries::Retries;
 
 use super::producer::Producer;

@@ -1,6 +1,7 @@
 //! A simulated operator that runs the production code of `highwater restore`, and may interrupt it.
 
 use super::backup_commands::{self, Rejection};
+use super::target_queries;
 use crate::whole::client::{SimClient, SimWorld};
 use crate::whole::store::SimBucket;
 use crate::whole::store::monitor::{RequestMonitor, StoreWrite};
@@ -9,16 +10,17 @@ use highwater_broker::runtime::clock::Clock;
 use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
+use highwater_core::security::Acl;
 use highwater_core::time::Now;
 use highwater_protocol::Uuid;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
 use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupOverview, BackupRequest};
 use highwater_tier::restore::command::{
-    DryRun, ImportMode, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome,
-    RestoreParams, RestoreStore, RestoreTarget,
+    DryRun, ImportMode, PartitionRange, RestoreActivity, RestoreCommand, RestoreError, RestoreHost,
+    RestoreOutcome, RestoreParams, RestoreStore, RestoreTarget,
 };
 use std::cell::Cell;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The client number of the operator's machine, which no node has.
@@ -53,12 +55,24 @@ impl From<RestoreError> for RestoreFailure {
     }
 }
 
+/// The parts of [`RestoreTarget`] that the simulated operator implements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TargetSupport {
+    /// The operator provides no ACLs and no offsets, and rejects all schemas.
+    Basic,
+    /// The operator queries ACLs and offsets, and records the schemas to import.
+    Full,
+}
+
 /// One invocation of `highwater restore`.
 #[derive(Clone, Debug)]
 pub(crate) struct RestoreJob {
     pub(crate) source: SimBucket,
     pub(crate) params: RestoreParams,
     pub(crate) interruptions: Vec<Interruption>,
+    pub(crate) target_support: TargetSupport,
+    /// The versions that the command has submitted to the registry.
+    pub(crate) imported_schemas: Arc<OnceLock<Vec<ExportedVersion>>>,
     /// Observes the command's requests to `source`.
     pub(crate) source_monitor: Arc<RequestMonitor>,
     /// Observes the requests of a read-only restore to the cluster's own store.
@@ -71,6 +85,8 @@ impl RestoreJob {
             source: source.clone(),
             params,
             interruptions: Vec::new(),
+            target_support: TargetSupport::Basic,
+            imported_schemas: Arc::default(),
             source_monitor: Arc::default(),
             copy_monitor: Arc::default(),
         }
@@ -238,12 +254,32 @@ impl RestoreTarget for RestoreOperator {
         matches!(reply, Some(Ok(BackupControlReply::BackedUp(gaps))) if gaps.shortfalls.is_empty())
     }
 
+    async fn topic_acls(&self, name: &str) -> Result<Option<Vec<Acl>>, RestoreFailure> {
+        if self.job.target_support == TargetSupport::Basic {
+            return Ok(None);
+        }
+        Ok(Box::pin(target_queries::topic_acls(&mut *self.client.lock().await, name)).await)
+    }
+
+    async fn log_ranges(&self, name: &str) -> Option<Vec<PartitionRange>> {
+        if self.job.target_support == TargetSupport::Basic {
+            return Some(Vec::new());
+        }
+        Box::pin(target_queries::log_ranges(&mut *self.client.lock().await, name)).await
+    }
+
     async fn has_schemas(&self, _: &[ExportedVersion]) -> bool {
         false
     }
 
-    /// The simulator cannot link the registry's client, and restores only topics without schemas.
-    async fn import_schemas(&self, versions: &[ExportedVersion], _: ImportMode) -> Vec<String> {
+    /// The simulator cannot link the registry's client, so the registry does not change.
+    async fn import_schemas(&self, versions: &[ExportedVersion], mode: ImportMode) -> Vec<String> {
+        if self.job.target_support == TargetSupport::Full {
+            if mode == ImportMode::Write {
+                self.job.imported_schemas.get_or_init(|| versions.to_vec());
+            }
+            return Vec::new();
+        }
         versions.iter().map(|version| format!("the topic does not use {}", version.subject)).collect()
     }
 
