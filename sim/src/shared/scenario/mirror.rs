@@ -59,12 +59,26 @@ pub enum MirrorProcedure {
     Groups,
     /// The start offsets of share groups change, and members join in either cluster.
     ShareGroups,
+    /// The operator previews each command with `--dry-run`.
+    DryRuns,
+    /// The operator deletes copies that groups have consumed, and copies the topics again.
+    Rollback,
+    /// The offsets from deleted copies become unsafe to restore, or cannot be saved.
+    LostOffsets,
+    /// A moved group's coordinator is offline while the copy is deleted, and so retains the group's old offsets.
+    OfflineCoordinator,
+    /// The source revokes grants while successive mirrors copy it.
+    StagedAcls,
+    /// Groups commit in both clusters, in a topic that a deleted mirror has promoted.
+    StagedOffsets,
     /// More than a week passes without a commit. The target's clocks stay ahead, so this procedure runs last.
     IdleOffsets,
 }
 
 impl MirrorProcedure {
-    pub const ALL: [Self; 11] = [
+    /// The procedures from which a seed draws. Only scenarios run the others, because an addition would change the
+    /// run of each recorded seed.
+    pub const IN_SEED_SWEEP: [Self; 11] = [
         Self::Acls,
         Self::Fence,
         Self::Quotas,
@@ -77,4 +91,17 @@ impl MirrorProcedure {
         Self::ShareGroups,
         Self::IdleOffsets,
     ];
+
+    /// Whether both clusters must enforce ACLs.
+    pub const fn needs_authorizers(self) -> bool {
+        matches!(
+            self,
+            Self::Acls
+                | Self::Fence
+                | Self::DryRuns
+                | Self::LostOffsets
+                | Self::OfflineCoordinator
+                | Self::StagedAcls
+        )
+    }
 }

@@ -37,8 +37,10 @@ impl MirrorFeatures {
     pub(super) fn draw(rng: &mut Rng, scenario: Option<&MirrorScenario>) -> Self {
         use MirrorCutover::{Failover, Promote, PromoteWithFence};
 
-        let drawn =
-            MirrorScenario { procedures: vec![*rng.pick(&MirrorProcedure::ALL)], ..Default::default() };
+        let drawn = MirrorScenario {
+            procedures: vec![*rng.pick(&MirrorProcedure::IN_SEED_SWEEP)],
+            ..Default::default()
+        };
         let choices = scenario.unwrap_or(&drawn);
         let mut procedures = choices.procedures.clone();
         procedures.sort();
@@ -48,7 +50,7 @@ impl MirrorFeatures {
             choices.cutover.unwrap_or(*rng.pick(&[Promote, Promote, PromoteWithFence, Failover, Failover]));
         let all_authorizers = [MirrorAuthorizers::None, MirrorAuthorizers::Source, MirrorAuthorizers::Both];
         let mut authorizers = choices.authorizers.unwrap_or(*rng.pick(&all_authorizers));
-        if procedures.iter().any(|it| matches!(it, MirrorProcedure::Acls | MirrorProcedure::Fence)) {
+        if procedures.iter().any(|it| it.needs_authorizers()) {
             authorizers = MirrorAuthorizers::Both;
         } else if cutover == PromoteWithFence {
             authorizers = authorizers.max(MirrorAuthorizers::Source);
@@ -83,6 +85,10 @@ impl MirrorFeatures {
         let mut settings = vec![("share.coordinator.state.topic.num.partitions", "1")];
         if side == ClusterSide::Source {
             settings.push(("group.consumer.max.session.timeout.ms", SOURCE_SESSION_TIMEOUT_MAX));
+        }
+        if self.procedures.contains(&MirrorProcedure::LostOffsets) {
+            // The procedure takes one coordinator offline while another remains available.
+            settings.push(("offsets.topic.num.partitions", "2"));
         }
         if self.has_authorizer(side) {
             settings.extend(acl_clients::CONFIG);

@@ -38,7 +38,7 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
 }
 
 /// Adds an ACL at the source that the mirror must copy.
-async fn add_copied(session: &mut OperatorSession, acl: Acl) -> Checked {
+pub(super) async fn add_copied(session: &mut OperatorSession, acl: Acl) -> Checked {
     session.add_acls(Source, std::slice::from_ref(&acl)).await?;
     session.acls.insert(acl);
     session.verify().await.map(drop)
@@ -52,7 +52,7 @@ async fn remove_copied(session: &mut OperatorSession, acl: Acl) -> Checked {
 }
 
 /// Adds an ACL at the source that the mirror must report instead of copying it, and removes it again.
-async fn try_withheld(
+pub(super) async fn try_withheld(
     session: &mut OperatorSession,
     acl: Acl,
     verdict: FindingVerdict,

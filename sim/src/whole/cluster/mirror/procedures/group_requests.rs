@@ -74,15 +74,16 @@ impl OperatorSession {
 
     pub(super) async fn delete_offset(
         &mut self,
+        side: ClusterSide,
         group: &str,
         (name, partition_index): MirrorPartition,
     ) -> Checked {
-        self.record_step(&format!("Source: delete the offset of {group} in {name} {partition_index}"));
+        self.record_step(&format!("{side:?}: delete the offset of {group} in {name} {partition_index}"));
         let partitions = vec![wire::OffsetDeleteRequestPartition { partition_index }];
         let topics = vec![wire::OffsetDeleteRequestTopic { name: name.to_owned(), partitions }];
         let request = wire::OffsetDeleteRequest { group_id: group.to_owned(), topics };
         let coordinator = RequestTarget::Coordinator(group);
-        self.execute(ClusterSide::Source, coordinator, &request, |it| it.error_code).await.map(drop)
+        self.execute(side, coordinator, &request, |it| it.error_code).await.map(drop)
     }
 
     pub(super) async fn delete_group(&mut self, side: ClusterSide, group: &str) -> Checked {

@@ -85,7 +85,7 @@ async fn follow_source(session: &mut OperatorSession) -> Checked {
     check_equal("the copied groups", session.verify().await?.copied_groups, [GROUP])?;
     session.check_offsets(GROUP, TOPIC, &[END, 6]).await?;
     commit(session, Source, 5).await?;
-    session.delete_offset(GROUP, (TOPIC, 1)).await?;
+    session.delete_offset(Source, GROUP, (TOPIC, 1)).await?;
     verify(session, 5, None).await?;
 
     session.pause().await?;

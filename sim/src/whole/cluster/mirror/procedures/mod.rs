@@ -9,18 +9,24 @@
 
 mod acls;
 mod commands;
+mod dry_runs;
 mod fence;
 mod findings;
 mod group_requests;
 mod groups;
 mod lag;
+mod lost_offsets;
 mod lost_records;
 mod quotas;
 mod requests;
+mod rollback;
 mod selection;
 mod session;
 mod settings;
 mod share_groups;
+mod staged_acls;
+mod staged_offsets;
+mod trial;
 
 use super::history::ClusterSide;
 use super::{ClusterPair, NODES};
@@ -28,6 +34,7 @@ use crate::shared::scenario::MirrorProcedure;
 use crate::whole::machine::CrashKind;
 use highwater_core::sync::Mutex;
 use highwater_mirror::message::MirrorControlRequest;
+use lost_offsets::OfflineCoordinator;
 use session::OperatorSession;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -173,13 +180,20 @@ impl ClusterPair {
 
 const fn oracle_of(procedure: MirrorProcedure) -> &'static str {
     match procedure {
-        MirrorProcedure::Acls | MirrorProcedure::Fence => "O83",
+        MirrorProcedure::Acls | MirrorProcedure::Fence | MirrorProcedure::StagedAcls => "O83",
         MirrorProcedure::Quotas | MirrorProcedure::Settings => "O84",
         MirrorProcedure::Commands
         | MirrorProcedure::Selection
         | MirrorProcedure::LostRecords
-        | MirrorProcedure::Lag => "O85",
-        MirrorProcedure::Groups | MirrorProcedure::ShareGroups | MirrorProcedure::IdleOffsets => "O82",
+        | MirrorProcedure::Lag
+        | MirrorProcedure::DryRuns => "O85",
+        MirrorProcedure::Groups
+        | MirrorProcedure::ShareGroups
+        | MirrorProcedure::IdleOffsets
+        | MirrorProcedure::Rollback
+        | MirrorProcedure::LostOffsets
+        | MirrorProcedure::OfflineCoordinator
+        | MirrorProcedure::StagedOffsets => "O82",
     }
 }
 
@@ -196,6 +210,14 @@ async fn perform(session: &mut OperatorSession, procedure: MirrorProcedure) -> C
         MirrorProcedure::Lag => Box::pin(lag::run(session)).await,
         MirrorProcedure::Groups => Box::pin(groups::run(session)).await,
         MirrorProcedure::ShareGroups => Box::pin(share_groups::run(session)).await,
+        MirrorProcedure::DryRuns => Box::pin(dry_runs::run(session)).await,
+        MirrorProcedure::Rollback => Box::pin(rollback::run(session)).await,
+        MirrorProcedure::LostOffsets => Box::pin(lost_offsets::run(session)).await,
+        MirrorProcedure::OfflineCoordinator => {
+            Box::pin(lost_offsets::delete_without_coordinator(session, OfflineCoordinator::Own)).await
+        }
+        MirrorProcedure::StagedAcls => Box::pin(staged_acls::run(session)).await,
+        MirrorProcedure::StagedOffsets => Box::pin(staged_offsets::run(session)).await,
         MirrorProcedure::IdleOffsets => Box::pin(groups::run_idle(session)).await,
     }
 }

@@ -129,9 +129,18 @@ impl OperatorSession {
         Ok(())
     }
 
+    pub(super) async fn source_cluster_id(&self) -> String {
+        self.image(ClusterSide::Source).await.cluster_id().unwrap_or_default().to_owned()
+    }
+
+    /// Waits until the controller has stopped repeating the first comparison of a mirror that has caught up.
+    pub(super) async fn await_idle_mirror(&self) {
+        sleep(SETTLING_TIME).await;
+    }
+
     /// Deletes what the target remembers of the source's deleted mirrors.
     pub(super) async fn forget_source(&mut self) -> Checked {
-        let cluster_id = self.image(ClusterSide::Source).await.cluster_id().unwrap_or_default().to_owned();
+        let cluster_id = self.source_cluster_id().await;
         match self.send(&MirrorControlRequest::Forget { cluster_id, execute: true }).await? {
             CommandOutcome::Refused(message) if !message.contains("has no history") => Err(Mismatch(message)),
             _ => {
@@ -374,7 +383,7 @@ impl OperatorSession {
 }
 
 /// Describes the mirrors, their options and their topics, without the progress of copying or of a promotion.
-fn summarize_mirrors(image: &MetadataImage) -> Vec<String> {
+pub(super) fn summarize_mirrors(image: &MetadataImage) -> Vec<String> {
     let mirrors = image.mirrors();
     let definitions =
         mirrors.iter().map(|(name, mirror)| format!("{name} {mirror:?} {:?}", mirrors.options(name)));

@@ -5,6 +5,7 @@ use super::super::history::ClusterSide::{self, Source, Target};
 use super::group_requests::{JOIN, LEAVE, MEMBER, NO_OFFSET};
 use super::groups::attach_command;
 use super::requests::first_error;
+use super::rollback::expect_restored;
 use super::session::OperatorSession;
 use super::{Checked, RetryDeadline, check_equal};
 use crate::whole::client::RequestTarget;
@@ -19,6 +20,32 @@ const GROUP: &str = "queue-workers";
 const ACCEPT: i8 = 1;
 
 pub(super) async fn run(session: &mut OperatorSession) -> Checked {
+    set_up(session).await?;
+    conflict_with_consumer_group(session).await?;
+    follow_source(session).await?;
+    report_redelivery(session).await?;
+    keep_offsets_after_first_member(session).await
+}
+
+/// Checks that the start offsets in a deleted copy return in the next copy, and that the source's do not replace them.
+pub(super) async fn roll_back(session: &mut OperatorSession) -> Checked {
+    set_up(session).await?;
+    set_start(session, 0, 3).await?;
+    set_start(session, 1, 4).await?;
+    verify(session, [3, 4]).await?;
+    heartbeat(session, Target, JOIN).await?;
+    heartbeat(session, Target, LEAVE).await?;
+    let start = session.client(Target).rng.within(5, 20) as i64;
+    set_start_in(session, Target, 0, start).await?;
+    session.command(session.delete_command()).await?;
+    session.define().await?;
+    session.await_copy(TOPIC).await?;
+    expect_restored(session, GROUP, start);
+    session.verify().await?;
+    verify(session, [start, 4]).await
+}
+
+async fn set_up(session: &mut OperatorSession) -> Checked {
     // A new controller does not know what changed since the previous comparison.
     session.crash_permille = 0;
     session.create_topic(Source, TOPIC, 2, &[]).await?;
@@ -26,11 +53,7 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     session.write((TOPIC, 1), 20).await?;
     session.select_mirror("queue");
     session.define().await?;
-    session.await_copy(TOPIC).await?;
-    conflict_with_consumer_group(session).await?;
-    follow_source(session).await?;
-    report_redelivery(session).await?;
-    keep_offsets_after_first_member(session).await
+    session.await_copy(TOPIC).await.map(drop)
 }
 
 /// Sets the start offset of one partition at the source.
