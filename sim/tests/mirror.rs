@@ -69,6 +69,17 @@ fn scenarios_fail_only_without_their_guard() {
         }
         let plan = MirrorPlan::from_scenario(&scenario);
         let baseline = run_scenario(&file.file_stem().unwrap_or_default().to_string_lossy(), &plan);
+        if !scenario.known_failure.is_empty() {
+            let oracle = baseline.violation.as_ref().map(|violation| violation.oracle.to_owned());
+            let is_expected = oracle.is_some_and(|oracle| scenario.known_failure.contains(&oracle));
+            assert!(
+                is_expected,
+                "{} no longer has its `known_failure`\n{}",
+                file.display(),
+                baseline.report()
+            );
+            continue;
+        }
         assert_eq!(baseline.violation, None, "{}\n{}", file.display(), baseline.report());
         let procedures = scenario.mirror.as_ref().map_or(0, |mirror| mirror.procedures.len());
         assert_eq!(baseline.totals.mirror.procedures, procedures as u64, "{}", file.display());

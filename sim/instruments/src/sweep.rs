@@ -204,7 +204,8 @@ impl SimulatorBinaries {
                 full_node.push(job.with_env("HIGHWATER_CLUSTER_SCENARIO", &name));
             }
             if tiers.contains(&"mirror".into()) {
-                let job = self.mirror_job(format!("mirror scenario {name}"), seed);
+                let mut job = self.mirror_job(format!("mirror scenario {name}"), seed);
+                job.has_known_failure = scenario.contains_key("known_failure");
                 full_node.push(job.with_env("HIGHWATER_MIRROR_SCENARIO", &name));
             }
             if tiers.contains(&"http".into()) {

@@ -170,7 +170,7 @@ pub struct Scenario {
     /// safety check named by `disabled_guard` is disabled.
     pub expect: Vec<String>,
     /// The codes of oracles, one of which must report a violation although all guards are enabled, because the
-    /// scenario shows a bug that is not fixed yet. Only valid with `Simulator::Cluster`.
+    /// scenario shows a bug that is not fixed yet. Only valid with `Simulator::Cluster` or `Simulator::Mirror`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub known_failure: Vec<String>,
     /// Whether acks=all waits for a sync to disk. If `None`, the seed decides.

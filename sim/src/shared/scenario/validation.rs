@@ -126,10 +126,13 @@ impl Scenario {
         let needs_cluster = self.has_operator_faults
             || !self.operator_faults.is_empty()
             || (self.ending.is_some() && !is_direct_ending)
-            || self.has_compacted_topic
-            || !self.known_failure.is_empty();
+            || self.has_compacted_topic;
         if needs_cluster && self.simulators != [Simulator::Cluster] {
-            return invalid("keeps, ending, known_failure, and operators' faults: tier \"cluster\" only");
+            return invalid("keeps, ending, and operators' faults: tier \"cluster\" only");
+        }
+        let checks_known_failures = matches!(self.simulators[..], [Simulator::Cluster | Simulator::Mirror]);
+        if !self.known_failure.is_empty() && !checks_known_failures {
+            return invalid("known_failure: tier \"cluster\" or \"mirror\" only");
         }
         if !self.operator_faults.disks.is_empty() && self.nodes < 3 {
             return invalid("faults of a stopped node's disk: three nodes or more");
