@@ -3,7 +3,7 @@
 use crate::shared::tier::StoreClient;
 use bytes::Bytes;
 use highwater_core::sync::Mutex;
-use highwater_tier::store::{ListedObject, Store, StoreFuture};
+use highwater_tier::store::{ListedObject, Store, StoreError, StoreErrorKind, StoreFuture};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,14 +38,30 @@ enum HoldState {
     Holding,
 }
 
+/// How the store handles a request to copy an object.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CopyBehavior {
+    /// The store reads and copies the object after this delay.
+    Delayed(Duration),
+    Rejected,
+    /// The store reports success, but writes only half of the object.
+    Truncated,
+}
+
 /// The state that the [`MonitoredStore`]s of one cluster or operator share.
 #[derive(Debug, Default)]
 pub(crate) struct RequestMonitor {
     writes: Mutex<Vec<StoreWrite>>,
     hold: Mutex<HoldState>,
+    copy_behavior: Mutex<Option<CopyBehavior>>,
 }
 
 impl RequestMonitor {
+    /// Enables [`Store::copy`], which is unsupported by default.
+    pub(crate) fn enable_copies(&self, behavior: CopyBehavior) {
+        *self.copy_behavior.lock() = Some(behavior);
+    }
+
     /// Returns the first write that satisfies `predicate`.
     pub(crate) fn find_write(&self, predicate: impl Fn(&StoreWrite) -> bool) -> Option<StoreWrite> {
         self.writes.lock().iter().find(|write| predicate(write)).cloned()
@@ -122,6 +138,27 @@ impl Store for MonitoredStore {
 
     fn put_new(&self, name: &str, body: Bytes) -> StoreFuture<()> {
         self.send(StoreVerb::Put, name, self.client.put_new(name, body))
+    }
+
+    fn copy(&self, from: &str, to: &str) -> Option<StoreFuture<()>> {
+        let behavior = (*self.monitor.copy_behavior.lock())?;
+        let reading = self.client.get(from, None);
+        let client = self.client.clone();
+        let target = to.to_owned();
+        let copying = async move {
+            let body = match behavior {
+                CopyBehavior::Delayed(delay) => {
+                    tokio::time::sleep(delay).await;
+                    reading.await?
+                }
+                CopyBehavior::Rejected => {
+                    return Err(StoreError::new(StoreErrorKind::Rejected, "copies are forbidden"));
+                }
+                CopyBehavior::Truncated => reading.await.map(|body| body.slice(..body.len() / 2))?,
+            };
+            client.put(&target, vec![body]).await
+        };
+        Some(self.send(StoreVerb::Put, to, Box::pin(copying)))
     }
 
     fn get(&self, name: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes> {

@@ -23,6 +23,11 @@ pub(crate) fn produce_request_at(
     timestamp: Timestamp,
 ) -> ProduceRequest {
     builder.push(timestamp, None, Some(value), &[]);
+    batch_request(topic, index, builder)
+}
+
+/// Returns a Produce request with acks=all for the records of `builder`.
+pub(crate) fn batch_request(topic: &TopicInfo, index: i32, builder: BatchBuilder) -> ProduceRequest {
     let partition_data = vec![PartitionProduceData { index, records: Some(builder.build().bytes().clone()) }];
     let topic_data = vec![TopicProduceData { name: topic.name.clone(), topic_id: topic.id, partition_data }];
     ProduceRequest { acks: -1, timeout_ms: 2000, topic_data, transactional_id: None }

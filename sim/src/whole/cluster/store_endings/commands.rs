@@ -36,7 +36,7 @@ const COMMIT_MS_MAX: u64 = 500;
 /// The time within which a controller acquires the first lease of a generation.
 const LEASE_ACQUISITION_MS_MAX: u64 = 1000;
 
-type RestoreResult = Result<RestoreOutcome, RestoreFailure>;
+pub(super) type RestoreResult = Result<RestoreOutcome, RestoreFailure>;
 
 /// Returns the request for a backup of `ledger` that first checks the store for missing objects.
 pub(super) fn audited_backup(ledger: &Ledger) -> BackupRequest {

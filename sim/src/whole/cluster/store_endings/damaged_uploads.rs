@@ -51,6 +51,8 @@ impl StoreRun<'_> {
         run.restore_repaired_objects(&history).await?;
         run.restore_across_gap(&history).await?;
         run.restore_up_to_damage(&history).await?;
+        drop(side);
+        self.restore_incomplete_logs().await?;
         self.cluster.world.history().totals.store.restored_topics += 1;
         Some(())
     }

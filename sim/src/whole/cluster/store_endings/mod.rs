@@ -12,6 +12,8 @@ mod cloned_disks;
 mod commands;
 mod damaged_backup;
 mod damaged_uploads;
+mod disturbed_copies;
+mod incomplete_logs;
 mod invalid_payloads;
 mod lost_chunk;
 mod lost_ownership;

@@ -67,6 +67,8 @@ impl StoreRun<'_> {
         run.expect_restore(&RestoreJob::new(&bucket, params)).await?;
         let id = run.register("new", record_schema("New", "int")).await?.id;
         run.check("O75", id > highest_id, format_args!("the restored registry reuses the id {id}"))?;
+        drop(side);
+        self.disturb_copies().await?;
         self.cluster.world.history().totals.store.restored_clusters += 1;
         Some(())
     }
@@ -160,9 +162,7 @@ impl StoreRun<'_> {
         }
 
         let offset = self.rng.within(1, ledger.end as u64) as i64;
-        let partitions = vec![wire::DeleteRecordsPartition { partition_index: 0, offset }];
-        let topics = vec![wire::DeleteRecordsTopic { name: NAME.to_owned(), partitions }];
-        self.send(wire::DeleteRecordsRequest { topics, timeout_ms: 2000 }).await?;
+        self.trim_topic(NAME, offset).await?;
         let result = self.restore(&job).await?;
         let is_reported = matches!(&result, Ok(RestoreOutcome::RestoredBefore { trimmed, .. })
             if *trimmed == first_partition(0..offset));
@@ -173,6 +173,13 @@ impl StoreRun<'_> {
         )?;
         self.write(ledger, 1).await?;
         self.expect_refusal(&bucket, params, &|error| matches!(error, RestoreError::StaleCopy { .. })).await
+    }
+
+    /// Deletes the records before `offset` from the only partition of the topic `name`.
+    pub(super) async fn trim_topic(&mut self, name: &str, offset: i64) -> Option<()> {
+        let partitions = vec![wire::DeleteRecordsPartition { partition_index: 0, offset }];
+        let topics = vec![wire::DeleteRecordsTopic { name: name.to_owned(), partitions }];
+        self.send(wire::DeleteRecordsRequest { topics, timeout_ms: 2000 }).await.map(drop)
     }
 
     /// A dry run and a restore must both refuse a copy whose retention would delete all of its records.

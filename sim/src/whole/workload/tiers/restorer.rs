@@ -71,6 +71,8 @@ pub(crate) struct RestoreJob {
     pub(crate) params: RestoreParams,
     pub(crate) interruptions: Vec<Interruption>,
     pub(crate) target_support: TargetSupport,
+    /// The groups that subscribe to the restored name. The simulator cannot link the CLI's query for them.
+    pub(crate) consuming_groups: Vec<String>,
     /// The versions that the command has submitted to the registry.
     pub(crate) imported_schemas: Arc<OnceLock<Vec<ExportedVersion>>>,
     /// Observes the command's requests to `source`.
@@ -86,6 +88,7 @@ impl RestoreJob {
             params,
             interruptions: Vec::new(),
             target_support: TargetSupport::Basic,
+            consuming_groups: Vec::new(),
             imported_schemas: Arc::default(),
             source_monitor: Arc::default(),
             copy_monitor: Arc::default(),
@@ -259,6 +262,10 @@ impl RestoreTarget for RestoreOperator {
             return Ok(None);
         }
         Ok(Box::pin(target_queries::topic_acls(&mut *self.client.lock().await, name)).await)
+    }
+
+    async fn consuming_groups(&self, _: &str) -> Result<Vec<String>, RestoreFailure> {
+        Ok(self.job.consuming_groups.clone())
     }
 
     async fn log_ranges(&self, name: &str) -> Option<Vec<PartitionRange>> {

@@ -88,6 +88,53 @@ impl Ledger {
         Some(checkpoint)
     }
 
+    /// Commits one transaction in all `ledgers`, and returns their models for a restore to a time just after the commit.
+    ///
+    /// A record from a fast clock cuts the second log before the marker, which must not abort the transaction there.
+    /// It cuts the third log between two records of the transaction, which must.
+    pub(crate) async fn commit_across(mut ledgers: [Self; 3], client: &mut SimClient) -> Option<[Self; 3]> {
+        client.set_version_range(ApiKey::EndTxn, 5, i16::MAX);
+        let mut writer = TransactionalProducer::init(client, "first-clerk").await?;
+        let [complete, without_marker, partial] = &mut ledgers;
+        partial.append(client, &mut writer, 1).await?;
+        partial.send_future_record(client).await?;
+        partial.clone().append(client, &mut writer, 1).await?;
+        writer.offsets.clear();
+
+        without_marker.append(client, &mut writer, 1).await?;
+        without_marker.send_future_record(client).await?;
+        without_marker.records.get_mut(&writer.offsets.pop()?)?.is_visible = true;
+
+        let count = client.rng.within(1, 10) as usize;
+        complete.append(client, &mut writer, count).await?;
+        complete.end_transaction(client, &mut writer, TransactionMarker::Commit).await?;
+        Some(ledgers)
+    }
+
+    /// Sends a record whose timestamp is a minute ahead, without adding it to the model.
+    async fn send_future_record(&self, client: &mut SimClient) -> Option<i64> {
+        let timestamp = Timestamp(self.now(client).0 + 60_000);
+        let request =
+            writing::produce_request_at(&self.topic, 0, BatchBuilder::new(Codec::None), b"future", timestamp);
+        self.send_request(client, &request).await
+    }
+
+    /// Writes `count` keys twice each. The model shows the log after compaction, which retains the second values.
+    pub(crate) async fn write_updates(&mut self, client: &mut SimClient, count: u64) -> Option<()> {
+        for _ in 0..count {
+            let key = self.end.to_be_bytes();
+            for is_visible in [false, true] {
+                let value = new_value(client);
+                let mut builder = BatchBuilder::new(Codec::None);
+                builder.push(self.now(client), Some(&key[..]), Some(&value[..]), &[]);
+                let request = writing::batch_request(&self.topic, 0, builder);
+                let offset = self.send_request(client, &request).await?;
+                self.add(client, offset, value, is_visible);
+            }
+        }
+        Some(())
+    }
+
     /// Writes one record whose value starts with `prefix`.
     pub(crate) async fn write_prefixed(&mut self, client: &mut SimClient, prefix: &[u8]) -> Option<()> {
         let value = Bytes::from([prefix, &new_value(client)[..]].concat());
@@ -99,9 +146,13 @@ impl Ledger {
     /// Sends the records of `builder` and `last` to a cluster without faults, and returns the first offset.
     async fn send_batch(&self, client: &mut SimClient, builder: BatchBuilder, last: &[u8]) -> Option<i64> {
         let request = self.produce_request(client, builder, last);
+        self.send_request(client, &request).await
+    }
+
+    async fn send_request(&self, client: &mut SimClient, request: &wire::ProduceRequest) -> Option<i64> {
         let mut retries = Retries::new("O88");
         loop {
-            match writing::send(client, self.topic.key(0), &request).await {
+            match writing::send(client, self.topic.key(0), request).await {
                 Some(offset) => return Some(offset),
                 None => retries.wait(client, "a batch cannot be written").await?,
             }
