@@ -32,6 +32,7 @@ mod steps;
 mod superseded;
 mod topic_copies;
 mod trimmed_batch;
+mod unmarked_store;
 
 use super::SimCluster;
 use super::disaster_run::DisasterRun;

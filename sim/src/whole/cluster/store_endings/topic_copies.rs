@@ -60,6 +60,13 @@ impl StoreRun<'_> {
         run.copy_while_uploads_pause(&mut ledger).await?;
         run.kill_and_drain().await;
 
+        // The backup assigns the id of this cluster's schema to another schema.
+        let mut side = self.start_side_cluster(&spec).await?;
+        side.run().register("early", record_schema("Early", "int")).await?;
+        let params = RestoreParams { force: true, ..RestoreParams::default() };
+        side.run().expect_rejection(&bucket, params, ErrorCode::TopicAlreadyExists).await?;
+        drop(side);
+
         // Producers may still use the ids of schemas that the restored backup lacks.
         let mut side = self.start_side_cluster(&spec).await?;
         let mut run = side.run();
