@@ -110,7 +110,7 @@ pub(super) struct SyncDraft<'a> {
     /// This mirror's entries in the metadata before the current batch: the ACLs, quotas and group settings that
     /// it has copied, and markers such as the groups that consume in the target.
     pub(super) copied_rules: SortedSet<CopiedRule>,
-    /// The part of `copied_rules` that comes from the source's history, because a deleted mirror copied it.
+    /// The part of `copied_rules` that this mirror has inherited from deleted mirrors of the same source.
     pub(super) inherited_rules: SortedSet<CopiedRule>,
     /// The metadata entries of the other mirrors of the same source: the ACLs, quotas and group settings that
     /// they have copied, and other facts such as the groups that consume in the target. If such a copied item

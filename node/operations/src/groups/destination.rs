@@ -26,7 +26,7 @@ pub enum Destination {
     Listed(SortedMap<PartitionName, i64>),
 }
 
-/// The resolved target for one partition.
+/// The offset to which a reset moves a group in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     /// The new offset, clamped to the log's range.

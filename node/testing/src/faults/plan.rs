@@ -66,7 +66,7 @@ pub(crate) struct FaultPlan {
     survey_filter: FaultFilter,
     pub(crate) filter: FaultFilter,
     pub(crate) usage: Usage,
-    /// The faults of the setup and the seed, in the order in which they fired. A replay needs only these, because
+    /// The configured and the seeded faults, in the order in which they fired. A replay needs only these, because
     /// a test sets its own faults again.
     pub(crate) fired: Vec<Fault>,
     pub(crate) hits: Vec<FaultHit>,

@@ -33,7 +33,7 @@ const LEASE_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How many of the newest backups are searched for earlier restores. An unused name costs a download of each.
 const RECENT_BACKUPS: usize = 64;
 
-/// The values from which the holds for one topic are written.
+/// The parameters of a topic's holds, the markers that protect its objects from garbage collection during a restore.
 struct HoldParams<'a> {
     home: &'a RestoreStore,
     summary: &'a RestoreTargetSummary,
