@@ -93,6 +93,26 @@ fn a_second_cluster_gets_no_tiered_topic_from_the_same_store() {
 }
 
 #[test]
+fn a_store_with_only_foreign_records_gets_no_tiered_topic() {
+    let [original, partial] = [(); 2].map(|()| tempdir().expect("a directory"));
+    let first = broker_with(&[&url(original.path()), "highwater.tiering.backup=true"]);
+    first.run(TIERED).ok();
+    first.run_with("produce orders", b"one\n").ok();
+    wait_until("the record is uploaded", || first.run("backup now").code == Some(0));
+    drop(first);
+    let records = partial.path().join("topics");
+    copy(&original.path().join("topics"), &records);
+
+    let second = broker_with(&[&url(partial.path())]);
+    wait_until("the second cluster sees the records", || {
+        second.run(&format!("{TIERED} --dry-run")).code != Some(0)
+    });
+    second.run(TIERED).assert_exit(1, &["records of another cluster", "another prefix"]);
+    fs::remove_dir_all(records).expect("the directory is writable");
+    wait_until("the empty store is accepted", || second.run(TIERED).code == Some(0));
+}
+
+#[test]
 fn a_cluster_moves_only_to_a_store_that_has_its_objects() {
     let dir = tempdir().expect("a directory");
     let [old, new] = ["old", "new"].map(|name| dir.path().join(name));

@@ -27,6 +27,7 @@ impl Bucket {
             {
                 self.fault_message()?
             }
+            Some(OwnershipStatus::Unowned) => self.state.lock().acquisition_error.as_ref()?.to_string(),
             Some(OwnershipStatus::Owned(_)) if self.lease().is_none() => self.lease_fault()?.to_owned(),
             None if self.is_configured() && !self.can_open() => CANNOT_OPEN_MESSAGE.to_owned(),
             _ => return None,

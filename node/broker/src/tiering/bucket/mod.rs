@@ -17,7 +17,7 @@ use crate::runtime::clock::Clock;
 use highwater_core::config::{StoreSettings, TieringConfig};
 use highwater_core::sync::Mutex;
 use highwater_tier::lease::Lease;
-use highwater_tier::ownership::OwnershipStatus;
+use highwater_tier::ownership::{OwnershipError, OwnershipStatus};
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
 use metered::{MeteredStore, StoreMeter};
 use std::fmt;
@@ -62,6 +62,8 @@ struct BucketState {
     /// Which cluster owns the object store. `None` until the ownership marker, the object that names the owner,
     /// has been read.
     ownership: Option<OwnershipStatus>,
+    /// Why the active controller cannot acquire a store that has no ownership marker. Failed requests do not count.
+    acquisition_error: Option<OwnershipError>,
     /// The operator message for an ownership or configuration problem that prevents uploads or backups although
     /// no request fails. The problem may be on another node, such as a broker that has no object store.
     write_blocker: Option<String>,
@@ -75,6 +77,11 @@ struct BucketState {
 }
 
 impl BucketState {
+    /// Whether `store` is still in use. A change of settings replaces the store.
+    fn is_current(&self, store: &Arc<MeteredStore>) -> bool {
+        self.store.as_ref().is_some_and(|current| Arc::ptr_eq(current, store))
+    }
+
     fn generation(&self) -> Option<u32> {
         self.ownership.as_ref()?.generation().filter(|_| self.is_leased)
     }
@@ -258,8 +265,7 @@ impl Bucket {
     /// store in the meantime.
     fn set_ownership(&self, store: &Arc<MeteredStore>, ownership: OwnershipStatus) {
         let mut state = self.state.lock();
-        let is_current = state.store.as_ref().is_some_and(|current| Arc::ptr_eq(current, store));
-        if !is_current || state.ownership.as_ref() == Some(&ownership) {
+        if !state.is_current(store) || state.ownership.as_ref() == Some(&ownership) {
             return;
         }
         if let (Some(generation), Some(settings)) = (ownership.generation(), &state.settings) {
@@ -270,6 +276,14 @@ impl Bucket {
         drop(state);
         self.lease_notifier.notify_one();
         self.changed.send_replace(());
+    }
+
+    /// Records why this cluster cannot acquire `store`, or clears the reason with `None`.
+    fn set_acquisition_error(&self, store: &Arc<MeteredStore>, error: Option<OwnershipError>) {
+        let mut state = self.state.lock();
+        if state.is_current(store) {
+            state.acquisition_error = error;
+        }
     }
 
     /// Sets the operator message for an ownership or configuration problem that prevents uploads or backups, or

@@ -91,11 +91,17 @@ impl OwnershipMonitor {
         bucket.update_lease_from_metadata(&image, &self.maintenance.controller);
         let Some(owner) = self.resolve_owner(&image) else { return false };
         match self.read_ownership(&store, &image, &owner).await {
-            Ok(status) => self.update_write_blocker(&status, &image),
+            Ok(status) => {
+                bucket.set_acquisition_error(&store, None);
+                self.update_write_blocker(&status, &image);
+            }
             // A failed request has already raised the object store alarm.
             Err(OwnershipError::Store(_) | OwnershipError::Backup(BackupError::Store(..))) => {}
             Err(error @ OwnershipError::Unreadable { .. }) => self.report_if_persistent(error.to_string()),
-            Err(error) => bucket.set_write_blocker(Some(format!("nothing is uploaded: {error}"))),
+            Err(error) => {
+                bucket.set_write_blocker(Some(format!("nothing is uploaded: {error}")));
+                bucket.set_acquisition_error(&store, Some(error));
+            }
         }
         bucket.generation().is_some() && bucket.fault_message().is_none() && self.waiting_since.is_none()
     }
