@@ -53,6 +53,7 @@ impl StoreRun<'_> {
         run.restore_up_to_damage(&history).await?;
         drop(side);
         self.restore_incomplete_logs().await?;
+        self.refuse_foreign_records(&history.original).await?;
         self.restore_with_damaged_marker(&history.original, &history.checkpoint).await?;
         self.cluster.world.history().totals.store.restored_topics += 1;
         Some(())
