@@ -7,6 +7,7 @@ use crate::{
     RESPONSE_BYTES_MAX, RegistryApiError, RegistryErrorCode, RegistryRequest, RegistryResponse, contracts,
 };
 use highwater_core::coordinator::schemas::{StoredSchema, Subject, SubjectVersions};
+use highwater_core::security::Operation;
 use highwater_schema::json::Json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +17,11 @@ const SUBJECTS_PER_STEP: usize = 256;
 /// A `subjectPrefix` that starts with this wildcard matches subjects in every context.
 const ANY_CONTEXT: &str = ":*:";
 
+/// Returns the prefix that matches all subjects of the request's context, or of all contexts if it names none.
+const fn default_prefix(request: &RegistryRequest) -> &'static str {
+    if request.context.is_some() { "" } else { ANY_CONTEXT }
+}
+
 /// The kind of row that a listing returns.
 enum ListingKind {
     Subjects,
@@ -23,6 +29,8 @@ enum ListingKind {
     /// Lists schema contexts, the namespaces of subjects. Holds the most recently listed context, so that each
     /// context appears only once.
     Contexts(Arc<str>),
+    /// Returns no rows, but whether there is a subject that the client may not read.
+    Hidden,
 }
 
 /// A range of consecutive subjects in the catalog's order.
@@ -74,12 +82,19 @@ pub(crate) struct CatalogListing {
 
 impl CatalogListing {
     pub(crate) fn for_subjects(request: &RegistryRequest) -> Result<Self, RegistryApiError> {
-        let default_prefix = if request.context.is_some() { "" } else { ANY_CONTEXT };
         Self::new(
             request,
             ListingKind::Subjects,
-            request.parameter("subjectPrefix").unwrap_or(default_prefix),
+            request.parameter("subjectPrefix").unwrap_or_else(|| default_prefix(request)),
         )
+    }
+
+    /// Starts the scan that tells an export whether it is complete. The scan ignores `subjectPrefix`, because that
+    /// would let a client discover the hidden names.
+    pub(crate) fn for_hidden(request_context: &RequestContext) -> Result<Self, RegistryApiError> {
+        request_context.authorize_cluster(Operation::DescribeConfigs)?;
+        let request = &request_context.request;
+        Self::new(request, ListingKind::Hidden, default_prefix(request))
     }
 
     pub(crate) fn for_schemas(request_context: &RequestContext) -> Result<Self, RegistryApiError> {
@@ -166,12 +181,18 @@ impl CatalogListing {
                     self.ranges.push(SubjectRange { next: subject.clone(), end });
                     return Ok(TaskStage::Listing(self));
                 }
-                if (self.has_prefix(subject) || self.aliases.contains_key(subject))
-                    && request_context.can_read(subject)
-                {
+                if !self.has_prefix(subject) && !self.aliases.contains_key(subject) {
+                    continue;
+                }
+                if request_context.can_read(subject) {
                     self.add_subject_rows(request_context, subject, versions)?;
+                } else if matches!(self.kind, ListingKind::Hidden) {
+                    return Ok(RegistryResponse::ok(true.to_string()).into());
                 }
             }
+        }
+        if matches!(self.kind, ListingKind::Hidden) {
+            return Ok(RegistryResponse::ok(false.to_string()).into());
         }
         self.json.push(']');
         Ok(RegistryResponse::ok(self.json).into())
@@ -186,6 +207,7 @@ impl CatalogListing {
         let request = &request_context.request;
         let with_deleted = request.flag("deleted");
         match &mut self.kind {
+            ListingKind::Hidden => {}
             ListingKind::Subjects => {
                 let is_included = if request.flag("deletedOnly") {
                     !versions.has_live()

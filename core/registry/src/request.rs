@@ -38,6 +38,7 @@ pub(crate) enum RegistryRoute {
     StaticResponse(String),
     ClusterId,
     MaxIds,
+    HasHiddenSubjects,
     Schema(i32),
     SchemaText(i32),
     SubjectsOfId(i32),
@@ -279,6 +280,7 @@ fn match_route(
         }
         ("GET", ["v1", "metadata", "id"]) => RegistryRoute::ClusterId,
         ("GET", ["v1", "metadata", "maxIds"]) => RegistryRoute::MaxIds,
+        ("GET", ["v1", "metadata", "hasHiddenSubjects"]) => RegistryRoute::HasHiddenSubjects,
         ("GET", ["v1", "metadata", "version"]) => RegistryRoute::StaticResponse(
             JsonObjectWriter::new()
                 .text("version", env!("CARGO_PKG_VERSION"))

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use highwater_schema::CompatibilityLevel;
 use highwater_schema::frame::SchemaId;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,14 +158,22 @@ impl Registry {
 
     /// Returns the highest assigned id of every context, by prefix. Only Highwater has this route.
     pub(crate) async fn max_ids(&self) -> Result<BTreeMap<String, i32>, RegistryError> {
-        match self.get::<BTreeMap<String, i32>>("/v1/metadata/maxIds".to_owned()).await {
-            Ok(ids) => {
-                Ok(ids.into_iter().map(|(name, max)| (subject::prefix_of_context(&name), max)).collect())
-            }
+        let ids: BTreeMap<String, i32> = self.get_extension("/v1/metadata/maxIds").await?.unwrap_or_default();
+        Ok(ids.into_iter().map(|(name, max)| (subject::prefix_of_context(&name), max)).collect())
+    }
+
+    /// Whether listings omit subjects that the user may not describe. Returns `None` if the registry does not say.
+    pub async fn has_hidden_subjects(&self) -> Result<Option<bool>, RegistryError> {
+        self.get_extension("/v1/metadata/hasHiddenSubjects").await
+    }
+
+    /// Reads a route that only Highwater has. Returns `None` if the registry lacks or refuses the route.
+    async fn get_extension<T: DeserializeOwned>(&self, route: &str) -> Result<Option<T>, RegistryError> {
+        match self.get(route.to_owned()).await {
             Err(RegistryError::Refused { status: ..429 | 501, .. } | RegistryError::MalformedResponse(_)) => {
-                Ok(BTreeMap::new())
+                Ok(None)
             }
-            Err(error) => Err(error),
+            response => response.map(Some),
         }
     }
 

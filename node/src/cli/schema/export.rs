@@ -14,6 +14,9 @@ use std::io::{self, Write};
   highwater schema export > schemas.json
   highwater schema export | highwater schema import --from - --schema-registry http://other-registry:8081")]
 pub(in crate::cli) struct ExportArgs {
+    /// Succeed even if the export omits subjects that you may not describe
+    #[arg(long)]
+    allow_partial: bool,
     #[command(flatten)]
     target: TargetArgs,
 }
@@ -21,21 +24,28 @@ pub(in crate::cli) struct ExportArgs {
 /// Prints the registry's contents.
 pub(super) fn run(args: &ExportArgs) -> Result<(), CliError> {
     args.target.run(|registry| async move {
-        let contents = read(&registry, &Contents::default()).await;
-        let contents = contents.map_err(|error| error.of_command("nothing was exported"))?;
+        let failed = |error: RegistryError| error.of_command("nothing was exported");
+        let contents = read(&registry, &Contents::default()).await.map_err(failed)?;
+        let is_partial = registry.has_hidden_subjects().await.map_err(failed)? == Some(true);
         let mut out = io::stdout().lock();
         writeln!(out, "{}", contents.to_json())?;
         out.flush()?;
         note(format!("exported {}{}", size(&contents), at(&registry)));
         let missing = Vec::from_iter(contents.missing_subjects());
-        if missing.is_empty() {
-            return Ok(());
+        if !missing.is_empty() {
+            return Err(CliError::new(format!(
+                "the export cannot be restored by itself: it references {}, which the registry does not list\n  \
+                 export as a user who may describe those subjects",
+                missing.join(", ")
+            )));
         }
-        Err(CliError::new(format!(
-            "the export cannot be restored by itself: it references {}, which the registry does not list\n  \
-             export as a user who may describe those subjects",
-            missing.join(", ")
-        )))
+        if is_partial && !args.allow_partial {
+            return Err(CliError::new(
+                "the export is incomplete: the registry has subjects that you may not describe\n  \
+                 export as a user who may describe all topics, or add --allow-partial",
+            ));
+        }
+        Ok(())
     })
 }
 

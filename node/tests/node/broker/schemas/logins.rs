@@ -1,6 +1,6 @@
 //! Authentication, authorization and TLS of the schema registry.
 
-use super::super::harness::Serve;
+use super::super::harness::{Broker, Serve};
 use super::*;
 use crate::launcher::program;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -15,6 +15,18 @@ fn basic(user: &str, password: &str) -> String {
 fn run(dir: &Path, command_line: &str) {
     let output = program().args(command_line.split(' ')).current_dir(dir).output().unwrap();
     assert!(output.status.success(), "{command_line}: {output:?}");
+}
+
+/// Runs an export as the user `ada`, which must fail. Returns its standard error.
+#[track_caller]
+fn failed_export(dir: &Path, broker: &Broker) -> String {
+    let export = program()
+        .args(["schema", "export", "--config", "ada.properties", "-b", &broker.address().to_string()])
+        .current_dir(dir)
+        .output()
+        .unwrap();
+    assert_eq!(export.status.code(), Some(1));
+    String::from_utf8_lossy(&export.stderr).into_owned()
 }
 
 /// Configures a broker with `highwater secure init`, and enables TLS for its registry.
@@ -72,18 +84,18 @@ async fn users_authenticate_by_password_and_have_the_same_permissions_on_every_n
     over_kafka(&dial(dir, "client-billing"), port, "GET /subjects", &Value::Null).await.unwrap_err();
     second.wait_for_log("SchemaRegistry came without authentication");
 
+    assert_eq!(ada.get("/v1/metadata/hasHiddenSubjects").await.0, 403);
+    as_admin("acl allow -u ada -o describe-configs --cluster");
+    assert_eq!(ada.get("/contexts/.other/v1/metadata/hasHiddenSubjects").await.1, false);
+    assert_contains(failed_export(dir, &broker), "the export is incomplete");
+    run(dir, &format!("schema export --allow-partial --config ada.properties -b {}", broker.address()));
+    as_admin("schema export");
+
     let references = json!([{ "name": "R", "subject": "payroll-value", "version": 1 }]);
     admin
         .send("POST /subjects/orders-key/versions", &json!({ "schema": "[\"R\"]", "references": references }))
         .await;
-    as_admin("acl allow -u ada -o describe-configs --cluster");
-    let export = program()
-        .args(["schema", "export", "--config", "ada.properties", "-b", &broker.address().to_string()])
-        .current_dir(dir)
-        .output()
-        .unwrap();
-    assert_contains(String::from_utf8_lossy(&export.stderr), "it references payroll-value");
-    assert_eq!(export.status.code(), Some(1));
+    assert_contains(failed_export(dir, &broker), "it references payroll-value");
 
     as_admin("user remove ada");
     assert_eq!(ada.get("/subjects").await.0, 401);
