@@ -86,6 +86,22 @@ pub fn own(cluster: Client) -> Registry {
     Registry::of_cluster(cluster).with_wait_notices()
 }
 
+/// Extends the shell command `command` so that it addresses `registry`, even if a setting or a variable names another
+/// registry. The result contains no credentials.
+pub fn command_for(command: &str, registry: &Registry, connect: &ConnectArgs) -> Result<String, CliError> {
+    if let Some(url) = registry.url() {
+        return Ok(format!("{command} {FLAG} {url}"));
+    }
+    let mut line = format!("{command} --bootstrap {}", connect.bootstrap()?.replace(' ', ""));
+    if connect.settings()?.contains_key(URL_SETTING) {
+        line = format!("{line} -X {URL_SETTING}=");
+    }
+    if std::env::var_os(VARIABLE).is_some() {
+        line = format!("{VARIABLE}= {line}");
+    }
+    Ok(line)
+}
+
 /// Returns a schema cache for `registry`.
 pub fn resolver(registry: Registry) -> Arc<SchemaResolver> {
     SchemaResolver::new(registry, SCHEMA_WAIT_MAX).into()

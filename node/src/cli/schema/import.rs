@@ -143,8 +143,10 @@ async fn once(
         changes.map_err(|error| error.of_command("the import is not complete; run it again to continue"))?;
     report(args, &contents, &changes, &target, output)?;
     if let Some(mode) = contents.mode().filter(|mode| *mode != "READWRITE" && !args.dry_run.is_set()) {
+        let command = registry::command_for("highwater schema mode --set READWRITE", &target, &args.connect)?;
         note(format!(
-            "the registry has mode {mode}, as the source has; `highwater schema mode --set READWRITE` opens it"
+            "the registry has mode {mode}, as the source has\n  \
+             to make it writable, run `{command}` with the same credentials"
         ));
     }
     if changes.failed.is_empty() { Ok(()) } else { Err(CliError::new(failures(&changes))) }

@@ -1,6 +1,6 @@
 //! `highwater schema import` and `export` between two real registries.
 
-use super::harness::{Broker, command};
+use super::harness::{Broker, command, run};
 use super::schemas::{ITEM, TIP, broker, order, register, url};
 use crate::launcher::Background;
 use highwater_registry_client::{Registry, Remote};
@@ -256,4 +256,19 @@ fn a_subject_conflicts_if_its_reference_conflicts() {
     import_as_previewed(&target, &versions);
     versions["place"]["schema"] = PLACE.replace("city", "town").into();
     assert!(import_as_previewed(&target, &versions)["failed"]["a"].is_string());
+}
+
+#[test]
+fn the_advised_command_opens_the_target_although_a_setting_names_the_source() {
+    let (source, target) = (broker(), broker());
+    source.run("schema mode --set READONLY").ok();
+    let config = source.file("client.properties", format!("schema.registry.url={}", url(&source)).as_bytes());
+    for flags in [String::new(), format!(" --schema-registry {}", url(&target))] {
+        let import = target.run(&format!("schema import --from {} --config {config}{flags}", url(&source)));
+        let advice =
+            import.err.split('`').find_map(|part| part.strip_prefix("highwater ")).expect(&import.err);
+        run(&format!("{advice} --config {config}")).ok();
+        assert_eq!(export(&source)["global"]["mode"], "READONLY");
+        assert_eq!(export(&target)["global"]["mode"], "READWRITE");
+    }
 }
