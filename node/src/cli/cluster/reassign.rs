@@ -296,16 +296,20 @@ async fn plan_moves(
     placement: &mut Placement,
 ) -> Result<(Vec<Move>, Vec<PartitionName>), CliError> {
     args.check_selection(&placement.partitions)?;
-    let mut to = usable(client).await?;
-    if !args.to.is_empty() {
-        // A named broker may be down or unknown. The controller validates that.
-        to = args.to.iter().map(|id| (*id, to.remove(id).flatten())).collect();
-    }
+    let to = if args.to.is_empty() { usable(client).await? } else { racks_of(client, &args.to).await? };
     let is_chosen = |partition: &Partition| args.selects(&partition.topic, partition.index);
     placement.keep_within(&to, is_chosen);
     let chosen: Vec<_> = placement.partitions.iter().filter(|p| is_chosen(p)).cloned().collect();
     let moves = spread_over(&placement.partitions, &chosen, &to, args.replication_factor)?;
     Ok((placement.with_ongoing(moves, &chosen), chosen.iter().map(Partition::name).collect()))
+}
+
+/// Returns the racks of the brokers `ids`, even of those that are drained or down. An unknown broker has no rack, and
+/// the controller rejects it.
+async fn racks_of(client: &Client, ids: &[i32]) -> Result<BrokerRacks, CliError> {
+    let brokers = state::brokers(client).await?.brokers;
+    let rack = |id: i32| brokers.iter().find(|broker| broker.broker_id == id)?.rack.clone();
+    Ok(ids.iter().map(|id| (*id, rack(*id))).collect())
 }
 
 /// The brokers that may get replicas: those that are active and not drained.

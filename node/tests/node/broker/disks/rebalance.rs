@@ -1,4 +1,4 @@
-//! `highwater cluster rebalance-replicas`
+//! `highwater cluster rebalance-replicas`, and the racks in a plan of `highwater cluster reassign`.
 
 use super::*;
 
@@ -44,4 +44,25 @@ fn a_new_node_gets_its_share_of_all_topics_after_a_plan_and_an_interruption() {
     assert!(output.contains("highwater cluster decommission 4"), "{output}");
     run(&one, "cluster decommission 4");
     assert_eq!(column(&plan(), "replicas_before"), [8, 8, 8]);
+}
+
+#[test]
+fn reassign_respects_the_rack_of_a_drained_or_stopped_broker() {
+    let (root, nodes) = (tempfile::tempdir().unwrap(), Nodes::new());
+    let serve = |(id, rack)| nodes.in_dir(id, root.path()).set(&format!("broker.rack={rack}"));
+    let [one, two, _three] = start_together([(1, "a"), (2, "a"), (3, "b")].map(serve));
+    run(&one, "topic create orders --partitions 6 --replication-factor 3");
+    let assert_both_racks = || {
+        let plan = parse_json(&run(
+            &one,
+            "cluster reassign orders --to 1,2,3 --replication-factor 2 --dry-run --json",
+        ));
+        let moves = plan["moves"].as_array().unwrap();
+        let in_rack_b = moves.iter().filter(|row| row["to"].as_array().unwrap().contains(&json!(3)));
+        assert_eq!(in_rack_b.count(), 6, "{plan}");
+    };
+    run(&one, "cluster drain 2");
+    assert_both_racks();
+    two.stop_cleanly();
+    assert_both_racks();
 }
