@@ -197,7 +197,12 @@ impl fmt::Display for FailedRun<'_> {
         }
         if let Some(error) = verdict.replay_error {
             writeln!(f, "{error}")?;
-            write_faults(f, NOT_FIRED, &verdict.unfired_faults)?;
+            // The report on each failed test lists its own unfired faults.
+            let mut unlisted = verdict.unfired_faults.clone();
+            for failure in verdict.failures.iter().take(TESTS_DETAILED_MAX) {
+                unlisted.retain(|fault| !failure.unfired_faults().contains(fault));
+            }
+            write_faults(f, NOT_FIRED, &unlisted)?;
         }
         verdict.notes.iter().try_for_each(|note| writeln!(f, "{}", plain(note)))?;
         for failure in verdict.failures.iter().take(TESTS_DETAILED_MAX) {

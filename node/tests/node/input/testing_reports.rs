@@ -94,6 +94,15 @@ fn a_replay_fails_if_only_the_fault_free_address_is_used() {
 }
 
 #[test]
+fn a_replay_lists_its_unfired_faults_once() {
+    let dir = directory_with_replay();
+    for script in ["true", "false"] {
+        let report = test(dir.path(), REPLAY, script).out;
+        assert_eq!(report.matches("Faults that did not fire").count(), 1, "{report}");
+    }
+}
+
+#[test]
 fn no_shrink_runs_controls_and_lists_duplicates_apart() {
     let dir = tempfile::tempdir().unwrap();
     let flags = format!("--json --topic orders --seeds 0..2 --keep-going --no-shrink {ONLY_RETRIES}");
