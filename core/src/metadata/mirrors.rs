@@ -185,6 +185,11 @@ pub enum CopiedRule {
     ReleasedAcl(Acl),
     /// The description of a schema conflict that remained when the operator ended the copying of schemas.
     SchemaConflict(String),
+    /// A denial of writes that only the source has, or a grant of writes that only the source has revoked. Either may
+    /// be meant to move a producer.
+    WithheldBlock(Acl),
+    /// Such a denial or revocation that a mirror has since applied to this cluster. A promotion needs a decision.
+    AppliedBlock(Acl),
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.

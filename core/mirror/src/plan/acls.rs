@@ -34,7 +34,7 @@ const NON_WRITE_OPERATIONS: [Operation; 6] = [
     Operation::AlterConfigs,
 ];
 
-fn is_write_denial(acl: &Acl) -> bool {
+pub(super) fn is_write_denial(acl: &Acl) -> bool {
     let affects_producers = match acl.resource_type {
         ResourceType::Topic | ResourceType::TransactionalId => {
             matches!(acl.operation, Operation::Write | Operation::All)
@@ -44,8 +44,16 @@ fn is_write_denial(acl: &Acl) -> bool {
     acl.permission == Permission::Deny && affects_producers
 }
 
-fn is_write_grant(acl: &Acl) -> bool {
+pub(super) fn is_write_grant(acl: &Acl) -> bool {
     acl.permission == Permission::Allow && matches!(acl.operation, Operation::Write | Operation::All)
+}
+
+/// Returns those of `acls` that let the user of `grant` write to resources of the same type.
+pub(super) fn grants_of_writer<'a>(grant: &Acl, acls: impl IntoIterator<Item = &'a Acl>) -> Vec<&'a Acl> {
+    acls.into_iter()
+        .filter(|it| is_write_grant(it) && it.resource_type == grant.resource_type)
+        .filter(|it| it.principal == grant.principal || is_for_all_users(it))
+        .collect()
 }
 
 fn is_for_all_users(acl: &Acl) -> bool {
@@ -53,7 +61,7 @@ fn is_for_all_users(acl: &Acl) -> bool {
 }
 
 /// Whether the ACL denies writes to all users and hosts, like the ACL that `promote --fence` creates.
-fn is_fence(acl: &Acl) -> bool {
+pub(super) fn is_fence(acl: &Acl) -> bool {
     is_write_denial(acl) && is_for_all_users(acl)
 }
 
@@ -163,6 +171,7 @@ impl SyncDraft<'_> {
         }
         let mut changes = Vec::from_iter(new.into_iter().map(|acl| (acl.clone(), true)));
         changes.extend(self.withhold_removals(removed, topics).into_iter().map(|acl| (acl, false)));
+        self.track_producer_blocks(&changes, source_acls, excluded, topics);
         self.change_acls(changes);
         self.report_acl_effects(&desired, topics);
         self.report_untracked_grants(source_acls, excluded, topics);
@@ -216,13 +225,7 @@ impl SyncDraft<'_> {
             if !is_write_grant(acl) {
                 continue;
             }
-            let is_for_writer = |other: &&Acl| other.principal == acl.principal || is_for_all_users(other);
-            let grants = Vec::from_iter(
-                source_acls
-                    .iter()
-                    .filter(|it| is_write_grant(it) && it.resource_type == acl.resource_type)
-                    .filter(is_for_writer),
-            );
+            let grants = grants_of_writer(acl, source_acls);
             let is_uncovered = |name: &str| !grants.iter().any(|grant| grant.covers_name(name));
             let blocks_producer = match acl.resource_type {
                 ResourceType::Topic => {

@@ -84,6 +84,7 @@ pub fn follow(
         draft.follow_acls(acls, &catalog.excluded_acls, &topics);
     }
     draft.report_leftover_grants(catalog, &topics);
+    draft.report_applied_blocks(&topics);
     draft.follow_values(catalog);
     for source in &catalog.topics {
         match image.topic(&source.name) {

@@ -72,6 +72,9 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
             CopiedRule::Value(_, name, _) | CopiedRule::Quota(_, name) => {
                 report("Quotas and group settings that become this cluster's own", name.clone());
             }
+            CopiedRule::WithheldBlock(acl) | CopiedRule::AppliedBlock(acl) => {
+                report("Denials and revoked grants that then count as the source's policy", acl.to_string());
+            }
             CopiedRule::MigratedName(name) => report("Topics that no longer count as migrated", name.clone()),
             CopiedRule::ExcludedAcls(pattern) => report("Exclusions of ACLs that end", pattern.clone()),
             _ => {}

@@ -10,6 +10,7 @@ mod definition;
 mod follow;
 mod history;
 mod pausing;
+mod producer_blocks;
 mod progress;
 mod values;
 

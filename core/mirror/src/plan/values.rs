@@ -83,6 +83,8 @@ impl SyncDraft<'_> {
                 | CopiedRule::UnsavedOffsets(_)
                 | CopiedRule::ReleasedAcl(_)
                 | CopiedRule::SchemaConflict(_)
+                | CopiedRule::WithheldBlock(_)
+                | CopiedRule::AppliedBlock(_)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.

@@ -5,6 +5,7 @@ mod decisions;
 mod dry_runs;
 mod harness;
 mod leftovers;
+mod producer_blocks;
 mod promotion;
 mod second_attempts;
 mod stopped_partitions;

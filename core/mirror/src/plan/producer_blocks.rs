@@ -1,0 +1,134 @@
+//! Remembers how the source has blocked producers during a migration, beyond the deletion of a copy.
+//!
+//! A *block* is a denial of writes, or the revocation of a grant of writes. The mirror withholds a block while its
+//! topic exists in the target. A new copy starts with the source's ACLs, including the block, so that it is never less
+//! protected than the original. Only the operator knows whether the block is policy, so `promote` needs a decision.
+
+use super::acls::{grants_of_writer, is_fence, is_write_denial, is_write_grant};
+use super::follow::{RECORDS_MAX, SyncDraft};
+use super::source_record;
+use crate::decision::Decision;
+use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::ownership::{TargetTopics, TopicOrigin};
+use highwater_core::metadata::{CopiedRule, SourceRecord};
+use highwater_core::security::{Acl, Authorizer, Permission, ResourceType};
+use highwater_core::sorted::SortedSet;
+
+/// Whether the presence or absence of `acl` in a cluster blocks a producer. No mirror copies a fence.
+fn is_block(acl: &Acl, is_present: bool) -> bool {
+    if is_present {
+        return is_write_denial(acl) && !is_fence(acl);
+    }
+    is_write_grant(acl) && matches!(acl.resource_type, ResourceType::Topic | ResourceType::TransactionalId)
+}
+
+/// Whether `part` is `acl`, perhaps narrowed to one topic.
+fn is_part_of(part: &Acl, acl: &Acl) -> bool {
+    acl.covers_name(&part.name)
+        && *acl == Acl { pattern: acl.pattern, name: acl.name.clone(), ..part.clone() }
+}
+
+/// Returns the topics of this origin whose producers may depend on `acl`.
+fn affected_topics<'a>(acl: &Acl, topics: &'a TargetTopics, origin: TopicOrigin) -> Vec<&'a str> {
+    if acl.resource_type == ResourceType::Topic {
+        topics.covered_by(acl, origin)
+    } else {
+        topics.names(origin).collect()
+    }
+}
+
+impl SyncDraft<'_> {
+    /// Plans the history's entries for blocks. The records must precede those for `changes`, the ACLs that the mirror
+    /// is about to create (`true`) or remove (`false`).
+    pub(super) fn track_producer_blocks(
+        &mut self,
+        changes: &[(Acl, bool)],
+        source_acls: &SortedSet<Acl>,
+        excluded: &SortedSet<Acl>,
+        topics: &TargetTopics,
+    ) {
+        let image = self.image().clone();
+        if !image.supports_redundancy() || self.mirror.is_paused {
+            return;
+        }
+        let cluster_id = &self.mirror.cluster_id;
+        let changing = SortedSet::from_iter(changes.iter().map(|(acl, _)| acl));
+        let migrated = SortedSet::from_iter(image.mirrors().history().migrated_names(cluster_id));
+        let is_applied = |acl: &Acl| is_block(acl, image.security().acls.contains(acl));
+        let is_only_at_source = |acl: &Acl| {
+            is_block(acl, source_acls.contains(acl) || excluded.contains(acl)) && !is_applied(acl)
+        };
+        let was_withheld = |acl: &Acl| {
+            self.inherited_rules
+                .iter()
+                .any(|rule| matches!(rule, CopiedRule::WithheldBlock(it) if is_part_of(acl, it)))
+        };
+        // The source may have blocked the producers of a promoted topic while no mirror existed.
+        let was_promoted = |acl: &Acl| {
+            affected_topics(acl, topics, TopicOrigin::Planned).iter().any(|it| migrated.contains(it))
+        };
+        let is_still_granted = |acl: &Acl| {
+            acl.permission == Permission::Allow
+                && grants_of_writer(acl, source_acls.iter().chain(excluded))
+                    .iter()
+                    .any(|it| it.covers_name(&acl.name))
+        };
+        let applied = changes
+            .iter()
+            .filter(|(acl, is_present)| is_block(acl, *is_present) && !is_applied(acl))
+            .filter(|(acl, _)| (was_withheld(acl) || was_promoted(acl)) && !is_still_granted(acl))
+            .map(|(acl, _)| CopiedRule::AppliedBlock(acl.clone()));
+        let copied = image.security().acls.iter().filter(|acl| self.was_copied(acl));
+        let withheld = source_acls
+            .iter()
+            .chain(excluded)
+            .chain(copied)
+            .filter(|acl| is_only_at_source(acl) && !changing.contains(acl))
+            .map(|acl| CopiedRule::WithheldBlock(acl.clone()));
+        let added = applied.chain(withheld).filter(|rule| !self.inherited_rules.contains(rule));
+        // All mirrors of the source share the entries, so one mirror's exclusions must not end any.
+        let ended = self.inherited_rules.iter().filter(|rule| match rule {
+            CopiedRule::WithheldBlock(acl) => !is_only_at_source(acl),
+            CopiedRule::AppliedBlock(acl) => !is_applied(acl) && !changing.contains(&acl),
+            _ => false,
+        });
+        let entries = added.map(|rule| (rule, true)).chain(ended.map(|rule| (rule.clone(), false)));
+        let record =
+            |(rule, is_present)| source_record(SourceRecord::Rule(cluster_id.clone(), rule, is_present));
+        let records = Vec::from_iter(entries.take(RECORDS_MAX).map(record));
+        self.records.extend(records);
+    }
+
+    /// Asks for a decision about each applied block that would lock a producer out of a copy.
+    pub(super) fn report_applied_blocks(&mut self, topics: &TargetTopics) {
+        if Authorizer::from_config(self.context.static_config).is_none() {
+            return;
+        }
+        let image = self.image().clone();
+        let acls = &image.security().acls;
+        for rule in &self.inherited_rules {
+            let CopiedRule::AppliedBlock(acl) = rule else { continue };
+            let mut blocked = affected_topics(acl, topics, TopicOrigin::Copied);
+            let (change, command) = if acl.permission == Permission::Deny {
+                ("added", "remove")
+            } else {
+                let grants = grants_of_writer(acl, acls.iter());
+                blocked.retain(|topic| {
+                    let name =
+                        if acl.resource_type == ResourceType::Topic { *topic } else { acl.name.as_str() };
+                    !grants.iter().any(|grant| grant.covers_name(name))
+                });
+                ("removed", "allow")
+            };
+            if blocked.is_empty() || !is_block(acl, acls.contains(acl)) {
+                continue;
+            }
+            let sentence = format!(
+                "The source {change} this ACL during an earlier attempt or stage, and that now blocks the producer here, \
+                 too: {acl}. If it was meant to move the producer, undo it here with `highwater acl {command}`."
+            );
+            let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
+            self.findings.push(finding.with_topics(blocked).needing(Decision::Acls));
+        }
+    }
+}

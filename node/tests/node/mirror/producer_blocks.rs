@@ -1,0 +1,53 @@
+//! ACLs that blocked producers at the source before a topic was copied again.
+
+use super::harness::{Operator, start_with_acls, with_pair};
+
+const ROLL_BACK: &str = "mirror delete old --delete-topics --execute";
+
+/// Blocks two producers at the source between the target's commands `before` and `after`, and copies the topic again.
+fn copy_again(old: &Operator, new: &Operator, before: &[&str], after: &[&str]) {
+    old.run_ok("topic create orders");
+    old.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
+    old.run_ok("acl allow --user revoked --operation write --topic orders");
+    old.run_ok("acl deny --user policy --operation write --topic orders");
+    new.mirror(old);
+    for command in before {
+        new.run_ok(command);
+    }
+    old.run_ok("acl deny --user denied --operation write --topic orders");
+    old.run_ok("acl remove --user revoked");
+    for command in after {
+        new.run_ok(command);
+    }
+    new.mirror(old);
+    let acls = new.run_ok("acl list");
+    assert!(acls.contains("User:denied") && !acls.contains("User:revoked"), "{acls}");
+}
+
+#[test]
+fn the_blocks_of_an_earlier_attempt_need_a_decision() {
+    let attempts: [(&[&str], &[&str]); 3] = [
+        (&[], &[ROLL_BACK]),
+        (&[], &["mirror promote old --accept acls", "topic delete orders"]),
+        (&["mirror promote old", "mirror delete old"], &["topic delete orders"]),
+    ];
+    for (before, after) in attempts {
+        with_pair(start_with_acls, |old, new| {
+            copy_again(old, new, before, after);
+            new.assert_output("mirror promote old", 1, "User:denied");
+            new.run_ok("mirror promote old --accept acls --dry-run");
+            new.run_ok("acl remove --user denied");
+            new.assert_output("mirror promote old", 1, "User:revoked");
+            new.run_ok("acl allow --user revoked --operation write --topic orders");
+            new.run_ok("mirror promote old");
+        });
+    }
+}
+
+#[test]
+fn blocks_after_the_end_of_a_trial_are_policy() {
+    with_pair(start_with_acls, |old, new| {
+        copy_again(old, new, &[ROLL_BACK], &[]);
+        new.run_ok("mirror promote old");
+    });
+}
