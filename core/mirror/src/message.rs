@@ -5,6 +5,7 @@
 //! other change needs a new version.
 
 use crate::catalog::SourceCatalog;
+use crate::deletion::DeletionImpact;
 use crate::finding::MirrorFinding;
 use crate::status::{MirrorDetails, MirrorStatus, PartitionReport};
 use bytes::Bytes;
@@ -138,6 +139,14 @@ pub enum MirrorControlRequest {
     },
     /// Makes the checks of a command without executing it. The reply is [`MirrorControlReply::Done`].
     DryRun(DryRunRequest),
+    /// Reads the source to find out what deleting the mirror's copies affects. The reply is
+    /// [`MirrorControlReply::DeletionImpact`].
+    AssessDeletion {
+        /// The mirror's name.
+        name: String,
+        /// A random number, as in `Compare`.
+        nonce: u64,
+    },
 }
 
 /// The command that a [`MirrorControlRequest::DryRun`] checks. A separate type keeps requests from nesting.
@@ -210,6 +219,8 @@ pub enum MirrorControlReply {
     Findings(Vec<MirrorFinding>),
     /// The group offsets that an `Attach` request replaced, or would replace in a dry run.
     Attached(Vec<AttachedOffset>),
+    /// The reply to `AssessDeletion`.
+    DeletionImpact(DeletionImpact),
 }
 
 /// The error with which the controller rejects a mirror request.

@@ -7,6 +7,7 @@ use crate::{MirrorRun, MirrorService, not_controller_error, schemas};
 use bytes::Bytes;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::copy::check_cluster;
+use highwater_mirror::deletion::DeletionImpact;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::message::{
     MirrorControlReply, MirrorControlRequest, MirrorRejection, MirrorScope, decode, encode,
@@ -43,6 +44,7 @@ impl MirrorService {
                         | MirrorControlRequest::Describe { .. }
                         | MirrorControlRequest::Compare { .. }
                         | MirrorControlRequest::PreviewDeletion(_)
+                        | MirrorControlRequest::AssessDeletion { .. }
                 )
             )
     }
@@ -133,6 +135,9 @@ impl MirrorService {
             MirrorControlRequest::Compare { name, .. } => {
                 jobs.join(bytes, JobPriority::Low, this.compare(name)).await
             }
+            MirrorControlRequest::AssessDeletion { name, .. } => {
+                jobs.join(bytes, JobPriority::Low, this.assess_deletion(name)).await
+            }
             MirrorControlRequest::Attach { mirror, groups, execute } => {
                 let run = self.current_run(&mirror)?;
                 jobs.join(
@@ -178,6 +183,18 @@ impl MirrorService {
                 .get_or_insert(OngoingFailure { since: status.now, reason: error.to_string() });
         }
         Ok(describe_reply(statuses))
+    }
+
+    async fn assess_deletion(self: Arc<Self>, name: String) -> Result<MirrorControlReply, MirrorRejection> {
+        let run = self.current_run(&name)?;
+        let reports = self.collect_reports(&name).await;
+        let image = self.host.image();
+        let topics = Vec::from_iter(syncing::copied_topics(&image, &name));
+        // A failed read confirms nothing, so all records and groups then count as affected.
+        let logs = async { run.source()?.0.logs(&run.mirror.cluster_id, &topics).await };
+        let logs = logs.await.unwrap_or_default();
+        let groups = groups::read_groups_of_all_stages(&self, &name).await.unwrap_or_default();
+        Ok(MirrorControlReply::DeletionImpact(DeletionImpact::new(&image, &name, &reports, &logs, &groups)))
     }
 
     async fn statuses(self: &Arc<Self>, name: Option<String>) -> Result<Vec<MirrorStatus>, MirrorRejection> {

@@ -36,6 +36,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         | Attach { execute: false, .. }
         | Forget { execute: false, .. }
         | ForgetGroup { execute: false, .. }
+        | AssessDeletion { .. }
         | DryRun(_)
         | PreviewDeletion(_) => {
             return None;

@@ -18,9 +18,10 @@ use crate::SourceDial;
 use futures_util::future::join_all;
 use highwater_client::{ClientError, ClientOptions, Cluster, ClusterOptions, Connection};
 use highwater_core::config::ConfigMap;
-use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use highwater_core::sorted::SortedMap;
-use highwater_mirror::copy::BATCH_BYTES_MAX;
+use highwater_mirror::copy::{BATCH_BYTES_MAX, check_cluster};
+use highwater_mirror::deletion::SourceLogs;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::promotion::{SourceEnd, SourceEnds};
 use highwater_mirror::status::MirrorStop;
@@ -46,6 +47,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const FETCH_BY_NAME_VERSION_MAX: i16 = 12;
 /// The ListOffsets timestamp that requests the latest offset of a partition.
 const LATEST: i64 = -1;
+/// The ListOffsets timestamp that requests the log start offset of a partition.
+const EARLIEST: i64 = -2;
 
 /// Maps each topic name to the end offsets of the topic's partitions at the source, or to the reason why they
 /// are unavailable.
@@ -241,6 +244,29 @@ impl SourceClient {
             }
         }
         Ok(ends)
+    }
+
+    /// Reads the start and end offsets of `topics`. Fails unless the source is the cluster `cluster_id`.
+    pub(crate) async fn logs(&self, cluster_id: &str, topics: &[String]) -> Result<SourceLogs, SourceError> {
+        let metadata = self.metadata(Some(topics), false).await?;
+        check_cluster(cluster_id, metadata.cluster_id.as_deref().unwrap_or_default())?;
+        let mut starts = SortedMap::new();
+        for (leader, mut request) in plan_end_offset_requests(metadata).1 {
+            for partition in request.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                partition.timestamp = EARLIEST;
+            }
+            let response = self.connect_to(leader).await?.send(&request).await;
+            for topic in response.map_err(|error| self.describe_broker_error(leader, &error))?.topics {
+                for listed in topic.partitions.iter().filter(|it| !it.error_code.is_error()) {
+                    starts.insert(
+                        (topic.name.clone(), PartitionIndex(listed.partition_index)),
+                        Offset(listed.offset),
+                    );
+                }
+            }
+        }
+        let ends = self.end_offsets(topics).await?.into_iter();
+        Ok(SourceLogs { starts, ends: ends.filter_map(|(name, ends)| Some((name, ends.ok()?))).collect() })
     }
 }
 

@@ -9,15 +9,18 @@ use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
 use highwater_core::metadata::MirrorPhase;
 use highwater_mirror::decision::Decision;
+use highwater_mirror::deletion::DeletionImpact;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
-use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
+use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::{
     DELETED_TOPICS_PREFIX, HISTORY_SAVED_PREFIX, format_name_list, still_copying_rejection, unfence_command,
 };
 use highwater_mirror::saved_offsets::SAVED_GROUPS_PREFIX;
 use highwater_mirror::selection::MirrorSelection;
-use highwater_mirror::status::{CopyState, MirrorDetails, MirrorStatus, PartitionReport};
+use highwater_mirror::status::{MirrorDetails, MirrorStatus};
 use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::random::random;
 use serde::Serialize;
 
 const LOST_OFFSETS_PREFIX: &str = "These groups work here, and lose their offsets in the deleted topics: ";
@@ -45,7 +48,8 @@ pub(in crate::cli) struct DeleteArgs {
     /// With --delete-topics, carry out the deletion. Without this flag, --delete-topics only lists the topics
     #[arg(long, requires = "delete_topics", conflicts_with = "dry_run")]
     execute: bool,
-    /// Delete the mirror even if groups still consume at the source, or promoted topics have uncopied records there
+    /// Delete the mirror even if groups still consume at the source, promoted topics have uncopied records there, or
+    /// --delete-topics would delete records that the source no longer has
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -95,31 +99,23 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         }
         let mut found = FindingsReport::default();
         let mut compared = None;
-        if !kept_topics.is_empty() && !is_refused {
+        if known.is_some_and(|status| !status.topics.is_empty()) && !is_refused {
             // This also copies the last offsets of groups.
-            let status = controller::compared(&client, "delete", &scope).await?;
-            if !args.force {
-                if !args.delete_topics {
+            let mut status = controller::compared(&client, "delete", &scope).await?;
+            let impact = assess(&client, &status).await?;
+            impact.retain_affected_groups(&mut status.details);
+            if !kept_topics.is_empty() {
+                if !args.force {
                     check_groups(&status)?;
+                    check_late_records(&status)?;
                 }
-                check_late_records(&status)?;
+                found = remaining_findings(&status, &deleted_topics);
             }
-            let is_kept = |topic: &str| !deleted_topics.iter().any(|deleted| deleted == topic);
-            found = FindingsReport::of(&Vec::from_iter(
-                status
-                    .findings()
-                    .iter()
-                    .filter_map(|finding| finding.restricted_to(is_kept))
-                    .map(MirrorFinding::after_deletion),
-            ));
+            found.notes.extend(check_only_copies(args, &status, &impact)?);
+            if !deleted_topics.is_empty() && !status.moved_groups.is_empty() {
+                found.notes.push(format!("{LOST_OFFSETS_PREFIX}{}.", format_name_list(&status.moved_groups)));
+            }
             compared = Some(status);
-        }
-        if let Some(status) = known
-            && !deleted_topics.is_empty()
-        {
-            let status =
-                if dry_run { &controller::compared(&client, "delete", &scope).await? } else { status };
-            found.notes.extend(losses(status));
         }
         if dry_run {
             // A controller of an earlier release rejects this request.
@@ -132,13 +128,15 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             let notes = controller::notes(controller::send(&client, &command).await?)?;
             found.notes.extend(notes.into_iter().filter(|note| !note.starts_with(DELETED_TOPICS_PREFIX)));
         }
-        if let Some(status) = known {
+        if let Some(status) = compared.as_ref().or(known) {
             let is_rolled_back =
                 |topic: &str| kept_topics.is_empty() || deleted_topics.iter().any(|it| it == topic);
             found.notes.extend(blocked_client_notes(status, is_rolled_back, &found.notes));
         }
-        let stranded = compared.and_then(|status| stranded_groups_note(&status, &all, &found.notes));
-        found.notes.extend(stranded);
+        if !kept_topics.is_empty() {
+            let stranded = compared.and_then(|status| stranded_groups_note(&status, &all, &found.notes));
+            found.notes.extend(stranded);
+        }
         drop_superseded_loss(&mut found.notes);
         if known.is_some_and(|status| status.mirror.schemas_url.is_some()) {
             found.notes.push(SCHEMAS_STAY.to_owned());
@@ -176,7 +174,7 @@ fn blocked_client_notes(
     }
     if others.iter().any(|it| !it.topics.is_empty() && it.decision() == Some(Decision::Acls)) {
         let note = "The source blocks clients that have access here. If that was meant to move them, undo it there \
-                    first, because a new mirror copies it as the source's policy.";
+                    first, because a new mirror blocks them here, too.";
         notes.push(note.to_owned());
     }
     notes
@@ -229,26 +227,53 @@ fn drop_superseded_loss(notes: &mut Vec<String>) {
     }
 }
 
-/// Describes the data that deleting the copied topics loses irrecoverably.
-fn losses(status: &MirrorStatus) -> Vec<String> {
-    let has_more = |report: &PartitionReport| {
-        matches!(report.state, CopyState::Stopped(_))
-            || report.source.is_some_and(|source| source.start > report.start)
+/// Returns the findings that outlive the mirror and the `deleted` topics.
+fn remaining_findings(status: &MirrorStatus, deleted: &[String]) -> FindingsReport {
+    let is_kept = |topic: &str| !deleted.iter().any(|it| it == topic);
+    let findings = status.findings().into_iter().filter_map(|finding| finding.restricted_to(is_kept));
+    FindingsReport::of(&Vec::from_iter(findings.map(MirrorFinding::after_deletion)))
+}
+
+/// Asks the controller what the deletion of the copies in `status` affects.
+async fn assess(client: &Client, status: &MirrorStatus) -> Result<DeletionImpact, CliError> {
+    if status.topics.iter().all(|topic| topic.phase.is_writable()) {
+        return Ok(DeletionImpact::default());
+    }
+    let command = MirrorControlRequest::AssessDeletion {
+        name: status.name.clone(),
+        nonce: u64::from_le_bytes(random()?),
     };
-    let topics =
-        status.topics.iter().filter(|topic| topic.partitions.iter().flat_map(|it| &it.report).any(has_more));
-    let topics = Vec::from_iter(topics.map(|topic| &topic.name));
-    let mut losses = Vec::new();
-    if !topics.is_empty() {
-        losses.push(format!(
-            "These copies may have records that the source no longer has: {}.",
-            format_name_list(&topics)
-        ));
+    Ok(match controller::send(client, &command).await {
+        Ok(MirrorControlReply::DeletionImpact(impact)) => impact,
+        // A controller of an earlier release rejects this request.
+        _ => DeletionImpact::from_status(status),
+    })
+}
+
+/// Refuses to delete what may be the only copy of records. Returns a note instead in a preview, and with `--force`.
+fn check_only_copies(
+    args: &DeleteArgs,
+    status: &MirrorStatus,
+    impact: &DeletionImpact,
+) -> Result<Option<String>, CliError> {
+    if impact.only_copies.is_empty() {
+        return Ok(None);
     }
-    if !status.moved_groups.is_empty() {
-        losses.push(format!("{LOST_OFFSETS_PREFIX}{}.", format_name_list(&status.moved_groups)));
+    let topics = format_name_list(&impact.only_copies);
+    let loss = format!("These copies may have records that the source no longer has: {topics}.");
+    if args.force {
+        return Ok(Some(loss));
     }
-    losses
+    let remedy = format!(
+        "`highwater mirror failover {} TOPIC` keeps a copy, and --force deletes them anyway.",
+        args.name
+    );
+    if !args.execute {
+        return Ok(Some(format!("{loss} {remedy}")));
+    }
+    let failure =
+        status.sync_failure.as_ref().map(|it| format!("\n  The source cannot be read: {}", it.reason));
+    Err(CliError::new(format!("nothing is deleted\n  {loss}{}\n  {remedy}", failure.unwrap_or_default())))
 }
 
 /// Refuses while groups need the mirror. Nothing copies their offsets after it is deleted.

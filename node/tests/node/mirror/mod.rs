@@ -2,6 +2,7 @@
 
 mod access;
 mod decisions;
+mod deletion;
 mod dry_runs;
 mod harness;
 mod leftovers;

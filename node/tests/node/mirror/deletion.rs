@@ -1,0 +1,59 @@
+//! The checks of `mirror delete --delete-topics`.
+
+use super::harness::{Operator, numbers, start_broker, with_pair};
+use super::waves::create_orders;
+
+const DELETE: &str = "mirror delete old --delete-topics --execute";
+
+#[test]
+fn only_groups_of_promoted_topics_block_the_deletion_of_copies() {
+    for (promoted, code, text) in [("orders", 1, "move them first"), ("clicks", 0, "topics deleted")] {
+        with_pair(start_broker, |old, new| {
+            create_orders(old, 2);
+            old.run_ok("topic create clicks quiet --partitions 1");
+            let _member = old.spawn("consume quiet --group billing --follow");
+            old.until("group describe billing", "quiet");
+            new.mirror(old);
+            new.run_ok(&format!("mirror promote old {promoted}"));
+            new.assert_output(DELETE, code, text);
+        });
+    }
+}
+
+fn assert_needs_force(target: &Operator) {
+    target.assert_output(DELETE, 1, "no longer has: orders.");
+    assert_eq!(target.run_ok("consume orders"), numbers(0..10));
+    target.assert_output(&format!("{DELETE} --force"), 0, "no longer has: orders.");
+}
+
+#[test]
+fn deleting_the_only_copy_needs_force_even_if_the_mirror_has_not_noticed() {
+    let losses: [fn(&Operator); 3] = [
+        |old| drop(old.run_ok("topic delete orders")),
+        |old| drop(old.run_ok("topic trim orders --before-offset 4 --execute")),
+        |old| {
+            old.run_ok("topic delete orders");
+            create_orders(old, 2);
+        },
+    ];
+    for lose_records in losses {
+        with_pair(start_broker, |old, new| {
+            create_orders(old, 2);
+            new.mirror(old);
+            new.run_ok("mirror pause old");
+            assert!(!new.run_ok("mirror delete old --delete-topics").contains("no longer has"));
+            lose_records(old);
+            assert_needs_force(new);
+        });
+    }
+}
+
+#[test]
+fn deleting_the_copy_of_an_unreachable_source_needs_force() {
+    let (source, target) = (start_broker(), start_broker());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 2);
+    new.mirror(&old);
+    source.kill();
+    assert_needs_force(&new);
+}
