@@ -5,7 +5,7 @@ use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::MirrorRejection;
 use highwater_core::metadata::{Mirror, MirrorOptions, is_internal, validate_topic_name};
 use highwater_core::pattern::{Pattern, PatternLimits};
-use highwater_core::security::Acl;
+use highwater_core::security::{Acl, PatternType, ResourceType, WILDCARD};
 
 /// The metadata topic of Kafka's tiered storage. Kafka does not flag it as internal, but a mirror treats it as
 /// internal.
@@ -140,6 +140,25 @@ impl MirrorSelection {
     /// operator has not excluded it explicitly.
     pub fn is_group_unmatched(&self, id: &str) -> bool {
         !self.groups.matches(id) && !matches(self.excluded_groups.as_ref(), id)
+    }
+
+    /// Returns the selected topics that `acl` suggests and `--topics` does not name, each as a name to request from the
+    /// source and a label for the operator. A prefix is completed with `suffix`.
+    pub fn topics_suggested_by(&self, acl: &Acl, suffix: &str) -> Vec<(String, String)> {
+        if acl.resource_type != ResourceType::Topic {
+            return Vec::new();
+        }
+        let mut topics = if acl.pattern == PatternType::Literal && acl.name != WILDCARD {
+            vec![(acl.name.clone(), acl.name.clone())]
+        } else {
+            let narrower = self.literal_prefixes.iter().map(String::as_str).filter(|it| acl.covers_name(it));
+            let prefixes = narrower.chain([if acl.name == WILDCARD { "" } else { acl.name.as_str() }]);
+            prefixes.map(|prefix| (format!("{prefix}{suffix}"), format!("{prefix}*"))).collect()
+        };
+        topics.retain(|(name, _)| {
+            self.decide_topic(name, false) == TopicDecision::Copied && !self.named_topics.contains(name)
+        });
+        topics
     }
 
     /// Whether the mirror copies an ACL: `--exclude-acls` matches neither its principal nor its resource name.

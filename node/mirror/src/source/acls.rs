@@ -5,11 +5,12 @@ use super::catalog::missing_cluster_permission;
 use super::{SourceClient, read_error};
 use highwater_client::ClientError;
 use highwater_core::security::{Acl, Permission, ResourceType};
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::catalog::{SourceCatalog, fence_acl};
 use highwater_mirror::decision::Decision;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
+use highwater_mirror::plan::format_name_list;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -137,6 +138,31 @@ impl SourceClient {
             catalog.findings.push(MirrorFinding::new(FindingVerdict::Note, message));
         }
         Ok(())
+    }
+
+    /// Returns a note on the selected topics that the source's ACLs name and the client's user may not describe. The
+    /// source does not reveal whether they exist. It logs each denial, so a running mirror does not repeat this check.
+    pub async fn hidden_topics(
+        &self,
+        selection: &MirrorSelection,
+    ) -> Result<Option<MirrorFinding>, SourceError> {
+        let DescribeAclsResult::Read(acls, _) = self.describe_acls().await? else { return Ok(None) };
+        let labels =
+            SortedMap::from_iter(acls.iter().flat_map(|acl| selection.topics_suggested_by(acl, UNUSED_NAME)));
+        let names = Vec::from_iter(labels.keys().cloned());
+        let mut topics = self.metadata(Some(&names), false).await?.topics;
+        topics.retain(|topic| topic.error_code == ErrorCode::TopicAuthorizationFailed);
+        let mut hidden = Vec::from_iter(topics.iter().filter_map(|topic| labels.get(topic.name.as_ref()?)));
+        if hidden.is_empty() {
+            return Ok(None);
+        }
+        hidden.sort();
+        let message = format!(
+            "The source's ACLs name topics that the mirror's user may not describe: {}. If they exist, they are not copied \
+             until that user has the read and describe-configs permissions on them.",
+            format_name_list(&hidden)
+        );
+        Ok(Some(MirrorFinding::new(FindingVerdict::Note, message)))
     }
 
     /// Determines who may use a resource without ACLs in the cluster to which this client connects. Reads the

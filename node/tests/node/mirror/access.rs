@@ -1,6 +1,8 @@
 //! A source with TLS, authentication and ACLs, and common configuration mistakes.
 
-use super::harness::{Operator, numbers, start_broker, web_ui_status, with_test_settings};
+use super::harness::{
+    Operator, numbers, start_broker, start_with_acls, web_ui_status, with_pair, with_test_settings,
+};
 use crate::broker::harness::Serve;
 use crate::ports::stable_address;
 
@@ -113,4 +115,20 @@ fn check_infers_allow_everyone_if_no_acl_found_even_if_all_topics_have_acls() {
         0,
         "So it has allow.everyone.if.no.acl.found=true",
     );
+}
+
+#[test]
+fn check_names_hidden_topics_and_groups() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders secret team-a");
+        old.run_ok("group reset-offsets billing --topic orders --to-earliest --execute");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
+        old.run_ok("acl allow --user app --operation read --topic secret");
+        old.run_ok("acl allow --user app --operation read --topic team- --prefix");
+        let check = format!("mirror check --from {}", old.address);
+        new.assert_output(&check, 0, "may not describe: secret, team-*.");
+        assert!(!new.run_ok(&format!("{check} --topics orders")).contains("may not describe"));
+        old.run_ok("acl allow --user app --operation read --group billing");
+        new.assert_output(&check, 1, "the group billing");
+    });
 }
