@@ -50,6 +50,9 @@ pub enum BypassedRestriction {
          allow.everyone.if.no.acl.found"
     )]
     Authorization(BrokerId),
+    /// The broker's ACLs restrict anonymous clients, and the local node has no authorizer.
+    #[error("broker {0} checks ACLs, but this node does not: give this node the same authorizer.class.name")]
+    MissingAuthorizer(BrokerId),
 }
 
 /// Returns a restriction that the broker `local` would bypass if it served anonymous callers of `api`. Fenced
@@ -59,9 +62,7 @@ pub fn bypassed_restriction(
     local: BrokerId,
     api: HttpApi,
 ) -> Option<BypassedRestriction> {
-    let announces = |id: BrokerId, flag: &str| {
-        image.broker(id).is_some_and(|broker| broker.features.iter().any(|feature| feature.name == flag))
-    };
+    let announces = |id: BrokerId, flag: &str| has_flag(image, id, flag);
     if announces(local, api.authentication_flag()) {
         return None;
     }
@@ -83,6 +84,27 @@ pub fn bypassed_restriction(
             None
         }
     })
+}
+
+/// Returns the brokers other than `local` that have an authorizer. Fenced brokers count.
+pub fn acl_enforcing_brokers(image: &MetadataImage, local: BrokerId) -> impl Iterator<Item = BrokerId> {
+    image.brokers().map(|(id, _)| id).filter(move |id| *id != local && has_flag(image, *id, CHECKS_ACLS))
+}
+
+/// Returns the restriction that anonymous callers would bypass through `local`, a node without an authorizer.
+///
+/// An authorizer that allows them everything does not count, so that a rolling restart can turn on ACLs without an
+/// outage of the schema registry.
+pub fn bypassed_acls(image: &MetadataImage, local: BrokerId) -> Option<BypassedRestriction> {
+    let has_acls = || image.security().acls.iter().next().is_some();
+    acl_enforcing_brokers(image, local)
+        .filter(|id| has_flag(image, *id, CHECKS_ANONYMOUS))
+        .find(|id| has_flag(image, *id, DENIES_WITHOUT_ACL) || has_acls())
+        .map(BypassedRestriction::MissingAuthorizer)
+}
+
+fn has_flag(image: &MetadataImage, broker: BrokerId, flag: &str) -> bool {
+    image.broker(broker).is_some_and(|broker| broker.features.iter().any(|feature| feature.name == flag))
 }
 
 fn has_dynamic_client_auth(image: &MetadataImage, broker: BrokerId, listener: &str) -> bool {

@@ -25,8 +25,7 @@ use bound_users::{AnnouncedBoundUsers, ClusterValidator};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::log_limiter::LogRateLimiter;
-use highwater_core::metadata::CHECKS_ACLS;
-use highwater_core::metadata::{BrokerState, Endpoint, FeatureRange, MetadataChanges, MetadataImage, Record};
+use highwater_core::metadata::{Endpoint, FeatureRange, MetadataChanges, MetadataImage, Record};
 use highwater_core::planted;
 use highwater_core::security::anonymous::{self, BypassedRestriction, HttpApi};
 use highwater_core::security::sasl::BearerValidator;
@@ -180,11 +179,8 @@ impl NodeSecurity {
             return None;
         }
         let image = self.view.image();
-        let enforcing_broker = image.brokers().find(|(id, broker)| {
-            *id != self.view.id() && broker.features.iter().any(|feature| feature.name == CHECKS_ACLS)
-        });
-        let evidence = match enforcing_broker {
-            Some((id, _)) => format!("broker {id} checks ACLs"),
+        let evidence = match self.acl_enforcing_broker() {
+            Some(id) => format!("broker {id} checks ACLs"),
             None => image.security().acls.iter().next().map(|_| "the cluster has ACLs".to_owned())?,
         };
         Some(format!(
@@ -194,21 +190,22 @@ impl NodeSecurity {
         ))
     }
 
-    /// Returns an unfenced broker that enforces ACLs, if this node has no authorizer. Otherwise returns `None`.
+    /// Returns another broker that enforces ACLs, if this node has no authorizer. Otherwise returns `None`.
     pub fn acl_enforcing_broker(&self) -> Option<BrokerId> {
         if self.has_authorizer() {
             return None;
         }
-        let image = self.view.image();
-        let mut running = image.brokers().filter(|(_, broker)| broker.state != BrokerState::Fenced);
-        running
-            .find(|(_, broker)| broker.features.iter().any(|feature| feature.name == CHECKS_ACLS))
-            .map(|(id, _)| id)
+        anonymous::acl_enforcing_brokers(&self.view.image(), self.view.id()).next()
     }
 
     /// Returns a broker's restriction that this node would bypass if it served anonymous callers of `api`.
     pub fn bypassed_restriction(&self, api: HttpApi) -> Option<BypassedRestriction> {
-        anonymous::bypassed_restriction(&self.view.image(), self.view.id(), api)
+        let (image, local) = (self.view.image(), self.view.id());
+        match anonymous::bypassed_restriction(&image, local, api) {
+            // The metadata cannot tell whether a dedicated controller has an authorizer.
+            None if !self.has_authorizer() => anonymous::bypassed_acls(&image, local),
+            restriction => restriction,
+        }
     }
 
     fn warn_of_ignored_acls(&self) {

@@ -1,10 +1,17 @@
 //! The HTTP port fails closed, whatever the other listeners and brokers are.
 
 use super::*;
+use crate::broker::harness::http_get_with_host;
 use crate::launcher::program;
 use crate::ports::stable_addresses;
 
 const OWN_USERS: &str = "listener.name.http.plain.sasl.jaas.config=M required user_app=app-pw;";
+
+/// Returns the status that a local browser gets from the web UI without a password.
+fn web_ui_status(broker: &Broker) -> u16 {
+    let address = broker.ready_value("admin").unwrap();
+    http_get_with_host(address.parse().unwrap(), address, "/api/topics").0
+}
 
 fn plaintext_node() -> Serve {
     Serve::ephemeral().args(["--http", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--schemas", "127.0.0.1:0"])
@@ -84,5 +91,31 @@ fn open_ports_close_when_a_secured_broker_joins() {
             .contains("broker 2 requires")
     );
     assert_eq!(open.admin_get("/readyz/http").0, 503);
-    assert_eq!(open.admin_get("/api/topics").0, 403);
+    assert_eq!(web_ui_status(&open), 403);
+}
+
+#[test]
+fn a_node_without_an_authorizer_closes_its_ports_once_acls_restrict_anonymous_callers() {
+    let [voter] = stable_addresses();
+    let node = || plaintext_node().set(&format!("controller.quorum.voters=1@{voter}"));
+    let open = node().args(["--peer-listen", &voter]).start();
+    let with_acls = |id| {
+        node()
+            .args(["--node-id", id, "--peer-listen", "127.0.0.1:0"])
+            .set("process.roles=broker")
+            .set("authorizer.class.name=StandardAuthorizer")
+    };
+    let registry = Http::at(open.ready_value("schemas").unwrap());
+    let statuses = || (registry.get("/subjects").status, web_ui_status(&open));
+
+    with_acls("2").set("super.users=User:ANONYMOUS").start().stop_cleanly();
+    with_acls("3").set("allow.everyone.if.no.acl.found=true").start().stop_cleanly();
+    assert_eq!(statuses(), (200, 200));
+
+    let strict = with_acls("4").start();
+    open.wait_for_log("refuses anonymous callers, because broker 4 checks ACLs");
+    assert_eq!(statuses(), (500, 403));
+    strict.stop_cleanly();
+    assert_eq!(statuses(), (500, 403));
+    assert_eq!(anonymous(&open).get("/topics").status, 503);
 }
