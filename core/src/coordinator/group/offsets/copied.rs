@@ -74,7 +74,7 @@ impl GroupPlanner<'_> {
         let follows_source = |topic: &&OffsetCommitRequestTopic| {
             guard!(
                 CopiedOffsetsSpareMovedGroup,
-                !self.is_active_locally(groups, &request.group_id, &topic.name)
+                !self.is_active_locally(groups, &request.group_id, &topic.name, topic.topic_id)
             )
         };
         let topics = Vec::from_iter(request.topics.iter().filter(follows_source));
@@ -159,13 +159,13 @@ impl GroupPlanner<'_> {
             let Some(topic_id) = topics.get(name) else { continue };
             let offsets =
                 partitions.iter().filter(|(_, value)| super::matches_topic_id(value, Uuid(topic_id.0)));
-            let offsets = offsets
-                .map(|(index, value)| (*index, (Offset(value.offset), value.metadata.clone())))
-                .collect();
-            status.topics.insert(
-                *topic_id,
-                MirroredGroupTopic { is_active_locally: self.is_active_locally(groups, id, name), offsets },
+            let offsets = SortedMap::from_iter(
+                offsets.map(|(index, value)| (*index, (Offset(value.offset), value.metadata.clone()))),
             );
+            let is_active_locally = self.is_active_locally(groups, id, name, Uuid(topic_id.0));
+            if is_active_locally || !offsets.is_empty() {
+                status.topics.insert(*topic_id, MirroredGroupTopic { is_active_locally, offsets });
+            }
         }
         if status.has_members {
             for (_, topic_id) in topics.iter().filter(|(name, _)| self.is_consuming(groups, id, name)) {
@@ -261,12 +261,14 @@ impl GroupPlanner<'_> {
     }
 
     /// Whether the group is consuming `topic` on this cluster, or has committed its own offsets for the topic
-    /// here.
-    fn is_active_locally(&self, groups: &GroupTable, group_id: &str, topic: &str) -> bool {
+    /// here. Offsets in a deleted topic of the same name do not count. They remain if the coordinator was offline
+    /// during the deletion.
+    fn is_active_locally(&self, groups: &GroupTable, group_id: &str, topic: &str, topic_id: Uuid) -> bool {
         // Some clients, such as Flink, commit without ever joining the group.
         let offsets = self.durable.offsets.get(group_id).and_then(|topics| topics.get(topic));
-        let has_committed =
-            offsets.into_iter().flatten().any(|(_, offset)| offset.leader_epoch != COPIED_EPOCH);
+        let has_committed = offsets.into_iter().flatten().any(|(_, offset)| {
+            offset.leader_epoch != COPIED_EPOCH && super::matches_topic_id(offset, topic_id)
+        });
         has_committed || self.is_consuming(groups, group_id, topic)
     }
 
