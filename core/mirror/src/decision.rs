@@ -7,7 +7,7 @@ pub enum Decision {
     Acls,
     /// A group's offsets in the target are ahead of the source's, and may be those of a trial.
     Offsets,
-    /// No mirror copies the source's schema registry.
+    /// No mirror copies the source's schema registry, or a subject's latest version exists only in the target.
     Schemas,
     /// The source deleted records before they were copied.
     Gaps,

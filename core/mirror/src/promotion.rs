@@ -1,6 +1,7 @@
 //! Checks whether a mirror topic contains all records of its source topic, so that a promotion can make it
 //! writable.
 
+use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::selection::MirrorSelection;
 use crate::status::{CopyState, MirrorStop, PartitionReport, PartitionReports};
@@ -39,6 +40,33 @@ pub struct SourceEnd {
     pub high_watermark: Offset,
     /// The partition's last stable offset at the source.
     pub last_stable_offset: Offset,
+}
+
+/// The live versions of a subject that only the target has, and that follow the source's latest version. They may be
+/// left over from a trial or registered on purpose, so the mirror does not delete them.
+#[derive(Debug)]
+pub struct NewerVersions {
+    /// The subject's name, including its context.
+    pub subject: String,
+    /// The topic that the subject names. `None` if the records of any topic may depend on it.
+    pub topic: Option<String>,
+    /// The version numbers, in ascending order.
+    pub versions: Vec<i32>,
+}
+
+impl NewerVersions {
+    /// Returns the finding that asks the operator to delete or accept these versions.
+    pub fn finding(&self) -> MirrorFinding {
+        let Self { subject, topic, versions } = self;
+        let command = |version: &i32| format!("`highwater schema delete {subject} {version}`");
+        let text = format!(
+            "The latest version of the subject {subject} here does not exist at the source. Compatibility checks and \
+             producers with use.latest.version would use it. To match the source, run {}. Records that use a deleted \
+             version still decode.",
+            Vec::from_iter(versions.iter().map(command)).join(" and ")
+        );
+        MirrorFinding::new(FindingVerdict::Note, text).with_topics(topic).needing(Decision::Schemas)
+    }
 }
 
 /// Returns the reasons why a mirror topic cannot be promoted (made writable) yet, as messages for the operator.
@@ -126,7 +154,10 @@ pub fn late_write_finding(
     let text = format!(
         "the source has received records since an earlier mirror promoted it, for example in partition {partition} \
          from offset {end} on. Save them with `highwater consume {topic}` at the source, and run \
-         `highwater mirror create {mirror} --exclude-topics {topic}`. {ONLY_COPY_WARNING}"
+         `highwater mirror create {mirror} --exclude-topics {topic}`. If you have rolled the promotion back and the \
+         source has every record that you need, run `highwater topic delete {topic}` here instead: it discards this copy \
+         and all records written to it, and the topic is copied again if `highwater mirror create {mirror} --topics` \
+         selects it. {ONLY_COPY_WARNING}"
     );
     Some(MirrorFinding::for_topic(FindingVerdict::Differs, topic, text))
 }

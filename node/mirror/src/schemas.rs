@@ -15,6 +15,7 @@ use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::decode_client_settings;
 pub use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan::format_name_list;
+pub use highwater_mirror::promotion::NewerVersions;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +50,8 @@ pub type OpenRegistry = fn(&str, &ConfigMap, LocalRegistry) -> Result<Box<dyn Sc
 pub struct SchemaReport {
     /// The subjects that cannot be copied to the target's schema registry.
     pub conflicts: Vec<SchemaConflict>,
+    /// The subjects that follow the source, but whose latest version exists only in the target.
+    pub newer_versions: Vec<NewerVersions>,
     /// The subjects for which the target retains versions, deletions or settings that differ from the source.
     pub deviations: Vec<String>,
 }
@@ -93,6 +96,7 @@ struct SchemaCopyState {
     /// to start. It remains set after such a copy has completed.
     requested_after: Option<Instant>,
     conflicts: Vec<SchemaConflict>,
+    newer_versions: Vec<NewerVersions>,
     deviations: Vec<String>,
     failure: Option<String>,
 }
@@ -141,7 +145,8 @@ impl SchemaTaskHandle {
             let subjects = format_name_list(&state.deviations);
             MirrorFinding::new(FindingVerdict::Note, format!("{summary}: {subjects}."))
         });
-        failure.chain(conflicts).chain(deviations).collect()
+        let newer_versions = state.newer_versions.iter().map(NewerVersions::finding);
+        failure.chain(conflicts).chain(newer_versions).chain(deviations).collect()
     }
 }
 
@@ -267,6 +272,11 @@ async fn run_round(
     url: &str,
     copier: &mut Option<Box<dyn SchemaCopier>>,
 ) -> Result<(), String> {
+    if !should_copy_schemas(&mirrors.host.image(), &run.name) {
+        // After the last promotion, nothing is left to decide.
+        run.schemas.state.lock().newer_versions.clear();
+        return Ok(());
+    }
     if !can_copy_now(mirrors, run) {
         return Ok(());
     }
@@ -284,7 +294,7 @@ async fn run_round(
         return Ok(());
     }
     let topics = TargetTopics::new(&mirrors.host.image(), &run.mirror.cluster_id);
-    let SchemaReport { mut conflicts, deviations } = copier.copy(topics).await?;
+    let SchemaReport { mut conflicts, newer_versions, deviations } = copier.copy(topics).await?;
     if conflicts.len() > CONFLICTS_LISTED_MAX {
         let more = conflicts.split_off(CONFLICTS_LISTED_MAX).len();
         conflicts.push(SchemaConflict {
@@ -297,16 +307,16 @@ async fn run_round(
         tracing::warn!(mirror = run.name, "{}", conflict.description);
     }
     state.conflicts = conflicts;
+    state.newer_versions = newer_versions;
     state.deviations = deviations;
     state.last_copy = Some((started_at, started_at.elapsed()));
     Ok(())
 }
 
-/// Whether the mirror exists and still needs schemas. A paused mirror copies them only at a command's request.
+/// Whether the mirror exists and may copy schemas. A paused mirror copies them only at a command's request.
 fn can_copy_now(mirrors: &MirrorService, run: &MirrorRun) -> bool {
     let image = mirrors.host.image();
     image.mirrors().get(&run.name).is_some_and(|it| !it.is_paused || run.schemas.state.lock().is_requested())
-        && should_copy_schemas(&image, &run.name)
 }
 
 #[cfg(test)]

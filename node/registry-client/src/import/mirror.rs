@@ -1,17 +1,18 @@
 //! The import that a node runs for `highwater mirror create --schemas`.
 
 use super::gap::GAP_SUBJECT;
-use super::plan::IMPORT;
+use super::pass::{guid_of, is_identical};
+use super::plan::{IMPORT, references_first};
 use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote, Version, subject};
 use highwater_core::config::ConfigMap;
 use highwater_mirror_link::schemas::{
-    LocalRegistry, RegistryFuture, SchemaConflict, SchemaCopier, SchemaReport, TargetTopics,
+    LocalRegistry, NewerVersions, RegistryFuture, SchemaConflict, SchemaCopier, SchemaReport, TargetTopics,
 };
 use highwater_schema::frame::SchemaId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The prefix of the deleted subjects that each hold one id of a conflicting subject.
+/// The prefix of the deleted subjects that each hold the id of a source version whose number is taken in the target.
 const ID_SUBJECT_PREFIX: &str = "__highwater_mirror_id_";
 
 /// A subject without versions whose mode is set briefly, to detect whether the source is the local registry.
@@ -80,14 +81,15 @@ impl Copier {
         self.import.gaps.keep(&self.source, &self.contents, &self.import.target).await?;
         self.import.topics = topics;
         // Operators make the source read-only for a migration. The target must remain writable.
-        let desired = self.contents.clone().without_shared_modes();
-        // The target may have changed even if the source has not.
-        self.import.is_complete = false;
-        let failed = self.import.run(desired, &|_, _| {}).await?.failed;
+        let mut desired = self.contents.clone().without_shared_modes();
+        desired.retain_purged(&self.import.desired);
+        let mut permitted = self.import.prepare(desired).await?;
+        self.adopt_identical_versions(&mut permitted).await?;
+        let failed = self.import.apply(&permitted, &|_, _| {}).await?.failed;
         self.import_conflicting_ids(&failed).await?;
         self.copied = Some(self.seen.clone());
         let conflict = |(name, reason): (&String, &String)| SchemaConflict {
-            topic: self.import.topics.topic_of_subject(subject::split(name).1).map(str::to_owned),
+            topic: self.topic_of(name),
             description: match name.as_str() {
                 "" => format!("The settings of the schema registry are not copied: {reason}."),
                 _ => format!("The subject {name} is not copied whole: {reason}."),
@@ -95,7 +97,83 @@ impl Copier {
         };
         // A subject that needs a conflicting version of an earlier stage has a conflict of its own.
         let blocking = failed.iter().filter(|(name, _)| !self.import.is_of_earlier_stage(name));
-        Ok(SchemaReport { conflicts: blocking.map(conflict).collect(), deviations: self.deviations() })
+        let following = permitted
+            .subjects
+            .keys()
+            .filter(|name| self.import.is_following(name) && !failed.contains_key(*name));
+        Ok(SchemaReport {
+            conflicts: blocking.map(conflict).collect(),
+            newer_versions: following.filter_map(|name| self.newer_versions(name)).collect(),
+            deviations: self.deviations(),
+        })
+    }
+
+    fn topic_of(&self, name: &str) -> Option<String> {
+        self.import.topics.topic_of_subject(subject::split(name).1).map(str::to_owned)
+    }
+
+    /// Returns the live versions of a subject that only the target has, and that follow the source's latest version.
+    fn newer_versions(&self, name: &str) -> Option<NewerVersions> {
+        let source = self.import.desired.subjects.get(name)?;
+        let latest = source.versions.iter().rfind(|it| !it.deleted).map(|it| it.version);
+        let live = self.import.present.subjects.get(name)?.versions.iter().filter(|it| !it.deleted);
+        let is_newer = |number: &i32| Some(*number) > latest && source.version(*number).is_none();
+        let versions = Vec::from_iter(live.map(|it| it.version).filter(is_newer));
+        (!versions.is_empty()).then(|| NewerVersions {
+            subject: name.to_owned(),
+            topic: self.topic_of(name),
+            versions,
+        })
+    }
+
+    /// Treats a version as copied if both registries have registered the same schema under its number, each with its
+    /// own id. Records carry both ids, so `desired` adopts the target's id only once the source's id resolves too.
+    async fn adopt_identical_versions(&self, desired: &mut Contents) -> Result<(), RegistryError> {
+        let present = &self.import.present;
+        let mut identical = BTreeSet::new();
+        for (name, version) in references_first(desired) {
+            let Some(local) = present.subjects.get(name).and_then(|it| it.version(version.version)) else {
+                continue;
+            };
+            let has_same_references =
+                version.definition.uses(name).iter().all(|used| identical.contains(used));
+            if has_same_references
+                && is_identical(name, (&*desired, &version.definition), (present, &local.definition))
+                && (local.id == version.id || self.try_preserve_id(name, version).await?)
+            {
+                identical.insert((name.to_owned(), version.version));
+            }
+        }
+        for (name, subject) in &mut desired.subjects {
+            for version in &mut subject.versions {
+                if let Some(local) = present.subjects.get(name).and_then(|it| it.version(version.version))
+                    && local.id != version.id
+                    && identical.contains(&(name.clone(), version.version))
+                {
+                    *version = Version { deleted: version.deleted, ..local.clone() };
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Imports the id of a source version. Returns whether its id and GUID now denote its schema in the target.
+    async fn try_preserve_id(&self, name: &str, version: &Version) -> Result<bool, RegistryError> {
+        let Import { target, desired, present, .. } = &self.import;
+        let context = subject::split(name).0;
+        if let Err(error) = self.import_id(context, version).await {
+            return if error.affects_all_requests() { Err(error) } else { Ok(false) };
+        }
+        for (context, id) in [(context, Some(SchemaId::Id(version.id))), ("", guid_of(version))] {
+            let Some(id) = id else { continue };
+            let found = target.find_schema(context, id).await?;
+            if !found.is_some_and(|it| {
+                is_identical(name, (desired, &version.definition), (present, &it.definition))
+            }) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Makes the source's ids resolve in subjects whose version numbers collide, because copied records carry them.
@@ -110,11 +188,8 @@ impl Copier {
                 let is_ambiguous =
                     version.definition.uses(name).iter().any(|(used, _)| failed.contains_key(used));
                 // After a refusal, the subject's conflict still blocks the promotion.
-                if !is_ambiguous
-                    && let Err(error) = self.import_id(subject::split(name).0, version).await
-                    && error.affects_all_requests()
-                {
-                    return Err(error);
+                if !is_ambiguous {
+                    self.try_preserve_id(name, version).await?;
                 }
             }
         }

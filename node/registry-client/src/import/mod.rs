@@ -88,10 +88,23 @@ impl Import {
         if self.is_complete && source == self.desired {
             return Ok(Changes::default());
         }
+        let permitted = self.prepare(source).await?;
+        self.apply(&permitted, progress).await
+    }
+
+    /// Reads the target, and returns the part of `source` that the import may apply.
+    async fn prepare(&mut self, source: Contents) -> Result<Contents, RegistryError> {
         self.is_complete = false;
         self.desired = source;
         self.present = Contents::read_target(&self.target, &self.desired, &self.present).await?;
-        let desired = &self.permitted_contents();
+        Ok(self.permitted_contents())
+    }
+
+    async fn apply(
+        &mut self,
+        desired: &Contents,
+        progress: &(dyn Fn(usize, usize) + Sync),
+    ) -> Result<Changes, RegistryError> {
         let changes = Pass::new(&self.target, desired, &self.present, Effect::Write)
             .run(&mut self.gaps, progress)
             .await?;

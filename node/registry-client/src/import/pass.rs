@@ -167,10 +167,7 @@ impl<'a> Pass<'a> {
     async fn check_identity(&mut self, name: &'a str, desired: &Version) -> Result<Version, RegistryError> {
         let context = subject::split(name).0;
         let source = self.source;
-        let is_same = |other: &Definition| {
-            contract(other) == contract(&desired.definition)
-                && is_same_schema(name, (source, &desired.definition), (source, other))
-        };
+        let is_same = |other: &Definition| is_identical(name, (source, &desired.definition), (source, other));
         let taken = |what: &str| RegistryError::Invalid(format!("its {what} means another schema here"));
         if let Some((definition, guid)) = self.find_schema(context, SchemaId::Id(desired.id)).await? {
             self.record_id(context, desired.id);
@@ -315,8 +312,17 @@ impl<'a> Pass<'a> {
     }
 }
 
-fn guid_of(version: &Version) -> Option<SchemaId> {
+pub(super) fn guid_of(version: &Version) -> Option<SchemaId> {
     parse_guid(version.guid.as_deref()?).map(SchemaId::Guid)
+}
+
+/// Whether two definitions have the same schema, metadata and rules.
+pub(super) fn is_identical(
+    name: &str,
+    one: (&Contents, &Definition),
+    other: (&Contents, &Definition),
+) -> bool {
+    contract(one.1) == contract(other.1) && is_same_schema(name, one, other)
 }
 
 /// A hash of the metadata and the rules that does not depend on how a registry prints them.

@@ -231,7 +231,7 @@ pub(super) fn is_same_schema(
 }
 
 /// Sorts all versions topologically: each follows its references and the earlier versions of its subject.
-fn references_first(contents: &Contents) -> Vec<(&str, &Version)> {
+pub(super) fn references_first(contents: &Contents) -> Vec<(&str, &Version)> {
     let position_of = |subject: &str, number: i32| {
         let (name, subject) = contents.subjects.get_key_value(subject)?;
         let index = subject.versions.binary_search_by_key(&number, |it| it.version).ok();

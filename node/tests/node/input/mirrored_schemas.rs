@@ -134,7 +134,13 @@ fn trial_changes_in_the_target_registry_are_reverted_or_reported() {
     target.run("mirror verify old").ok();
     target.run("schema delete other-value").ok();
     register(&target, "orders-value", &order(&[ITEM, TIP]));
-    assert!(target.run("mirror promote old orders").ok().contains("than at the source: orders-value."));
+    target.run("mirror promote old orders").assert_exit(1, &["schema delete orders-value 2`"]);
+    assert!(
+        target
+            .run("mirror promote old orders --accept schemas")
+            .ok()
+            .contains("than at the source: orders-value.")
+    );
     assert_eq!(export(&target)["subjects"]["other-value"], export(&source)["subjects"]["other-value"]);
 
     source.run("schema level --set FULL").ok();
@@ -208,7 +214,7 @@ fn a_version_conflict_blocks_only_its_topic_and_keeps_the_sources_id() {
     source.run("topic create orders other").ok();
     mirror(&source, &target, "1h");
     target.run("mirror verify old").ok();
-    register(&target, "orders-value", "\"int\"");
+    register(&target, "orders-value", "\"long\"");
     register(&source, "orders-value", "\"int\"");
     target.run("mirror promote old other").ok();
     target.run("mirror promote old").assert_exit(1, &["orders-value"]);
@@ -271,4 +277,48 @@ fn a_promotion_without_the_registry_does_not_claim_to_be_complete() {
         .run(&format!("mirror create old --schemas {} --wait", url(&source)))
         .assert_exit(1, &["schema import"]);
     assert!(target.run("mirror verify old").ok().contains("schema import"));
+}
+
+#[test]
+fn a_latest_version_that_the_source_purged_between_attempts_needs_a_decision() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders other").ok();
+    register(&source, "orders-value", &order(&[ITEM]));
+    register(&source, "orders-value", &order(&[ITEM, TIP]));
+    mirror(&source, &target, "1h");
+    target.run("mirror verify old").ok();
+    target.run("mirror delete old --delete-topics --execute").ok();
+    purge(&source, "orders-value 2");
+    mirror(&source, &target, "1h");
+    target.run("mirror promote old other").ok();
+    target.run("mirror promote old").assert_exit(1, &["schema delete orders-value 2`", "--accept schemas"]);
+    target.run("schema delete orders-value 2").ok();
+    target.run("mirror promote old").ok();
+}
+
+#[test]
+fn a_version_that_both_registries_got_keeps_both_ids_and_later_versions_follow() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders other").ok();
+    register(&source, "first", "\"int\"");
+    mirror(&source, &target, "1h");
+    target.run("mirror promote old orders").ok();
+    register(&target, "shared", &order(&[ITEM]));
+    register(&source, "shared", &order(&[ITEM]));
+    register(&source, "shared", &order(&[ITEM, TIP]));
+    register(&source, "other-value", &order(&[ITEM]));
+    target.run("mirror promote old other").ok();
+    assert_eq!(ids(&target, "shared"), [200_001, 3]);
+    assert_eq!([ids(&target, "__highwater_mirror_id_2"), ids(&target, "other-value")], [[2], [2]]);
+}
+
+#[test]
+fn an_identical_version_conflicts_if_the_sources_id_denotes_another_schema() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders").ok();
+    register(&target, "own", "\"float\"");
+    register(&target, "orders-value", "\"int\"");
+    register(&source, "orders-value", "\"int\"");
+    mirror(&source, &target, "1h");
+    target.run("mirror promote old --accept schemas").assert_exit(1, &["version 1 has id 2 here"]);
 }

@@ -183,6 +183,22 @@ fn a_late_fence_is_refused_and_late_records_get_safe_advice() {
 }
 
 #[test]
+fn late_records_after_a_rollback_name_the_way_to_copy_the_topic_again() {
+    with_pair(start_with_acls, |old, new| {
+        create_open_topics(old);
+        new.mirror(old);
+        new.run_ok("mirror promote old first");
+        new.run_ok("mirror delete old --delete-topics --execute");
+        old.produce("first", 0..1);
+        new.mirror(old);
+        new.assert_output("mirror verify old", 1, "`highwater topic delete first`");
+        new.run_ok("topic delete first");
+        new.run_ok("mirror create old --topics first --wait");
+        new.run_ok("mirror promote old first");
+    });
+}
+
+#[test]
 fn turning_off_acls_reports_the_copied_grants() {
     with_pair(start_with_acls, |old, new| {
         create_open_topics(old);
