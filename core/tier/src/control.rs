@@ -6,6 +6,7 @@ use crate::upload::UploadShortfall;
 use bytes::Bytes;
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
+use highwater_protocol::messages::RestoreRequest;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Range;
@@ -206,6 +207,11 @@ impl BackupControlRequest {
     /// Encodes the request as the payload of a Restore request.
     pub fn encode(&self) -> Bytes {
         postcard::to_extend(self, vec![REQUEST_TAG]).expect("postcard can serialize every field").into()
+    }
+
+    /// Returns the Restore request that carries this request.
+    pub fn to_restore_request(&self) -> RestoreRequest {
+        RestoreRequest { restoration: self.encode(), validate_only: *self == Self::Status }
     }
 
     /// Decodes the output of [`BackupControlRequest::encode`]. Returns `None` if the bytes are malformed or are

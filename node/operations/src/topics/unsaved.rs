@@ -1,4 +1,4 @@
-//! Finds the records that the backup before a topic's deletion cannot include.
+//! Finds the records that the backup before a topic's deletion or trim cannot include.
 //!
 //! Uploads stop at the last stable offset, so an open transaction also holds back the later records of other producers.
 
@@ -10,7 +10,6 @@ use highwater_core::replica::Isolation;
 use highwater_core::sorted::SortedMap;
 use highwater_core::text::format_name_list;
 use highwater_protocol::ErrorCode;
-use highwater_protocol::messages::RestoreRequest;
 use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupOverview, BackupRequest};
 use serde::Serialize;
 use std::time::Duration;
@@ -195,10 +194,7 @@ async fn back_up(cluster: &Client, topics: &[String]) -> Result<(), Cause> {
 }
 
 async fn send(cluster: &Client, command: &BackupControlRequest) -> Result<BackupControlReply, Cause> {
-    let request = RestoreRequest {
-        restoration: command.encode(),
-        validate_only: *command == BackupControlRequest::Status,
-    };
+    let request = command.to_restore_request();
     let sending = async { cluster.any().await?.restore(&request).await };
     let Ok(Ok(response)) = timeout(SEARCH_TIMEOUT, sending).await else {
         return Err(Cause::StoreUnavailable);

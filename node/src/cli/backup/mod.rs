@@ -16,7 +16,6 @@ use clap::Subcommand;
 use highwater_command_support::Output;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_protocol::messages::RestoreRequest;
 use highwater_tier::control::{BackupControlReply, BackupControlRequest};
 
 /// The commands of `highwater backup`.
@@ -56,10 +55,7 @@ async fn send_command(
     command: &BackupControlRequest,
     failure: &str,
 ) -> Result<BackupControlReply, CliError> {
-    let request = RestoreRequest {
-        restoration: command.encode(),
-        validate_only: *command == BackupControlRequest::Status,
-    };
+    let request = command.to_restore_request();
     BackupControlReply::decode(&target::send_request(client, &request, failure).await?.survey)
         .ok_or_else(unreadable)
 }
