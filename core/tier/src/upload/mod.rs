@@ -34,12 +34,14 @@ mod producer_snapshot;
 mod proposal;
 mod repair;
 mod request;
+mod retention_change;
 mod rewrite;
 mod settings;
 
 pub use host::{LocalLog, UploaderContext, UploaderError, UploaderTask, UploaderWakeup};
 pub use repair::{RepairRequest, RepairState};
 pub use request::{UploadRequest, UploadShortfall};
+pub use retention_change::topics_with_reduced_retention;
 pub use settings::UploaderSettings;
 
 use crate::names::ObjectKind;

@@ -2,7 +2,9 @@
 //! (74).
 
 use super::RequestCall;
-use super::store_settings::{is_store_access_setting, probe_stores_then_plan, tiering_rejection};
+use super::store_settings::{
+    back_up_then_plan, is_store_access_setting, probe_stores_then_plan, tiering_rejection,
+};
 use crate::api::authorization::Operation::{Alter, AlterConfigs, DescribeConfigs, Write};
 use crate::api::authorization::{BrokerAccess, missing_permission_message};
 use highwater_core::config::ConfigMap;
@@ -145,11 +147,11 @@ pub(super) fn alter(call: RequestCall<'_>, mut request: AlterConfigsRequest) {
     };
     let plan = move |controller: &Controller, context: PlanContext<'_>| {
         let mut plan = controller.plan_alter_configs(context, &request);
-        plan.response.responses.extend(denied);
+        plan.response.responses.extend_from_slice(&denied);
         plan
     };
     if broker_request.resources.is_empty() {
-        return call.metadata().plan(call.responder, plan);
+        return back_up_then_plan(call.broker, call.responder, plan);
     }
     probe_stores_then_plan(call, &preview, plan);
 }
@@ -171,11 +173,11 @@ pub(super) fn alter_incrementally(call: RequestCall<'_>, mut request: Incrementa
     };
     let plan = move |controller: &Controller, context: PlanContext<'_>| {
         let mut plan = controller.plan_incremental_alter_configs(context, &request);
-        plan.response.responses.extend(denied);
+        plan.response.responses.extend_from_slice(&denied);
         plan
     };
     if broker_request.resources.is_empty() {
-        return call.metadata().plan(call.responder, plan);
+        return back_up_then_plan(call.broker, call.responder, plan);
     }
     probe_stores_then_plan(call, &preview, plan);
 }

@@ -1,12 +1,14 @@
-//! Validates settings that can only be checked against the object store. The topic and config handlers call
-//! this module before they submit a plan to the controller.
+//! Validates settings that can only be checked against the object store, and backs up topics before their
+//! retention is reduced. The topic and config handlers call this module before they submit a plan to the controller.
 
 use super::RequestCall;
-use crate::forward::RequestRejection;
+use super::authorization::BrokerAccess;
+use crate::forward::{RequestRejection, Responder};
 use highwater_core::config::{BROKER, StoreSettings};
 use highwater_core::metadata::{ConfigResource, Controller, MetadataImage, Plan, PlanContext, Record};
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::{ErrorCode, Message};
+use highwater_tier::upload::topics_with_reduced_retention;
 
 const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 
@@ -65,7 +67,7 @@ pub(super) fn tiering_rejection<'a>(
 pub(super) fn probe_stores_then_plan<R>(
     call: RequestCall<'_>,
     preview: &dyn Fn(&Controller, PlanContext<'_>) -> Vec<Record>,
-    plan: impl FnOnce(&Controller, PlanContext<'_>) -> Plan<R> + Send + 'static,
+    plan: impl Fn(&Controller, PlanContext<'_>) -> Plan<R> + Send + 'static,
 ) where
     R: Message + Clone + Send + 'static,
 {
@@ -79,7 +81,7 @@ pub(super) fn probe_stores_then_plan<R>(
     }
     let stores = changed_store_settings(&image, &records, context);
     if stores.is_empty() {
-        return metadata.plan(call.responder, plan);
+        return back_up_then_plan(call.broker, call.responder, plan);
     }
     let broker = call.broker.clone();
     let body = call.raw.body.clone();
@@ -90,8 +92,35 @@ pub(super) fn probe_stores_then_plan<R>(
             Some(reason) => {
                 responder.reject_all(&body, &RequestRejection::new(ErrorCode::InvalidConfig, reason));
             }
-            None => broker.metadata().plan(responder, plan),
+            None => back_up_then_plan(&broker, responder, plan),
         }
+    });
+}
+
+/// Has the controller run `plan`, a change of settings. If the change reduces the retention of backed-up topics,
+/// first updates their backup. The change proceeds even if that backup fails or times out.
+pub(super) fn back_up_then_plan<R>(
+    broker: &BrokerAccess,
+    responder: Responder,
+    plan: impl Fn(&Controller, PlanContext<'_>) -> Plan<R> + Send + 'static,
+) where
+    R: Message + Clone + Send + 'static,
+{
+    let metadata = broker.metadata();
+    if !metadata.backups().is_supported() {
+        return metadata.plan(responder, plan);
+    }
+    let (image, context) = (metadata.image(), metadata.plan_context());
+    let records = plan(&Controller::new(MetadataImage::clone(&image)), context).records;
+    let topics =
+        metadata.backups().filter_backed_up(&topics_with_reduced_retention(&image, &records, context));
+    if topics.is_empty() {
+        return metadata.plan(responder, plan);
+    }
+    let access = broker.clone();
+    broker.spawn(async move {
+        access.metadata().backups().back_up_before("reducing the retention of topics", topics, None).await;
+        access.metadata().plan(responder, plan);
     });
 }
 

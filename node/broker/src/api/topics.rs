@@ -131,7 +131,7 @@ pub(super) fn delete(call: RequestCall<'_>, mut request: DeleteTopicsRequest) {
     let (broker, responder) = (call.broker.clone(), call.responder);
     call.broker.spawn(async move {
         if !backed_up.is_empty() {
-            broker.metadata().backups().back_up_before_deletion(backed_up, backup_timeout).await;
+            broker.metadata().backups().back_up_before("deleting topics", backed_up, backup_timeout).await;
         }
         broker.save_mirrored_offsets(&copies, backup_timeout.map(|half| half / 2)).await;
         broker.metadata().plan(responder, plan);

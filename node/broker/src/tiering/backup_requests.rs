@@ -1,4 +1,5 @@
-//! Runs on-demand backups: for an operator's command, before a node stops, and before a topic is deleted.
+//! Runs on-demand backups: for an operator's command, before a node stops, and before a topic is deleted or its
+//! retention is reduced.
 //!
 //! ```text
 //!  broker ── BackUp ──▶ controller ── Upload ──▶ each broker ── Uploaded ──▶ controller: writes the metadata ── BackedUp ──▶
@@ -44,8 +45,8 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A backup thus ends even if the operator's command has exited.
 const BACKUP_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// The longest time for which a topic deletion waits for a backup. It is half of the time after which a broker
-/// resends a request that it forwarded to the controller.
+/// The longest time for which a topic deletion or a reduction of retention waits for a backup. It is half of the
+/// time after which a broker resends a request that it forwarded to the controller.
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum number of on-demand backups, and separately of uploads, whose progress a node tracks. The oldest
@@ -292,12 +293,17 @@ impl BackupRequests {
         clock.before(Some(clock.mono() + RELEASE_TIME_MAX), leasing::release(&self.maintenance)).await;
     }
 
+    /// Whether a store is configured, and the cluster's feature level supports the store's lease.
+    pub(crate) fn is_supported(&self) -> bool {
+        let view = &self.maintenance.view;
+        view.broker_config().tiering.store.is_some() && view.image().supports_store_lease()
+    }
+
     /// Returns the ids of those `topics` that are configured to upload their records to the object store.
-    /// Returns none if no store is configured, or the cluster's feature level does not support the store's
-    /// lease.
+    /// Returns none unless on-demand backups [are supported](Self::is_supported).
     pub(crate) fn filter_backed_up(&self, topics: &[&Arc<Topic>]) -> Vec<TopicId> {
         let image = self.maintenance.view.image();
-        if self.maintenance.view.broker_config().tiering.store.is_none() || !image.supports_store_lease() {
+        if !self.is_supported() {
             return Vec::new();
         }
         topics.iter().map(|topic| topic.id).filter(|id| self.is_upload_enabled(&image, *id)).collect()
@@ -310,10 +316,15 @@ impl BackupRequests {
             .is_upload_enabled
     }
 
-    /// Brings the backup of `topics` up to date before they are deleted, and logs a warning if that fails.
+    /// Brings the backup of `topics` up to date before `action` deletes records, and logs a warning if that fails.
     /// Waits for at most `time_limit`, the stop timeout or `DELETION_WAIT_MAX`, whichever is shortest. The
     /// upload of the records may use half of that time, and the metadata backup the rest.
-    pub(crate) async fn back_up_before_deletion(&self, topics: Vec<TopicId>, time_limit: Option<Duration>) {
+    pub(crate) async fn back_up_before(
+        &self,
+        action: &str,
+        topics: Vec<TopicId>,
+        time_limit: Option<Duration>,
+    ) {
         let clock = self.maintenance.clock().steady();
         let limit = self.maintenance.view.broker_config().tiering.stop_timeout.min(DELETION_WAIT_MAX);
         let timeout =
@@ -326,9 +337,9 @@ impl BackupRequests {
         let is_written =
             clock.before(Some(started_at + timeout), backups::write_now(&self.maintenance)).await;
         match shortfalls.filter(|_| is_written == Some(true)) {
-            None => tracing::warn!("deleting topics whose latest records may not be in the backup"),
+            None => tracing::warn!("{action} whose latest records may not be in the backup"),
             Some(shortfalls) if shortfalls.is_empty() => {}
-            Some(_) => tracing::warn!("deleting topics, although {SHORTFALL_WARNING}"),
+            Some(_) => tracing::warn!("{action}, although {SHORTFALL_WARNING}"),
         }
     }
 

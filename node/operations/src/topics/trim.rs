@@ -1,6 +1,7 @@
 //! Deleting the oldest records of a topic (DeleteRecords, KIP-107).
 
 use super::partitions::resolve_scopes;
+use super::unsaved::{self, UnsavedRange};
 use super::{TIMEOUT_MS, settings};
 use crate::CliError;
 use crate::client::Client;
@@ -36,6 +37,9 @@ pub struct Trim {
     pub records: u64,
     /// Each partition that was named.
     pub partitions: Vec<TrimmedPartition>,
+    /// The deleted offsets that the topic's backup lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_backed_up: Vec<UnsavedRange>,
 }
 
 /// The plan or result of trimming one partition.
@@ -53,7 +57,7 @@ pub struct TrimmedPartition {
     pub records: u64,
 }
 
-/// Plans the trim, and deletes the records if `execute` is set.
+/// Plans the trim, and deletes the records if `execute` is set, after an attempt to update the topic's backup.
 pub async fn trim(cluster: &Client, scope: &Scope, before: Before, execute: bool) -> Result<Trim, CliError> {
     let metadata = cluster.refresh(Some(&[&scope.topic])).await;
     let metadata = metadata.map_err(|error| CliError::of_topic(&scope.topic, &error))?;
@@ -74,6 +78,15 @@ pub async fn trim(cluster: &Client, scope: &Scope, before: Before, execute: bool
              lets retention delete records too",
             scope.topic
         )));
+    }
+    if trim.records > 0 {
+        let topics = std::slice::from_ref(&scope.topic);
+        let ranges = if execute {
+            unsaved::find_after_upload(cluster, topics).await
+        } else {
+            unsaved::find(cluster, topics).await
+        };
+        trim.not_backed_up = ranges.into_iter().filter_map(|range| trim.deleted_part(range)).collect();
     }
     if execute {
         trim.execute(cluster).await?;
@@ -117,7 +130,13 @@ impl Trim {
             });
         }
         let records = partitions.iter().map(|partition| partition.records).sum();
-        Ok(Self { topic: scope.topic.clone(), executed: false, records, partitions })
+        Ok(Self {
+            topic: scope.topic.clone(),
+            executed: false,
+            records,
+            partitions,
+            not_backed_up: Vec::new(),
+        })
     }
 
     /// Such as `12 records in 2 partitions of topic orders`.
@@ -128,6 +147,13 @@ impl Trim {
         }
         let partitions = count(losing as u64, "partition", "partitions");
         format!("{} in {partitions} of topic {}", count(self.records, "record", "records"), self.topic)
+    }
+
+    /// Returns the part of `range` that this trim deletes.
+    fn deleted_part(&self, mut range: UnsavedRange) -> Option<UnsavedRange> {
+        let trimmed = self.partitions.iter().find(|it| it.partition == range.partition.partition.0)?;
+        range.last_offset = range.last_offset.min(trimmed.new_log_start_offset - 1);
+        (range.first_offset <= range.last_offset).then_some(range)
     }
 
     /// The requests name offsets, so repeating them deletes no more.

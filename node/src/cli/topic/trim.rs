@@ -12,6 +12,7 @@ use highwater_operations::CliError;
 use highwater_operations::offsets::Scope;
 use highwater_operations::permissions;
 use highwater_operations::topics::trim::{Before, Trim, trim};
+use highwater_operations::topics::unsaved;
 
 /// Flags of `highwater topic trim`.
 #[derive(Debug, Args)]
@@ -65,6 +66,9 @@ pub(super) fn run(args: &TrimArgs, output: Output) -> Result<(), CliError> {
         Ok(trimmed)
     })?;
     output.print_change(args.execute.mode(), &trimmed, human)?;
+    if let Some(loss) = unsaved::describe(&trimmed.not_backed_up) {
+        note(if trimmed.executed { loss } else { format!("{loss}\n  {}", unsaved::REMEDY) });
+    }
     if !trimmed.executed && !output.is_json() {
         note("nothing is deleted yet; --execute deletes the records permanently");
     }

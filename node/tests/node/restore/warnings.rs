@@ -46,6 +46,37 @@ async fn a_deletion_by_a_kafka_client_saves_the_last_records() {
     assert_eq!(fixture.run_ok(&address(&broker), "consume orders"), numbers(0..10).repeat(2));
 }
 
+#[test]
+fn a_trim_saves_the_last_records() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    let run = |args: &str| fixture.run_ok(&address(&broker), args);
+    run(PRODUCE);
+    let before = jiff::Timestamp::now().as_millisecond();
+    run("topic trim orders --all --execute");
+    run(&format!("restore URL --topic orders --as copy --at @{before}"));
+    assert_eq!(run("consume copy"), numbers(0..10).repeat(2));
+}
+
+#[test]
+fn only_a_change_that_reduces_retention_saves_the_last_records() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    for (change, status_code) in [
+        ("config set log.retention.ms=7200000", 0),
+        ("topic alter orders -c retention.ms=3600000 --dry-run", 1),
+        ("topic alter orders -c retention.ms=-1", 1),
+        ("config set log.retention.ms=3600000", 1),
+        ("topic alter orders -c retention.ms=3600000", 0),
+        ("topic alter orders -c retention.bytes=1000000", 0),
+        ("topic alter orders -c cleanup.policy=compact", 0),
+    ] {
+        fixture.run_all(&address(&broker), &[PRODUCE, change]);
+        let (code, stdout, stderr) = fixture.run(&address(&broker), "backup status orders --max-records 0");
+        assert_eq!(code, status_code, "{change}\n{stdout}{stderr}");
+    }
+}
+
 #[tokio::test]
 async fn a_deletion_names_the_records_behind_an_open_transaction() {
     let fixture = Fixture::new();
@@ -164,6 +195,22 @@ fn a_deletion_names_the_records_that_an_unavailable_store_lacks() {
     std::fs::write(&store, "").unwrap();
     for args in ["topic delete orders --dry-run", "topic delete orders"] {
         assert_output(fixture.run(&address(&broker), args), 0, &["orders-0 (offsets 10 to 19)"]);
+    }
+}
+
+#[test]
+fn an_unavailable_store_blocks_neither_a_trim_nor_shorter_retention() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    let run = |args| fixture.run(&address(&broker), args);
+    fixture.run_ok(&address(&broker), PRODUCE);
+    let store = fixture.dir.path().join("store");
+    std::fs::rename(&store, store.with_extension("moved")).unwrap();
+    std::fs::write(&store, "").unwrap();
+    assert_output(run("topic alter orders -c retention.ms=3600000"), 0, &[]);
+    assert_eq!(run("topic trim orders --before-offset 10 --execute").2, "");
+    for args in ["topic trim orders --before-offset 15", "topic trim orders --before-offset 15 --execute"] {
+        assert_output(run(args), 0, &["orders-0 (offsets 10 to 14)"]);
     }
 }
 

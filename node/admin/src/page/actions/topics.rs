@@ -188,8 +188,10 @@ impl Action for Empty {
         options.require_confirmation(&self.topic)?;
         let trimmed =
             trim(&client(viewer)?, &all_partitions(&self.topic), Before::End, options.execute).await?;
+        let unsaved_loss = unsaved::describe(&trimmed.not_backed_up);
         if options.execute {
-            return Ok(Outcome::new(format!("deleted {}", trimmed.loss())));
+            let suffix = unsaved_loss.map(|loss| format!("; {loss}")).unwrap_or_default();
+            return Ok(Outcome::new(format!("deleted {}{suffix}", trimmed.loss())));
         }
         let image = viewer.node()?.image();
         if image.topic(&self.topic).is_some_and(|topic| image.mirrors().role_of(topic.id).is_some()) {
@@ -198,7 +200,8 @@ impl Action for Empty {
             ));
         }
         let text = "the topic keeps its partitions and settings, and its offsets are not reset";
-        Ok(Outcome { losses: vec![all_records(&trimmed)], ..Outcome::new(text.to_owned()) })
+        let warnings = Vec::from_iter(unsaved_loss.map(|loss| format!("{loss}; {}", unsaved::REMEDY)));
+        Ok(Outcome { losses: vec![all_records(&trimmed)], warnings, ..Outcome::new(text.to_owned()) })
     }
 }
 
