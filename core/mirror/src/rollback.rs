@@ -7,7 +7,7 @@
 //! An offset that could make a group skip records is discarded, and the group gets the source's offset instead.
 
 use crate::message::GroupOffsets;
-use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets};
+use crate::offsets::{GroupTopicOffsets, PartitionOffsets, SourceGroup, TargetOffsets};
 use crate::plan::{mirrored_topics, source_record};
 use crate::status::{CopyState, MirrorStop};
 use highwater_core::coordinator::group::MirroredGroupStatus;
@@ -44,12 +44,14 @@ fn key_for(image: &MetadataImage, id: TopicId, group: &str, origin: CommitOrigin
     Some(SavedOffsetsKey { cluster_id: cluster_id.to_owned(), source_id, group: group.to_owned(), origin })
 }
 
+/// Whether there is evidence against the group's offsets in the copy `id`. An unobserved move is no evidence.
 fn has_conflict(image: &MetadataImage, id: TopicId, group: &str) -> bool {
     image.mirrors().topic(id).zip(image.topic_by_id(id)).is_some_and(|(copy, topic)| {
         image
             .mirrors()
             .offset_conflicts(&copy.mirror)
-            .contains_key(&(group.to_owned(), topic.name.to_string()))
+            .get(&(group.to_owned(), topic.name.to_string()))
+            .is_some_and(|conflict| *conflict != OffsetConflict::Unobserved)
     })
 }
 
@@ -95,9 +97,6 @@ pub fn save_source_offsets(
             let offsets = group.offsets.iter().filter(|it| *it.topic == *topic.name);
             let offsets =
                 PartitionOffsets::from_iter(offsets.map(|it| (it.partition, (it.offset, String::new()))));
-            let is_ahead = shared_offsets(image, copy_id, &target.offsets)
-                .iter()
-                .any(|(index, (offset, _))| *offset > offsets.get(index).map_or(Offset::ZERO, |it| it.0));
             // In a topic of an earlier stage, the old entry is the only evidence of a return to the source.
             let is_earlier_stage = image.mirrors().topic(copy_id).is_none();
             let is_saved = image
@@ -105,7 +104,7 @@ pub fn save_source_offsets(
                 .history()
                 .offsets(&key)
                 .is_some_and(|it| is_earlier_stage || it.offsets == offsets);
-            let is_needed = is_ahead
+            let is_needed = is_ahead(image, copy_id, &target.offsets, &offsets)
                 || is_deletion_prepared(image, copy_id, &group.id)
                 || (is_rolling_back && !is_earlier_stage);
             if is_needed && !is_saved && !offsets.is_empty() && !has_conflict(image, copy_id, &group.id) {
@@ -117,6 +116,35 @@ pub fn save_source_offsets(
         }
     }
     save_within_limit(image, &entries)
+}
+
+/// Whether a group has read more of the records that the copy `id` shares with the source than it has at the source.
+fn is_ahead(
+    image: &MetadataImage,
+    id: TopicId,
+    target: &PartitionOffsets,
+    source: &PartitionOffsets,
+) -> bool {
+    shared_offsets(image, id, target)
+        .iter()
+        .any(|(index, (offset, _))| *offset > source.get(index).map_or(Offset::ZERO, |it| it.0))
+}
+
+/// Returns the source offsets that [`save_source_offsets`] recorded after the group had moved to a mirror's topic.
+/// Returns `None` unless the group is ahead, because the entries of other groups are not kept up to date.
+pub(crate) fn source_offsets_after_move<'a>(
+    image: &'a MetadataImage,
+    pair: &GroupTopicOffsets<'_>,
+) -> Option<&'a PartitionOffsets> {
+    let (id, group) = (pair.topic_id, &pair.group.id);
+    if !pair.target.is_active_locally || image.mirrors().topic(id).is_none() {
+        return None;
+    }
+    let left = offsets_left_at_source(image, &key_for(image, id, group, CommitOrigin::Source)?)?;
+    // An entry from an earlier copy may predate commits that the group made before it moved to this one.
+    let is_current =
+        left.copy_id == id || is_restored(image, group, id) || !pair.has_source_commit_since(&left.offsets);
+    (is_current && is_ahead(image, id, &pair.target.offsets, &pair.committed)).then_some(&left.offsets)
 }
 
 /// Plans to record the groups' positions at the source in promoted topics, before their mirror is deleted. A group
@@ -521,7 +549,9 @@ fn restore_action(
     saved: &SavedOffsets,
 ) -> RestoreAction {
     let current = target.groups.get(group).and_then(|group| group.topics.get(&topic_id));
-    if current.is_some_and(|it| it.is_active_locally && !it.offsets.is_empty()) {
+    // An earlier controller may have committed the saved offsets, and failed before it recorded that.
+    if current.is_some_and(|it| it.is_active_locally && !it.offsets.is_empty() && it.offsets != saved.offsets)
+    {
         return RestoreAction::Discard(SavedOffsetsState::GroupActive);
     }
     if target.image.mirrors().role_of(topic_id).is_none() {

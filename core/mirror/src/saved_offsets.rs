@@ -49,9 +49,14 @@ pub fn findings_for_groups(
             if state == SavedOffsetsState::Pending { pending_verdict } else { FindingVerdict::Note };
         let finding =
             MirrorFinding::for_topic(verdict, &topic.name, describe(image, mirror, key, saved, state));
-        let may_skip_records = matches!(state, SavedOffsetsState::Pending | SavedOffsetsState::Restored)
-            && is_copying(image, topic)
-            && !offsets_ahead(image, key, saved).is_empty();
+        let may_skip_records = is_copying(image, topic)
+            && match state {
+                SavedOffsetsState::Pending | SavedOffsetsState::Restored => {
+                    !offsets_ahead(image, key, saved).is_empty()
+                }
+                SavedOffsetsState::GroupActive => has_passed_saved_offsets(key, saved, groups),
+                _ => false,
+            };
         findings.push(if may_skip_records { finding.needing(Decision::Offsets) } else { finding });
     }
     for topic in unsaved_topics(image, mirror) {
@@ -74,6 +79,21 @@ fn offsets_ahead(
         |index: PartitionIndex| left.and_then(|it| it.offsets.get(&index)).map_or(Offset::ZERO, |it| it.0);
     let offsets = saved.offsets.iter().map(|(index, (offset, _))| (*index, *offset));
     offsets.filter(|(index, offset)| *offset > at_source(*index)).collect()
+}
+
+/// Whether a group that started in the new copy without its saved offsets is now beyond one of them. It may have
+/// started at the end of the log.
+fn has_passed_saved_offsets(
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+    groups: &SortedMap<String, MirroredGroupStatus>,
+) -> bool {
+    let current = groups.get(&key.group).and_then(|group| group.topics.get(&saved.copy_id));
+    let Some(current) = current.filter(|it| it.is_active_locally) else { return false };
+    saved
+        .offsets
+        .iter()
+        .any(|(index, (offset, _))| current.offsets.get(index).is_some_and(|it| it.0 > *offset))
 }
 
 /// Whether the group has committed in the new copy, and has no restored offset left that could skip records.

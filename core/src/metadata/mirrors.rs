@@ -211,6 +211,11 @@ pub enum OffsetConflict {
     Returned,
     /// `highwater mirror resume --truncate` dropped records that the group had already read.
     Truncated,
+    /// The group was last seen running at the source, but has not committed there in this topic. This and all later
+    /// variants require metadata format level 8, and end when the group runs in the target.
+    LastSeenAtSource,
+    /// No controller has observed the group's move, so the group may have committed at the source afterwards.
+    Unobserved,
 }
 
 /// The groups whose offsets in a mirror's target cluster may make them skip records, with the reason, keyed by

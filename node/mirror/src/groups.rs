@@ -1,14 +1,13 @@
 //! Copies the committed offsets of the source's groups to the target's group coordinators. Runs on the active
 //! controller.
 
-use crate::syncing::SyncRoundState;
 use crate::{MirrorRun, MirrorService, commit_error, rollback};
 use highwater_core::coordinator::group::{MirroredGroupStatus, REMOVED_OFFSET};
 use highwater_core::coordinator::internal_topics::{
     CoordinatorTopic, InternalTopicSettings, OFFSETS, SHARE_STATE,
 };
 use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
-use highwater_core::metadata::{Controller, MetadataImage, MirrorRecord, Record};
+use highwater_core::metadata::{Controller, MetadataImage, MirrorRecord, OffsetConflicts, Record};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
@@ -16,7 +15,7 @@ use highwater_mirror::message::{
     AttachedOffset, GroupCommitOutcome, GroupOffsets, MirrorBrokerReply, MirrorBrokerRequest,
     MirrorControlReply, MirrorRejection,
 };
-use highwater_mirror::offsets::{GroupOffsetTracker, OffsetComparison, SourceGroup, TargetOffsets};
+use highwater_mirror::offsets::{OffsetComparison, SourceGroup, TargetOffsets};
 use highwater_mirror::plan;
 use highwater_mirror::promotion::earlier_stage_topics;
 use highwater_mirror::saved_offsets;
@@ -146,7 +145,6 @@ fn error_code(code: i16) -> ErrorCode {
 pub(crate) async fn sync_offsets(
     mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
-    state: &mut SyncRoundState,
     reports: &PartitionReports,
     promoting: &[String],
 ) -> Result<OffsetComparison, SourceError> {
@@ -159,6 +157,7 @@ pub(crate) async fn sync_offsets(
     let mut read = source.groups(selection, &known, !promoting.is_empty()).await?;
     let source_ids = SortedSet::from_iter(read.groups.iter().map(|group| group.id.clone()));
     let is_all_read = read.findings.iter().all(|finding| !finding.verdict.blocks_promotion());
+    let mut tracker = run.syncing.offset_tracker.lock().clone();
     if is_all_read && target_groups.is_ok() {
         // A group that exists only on the target may still commit at the source later.
         let target_only = readable_groups
@@ -169,14 +168,12 @@ pub(crate) async fn sync_offsets(
             is_share: group.is_share,
             ..SourceGroup::default()
         }));
-        state.offset_tracker.retain(|id| source_ids.contains(id) || readable_groups.contains_key(id));
+        tracker.retain(|id| source_ids.contains(id) || readable_groups.contains_key(id));
     }
 
     let image = mirrors.host.image();
     let target = TargetOffsets { image: &image, mirror: &run.name, reports, groups: readable_groups };
-    let tracker =
-        if target_groups.is_ok() { &mut state.offset_tracker } else { &mut GroupOffsetTracker::default() };
-    let mut compared = target.compare(&read.groups, tracker);
+    let mut compared = target.compare(&read.groups, &mut tracker);
     compared.findings.extend(unstable_offset_findings(&read.groups, promoting));
     if let Err(error) = &target_groups {
         // Without the target's offsets, only the coordinators' replies show what differs.
@@ -186,12 +183,10 @@ pub(crate) async fn sync_offsets(
             .filter(|it| it.verdict == FindingVerdict::Differs)
             .for_each(|it| it.verdict = FindingVerdict::Unknown);
         compared.findings.extend((!compared.copied_groups.is_empty()).then(|| error.finding()));
-    } else if compared.conflicts != *image.mirrors().offset_conflicts(&run.name) {
-        let record =
-            Record::Mirror(MirrorRecord::OffsetConflicts(run.name.clone(), compared.conflicts.clone()));
-        let committed =
-            mirrors.commit(|image| Ok((Vec::from_iter(image.mirrors().get(&run.name).map(|_| record)), ())));
-        committed.await.map_err(commit_error)?;
+    } else {
+        persist_conflicts(mirrors, &run.name, &compared.conflicts).await?;
+        // If the conflicts were not persisted, the next round must detect the same changes again.
+        *run.syncing.offset_tracker.lock() = tracker;
     }
     compared.findings.extend(read.findings);
     compared.unsettled_groups.extend(
@@ -213,6 +208,20 @@ pub(crate) async fn sync_offsets(
         readable_groups,
     ));
     Ok(compared)
+}
+
+async fn persist_conflicts(
+    mirrors: &MirrorService,
+    name: &str,
+    conflicts: &OffsetConflicts,
+) -> Result<(), SourceError> {
+    if *conflicts == *mirrors.host.image().mirrors().offset_conflicts(name) {
+        return Ok(());
+    }
+    let record = Record::Mirror(MirrorRecord::OffsetConflicts(name.to_owned(), conflicts.clone()));
+    let committed =
+        mirrors.commit(|image| Ok((Vec::from_iter(image.mirrors().get(name).map(|_| record)), ())));
+    committed.await.map_err(commit_error)
 }
 
 /// Commits on the target the group offsets that a comparison with the source found to differ
@@ -357,7 +366,7 @@ impl MirrorService {
             |error: SourceError| MirrorRejection::invalid(format!("The source cannot be read: {error}"));
         plan::check_options_supported(&self.host.image(), "`attach`")?;
         let (source, selection) = run.source().map_err(unreadable_error)?;
-        let mut state = run.syncing.round_state.lock().await;
+        let _round_guard = run.syncing.round_state.lock().await;
         let reports = self.collect_reports(&run.name).await;
         let target_groups = read_groups_of_all_stages(self, &run.name)
             .await
@@ -411,7 +420,9 @@ impl MirrorService {
             // Reset the groups' tracked offsets and conflicts now, because the groups may start on the target
             // before the next round sees them follow the source.
             let is_attached = |group: &str| ids.iter().any(|id| id == group);
-            state.offset_tracker.retain(|group| !is_attached(group));
+            for id in ids {
+                run.syncing.offset_tracker.lock().record_attach(id);
+            }
             self.commit(|image| {
                 plan::find_mirror(image, &run.name)?;
                 let mut conflicts = (*image.mirrors().offset_conflicts(&run.name)).clone();

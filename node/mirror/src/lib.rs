@@ -180,7 +180,10 @@ impl MirrorService {
                 options,
                 source,
                 copying,
-                syncing: Default::default(),
+                syncing: self
+                    .find_run(&name)
+                    .map(|previous| previous.syncing.successor())
+                    .unwrap_or_default(),
                 schemas: Default::default(),
             });
             let started = [

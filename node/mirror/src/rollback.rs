@@ -202,7 +202,7 @@ pub(crate) async fn sync_saved_offsets(
     if completed.is_empty()
         && reverted(target.image).is_empty()
         && rollback::record_source_commits(target, source_groups).is_empty()
-        && rollback::save_source_offsets(target.image, source_groups, target.groups, now).is_empty()
+        && rollback::save_source_offsets(&mirrors.host.image(), source_groups, target.groups, now).is_empty()
     {
         return Ok(());
     }

@@ -38,6 +38,8 @@ pub(crate) struct SharedSyncState {
     /// offsets). The lock is held from reading the source until the result is written to the target, so that
     /// older offsets never overwrite newer ones.
     pub(crate) round_state: tokio::sync::Mutex<SyncRoundState>,
+    /// The groups' offsets at the last comparison. Only the holder of `round_state` updates them.
+    pub(crate) offset_tracker: Mutex<GroupOffsetTracker>,
     pub(crate) promotion_attempts: Mutex<PromotionAttempts>,
     pub(crate) expiry_notifier: Notify,
     notifier: Notify,
@@ -70,7 +72,6 @@ pub(crate) struct SyncRoundState {
     next_topic: usize,
     /// When the source's end offsets of the promoted and failed-over topics were last read.
     late_writes_checked_at: Option<Instant>,
-    pub(crate) offset_tracker: GroupOffsetTracker,
 }
 
 /// The source cluster's catalog (its topics, settings, ACLs and quotas) as it was last read, with the time of
@@ -98,6 +99,11 @@ pub(crate) enum SyncRoundKind<'a> {
 }
 
 impl SharedSyncState {
+    /// Returns the state for a changed definition of the mirror, which continues to observe the same groups.
+    pub(crate) fn successor(&self) -> Self {
+        Self { offset_tracker: Mutex::new(self.offset_tracker.lock().clone()), ..Self::default() }
+    }
+
     pub(crate) fn notify(&self) {
         self.notifier.notify_one();
         self.expiry_notifier.notify_one();
@@ -110,6 +116,7 @@ pub(crate) async fn run(mirrors: Arc<MirrorService>, run: Arc<MirrorRun>) {
     loop {
         if !mirrors.host.is_active_controller() {
             *run.syncing.round_state.lock().await = SyncRoundState::default();
+            *run.syncing.offset_tracker.lock() = GroupOffsetTracker::default();
             *run.syncing.last_round.lock() = SyncRoundResults::default();
             unsettled_rounds = 0;
             run.syncing.notifier.notified().await;
@@ -208,7 +215,7 @@ async fn compare_and_copy(
         }
     };
     let promoting = if let SyncRoundKind::BeforePromotion(topics) = round_kind { topics } else { &[] };
-    let groups = groups::sync_offsets(mirrors, run, state, &reports, promoting).await?;
+    let groups = groups::sync_offsets(mirrors, run, &reports, promoting).await?;
     findings.extend(groups.findings);
     findings.extend(missed_record_findings(&mirrors.host.image(), &run.name, &reports));
     let findings = merge_findings(findings);

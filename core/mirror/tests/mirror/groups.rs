@@ -1,16 +1,17 @@
 //! Tests of the comparison of one group's offsets in source and target.
 
 use crate::copying::{caught_up_mirror, source_with_batches};
-use crate::fixture::{MIRROR_NAME, MirrorFixture, all_topics};
+use crate::fixture::{MIRROR_NAME, MirrorFixture, all_topics, time_at};
 use crate::following::commit_records;
 use crate::source::TOPIC;
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic};
 use highwater_core::ids::{Offset, PartitionIndex};
-use highwater_core::metadata::{MirrorRecord, Record};
+use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_REDUNDANCY, MirrorRecord, Record};
 use highwater_core::sorted::SortedMap;
-use highwater_mirror::finding::FindingVerdict;
+use highwater_mirror::decision::Decision;
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::offsets::{GroupOffsetTracker, SourceGroup, SourceOffset, TargetOffsets};
-use highwater_mirror::plan;
+use highwater_mirror::{plan, rollback};
 
 const GROUP: &str = "billing";
 
@@ -19,6 +20,8 @@ struct GroupFixture {
     tracker: GroupOffsetTracker,
     is_active_in_target: bool,
     has_source_members: bool,
+    /// The decision that the last comparison asked for.
+    decision: Option<Decision>,
 }
 
 impl GroupFixture {
@@ -31,6 +34,7 @@ impl GroupFixture {
             tracker: GroupOffsetTracker::default(),
             is_active_in_target,
             has_source_members: false,
+            decision: None,
         }
     }
 
@@ -88,10 +92,28 @@ impl GroupFixture {
             &mut self.mirror,
             vec![Record::Mirror(MirrorRecord::OffsetConflicts(MIRROR_NAME.to_owned(), comparison.conflicts))],
         );
+        let records =
+            rollback::save_source_offsets(&self.mirror.image, &groups, &target_groups, time_at(0).wall);
+        commit_records(&mut self.mirror, records);
+        self.decision = comparison.findings.iter().find_map(MirrorFinding::decision);
         (
             comparison.changes.first().map(|it| it.offsets[0].1.0),
             comparison.findings.iter().map(|it| it.verdict).max(),
         )
+    }
+
+    /// Lets the group follow the source at offset 3, and then read up to offset 20 in the target.
+    fn move_to_target(mut self) -> Self {
+        self.compare(Some(3), Some(3));
+        self.is_active_in_target = true;
+        self.compare(Some(3), Some(20));
+        self
+    }
+
+    fn decision_of_new_controller(&mut self) -> Option<Decision> {
+        self.tracker = GroupOffsetTracker::default();
+        assert_eq!(self.compare(Some(3), Some(20)).1, Some(FindingVerdict::Note));
+        self.decision
     }
 
     fn attach(&mut self, source_offset: i64, target_offset: i64) -> Option<i64> {
@@ -196,4 +218,51 @@ fn a_group_that_is_ahead_in_the_target_with_members_only_at_the_source_differs()
     fixture.promote();
     assert_eq!(fixture.compare(Some(3), Some(20)).1, Some(FindingVerdict::Differs));
     assert_eq!(fixture.attach(3, 20), Some(3));
+}
+
+#[test]
+fn a_new_controller_tells_a_migration_from_a_return_that_no_controller_saw() {
+    let mut fixture = GroupFixture::new(false).move_to_target();
+    assert_eq!(fixture.decision_of_new_controller(), None);
+    fixture.tracker = GroupOffsetTracker::default();
+    assert_eq!(fixture.compare(Some(9), Some(20)).1, Some(FindingVerdict::Differs));
+}
+
+#[test]
+fn a_trial_beside_members_at_the_source_needs_a_decision_under_a_new_controller() {
+    for level in [FORMAT_REDUNDANCY - 1, FORMAT_REDUNDANCY] {
+        let mut fixture = GroupFixture { has_source_members: true, ..GroupFixture::new(false) };
+        commit_records(&mut fixture.mirror, vec![Record::Feature { name: FORMAT_FEATURE.to_owned(), level }]);
+        let mut fixture = GroupFixture { has_source_members: false, ..fixture.move_to_target() };
+        assert_eq!(fixture.decision_of_new_controller(), Some(Decision::Offsets));
+        let conflicts = fixture.mirror.image.mirrors().offset_conflicts(MIRROR_NAME);
+        assert_eq!(conflicts.is_empty(), level < FORMAT_REDUNDANCY);
+    }
+}
+
+#[test]
+fn an_unobserved_move_needs_a_decision_until_the_group_commits_in_the_target() {
+    let mut fixture = GroupFixture::new(true);
+    for _ in 0..2 {
+        assert_eq!(fixture.decision_of_new_controller(), Some(Decision::Offsets));
+    }
+    fixture.compare(Some(3), Some(21));
+    assert_eq!(fixture.decision, None);
+}
+
+#[test]
+fn a_move_right_after_attach_needs_no_decision() {
+    let mut fixture = GroupFixture::new(true);
+    fixture.tracker.record_attach(GROUP);
+    fixture.compare(Some(3), Some(20));
+    assert_eq!(fixture.decision, None);
+}
+
+#[test]
+fn a_deletion_saves_no_offsets_of_a_group_that_was_last_seen_at_the_source() {
+    let fixture = GroupFixture { has_source_members: true, ..GroupFixture::new(false) }.move_to_target();
+    let (_, groups) = fixture.group_in_both_clusters(Some(3), Some(20));
+    let (image, id) = (&fixture.mirror.image, fixture.mirror.id(0).topic_id);
+    let image = image.replayed(&rollback::save_target_offsets(image, &[id], &groups, time_at(0).wall));
+    assert!(image.mirrors().history().target_offsets().next().unwrap().1.offsets.is_empty());
 }

@@ -6,7 +6,7 @@ use crate::following::commit_records;
 use crate::source::{CLUSTER, TOPIC};
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic};
 use highwater_core::ids::{Offset, PartitionIndex};
-use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_REDUNDANCY, Mirror, Record};
+use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_REDUNDANCY, Mirror, Record, SavedOffsetsState};
 use highwater_core::sorted::SortedMap;
 use highwater_mirror::copy::MirrorCopier;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
@@ -57,14 +57,20 @@ fn a_history_needs_level_8_and_can_be_forgotten() {
     }
 }
 
-/// Returns a new, empty copy of 30 records. A share group had reached `offset` in the deleted copy.
-fn rolled_back_at(offset: i64) -> MirrorFixture {
-    let mut fixture = caught_up_mirror(source_with_batches(1, 10));
+/// Returns the target's only group, a share group that has reached `offset` in the current copy.
+fn groups_at(fixture: &MirrorFixture, offset: i64) -> SortedMap<String, MirroredGroupStatus> {
     let id = fixture.id(0).topic_id;
     let offsets = SortedMap::from_iter([(PartitionIndex(0), (Offset(offset), String::new()))]);
     let topics = SortedMap::from_iter([(id, MirroredGroupTopic { is_active_locally: true, offsets })]);
     let group = MirroredGroupStatus { id: "workers".to_owned(), is_share: true, has_members: false, topics };
-    let groups = SortedMap::from_iter([(group.id.clone(), group)]);
+    SortedMap::from_iter([(group.id.clone(), group)])
+}
+
+/// Returns a new, empty copy of 30 records. A share group had reached `offset` in the deleted copy.
+fn rolled_back_at(offset: i64) -> MirrorFixture {
+    let mut fixture = caught_up_mirror(source_with_batches(1, 10));
+    let id = fixture.id(0).topic_id;
+    let groups = groups_at(&fixture, offset);
     let records = rollback::save_target_offsets(&fixture.image, &[id], &groups, time_at(0).wall);
     commit_records(&mut fixture, records);
     replace_mirror(&mut fixture, &mirror());
@@ -145,4 +151,24 @@ fn a_deletion_mentions_neither_an_empty_history_nor_commands_for_the_mirror() {
     assert!(plan::history_notes(&fixture.image, MIRROR_NAME).is_empty());
     let finding = MirrorFinding::new(FindingVerdict::Note, "It lags. Run `highwater mirror status old`.");
     assert_eq!(finding.after_deletion().to_string(), "It lags.");
+}
+
+#[test]
+fn a_commit_before_the_recorded_restore_needs_a_decision_unless_it_is_lower() {
+    for (offset, needs_decision) in [(10, false), (20, true), (30, true)] {
+        let mut fixture = rolled_back_at(20);
+        fixture.run(500);
+        let (reports, groups) = (&fixture.reports(), &groups_at(&fixture, offset));
+        let target = TargetOffsets { image: &fixture.image, mirror: MIRROR_NAME, reports, groups };
+        let restore = rollback::plan_restore(target, Some(&[])).remove(0);
+        let state = if let RestoreAction::Discard(state) = restore.action {
+            state
+        } else {
+            SavedOffsetsState::Restored
+        };
+        let image = fixture.image.replayed(restore.complete(&fixture.image, state).as_slice());
+        let findings =
+            saved_offsets::findings_for_groups(&image, MIRROR_NAME, FindingVerdict::Pending, groups);
+        assert_eq!(findings[0].decision().is_some(), needs_decision, "at offset {offset}");
+    }
 }

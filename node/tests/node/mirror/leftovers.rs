@@ -79,6 +79,23 @@ fn a_return_in_one_topic_ends_the_trial_in_all_stages() {
 }
 
 #[test]
+fn a_return_in_one_topic_needs_a_decision_in_a_quiet_one() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        new.mirror(old);
+        commit(new, 6);
+        commit_refunds(new, 6);
+        new.run_ok("mirror create old --exclude-groups other --wait");
+        new.run_ok("mirror promote old --dry-run");
+        commit_refunds(old, 3);
+        new.assert_output("mirror promote old orders", 1, "--accept offsets");
+        new.run_ok("mirror attach old billing --execute");
+        new.run_ok("mirror promote old");
+        assert_eq!(committed(new), 2);
+    });
+}
+
+#[test]
 fn a_return_after_a_restore_needs_a_decision() {
     with_pair(start_broker, |old, new| {
         roll_back_trial(old, new);

@@ -5,12 +5,17 @@
 //! active on that topic in the target. From then on the mirror only checks whether the group's offsets in the
 //! target may be wrong. The active controller calls `TargetOffsets::compare` periodically.
 
+mod activity;
+
+pub use activity::GroupOffsetTracker;
+
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
 use crate::promotion::is_earlier_stage;
 use crate::rollback::{conflict_from_history, is_idle_since_stage, is_restored, returned_groups};
 use crate::status::{CopyState, MirrorStop, PartitionReports};
+use activity::{GroupActivity, SourcePresence, TargetOffsetChange};
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic, REMOVED_OFFSET};
 use highwater_core::guard;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
@@ -71,180 +76,6 @@ impl SourceGroup {
 /// The committed offset and commit metadata of one group in each partition of a topic.
 pub(crate) type PartitionOffsets = SortedMap<PartitionIndex, (Offset, String)>;
 
-/// Remembers the offsets of each group and topic at the last comparison, to detect in which cluster a group
-/// commits.
-#[derive(Debug, Default)]
-pub struct GroupOffsetTracker(SortedMap<String, SortedMap<TopicId, TrackedOffsets>>);
-
-/// The offsets of one group in one topic, in source and target, as of the last comparison.
-#[derive(Debug)]
-struct TrackedOffsets {
-    source: PartitionOffsets,
-    /// The group's offsets in the target at the last comparison. `None` if the group was not active there, so
-    /// that its offsets were being copied from the source.
-    target: Option<PartitionOffsets>,
-    /// The number of comparisons that found a new commit of the group at the source, although the topic was
-    /// already writable in the target and the group had no members at the source. Reset when the group has
-    /// members there.
-    late_commits: u8,
-    had_source_members: bool,
-    presence: SourcePresence,
-}
-
-/// Whether a group with its own offsets in the target was last seen running at the source.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum SourcePresence {
-    #[default]
-    None,
-    /// It has members only at the source, and had none there at the last comparison.
-    Rejoined,
-    /// It has had members only at the source, and has not worked in the target since.
-    LastSeen,
-}
-
-/// How one group's offsets in one topic have changed, in source and target, since the mirror last compared
-/// them.
-#[derive(Clone, Copy, Debug, Default)]
-struct GroupActivity {
-    has_committed_at_source: bool,
-    /// Whether the group has committed at the source more than once without members there, as Flink does, since
-    /// the topic became writable in the target. One commit is not enough, because it may be the last commit of
-    /// a member that left.
-    is_committing_without_members: bool,
-    target_change: TargetOffsetChange,
-    presence: SourcePresence,
-}
-
-/// How a group's offsets in the target have changed since the last comparison.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum TargetOffsetChange {
-    #[default]
-    Unchanged,
-    /// The group was not active in the target at the last comparison, so its offsets were being copied from the
-    /// source. If it is active in the target now, it has only just become so.
-    Detached,
-    Advanced,
-    /// At least one of the group's offsets in the target has decreased, which indicates an offset reset.
-    Rewound,
-}
-
-impl GroupOffsetTracker {
-    /// Drops the tracked offsets of each group for which `exists` returns `false`.
-    pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
-        self.0.retain(|id, _| exists(id));
-    }
-
-    /// Stores a group's current source and target offsets in one topic, and returns how they changed since the
-    /// last comparison. The first call for a group and topic reports no change.
-    fn observe(&mut self, pair: &GroupTopicOffsets<'_>, has_target_members: bool) -> GroupActivity {
-        let by_topic = self.0.entry(pair.group.id.clone()).or_default();
-        let target = pair.target.is_active_locally.then(|| pair.target.offsets.clone());
-        let is_idle_in_copy = target.is_some() && !has_target_members && !pair.is_writable();
-        let Some(before) = by_topic.get_mut(&pair.topic_id) else {
-            let had_source_members = pair.group.has_members;
-            let presence = if is_idle_in_copy && had_source_members {
-                SourcePresence::LastSeen
-            } else {
-                SourcePresence::None
-            };
-            by_topic.insert(
-                pair.topic_id,
-                TrackedOffsets {
-                    source: pair.committed.clone(),
-                    target,
-                    late_commits: 0,
-                    had_source_members,
-                    presence,
-                },
-            );
-            return GroupActivity::default();
-        };
-        let has_committed_at_source = pair.committed.iter().any(|(partition, current)| {
-            before
-                .source
-                .get(partition)
-                .is_none_or(|previous| pair.group.is_new_commit(previous.0, current.0))
-        });
-        let current = &pair.target.offsets;
-        let target_change = match &before.target {
-            None => TargetOffsetChange::Detached,
-            Some(previous) if previous == current => TargetOffsetChange::Unchanged,
-            Some(previous)
-                if previous.iter().any(|(partition, previous)| {
-                    current.get(partition).is_some_and(|current| current.0 < previous.0)
-                }) =>
-            {
-                TargetOffsetChange::Rewound
-            }
-            Some(_) => TargetOffsetChange::Advanced,
-        };
-        // An offset that expires at the source, or is briefly hidden, must not count as a commit, so old
-        // entries are kept.
-        before.source.extend(pair.committed.clone());
-        before.target = target;
-        before.observe_members(pair.group.has_members, is_idle_in_copy, target_change);
-        if pair.group.has_members {
-            before.late_commits = 0;
-        } else if has_committed_at_source && pair.is_writable() {
-            before.late_commits = before.late_commits.saturating_add(1);
-        }
-        GroupActivity {
-            has_committed_at_source,
-            is_committing_without_members: before.late_commits > 1 && !pair.committed.is_empty(),
-            target_change,
-            presence: before.presence,
-        }
-    }
-}
-
-impl TrackedOffsets {
-    fn observe_members(
-        &mut self,
-        has_source_members: bool,
-        is_idle_in_copy: bool,
-        change: TargetOffsetChange,
-    ) {
-        let is_remembered = self.presence != SourcePresence::None && change == TargetOffsetChange::Unchanged;
-        self.presence = if is_idle_in_copy && has_source_members && !self.had_source_members {
-            SourcePresence::Rejoined
-        } else if is_idle_in_copy && (has_source_members || is_remembered) {
-            SourcePresence::LastSeen
-        } else {
-            SourcePresence::None
-        };
-        self.had_source_members = has_source_members;
-    }
-}
-
-impl GroupActivity {
-    /// Returns the reason why a group may skip records when its offsets in the target are ahead of the
-    /// source's, or `None` if there is no such risk. `before` is the reason from the previous comparison, and
-    /// `self` is the group's activity since then.
-    ///
-    /// `Returned` (the group went back to the source) and `Truncated` (records that it had read were dropped)
-    /// end only with an offset reset in the target. Newer commits in the target do not end them, because
-    /// another test of the consumer there is indistinguishable from a real migration.
-    fn next_conflict(
-        self,
-        before: Option<OffsetConflict>,
-        has_target_members: bool,
-    ) -> Option<OffsetConflict> {
-        match (before, self.target_change) {
-            (_, TargetOffsetChange::Rewound) if !self.has_committed_at_source => None,
-            (Some(OffsetConflict::Returned | OffsetConflict::Truncated), _) => before,
-            (_, TargetOffsetChange::Unchanged) if self.presence == SourcePresence::Rejoined => {
-                Some(OffsetConflict::Returned)
-            }
-            (_, TargetOffsetChange::Advanced) if !self.has_committed_at_source => None,
-            _ if !self.has_committed_at_source => before,
-            // The group moved to the target right after its last commit at the source.
-            (_, TargetOffsetChange::Detached) if has_target_members => None,
-            (_, TargetOffsetChange::Unchanged) if !has_target_members => Some(OffsetConflict::Returned),
-            _ => Some(OffsetConflict::BothSides),
-        }
-    }
-}
-
 /// The result of comparing the groups' offsets in source and target.
 #[derive(Debug, Default)]
 pub struct OffsetComparison {
@@ -282,18 +113,18 @@ pub struct TargetOffsets<'a> {
 }
 
 /// The offsets of one group in one topic, in both the source and the target.
-struct GroupTopicOffsets<'a> {
-    group: &'a SourceGroup,
-    topic_id: TopicId,
+pub(crate) struct GroupTopicOffsets<'a> {
+    pub(crate) group: &'a SourceGroup,
+    pub(crate) topic_id: TopicId,
     topic_name: &'a str,
     /// `None` for a topic that a deleted mirror has promoted.
     mirror_topic: Option<&'a MirrorTopic>,
     /// The offsets as the group committed them at the source.
-    committed: PartitionOffsets,
+    pub(crate) committed: PartitionOffsets,
     /// The group's offsets at the source, each clamped to the end of the records that the mirror has copied. An
     /// offset stays unchanged if that end is unknown.
     source: PartitionOffsets,
-    target: &'a MirroredGroupTopic,
+    pub(crate) target: &'a MirroredGroupTopic,
 }
 
 const FOLLOWING_WITHOUT_OFFSETS: &MirroredGroupTopic =
@@ -313,9 +144,11 @@ impl<'a> TargetOffsets<'a> {
         let returned = returned_groups(self.image, self.mirror, groups);
         for group in groups {
             let pairs = self.topic_offsets(group);
-            comparison.conflicts.retain(|(id, topic), _| {
+            // The tracker decides again about the conflicts that only persist a `SourcePresence`.
+            comparison.conflicts.retain(|(id, topic), conflict| {
                 *id != group.id
-                    || pairs.iter().any(|it| it.target.is_active_locally && it.topic_name == topic)
+                    || (SourcePresence::from_conflict(*conflict).is_none()
+                        && pairs.iter().any(|it| it.target.is_active_locally && it.topic_name == topic))
             });
             if self.groups.get(&group.id).is_some_and(|target_group| target_group.is_share != group.is_share)
                 && !group.offsets.is_empty()
@@ -332,9 +165,7 @@ impl<'a> TargetOffsets<'a> {
                 continue;
             }
             let mut changed = Vec::new();
-            for pair in &pairs {
-                let activity =
-                    tracker.observe(pair, self.groups.get(&group.id).is_some_and(|it| it.has_members));
+            for (pair, activity) in pairs.iter().zip(tracker.observe(*self, &group.id, &pairs)) {
                 if pair.target.is_active_locally {
                     if let Some(conflict) = conflict_from_history(*self, group, pair.topic_id, &returned) {
                         comparison
@@ -550,22 +381,18 @@ impl<'a> TargetOffsets<'a> {
         let has_members = self.groups.get(&group.id).is_some_and(|target_group| target_group.has_members);
         let ahead = pair.first_partition_ahead();
         let conflict = ahead.and(activity.next_conflict(comparison.conflicts.remove(&key), has_members));
-        comparison.conflicts.extend(conflict.map(|conflict| (key, conflict)));
+        let presence =
+            if self.image.supports_redundancy() { ahead.and(activity.presence.to_conflict()) } else { None };
+        comparison.conflicts.extend(conflict.or(presence).map(|conflict| (key, conflict)));
         if pair.source.is_empty() && conflict.is_none() {
             return;
         }
         comparison.moved_groups.insert(group.id.clone());
         let is_active = has_members
             || matches!(activity.target_change, TargetOffsetChange::Advanced | TargetOffsetChange::Rewound);
-        let risk = match conflict {
-            Some(OffsetConflict::BothSides) => Some("has worked in both clusters"),
-            Some(OffsetConflict::Returned) => Some("has worked here, and then at the source again"),
-            Some(OffsetConflict::Truncated) => Some("has read records here that were dropped since"),
-            None if group.has_members && !is_active => {
-                Some("has worked here, and has members only at the source")
-            }
-            None => None,
-        };
+        let risk = conflict.map(describe_conflict).or_else(|| {
+            (group.has_members && !is_active).then_some("has worked here, and has members only at the source")
+        });
         let remedy = self.remedy_text(pair);
         let finding = if let Some((partition, risk)) = ahead.zip(risk) {
             pair.finding(
@@ -719,9 +546,27 @@ impl<'a> TargetOffsets<'a> {
     }
 }
 
+/// Returns what a group with this conflict has done, as the predicate of a sentence.
+const fn describe_conflict(conflict: OffsetConflict) -> &'static str {
+    match conflict {
+        OffsetConflict::BothSides | OffsetConflict::Unobserved => "has worked in both clusters",
+        OffsetConflict::Returned | OffsetConflict::LastSeenAtSource => {
+            "has worked here, and then at the source again"
+        }
+        OffsetConflict::Truncated => "has read records here that were dropped since",
+    }
+}
+
 impl GroupTopicOffsets<'_> {
     fn is_writable(&self) -> bool {
         self.mirror_topic.is_none_or(|topic| topic.phase.is_writable())
+    }
+
+    /// Whether the group has committed at the source since it had the offsets `previous` there.
+    pub(crate) fn has_source_commit_since(&self, previous: &PartitionOffsets) -> bool {
+        self.committed.iter().any(|(partition, current)| {
+            previous.get(partition).is_none_or(|previous| self.group.is_new_commit(previous.0, current.0))
+        })
     }
 
     /// Returns the commits that make the group's target offsets equal to its source offsets, as (partition,
