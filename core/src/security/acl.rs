@@ -306,7 +306,7 @@ fn parse_network(host: &str) -> Option<(u128, u32)> {
 
 impl Acl {
     /// Whether this rule applies to every principal, host and operation to which `other` applies. Ignores the resources.
-    pub(crate) fn includes(&self, other: &Self) -> bool {
+    pub fn includes(&self, other: &Self) -> bool {
         (self.principal == other.principal || self.principal == "User:*")
             && (self.host == other.host || self.host == WILDCARD)
             && self.covers_operation(other.operation)

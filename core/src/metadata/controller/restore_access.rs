@@ -108,7 +108,16 @@ impl AccessPlan {
         let grants = existing.iter().filter(|acl| acl.permission == Permission::Allow);
         let wider =
             Vec::from_iter(grants.filter(|grant| !is_implied(grant, rules) && !is_denied(grant)).cloned());
-        if !wider.is_empty() {
+        if wider.is_empty() {
+            return;
+        }
+        if original.name == name {
+            self.weaknesses.push(format!(
+                "The name {name} now has grants that the backed-up topic did not have, and they would apply to the restored records: {}. \
+                 If that is unwanted, choose another name with --as, deny that access, or run `highwater acl remove`.",
+                format_acls(&wider)
+            ));
+        } else {
             self.weaknesses.push(format!(
                 "These ACLs apply to {name}, but not to the original {}: {}. Choose another name with --as, deny that access, or run `highwater acl remove`.",
                 original.name,

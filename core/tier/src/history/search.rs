@@ -5,9 +5,11 @@ use crate::backup::{self, BackupError, BackupName, MetadataBackup};
 use crate::parallel;
 use crate::restore::{LEADER_EPOCH_LEAP, READ_ATTEMPTS};
 use crate::store::{Store, StoreError, StoreErrorKind};
-use highwater_core::ids::{LeaderEpoch, TopicId};
+use highwater_core::ids::{LeaderEpoch, Offset, TopicId};
+use highwater_core::metadata::restoration::OriginalTopic;
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::replica::PROMOTED_EPOCH_MIN;
+use highwater_core::security::Resource;
 use highwater_core::sorted::SortedMap;
 
 /// The readable backup that was selected for a restore.
@@ -136,12 +138,20 @@ pub(crate) async fn find_topics(
     Ok(topics.collect())
 }
 
-/// What running consumers may remember of the topics that have had a name.
+/// A topic that has had a given name, as of its last backup.
+pub(crate) struct Namesake {
+    pub(crate) backup: BackupName,
+    pub(crate) topic: OriginalTopic,
+    /// The end offset of each partition's uploaded records.
+    pub(crate) ends: Vec<Offset>,
+}
+
+/// The history of a topic name. Consumers' positions and ACLs belong to the name, and outlive its topics.
 pub(crate) struct NameUsage {
-    /// The highest leader epoch of these topics, or 0 if there are none.
+    /// The highest leader epoch of the name's topics, or 0 if there are none.
     pub(crate) highest_epoch: LeaderEpoch,
-    /// The topic that had the name last.
-    pub(crate) last_topic: Option<TopicId>,
+    /// The topics, oldest first.
+    pub(crate) topics: Vec<Namesake>,
 }
 
 /// Summarises the topics that have had `name` in `backups`.
@@ -151,13 +161,20 @@ pub(crate) async fn find_name_usage(
     name: &str,
 ) -> Result<NameUsage, StoreError> {
     let mut highest = LeaderEpoch(0);
-    let topics = find_topics(store, backups, name).await?;
-    for summary in &topics {
+    let mut topics = Vec::new();
+    for summary in find_topics(store, backups, name).await? {
         let Ok(saved) = load_backup(store, summary.backup).await? else { continue };
         let Some(topic) = saved.image.topic(name) else { continue };
         highest = topic.partitions.values().map(|state| state.leader_epoch).fold(highest, Ord::max);
+        let acls = saved.image.security().acls.for_resource(Resource::topic(name)).cloned().collect();
+        let end = |partition| saved.image.pointer(partition).map_or(Offset::ZERO, |pointer| pointer.end);
+        topics.push(Namesake {
+            backup: summary.backup,
+            topic: OriginalTopic { id: topic.id, name: name.to_owned(), acls, is_foreign: false },
+            ends: partitions_of(topic).map(end).collect(),
+        });
     }
-    Ok(NameUsage { highest_epoch: highest, last_topic: topics.last().and_then(|summary| summary.topic_id) })
+    Ok(NameUsage { highest_epoch: highest, topics })
 }
 
 /// Loads a backup, with retries. The inner error describes why the backup is damaged or missing. A store

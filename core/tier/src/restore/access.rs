@@ -11,7 +11,7 @@ use highwater_core::security::scram::Hash;
 use highwater_core::security::{Acl, Operation, Permission, Resource};
 use highwater_core::sorted::SortedSet;
 
-/// The number of preceding backups that [`find_earlier_denials`] reads before it starts to skip some.
+/// The number of preceding backups that [`find_earlier_acls`] reads before it starts to skip some.
 const CONSECUTIVE_BACKUPS: usize = 8;
 
 /// The operator's decision on the denials that a deleted topic once had, and that were removed since.
@@ -40,7 +40,9 @@ pub struct AclChanges {
     pub revoked_users: Vec<String>,
     /// The users of a restored cluster whose passwords a branch's newest backup has removed or changed.
     pub outdated_users: Vec<String>,
-    /// All ACLs of a deleted topic in its last backup.
+    /// The grants of a topic's original that allow access which was revoked under the restored name.
+    pub returning_grants: Vec<Acl>,
+    /// All ACLs of a topic's original in its last backup.
     pub(super) at_deletion: Vec<Acl>,
 }
 
@@ -140,10 +142,10 @@ pub(super) fn users_with_revoked_credentials(saved: &MetadataImage, later: &Meta
     users.into_iter().collect()
 }
 
-/// Returns the denials that `topic` had before `backup`, and lacks in it. A teardown often removes them first.
+/// Returns the ACLs that `topic` had before `backup`, and lacks in it. A teardown often removes them first.
 ///
 /// The search goes back to the topic's creation at doubling distances, so it reads 16 of a day's 1,440 backups.
-pub(super) async fn find_earlier_denials(
+pub(super) async fn find_earlier_acls(
     store: &dyn Store,
     history: &History,
     backup: BackupName,
@@ -151,7 +153,7 @@ pub(super) async fn find_earlier_denials(
 ) -> Result<Vec<Acl>, StoreError> {
     let mut earlier = history.branch_of(backup).map(|branch| branch.backups.clone()).unwrap_or_default();
     earlier.retain(|name| *name < backup);
-    let mut denials = SortedSet::new();
+    let mut removed = SortedSet::new();
     for distance in 1..=earlier.len() {
         if distance > CONSECUTIVE_BACKUPS && !distance.is_power_of_two() && distance < earlier.len() {
             continue;
@@ -161,11 +163,9 @@ pub(super) async fn find_earlier_denials(
             break;
         }
         let acls = saved.image.security().acls.for_resource(Resource::topic(&topic.name));
-        denials.extend(
-            acls.filter(|acl| acl.permission == Permission::Deny && !topic.acls.contains(acl)).cloned(),
-        );
+        removed.extend(acls.filter(|acl| !topic.acls.contains(acl)).cloned());
     }
-    Ok(denials.into_iter().collect())
+    Ok(removed.into_iter().collect())
 }
 
 /// Returns the ACLs of `topic` in the last backup that has it, which is `backup` or a later one.
@@ -216,4 +216,16 @@ pub(super) fn may_change_access(denial: &Acl, current: &[Acl], default_access: D
             || matches!(denial.operation, All | Describe | DescribeConfigs);
         shares_user && shares_operation
     })
+}
+
+/// Returns the `inherited` grants that would bring back access which a name's `former` ACLs allowed, and its `current`
+/// ones do not.
+pub(super) fn returning_grants(inherited: &[Acl], former: &[Acl], current: &[Acl]) -> Vec<Acl> {
+    // A current grant already allows the access, and a current denial still prevents it.
+    let widens_access =
+        |acl: &&Acl| acl.permission == Permission::Allow && !current.iter().any(|rule| rule.includes(acl));
+    let was_revoked = |grant: &&Acl| {
+        former.iter().filter(widens_access).any(|revoked| revoked.includes(grant) || grant.includes(revoked))
+    };
+    inherited.iter().filter(widens_access).filter(was_revoked).cloned().collect()
 }

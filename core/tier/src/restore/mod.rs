@@ -27,6 +27,7 @@ mod access;
 pub mod command;
 mod coordinators;
 mod copy;
+mod expired_records;
 mod later_uploads;
 mod partition;
 mod point_in_time;
@@ -38,6 +39,7 @@ mod torn;
 
 pub use access::{AclChanges, RemovedDenials};
 pub use copy::CopyParams;
+pub use expired_records::ExpiredRecords;
 pub use highwater_core::coordinator::group::LoweredOffset;
 pub use later_uploads::LaterUpload;
 pub use point_in_time::cut::ChunkExcerpt;
@@ -54,6 +56,7 @@ use crate::store::{Store, StoreError};
 use bytes::Bytes;
 use highwater_core::config::{ConfigMap, split_list};
 use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
+use highwater_core::coordinator::schemas::Compatibility;
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::restoration::{
     OriginalTopic, PRODUCER_ID_JUMP, RestorePayload, RestoredPartition, RestoredTopic, is_restorable,
@@ -226,6 +229,8 @@ pub struct RestorePlan {
     pub uncopied: Vec<command::PartitionRange>,
     /// The records that a restore without a time omits, because they were uploaded after the backup.
     pub later_uploads: Vec<LaterUpload>,
+    /// The backups that still have records which were deleted after an earlier restore.
+    pub expired_records: Vec<ExpiredRecords>,
     /// The ACLs that may or may not have applied to the restored records.
     pub acl_changes: AclChanges,
     /// The subjects of a restored topic's original that the backup has only as deleted ones.
@@ -234,6 +239,8 @@ pub struct RestorePlan {
     pub subjects: Vec<String>,
     /// For each of a restored topic's own subjects, the latest live version in the backup, if it has one.
     pub latest_versions: SortedMap<String, Option<i32>>,
+    /// For each of a restored topic's own live subjects, its compatibility level in the backup, unless it inherits one.
+    pub subject_levels: SortedMap<String, Option<Compatibility>>,
     /// The ids of permanently deleted schemas that a restored topic's records use, and that the backup no longer has.
     pub missing_schemas: Vec<i32>,
     /// Whether no new range of schema ids is left, so that the restored registry may assign lost ids again.

@@ -42,6 +42,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             "the topic's schemas cannot be added to this cluster's registry:{}\n  \
              if a version is taken, choose other subjects with --as NEW, or remove a subject of an earlier attempt with \
              `highwater schema delete SUBJECT --permanent`\n  \
+             delete a subject only if no other topic uses its schema ids, or that topic's records can no longer be decoded\n  \
              if an id is taken, restore into a cluster whose registry does not use it\n  \
              --skip-schemas restores only the records; those with a taken id then need the original's registry",
             indented(conflicts.iter())
@@ -51,10 +52,16 @@ pub(super) fn describe(error: RestoreError) -> CliError {
              upgrade the nodes, or create the ACLs for the new name and add --allow-weaker-settings",
         ),
         UndecidedDenials(denials) => refusal(format!(
-            "the topic once had these denials, which were removed and would change who has access:{}\n  \
+            "the topic or its name once had these denials, which were removed and would change who has access:{}\n  \
              if they were removed only to tear the topic down, add --restore-removed-denials\n  \
              if they were lifted on purpose, add --skip-removed-denials",
             indented(denials.iter())
+        )),
+        RevokedGrants { name, grants } => refusal(format!(
+            "the topic would receive these grants of the copy, although they were removed from {name}:{}\n  \
+             if they were revoked on purpose, remove them from the copy too, with `highwater acl remove`\n  \
+             to grant them again, add --allow-weaker-settings",
+            indented(grants.iter())
         )),
         DamagedObjects(damage) => refusal(format!(
             "{} damaged or missing:{}\n  \
@@ -141,7 +148,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             datetime::format(restored_at)
         )),
         ConsumersRunning { name, groups } => refusal(format!(
-            "these groups may have read other records under the name {name}, and could skip restored records: {}\n  \
+            "these groups may have read records of {name} that this restore lacks, and could skip restored or new records: {}\n  \
              stop their consumers until the restore is done; a killed one counts until its session.timeout.ms ends\n  \
              {USE_NEW_NAME}",
             format_name_list(&groups)

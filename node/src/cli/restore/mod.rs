@@ -217,11 +217,13 @@ async fn finish(
     match outcome {
         RestoreOutcome::Restored(restore) => {
             let CommittedRestore { selection, plan, mut notes, copied_to } = *restore;
+            notes.extend(omissions::note_on_expiring_records(&selection, &plan));
             notes.extend(match copied_to {
                 Some(url) => Some(note_on_copy(source, &url)),
                 None => position::note_on_branches(&selection, &plan),
             });
             notes.extend(omissions::notes_on_latest_versions(client, &plan).await);
+            notes.extend(omissions::notes_on_levels(client, &plan).await);
             if let Some(name) = args.new_name.as_ref().or(args.topic.as_ref()) {
                 notes.push(format!(
                     "The offsets of groups do not come back with a topic. New consumers of {name} start where their \

@@ -1,13 +1,17 @@
 //! Reports the records, subjects and ACLs that an operator may expect of a restore, and how to get them.
 
 use highwater_command_support::waiting::format_name_list;
+use highwater_core::coordinator::schemas::Compatibility;
 use highwater_core::security::Acl;
+use highwater_core::time::Timestamp;
 use highwater_input::datetime;
 use highwater_operations::client::Client;
 use highwater_registry_client::{Deleted, Registry};
 use highwater_tier::restore::command::{PartitionRange, Selection, TopicPresence};
 use highwater_tier::restore::{AclChanges, RestorePlan};
 use serde::Serialize;
+
+const KEEP_RECORDS: &str = "--set retention.ms=-1 --set retention.bytes=-1";
 
 /// The records that were uploaded after the restored backup.
 #[derive(Serialize)]
@@ -29,11 +33,6 @@ impl LaterUploads {
     /// Returns `None` if `plan` omits no upload.
     pub(super) fn new(selection: &Selection, plan: &RestorePlan) -> Option<Self> {
         let at = plan.later_uploads.iter().map(|upload| upload.included_at).max()?;
-        let mut flags = vec![format!("--at {}", datetime::format(at))];
-        if !selection.other_branches.is_empty() {
-            flags.push(format!("--branch {}", selection.branch));
-        }
-        flags.extend(selection.topic_id.map(|id| format!("--topic-id {id}")));
         let mut partitions = Vec::from_iter(plan.later_uploads.iter().map(|upload| LaterUploadRow {
             topic: upload.topic.clone(),
             partition: upload.partition.0,
@@ -42,7 +41,7 @@ impl LaterUploads {
         }));
         // The text shows only the first rows.
         partitions.sort_by_key(|row| highwater_core::metadata::is_internal(&row.topic));
-        Some(Self { flags: flags.join(" "), partitions })
+        Some(Self { flags: format_flags(selection, at), partitions })
     }
 
     /// Describes the records and the flags, as the text of a warning.
@@ -58,7 +57,35 @@ impl LaterUploads {
     }
 }
 
-/// Returns the warnings on later uploads, deleted subjects and changed ACLs.
+/// Returns the flags that select the time `at` for the branch and topic of `selection`.
+fn format_flags(selection: &Selection, at: Timestamp) -> String {
+    let mut flags = vec![format!("--at {}", datetime::format(at))];
+    if !selection.other_branches.is_empty() {
+        flags.push(format!("--branch {}", selection.branch));
+    }
+    flags.extend(selection.topic_id.map(|id| format!("--topic-id {id}")));
+    flags.join(" ")
+}
+
+/// Returns what a further attempt needs after a completed restore.
+const fn retry_requirement(selection: &Selection) -> &'static str {
+    if selection.topic_id.is_some() { "a free name (--as NEW)" } else { "nodes with empty data directories" }
+}
+
+/// Names the flags that bring back the restored records which retention is about to delete.
+pub(super) fn note_on_expiring_records(selection: &Selection, plan: &RestorePlan) -> Option<String> {
+    let payload = &plan.restoration;
+    let at = selection.point.as_ref().map_or(selection.selected.backup.name.time, |point| point.at);
+    payload.topics.iter().any(|topic| payload.conditions.has_expired_records(topic)).then(|| {
+        format!(
+            "Later backups will lack the expired records, so a restore that keeps them needs `{} {KEEP_RECORDS}`, and {}.",
+            format_flags(selection, at),
+            retry_requirement(selection)
+        )
+    })
+}
+
+/// Returns the warnings on expired records, later uploads, deleted subjects and changed ACLs.
 pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> Vec<String> {
     let mut notes = notes_on_acls(&plan.acl_changes, selection.presence);
     notes.extend(notes_on_users(&plan.acl_changes));
@@ -71,12 +98,16 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
             format_name_list(&plan.deleted_subjects)
         ));
     }
+    let requirement = retry_requirement(selection);
+    for expired in &plan.expired_records {
+        notes.push(format!(
+            "Warning: an earlier backup has records of these topics that have since expired or were trimmed: {}. A restore \
+             with `{} {KEEP_RECORDS}` includes them, but no later writes. It needs {requirement}.",
+            format_name_list(&expired.topics),
+            format_flags(selection, expired.backup.time)
+        ));
+    }
     if let Some(later) = LaterUploads::new(selection, plan) {
-        let requirement = if selection.topic_id.is_some() {
-            "a free name (--as NEW)"
-        } else {
-            "nodes with empty data directories"
-        };
         notes.push(format!("Warning: {} It needs {requirement}.", later.describe()));
     }
     notes
@@ -154,6 +185,33 @@ fn note_on_versions(subject: &str, saved: Option<i32>, live: &[i32]) -> Option<S
     ))
 }
 
+/// Names the restored topic's subjects that already existed, and keep another compatibility level than the backup's.
+pub(super) async fn notes_on_levels(client: &Client, plan: &RestorePlan) -> Vec<String> {
+    let registry = Registry::of_cluster(client.clone());
+    let mut notes = Vec::new();
+    for (subject, &saved) in plan.subject_levels.iter() {
+        let config = match registry.config(subject).await {
+            Ok(config) => config,
+            Err(error) => {
+                notes.push(format!(
+                    "Warning: the compatibility level of {subject} could not be checked: {error}"
+                ));
+                continue;
+            }
+        };
+        let current = config.as_ref().and_then(|config| config.get("compatibilityLevel")?.as_str());
+        let [current, saved] =
+            [current, saved.map(Compatibility::name)].map(|name| name.unwrap_or("inherited"));
+        if current != saved {
+            notes.push(format!(
+                "Warning: the compatibility level of {subject} stays {current}, but is {saved} in the backup. \
+                 `highwater schema level {subject} --set LEVEL` changes it."
+            ));
+        }
+    }
+    notes
+}
+
 fn notes_on_users(changes: &AclChanges) -> Vec<String> {
     let groups = [
         (
@@ -192,6 +250,11 @@ fn notes_on_acls(changes: &AclChanges, presence: TopicPresence) -> Vec<String> {
         ),
         (&changes.earlier_denials, earlier),
         (
+            &changes.returning_grants,
+            "Warning: these grants of the original had been removed from the restored name; `highwater acl remove` \
+             revokes them there again",
+        ),
+        (
             &changes.missing_denials,
             "Warning: the restore lacks these denials of a branch's newest backup; `highwater acl deny` adds them",
         ),
@@ -217,8 +280,7 @@ pub(super) fn notes_on_dry_run(plan: &RestorePlan) -> Vec<String> {
     let mut notes = Vec::new();
     if !expiring.is_empty() {
         notes.push(format!(
-            "Warning: these topics have records beyond their retention: {}. To keep them, restore with \
-             --set retention.ms=-1 --set retention.bytes=-1.",
+            "Warning: these topics have records beyond their retention: {}. To keep them, restore with {KEEP_RECORDS}.",
             format_name_list(&expiring)
         ));
     }

@@ -409,7 +409,7 @@ fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
     if !plan.newly_tiered.is_empty() {
         notes.push(format!(
             "These topics come back with remote.storage.enable=true, and their records stay in the store (--download copies them \
-             to the disks instead): {}.",
+             to the disks instead): {}. Use --download for a topic that you will later compact or stop tiering.",
             format_name_list(&plan.newly_tiered)
         ));
     }

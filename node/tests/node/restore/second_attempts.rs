@@ -183,7 +183,7 @@ async fn consumers_of_an_earlier_attempt_block_only_a_different_log() {
     let client = Client::connect(broker.address()).await;
     assign_copy(&client).await;
     fixture.run_ok(&bootstrap, "topic delete copy");
-    fixture.assert_fails(&bootstrap, COPY, "could skip restored records: billing");
+    fixture.assert_fails(&bootstrap, COPY, "could skip restored or new records: billing");
     fixture.run_ok(&bootstrap, "restore URL --topic copy");
 }
 
@@ -220,4 +220,90 @@ async fn subscribers_block_the_same_topic_of_another_branch() {
     fixture.assert_fails(&bootstrap, "restore URL --topic orders --branch 0", "records: named, pattern");
     fixture.run_ok(&bootstrap, "restore URL --topic orders --branch 1");
     assert_line(&fixture.run_ok(&bootstrap, "group describe idle"), &["committed nothing"]);
+}
+
+#[tokio::test]
+async fn consumers_block_a_shorter_log_of_their_topic() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    let produce = "produce copy --file ten.txt";
+    fixture.run_all(&bootstrap, &["topic create copy --partitions 1", produce, "backup now"]);
+    let report: serde_json::Value =
+        serde_json::from_str(&fixture.run_ok("", "restore URL --dry-run --json")).unwrap();
+    let times = [format!("--at @{}", report["backup_timestamp"]), at_now()];
+    let client = Client::connect(broker.address()).await;
+    assign_copy(&client).await;
+    fixture.run_all(&bootstrap, &[produce, "topic delete copy"]);
+    for at in times {
+        fixture.assert_fails(&bootstrap, &format!("restore URL --topic copy {at}"), "records: billing");
+    }
+    fixture.run_ok(&bootstrap, &format!("restore URL --topic copy {}", at_now()));
+}
+
+#[test]
+fn a_copy_returns_to_its_name_with_the_acl_changes_made_there() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, &["acl allow -u bob -o write -t orders", "acl allow -u * -o read -t orders"]);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.run_all(&bootstrap, &[COPY, "topic delete copy", "acl remove -t copy"]);
+    assert_line(&fixture.run_ok(&bootstrap, COPY), &["removed from the restored name", "User:bob"]);
+
+    fixture.run_all(&bootstrap, &["acl remove -u bob -t orders", "acl deny -u eve -o read -t orders"]);
+    fixture.run_all(&bootstrap, &["topic delete orders", "acl remove -u eve -t orders"]);
+    let id = fixture.run_ok(&bootstrap, "topic describe copy --json");
+    let id = &serde_json::from_str::<serde_json::Value>(&id).unwrap()["topics"][0]["id"];
+    let restore = format!("restore URL --topic copy --as orders --topic-id {}", id.as_str().unwrap());
+    fixture.assert_fails(&bootstrap, &restore, "User:bob");
+    fixture.run_ok(&bootstrap, "acl remove -u bob -t copy");
+    fixture.assert_fails(&bootstrap, &restore, "User:eve");
+    fixture.run_ok(&bootstrap, &format!("{restore} --restore-removed-denials"));
+    let acls = fixture.run_ok(&bootstrap, "acl list");
+    assert_line(&acls, &["User:eve", "orders"]);
+    assert!(!acls.contains("User:bob"), "{acls}");
+}
+
+#[test]
+fn a_second_attempt_accounts_for_changes_during_the_first() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(
+        &bootstrap,
+        &["acl allow -u * -o read -t orders", "schema register orders-value order.avsc"],
+    );
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    let restore = format!("restore URL --topic orders {}", at_now());
+    fixture.run_all(&bootstrap, &["topic delete orders", &restore, "schema level orders-value --set NONE"]);
+    fixture
+        .run_all(&bootstrap, &["acl deny -u eve -o read -t orders", "acl allow -u app -o write -t orders"]);
+    fixture.run_all(&bootstrap, &["topic delete orders", "acl remove -u eve -t orders"]);
+    fixture.assert_fails(&bootstrap, &restore, "User:eve");
+    fixture.assert_fails(&bootstrap, &format!("{restore} --as copy"), "User:eve");
+    let restore = format!("{restore} --restore-removed-denials");
+    fixture.assert_fails(&bootstrap, &restore, "The name orders now has grants");
+    let report = fixture.run_ok(&bootstrap, &format!("{restore} --allow-weaker-settings"));
+    assert_line(&report, &["orders-value stays NONE"]);
+    assert_line(&fixture.run_ok(&bootstrap, "acl list"), &["User:eve", "orders"]);
+}
+
+#[test]
+fn both_attempts_name_the_backup_that_has_the_expired_records() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    old.kill();
+
+    let first = fixture.idle_broker("first");
+    let report = fixture.run_ok(&address(&first), "restore URL --force --set retention.ms=1");
+    let flags = report.split('`').find(|part| part.starts_with("--at")).unwrap();
+    fixture.run_all(&address(&first), &["topic trim orders --all --execute", "backup now"]);
+    first.kill();
+
+    assert_line(&fixture.run_ok("", "restore URL --dry-run"), &["have since expired", "orders", flags]);
+    let second = fixture.idle_broker("second");
+    fixture.run_ok(&address(&second), &format!("restore URL --force {flags}"));
+    assert_eq!(fixture.run_ok(&address(&second), "consume orders"), numbers(0..10));
 }

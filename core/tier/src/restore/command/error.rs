@@ -30,6 +30,8 @@ pub enum RestoreError {
     ProtectionUnchecked,
     /// These denials of a deleted topic were removed, and restoring them would change who has access.
     UndecidedDenials(Vec<Acl>),
+    /// These grants of a copy were revoked under `name`, to which the copy would return them.
+    RevokedGrants { name: String, grants: Vec<Acl> },
     /// The backup references these damaged or missing objects.
     DamagedObjects(Vec<DamagedObject>),
     /// Partitions that the brokers would download lack these records.

@@ -9,6 +9,7 @@
 mod cluster;
 mod error;
 mod host;
+mod namesakes;
 mod ranges;
 mod repeat;
 mod select;

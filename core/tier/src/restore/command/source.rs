@@ -5,7 +5,8 @@ use super::{
 };
 use crate::backup::{self, BackupName, MetadataBackup};
 use crate::ownership::{self, IdentifiedOwner, OwnershipMarker};
-use crate::restore::access::{find_earlier_denials, find_last_acls};
+use crate::restore::access::{find_earlier_acls, find_last_acls};
+use crate::restore::expired_records::find_expired_records;
 use crate::restore::later_uploads::find_later_uploads;
 use crate::restore::schemas::BackupSchemas;
 use crate::restore::{
@@ -114,6 +115,14 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             plan.later_uploads =
                 self.read_source(find_later_uploads(store, backup, &generations, &plan.partitions)).await?;
         }
+        let search = find_expired_records(
+            store,
+            &selection.history,
+            backup.name,
+            &plan.partitions,
+            &self.params.settings,
+        );
+        plan.expired_records = self.read_source(search).await?;
         self.add_acls_of_other_backups(selection, &mut plan).await?;
         let mut registry = BackupSchemas::default();
         if matches!(scope, RestoreScope::Cluster) {
@@ -163,8 +172,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         let store = &*self.source.store;
         let backup = selection.selected.backup.name;
-        let denials =
-            self.read_source(find_earlier_denials(store, &selection.history, backup, original)).await?;
+        let mut denials =
+            self.read_source(find_earlier_acls(store, &selection.history, backup, original)).await?;
+        denials.retain(|acl| acl.permission == Permission::Deny);
         if selection.presence == TopicPresence::Deleted {
             let last = self.read_source(find_last_acls(store, &selection.history, backup, original)).await?;
             // Only the original's own cluster can check that those grants still apply.

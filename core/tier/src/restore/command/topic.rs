@@ -70,12 +70,15 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let usage = self.recent_name_usage(home, new_name).await?;
         let (selection, mut plan, schemas) = self.plan_topic(target, &summary, name, options).await?;
         plan.leap_over_epoch(usage.highest_epoch);
-        if self.may_diverge(&usage, &selection, generation) {
+        if self.may_diverge(&usage, &selection, &plan, generation) {
             check_no_consumers(target, new_name).await?;
         }
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
-        if selection.presence == TopicPresence::Deleted {
+        let former = Box::pin(self.find_former_acls(home, &usage, &selection, generation)).await?;
+        let has_former_denials =
+            Box::pin(self.apply_former_acls(target, &former, &selection, generation, &mut plan)).await?;
+        if has_former_denials || selection.presence == TopicPresence::Deleted {
             self.decide_removed_denials(target, &selection, generation, &mut plan).await?;
         }
         plan.rename_topic_id(self.copy_id);
@@ -110,18 +113,33 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.commit(target, home, selection, plan).await
     }
 
-    /// Whether consumers of the restored name may have read other records than the copy has at the same offsets.
-    fn may_diverge(&self, usage: &NameUsage, selection: &Selection, generation: u32) -> bool {
-        let is_unused_name = usage.last_topic.is_none() && self.params.new_name.is_some();
-        // Branches and clones share topic ids, so an id identifies a log only within this cluster's branch.
-        let is_same_log = usage.last_topic == selection.topic_id
-            && !self.params.is_read_only
-            && selection.is_on_branch_of(generation);
-        !is_unused_name && !is_same_log
+    /// Whether consumers of the restored name may have read records that the copy lacks. They would commit their old
+    /// positions, and skip the records that have those offsets in the copy.
+    fn may_diverge(
+        &self,
+        usage: &NameUsage,
+        selection: &Selection,
+        plan: &RestorePlan,
+        generation: u32,
+    ) -> bool {
+        let Some(last) = usage.topics.last() else { return self.params.new_name.is_none() };
+        let is_same_log =
+            Some(last.topic.id) == selection.topic_id && self.is_own_history(selection, generation);
+        !is_same_log || !ranges::reaches_ends(plan, &last.ends)
+    }
+
+    /// Whether `selection` is on the branch of the cluster's `generation`. Branches and clones share topic ids, so an id
+    /// identifies a log only there.
+    pub(super) fn is_own_history(&self, selection: &Selection, generation: u32) -> bool {
+        !self.params.is_read_only && selection.is_on_branch_of(generation)
     }
 
     /// Returns what the recent backups in `home` record for topics with this `name`.
-    async fn recent_name_usage(&self, home: &RestoreStore, name: &str) -> Result<NameUsage, RestoreError> {
+    pub(super) async fn recent_name_usage(
+        &self,
+        home: &RestoreStore,
+        name: &str,
+    ) -> Result<NameUsage, RestoreError> {
         let backups = self.list_backups(home).await?;
         let backups = &backups[backups.len().saturating_sub(RECENT_BACKUPS)..];
         let action = format!("searching {} backups for earlier restores of {name}", backups.len());
@@ -239,6 +257,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         {
             let latest = plan.latest_versions.entry(version.subject.to_string()).or_default();
             *latest = (*latest).max((!version.is_deleted).then_some(version.number));
+            if !version.is_deleted {
+                plan.subject_levels.insert(version.subject.to_string(), version.level);
+            }
         }
         if !used.is_empty() {
             import_schemas(target, &versions, ImportMode::Preview).await?;

@@ -1,0 +1,140 @@
+//! Carries the ACL changes made under a restored topic's name into the restore.
+//!
+//! ACLs belong to a name, while each restore creates a topic with a new id. The original's own backups therefore miss
+//! what the operator changed during an earlier attempt, or after making the copy that is now restored.
+
+use super::{
+    RestoreCommand, RestoreError, RestoreHost, RestoreStore, RestoreTarget, Selection, TopicPresence,
+};
+use crate::history::{self, NameUsage, RestoreReceipt};
+use crate::restore::RestorePlan;
+use crate::restore::access::{find_earlier_acls, removed_denials, returning_grants};
+use highwater_core::ids::TopicId;
+use highwater_core::metadata::restoration::DefaultAccess;
+use highwater_core::security::{Acl, Permission};
+
+/// The ACLs that the restored name had while it belonged to topics related to the original.
+#[derive(Default)]
+pub(super) struct FormerAcls {
+    acls: Vec<Acl>,
+    /// Whether the original is a copy of a topic with the restored name. Its ACLs are then an old copy of that name's.
+    is_returning_copy: bool,
+}
+
+impl<H: RestoreHost> RestoreCommand<'_, H> {
+    /// Collects the former ACLs of the restored name, whose history is `usage`. For a deleted original that is renamed,
+    /// adds the denials that its own name has had since.
+    pub(super) async fn find_former_acls(
+        &self,
+        home: &RestoreStore,
+        usage: &NameUsage,
+        selection: &Selection,
+        generation: u32,
+    ) -> Result<FormerAcls, RestoreError> {
+        let name = self.params.topic.as_deref().expect("a topic is being restored");
+        let new_name = self.restored_name(name);
+        let mut former = self.find_acls_of_name(home, new_name, usage, selection, generation).await?;
+        if name != new_name && selection.presence == TopicPresence::Deleted && !self.params.is_read_only {
+            let usage = self.recent_name_usage(home, name).await?;
+            let later = self.find_acls_of_name(home, name, &usage, selection, generation).await?;
+            former.acls.extend(later.acls.into_iter().filter(|acl| acl.permission == Permission::Deny));
+        }
+        Ok(former)
+    }
+
+    /// Collects the ACLs of the related topics in the `usage` of `used_name`: the original's successors, its earlier
+    /// copies, and the topics whose name it was copied from. Only the branch of the cluster's `generation` counts.
+    async fn find_acls_of_name(
+        &self,
+        home: &RestoreStore,
+        used_name: &str,
+        usage: &NameUsage,
+        selection: &Selection,
+        generation: u32,
+    ) -> Result<FormerAcls, RestoreError> {
+        let (name, id) =
+            self.params.topic.as_deref().zip(selection.topic_id).expect("a topic is being restored");
+        let mut namesakes = &usage.topics[..];
+        if self.is_own_history(selection, generation)
+            && let Some(index) = namesakes.iter().rposition(|namesake| namesake.topic.id == id)
+        {
+            namesakes = &namesakes[index + 1..];
+        }
+        if namesakes.is_empty() {
+            return Ok(FormerAcls::default());
+        }
+        let is_returning_copy = self.is_copy_of(home, id, used_name).await?;
+        let history = self.request(home, "listing the backups", history::load(&*home.store)).await?;
+        let mut acls = Vec::new();
+        for namesake in namesakes {
+            let branch = history.branch_of(namesake.backup).map(|branch| branch.id);
+            if branch == history.branch_of_generation(generation)
+                && (name == used_name
+                    || is_returning_copy
+                    || self.is_copy_of(home, namesake.topic.id, name).await?)
+            {
+                let search = find_earlier_acls(&*home.store, &history, namesake.backup, &namesake.topic);
+                acls.extend(self.request(home, "searching the backups for removed ACLs", search).await?);
+                acls.extend_from_slice(&namesake.topic.acls);
+            }
+        }
+        acls.sort();
+        acls.dedup();
+        Ok(FormerAcls { acls, is_returning_copy })
+    }
+
+    /// Returns whether a restore created the topic `id` from a topic with this `name`.
+    async fn is_copy_of(&self, home: &RestoreStore, id: TopicId, name: &str) -> Result<bool, RestoreError> {
+        let reading = RestoreReceipt::read_for_topic(&*home.store, id);
+        let found = self.request(home, "looking for an earlier restore", reading).await?;
+        Ok(found.is_some_and(|(receipt, _)| receipt.topic.as_deref() == Some(name)))
+    }
+
+    /// Adds the `former` denials that were removed to the original's ACLs, and returns whether there are any. Fails if a
+    /// copy would return revoked grants to its name, unless the operator has allowed that.
+    pub(super) async fn apply_former_acls<T: RestoreTarget>(
+        &self,
+        target: &T,
+        former: &FormerAcls,
+        selection: &Selection,
+        generation: u32,
+        plan: &mut RestorePlan,
+    ) -> Result<bool, T::Error> {
+        let protection = &mut plan.restoration.protection;
+        let Some(original) = &mut protection.topic else { return Ok(false) };
+        if former.acls.is_empty() {
+            return Ok(false);
+        }
+        let name = self.restored_name(&original.name).to_owned();
+        let Some(current) = target.topic_acls(&name).await? else { return Ok(false) };
+        let inherited = if original.is_foreign {
+            original.acls.clone()
+        } else {
+            target.topic_acls(&original.name).await?.unwrap_or_default()
+        };
+        let grants = returning_grants(&inherited, &former.acls, &current);
+        if former.is_returning_copy && !grants.is_empty() && !self.params.allow_weaker_settings {
+            return Err(RestoreError::RevokedGrants { name, grants }.into());
+        }
+        plan.acl_changes.returning_grants = grants;
+
+        let denials = removed_denials(&removed_denials(&former.acls, &current), &inherited);
+        if denials.is_empty() {
+            return Ok(false);
+        }
+        if selection.presence == TopicPresence::Exists && self.is_own_history(selection, generation) {
+            // The controller ignores the submitted ACLs if it has a topic with this id.
+            original.id = self.copy_id;
+            original.acls = inherited;
+        }
+        if selection.presence != TopicPresence::Deleted {
+            plan.acl_changes.at_deletion.clone_from(&original.acls);
+        }
+        if protection.default_access == DefaultAccess::Unchecked {
+            // The backup predates the authorizer, and the controller would ignore its ACLs.
+            protection.default_access = DefaultAccess::Unknown;
+        }
+        original.acls.extend(removed_denials(&denials, &original.acls));
+        Ok(true)
+    }
+}
