@@ -118,7 +118,7 @@ impl SyncDraft<'_> {
     }
 
     /// Without an authorizer, an ACL has no effect and cannot be removed.
-    fn needs_decision(&self, acl: &Acl, topics: &TargetTopics) -> bool {
+    pub(super) fn needs_decision(&self, acl: &Acl, topics: &TargetTopics) -> bool {
         acl.permission == Permission::Allow
             && self.image().security().acls.contains(acl)
             && !topics.exposed_by(self.image(), acl).is_empty()

@@ -6,6 +6,7 @@
 //! instead. Likewise, an ACL that allows writes stays in the target when the source removes it. This is
 //! harmless while only the mirror writes to those topics, and `promote` makes the operator decide about both.
 
+use super::acl_guard::AclGuard;
 use super::consumers::MigratedConsumers;
 use super::follow::SyncDraft;
 use super::format_name_list;
@@ -106,12 +107,12 @@ fn retained_grant_finding(
     if is_excluded() {
         MirrorFinding::new(FindingVerdict::Note, sentence)
     } else {
-        wider_access_finding(acl, topics, sentence)
+        acl_difference_finding(acl, topics, sentence)
     }
 }
 
-/// Reports that the target allows more than the source because of `acl`. That needs a decision if it can affect copies.
-fn wider_access_finding(acl: &Acl, topics: &TargetTopics, sentence: String) -> MirrorFinding {
+/// Reports that access differs between the clusters because of `acl`. That needs a decision if it can affect copies.
+pub(super) fn acl_difference_finding(acl: &Acl, topics: &TargetTopics, sentence: String) -> MirrorFinding {
     let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
     let copied = topics.covered_by(acl, TopicOrigin::Copied);
     if acl.resource_type == ResourceType::Topic && copied.is_empty() {
@@ -138,9 +139,11 @@ impl SyncDraft<'_> {
         topics: &TargetTopics,
     ) {
         let image = self.image().clone();
+        let guard = AclGuard::new(self, source_acls, excluded, topics);
         let source_acls = &self.withhold_grants(source_acls, topics);
         let consumers = MigratedConsumers::new(self);
         let mut desired = self.desired_acls(source_acls, topics, &consumers);
+        desired.extend(guard.partial_denials(self, &desired));
         desired.extend(self.retained_grants(source_acls, excluded, topics, &consumers));
         let exists_in_target = |acl: &Acl| image.security().acls.contains(acl);
         // Excluding a deny ACL must not silently widen any user's permissions.
@@ -153,10 +156,11 @@ impl SyncDraft<'_> {
                 desired.insert(acl.clone());
             }
         }
-        let (deleted, mut new): (Vec<_>, Vec<_>) =
-            desired.iter().filter(|acl| !exists_in_target(acl)).partition(|acl| self.was_copied(acl));
-        // Deny ACLs are created before the allow ACLs that they restrict.
-        new.sort_by_key(|acl| acl.permission as i8);
+        let (deleted, new): (Vec<_>, Vec<_>) = desired
+            .iter()
+            .filter(|acl| !exists_in_target(acl))
+            .cloned()
+            .partition(|acl| self.was_copied(acl));
         let copied_acls = self
             .copied_rules
             .iter()
@@ -169,8 +173,8 @@ impl SyncDraft<'_> {
                 format!("This ACL was deleted here: {acl}."),
             ));
         }
-        let mut changes = Vec::from_iter(new.into_iter().map(|acl| (acl.clone(), true)));
-        changes.extend(self.withhold_removals(removed, topics).into_iter().map(|acl| (acl, false)));
+        let removed = self.withhold_removals(removed, topics);
+        let changes = guard.admit(self, new, removed);
         self.track_producer_blocks(&changes, source_acls, excluded, topics);
         self.change_acls(changes);
         self.report_acl_effects(&desired, topics);
@@ -196,7 +200,10 @@ impl SyncDraft<'_> {
             let is_protective = acl.permission == Permission::Deny && verdict == FindingVerdict::Note;
             let remedy = if is_protective { "" } else { " `highwater acl remove` ends it." };
             let sentence = format!("This ACL {effect}, and does not follow the source: {acl}.{remedy}");
-            self.findings.push(MirrorFinding::new(verdict, sentence).with_topics(covered));
+            let finding = MirrorFinding::new(verdict, sentence).with_topics(covered);
+            let is_revoked = self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
+                && self.needs_decision(acl, topics);
+            self.findings.push(if is_revoked { finding.needing(Decision::Acls) } else { finding });
         }
     }
 
@@ -349,19 +356,19 @@ impl SyncDraft<'_> {
                 "This ACL is copied only for {}, so other topics here lack it: {acl}. {remedy}.",
                 format_name_list(&Vec::from_iter(narrowed.iter().map(|part| &part.name)))
             );
-            wider_access_finding(acl, topics, sentence)
+            acl_difference_finding(acl, topics, sentence)
         } else if !parts.is_empty() {
             let sentence = format!(
                 "This ACL is copied for all operations but writing, so that a producer can move: {acl}. {remedy}."
             );
-            wider_access_finding(acl, topics, sentence)
+            acl_difference_finding(acl, topics, sentence)
         } else if (may_be_fence && (promoted.is_empty() || is_fence(acl)))
             || blocks_consumers
             || copied.is_empty()
         {
             let sentence =
                 format!("This ACL would shut applications out here, so it is not copied: {acl}. {remedy}.");
-            wider_access_finding(acl, topics, sentence)
+            acl_difference_finding(acl, topics, sentence)
         } else {
             let sentence = format!(
                 "This ACL protects copied topics, but is not copied, because it would also apply to {}: {acl}. {remedy}.",

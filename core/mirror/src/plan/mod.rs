@@ -1,6 +1,8 @@
 //! Plans the metadata records for the operator's mirror commands and for changes at the source. The functions
 //! only read the metadata image; the active controller appends the records that they return.
 
+mod acl_guard;
+mod acl_overlap;
 mod acl_stages;
 mod acls;
 mod consumers;

@@ -230,6 +230,7 @@ fn a_denial_that_would_affect_unrelated_topics_blocks_the_promotion() {
         .plan_create_topics(CONTEXT, &request, &[TopicId([9; 16])])
         .records;
     commit_records(&mut fixture, records);
+    follow_acls(&mut fixture, &[allow("*", "*")]);
     let findings = follow_acls(&mut fixture, &[allow("*", "*"), deny("intern", "*")]);
     assert!(
         findings[0].starts_with("Differs") && findings[0].contains("would also apply to own"),

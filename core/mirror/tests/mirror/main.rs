@@ -1,5 +1,6 @@
 //! Tests of the mirror's decision logic, with a model of the source cluster and real replicas in the target.
 
+mod acl_histories;
 mod comparing;
 mod copying;
 mod fixture;

@@ -1,0 +1,59 @@
+//! Compares ACLs as sets of requests. A *part* is a deny ACL for a single operation.
+//!
+//! Where the answer is uncertain, as for two different networks, ACLs overlap and neither contains the other.
+
+use highwater_core::security::{Acl, Acls, Operation, PatternType, Permission, Resource, WILDCARD};
+use std::net::IpAddr;
+
+/// Splits a deny ACL into one part for each operation that it denies.
+pub(super) fn split_by_operation(denial: &Acl) -> Vec<Acl> {
+    if denial.operation != Operation::All {
+        return vec![denial.clone()];
+    }
+    let operations =
+        Operation::ALL.iter().filter(|it| **it != Operation::All && denial.resource_type.supports(**it));
+    operations.map(|&operation| Acl { operation, ..denial.clone() }).collect()
+}
+
+/// Narrows `part` to the requests to which `other` applies too. Returns `None` if there are none.
+pub(super) fn intersect(part: &Acl, other: &Acl) -> Option<Acl> {
+    let Acl { pattern, name, .. } = narrower_by_name(part, other)?;
+    let principal = if part.principal == "User:*" { &other.principal } else { &part.principal };
+    let mut common = Acl {
+        pattern: *pattern,
+        name: name.clone(),
+        principal: principal.clone(),
+        host: other.host.clone(),
+        ..*part
+    };
+    let address = |acl: &Acl| acl.host.parse().ok().map(|it: IpAddr| it.to_canonical());
+    if !other.includes(&common) || address(part).zip(address(other)).is_some_and(|(a, b)| a != b) {
+        return None;
+    }
+    if part.host != WILDCARD {
+        common.host.clone_from(&part.host);
+    }
+    Some(common)
+}
+
+/// Returns the ACL whose resources both ACLs cover, or `None` if they share no resource.
+pub(super) fn narrower_by_name<'a>(first: &'a Acl, second: &'a Acl) -> Option<&'a Acl> {
+    if contains_names(first, second) { Some(second) } else { contains_names(second, first).then_some(first) }
+}
+
+fn contains_names(outer: &Acl, inner: &Acl) -> bool {
+    let is_wildcard = |acl: &Acl| acl.pattern == PatternType::Literal && acl.name == WILDCARD;
+    let is_as_wide = outer.pattern == PatternType::Prefixed || inner.pattern == PatternType::Literal;
+    outer.resource_type == inner.resource_type
+        && (is_wildcard(outer) || (is_as_wide && !is_wildcard(inner) && outer.covers_name(&inner.name)))
+}
+
+/// Returns those of `acls` that cover all resources of `inner`.
+pub(super) fn enclosing<'a>(acls: &'a Acls, inner: &'a Acl) -> impl Iterator<Item = &'a Acl> {
+    acls.for_resource(Resource(inner.resource_type, &inner.name)).filter(move |it| contains_names(it, inner))
+}
+
+/// Whether one of `acls` has this permission for all requests of `part`.
+pub(super) fn is_contained(part: &Acl, acls: &Acls, permission: Permission) -> bool {
+    enclosing(acls, part).any(|it| it.permission == permission && it.includes(part))
+}

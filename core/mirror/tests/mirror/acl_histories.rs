@@ -1,0 +1,224 @@
+//! Checks the target's access over random histories of ACL changes, stages and rollbacks, with two mirrors.
+
+use crate::copying::source_with_batches;
+use crate::fixture::{CONTEXT, MIRROR_NAME, MirrorFixture, mirror, time_at};
+use highwater_core::config::ConfigMap;
+use highwater_core::ids::TopicId;
+use highwater_core::metadata::{MetadataImage, PlanContext, Record};
+use highwater_core::random::SplitMix64;
+use highwater_core::security::Operation::{All, Describe, Read, Write};
+use highwater_core::security::PatternType::{Literal, Prefixed};
+use highwater_core::security::Permission::{Allow, Deny};
+use highwater_core::security::ResourceType::{Cluster, Group, Topic, TransactionalId};
+use highwater_core::security::{
+    Acl, AclSubject, Acls, Authorizer, CLUSTER_NAME, Operation, Resource, ResourceType,
+};
+use highwater_mirror::catalog::{SourceCatalog, SourceTopic, fence_acl};
+use highwater_mirror::decision::Decision;
+use highwater_mirror::finding::MirrorFinding;
+use highwater_mirror::message::MirrorScope;
+use highwater_mirror::plan::{self, MirrorPlanResult};
+
+/// Each topic with the mirror that selects it.
+const TOPICS: [(&str, &str); 3] = [("a1", MIRROR_NAME), ("b1", MIRROR_NAME), ("a2", "second")];
+
+type Request = (AclSubject<'static>, Operation, Resource<'static>);
+
+fn requests(resource: Resource<'static>) -> Vec<Request> {
+    let mut requests = Vec::new();
+    for principal in ["User:ada", "User:bob", "User:other"] {
+        for host in [[10_u8, 0, 0, 1], [10, 0, 0, 2], [192, 0, 2, 1]] {
+            let subject = AclSubject { principal, host: host.into() };
+            requests.extend([Read, Write, Describe].map(|operation| (subject, operation, resource)));
+        }
+    }
+    requests.retain(|(_, operation, _)| resource.0.supports(*operation));
+    requests
+}
+
+struct Migration {
+    seed: u64,
+    random: SplitMix64,
+    resource_type: ResourceType,
+    config: ConfigMap,
+    authorizer: Authorizer,
+    image: MetadataImage,
+    catalog: SourceCatalog,
+    source: Acls,
+}
+
+impl Migration {
+    fn new(seed: u64) -> Self {
+        let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
+        fixture.commit(plan::delete(&fixture.image, MIRROR_NAME, true));
+        for name in [MIRROR_NAME, "second"] {
+            fixture.commit(plan::create(&fixture.image, name, &mirror()));
+        }
+        let mut config = ConfigMap::new();
+        config.insert("authorizer.class.name".to_owned(), "StandardAuthorizer".to_owned());
+        config.insert("allow.everyone.if.no.acl.found".to_owned(), (seed % 4 == 3).to_string());
+        Self {
+            seed,
+            random: SplitMix64::new(seed),
+            resource_type: [Topic, Topic, Topic, Topic, Group, TransactionalId, Cluster][seed as usize % 7],
+            authorizer: Authorizer::from_config(&config).unwrap(),
+            config,
+            catalog: fixture.source.catalog(),
+            image: fixture.image,
+            source: Acls::default(),
+        }
+    }
+
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.random.next_u64() as usize % items.len()].clone()
+    }
+
+    fn commit(&mut self, result: MirrorPlanResult) {
+        self.image = self.image.replayed(&result.unwrap_or_default().0);
+    }
+
+    fn change_source(&mut self) {
+        let existing = Vec::from_iter(self.source.iter().cloned());
+        if existing.len() > self.pick(&[0, 3, 5, 8]) {
+            let acl = self.pick(&existing);
+            return self.source.set(&acl, false);
+        }
+        let names = [(Literal, "a1"), (Literal, "a2"), (Literal, "b1"), (Prefixed, "a"), (Literal, "*")];
+        let (pattern, name) =
+            if self.resource_type == Cluster { (Literal, CLUSTER_NAME) } else { self.pick(&names) };
+        let acl = Acl {
+            resource_type: self.resource_type,
+            pattern,
+            name: name.to_owned(),
+            principal: self.pick(&["User:ada", "User:ada", "User:bob", "User:*"]).to_owned(),
+            host: self.pick(&["*", "*", "*", "10.0.0.1", "10.0.0.2", "10.0.0.0/8"]).to_owned(),
+            operation: self.pick(&[Read, Write, Describe, All]),
+            permission: self.pick(&[Allow, Deny]),
+        };
+        self.source.set(&acl, true);
+    }
+
+    fn make_writable(&mut self, (topic, name): (&str, &str)) {
+        let scope = MirrorScope { mirror: name.to_owned(), topics: vec![topic.to_owned()] };
+        self.commit(plan::fail_over(&self.image, &scope, &Default::default()));
+    }
+
+    fn step(&mut self) {
+        let (topic, name) = self.pick(&TOPICS);
+        match self.random.next_u64() % 12 {
+            0 | 1 => self.make_writable((topic, name)),
+            2 | 3 => {
+                let removal = self.image.topic(topic).map(|it| Record::RemoveTopic { id: it.id });
+                self.image = self.image.replayed(removal.as_slice());
+            }
+            4 => {
+                self.commit(plan::delete(&self.image, name, true));
+                self.commit(plan::create(&self.image, name, &mirror()));
+            }
+            _ => {}
+        }
+        for _ in 0..self.pick(&[1, 1, 2, 4]) {
+            self.change_source();
+        }
+        self.follow(name);
+        for (topic, name) in TOPICS {
+            let findings = self.follow(name);
+            self.check_promotion(topic, &findings);
+        }
+    }
+
+    fn follow(&mut self, name: &str) -> Vec<MirrorFinding> {
+        let selected = TOPICS.iter().filter(|it| it.1 == name);
+        self.catalog.topics = selected
+            .map(|it| SourceTopic { name: it.0.to_owned(), partitions: 1, ..SourceTopic::default() })
+            .collect();
+        self.catalog.acls = Some(self.source.iter().cloned().collect());
+        for _ in 0..10 {
+            let ids = TOPICS.map(|_| TopicId(u128::from(self.random.next_u64()).to_le_bytes()));
+            let context = PlanContext { static_config: &self.config, ..CONTEXT };
+            let (records, findings) =
+                plan::follow(&self.image, context, name, &self.catalog, (&ids, time_at(0).wall));
+            if records.is_empty() {
+                return findings;
+            }
+            let before = self.image.security().acls.clone();
+            self.image = self.image.replayed(&records);
+            self.check_no_new_access(&before);
+        }
+        panic!("the plans never converge: {}", self.describe());
+    }
+
+    fn allows(&self, acls: &Acls, (subject, operation, resource): Request) -> bool {
+        self.authorizer.decide(acls, subject, operation, resource).is_allowed()
+    }
+
+    fn exceeds(&self, acls: &Acls, request: Request) -> bool {
+        self.allows(&self.image.security().acls, request) && !self.allows(acls, request)
+    }
+
+    fn check_no_new_access(&self, before: &Acls) {
+        let mut unfenced = self.source.clone();
+        for acl in self.source.iter().filter(|it| matches!(it.resource_type, Topic | TransactionalId)) {
+            let is_for_all = acl.principal == "User:*" && acl.host == "*";
+            unfenced
+                .set(acl, !(is_for_all && acl.permission == Deny && matches!(acl.operation, Write | All)));
+        }
+        for name in ["a1", "a2", "a3", "b1", CLUSTER_NAME] {
+            for request in requests(Resource(self.resource_type, name)) {
+                let source = if request.1 == Read { &self.source } else { &unfenced };
+                assert!(
+                    !(self.exceeds(before, request) && self.exceeds(source, request)),
+                    "new access {request:?}: {}\nbefore {}",
+                    self.describe(),
+                    format_acls(before)
+                );
+            }
+        }
+    }
+
+    fn check_promotion(&self, topic: &'static str, findings: &[MirrorFinding]) {
+        let copy = self.image.mirrors().topic(self.image.topic(topic).unwrap().id);
+        let is_stopped = findings
+            .iter()
+            .filter_map(|it| it.restricted_to(|name| name == topic))
+            .any(|it| it.verdict.blocks_promotion() || it.decision() == Some(Decision::Acls));
+        if !is_stopped && copy.is_some_and(|it| !it.phase.is_writable()) {
+            for request in requests(Resource::topic(topic)) {
+                assert!(
+                    !self.exceeds(&self.source, request),
+                    "undecided {request:?}: {}\n{findings:?}",
+                    self.describe()
+                );
+            }
+        }
+    }
+
+    fn describe(&self) -> String {
+        let [source, target] = [&self.source, &*self.image.security().acls].map(format_acls);
+        format!("seed {}\nsource {source}\ntarget {target}", self.seed)
+    }
+}
+
+fn format_acls(acls: &Acls) -> String {
+    Vec::from_iter(acls.iter().map(Acl::to_string)).join("; ")
+}
+
+#[test]
+fn no_history_gives_access_that_both_clusters_denied_or_hides_wider_access() {
+    for seed in 0..28 {
+        let mut migration = Migration::new(seed);
+        (0..25).for_each(|_| migration.step());
+    }
+}
+
+#[test]
+fn a_new_grant_arrives_with_its_denial_for_a_promoted_topic() {
+    let mut migration = Migration::new(0);
+    migration.follow(MIRROR_NAME);
+    migration.make_writable(TOPICS[0]);
+    for (permission, topic) in [(Deny, "a1"), (Allow, "*")] {
+        migration.source.set(&Acl { permission, operation: Read, ..fence_acl(topic) }, true);
+        migration.follow(MIRROR_NAME);
+    }
+    assert_eq!(format_acls(&migration.image.security().acls), format_acls(&migration.source));
+}
