@@ -23,6 +23,10 @@ use std::cmp::Reverse;
 /// The maximum encoded size of the saved offsets of all sources together.
 const SAVED_BYTES_MAX: usize = 4 << 20;
 
+/// The time of a source entry that was saved before the group was seen to move. The oldest possible time keeps such
+/// entries from evicting offsets that await a restore.
+const BEFORE_MOVE: Timestamp = Timestamp(0);
+
 /// Whether the groups' offsets in a topic must be saved before the topic is deleted.
 pub fn should_save_offsets(image: &MetadataImage, id: TopicId) -> bool {
     source_topic(image, id).is_some()
@@ -161,10 +165,9 @@ pub fn save_last_copied_offsets(
             let offsets = shared_offsets(image, id, &target.offsets);
             let has_moved_on = target.is_active_locally && offsets_left_at_source(image, &key).is_some();
             if !has_moved_on && !offsets.is_empty() {
-                // The oldest possible time keeps these entries from evicting offsets that await a restore.
                 entries.push((
                     key,
-                    SavedOffsets { is_share: group.is_share, offsets, ..empty_entry(topic, Timestamp(0)) },
+                    SavedOffsets { is_share: group.is_share, offsets, ..empty_entry(topic, BEFORE_MOVE) },
                 ));
             }
         }
@@ -264,7 +267,8 @@ pub(crate) fn conflict_from_history(
     if is_back_at_source && is_restored(target.image, &group.id, id) {
         return Some(OffsetConflict::Returned);
     }
-    outdated_source_entry(target.image, group, id).map(|_| OffsetConflict::BothSides)
+    let left = offsets_left_at_source(target.image, &outdated_source_entry(target.image, group, id)?)?;
+    Some(if left.saved_at == BEFORE_MOVE { OffsetConflict::BothSides } else { OffsetConflict::Returned })
 }
 
 /// Plans to record the offsets that `groups` have committed in the target, in `topics` that are about to be deleted.

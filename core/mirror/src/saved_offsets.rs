@@ -4,7 +4,7 @@
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
 use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection};
-use crate::offsets::{SourceGroup, TargetOffsets};
+use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
 use crate::rollback::{
     entries_of, is_awaiting_restore, offsets_left_at_source, removal_record, source_topic,
@@ -96,7 +96,8 @@ fn has_passed_saved_offsets(
         .any(|(index, (offset, _))| current.offsets.get(index).is_some_and(|it| it.0 > *offset))
 }
 
-/// Whether the group has committed in the new copy, and has no restored offset left that could skip records.
+/// Whether the group has committed in the new copy, and has no restored offset left that could skip records. Until
+/// the promotion, only a lower offset replaces such an offset: a group that has advanced has skipped the same records.
 fn is_superseded(
     image: &MetadataImage,
     key: &SavedOffsetsKey,
@@ -107,8 +108,12 @@ fn is_superseded(
     let Some(current) = current.filter(|it| it.is_active_locally) else { return false };
     let is_replaced =
         |index: PartitionIndex, offset: Offset| current.offsets.get(&index).is_some_and(|it| it.0 != offset);
+    let is_writable = image.mirrors().role_of(saved.copy_id).is_none();
+    let is_resolved = |(index, offset): (PartitionIndex, Offset)| {
+        current.offsets.get(&index).is_some_and(|it| it.0 < offset || (is_writable && it.0 > offset))
+    };
     saved.offsets.iter().any(|(index, (offset, _))| is_replaced(*index, *offset))
-        && offsets_ahead(image, key, saved).into_iter().all(|(index, offset)| is_replaced(index, offset))
+        && offsets_ahead(image, key, saved).into_iter().all(is_resolved)
 }
 
 fn forget_remedy(cluster_id: &str, group: &str) -> String {
@@ -138,30 +143,33 @@ fn pending_remedy(
 /// Restored offsets are no longer saved ones: they are the group's committed offsets.
 fn restored_remedy(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> String {
     let group = &key.group;
-    let reset = format!("highwater group reset-offsets {group} --topic {}", saved.topic);
-    let first = offsets_left_at_source(image, key).and_then(|left| left.offsets.iter().next());
-    let Some((index, (offset, _))) = first else {
-        return format!("After a trial, `{reset} --to-earliest --execute` lets it read all records.");
-    };
+    let left = offsets_left_at_source(image, key).map(|left| left.offsets.clone()).unwrap_or_default();
     match image.mirrors().topic(saved.copy_id) {
-        Some(copy) if copy.phase == MirrorPhase::Copying && !saved.is_share => format!(
+        Some(copy) if copy.phase == MirrorPhase::Copying && !saved.is_share && !left.is_empty() => format!(
             "After a trial, `highwater mirror attach {} {group} --execute` gives it the source's offsets.",
             copy.mirror
         ),
-        _ => format!(
-            "After a trial, reset each partition, as in `{reset}:{} --to-offset {} --execute`.",
-            index.0, offset.0
-        ),
+        _ => format!("After a trial, {}", reset_advice(group, &saved.topic, &left)),
     }
 }
 
-/// Returns a sentence, with a leading space, that lists an entry's offsets. Empty if the entry has none.
-fn list_offsets(introduction: &str, saved: &SavedOffsets) -> String {
-    if saved.offsets.is_empty() {
+/// Returns the end of a sentence that says how to reset a group to its offsets at the `source`.
+pub(crate) fn reset_advice(group: &str, topic: &str, source: &PartitionOffsets) -> String {
+    let reset = format!("highwater group reset-offsets {group} --topic {topic}");
+    match source.iter().next() {
+        Some((index, (offset, _))) => {
+            format!("reset each partition, as in `{reset}:{index} --to-offset {offset} --execute`.")
+        }
+        None => format!("`{reset} --to-earliest --execute` lets it read all records."),
+    }
+}
+
+/// Returns a sentence, with a leading space, that lists `offsets`. Empty if there are none.
+pub(crate) fn list_offsets(introduction: &str, offsets: &PartitionOffsets) -> String {
+    if offsets.is_empty() {
         return String::new();
     }
-    let offsets =
-        saved.offsets.iter().map(|(index, (offset, _))| format!("{} in partition {}", offset.0, index.0));
+    let offsets = offsets.iter().map(|(index, (offset, _))| format!("{} in partition {}", offset.0, index.0));
     format!(" {introduction} {}.", format_name_list(&Vec::from_iter(offsets)))
 }
 
@@ -173,7 +181,7 @@ fn describe(
     state: SavedOffsetsState,
 ) -> String {
     let group = &key.group;
-    let offsets = list_offsets("They were", saved);
+    let offsets = list_offsets("They were", &saved.offsets);
     let reason = match state {
         SavedOffsetsState::Pending => {
             let remedy = pending_remedy(image, mirror, key, saved);
@@ -184,7 +192,7 @@ fn describe(
         SavedOffsetsState::Restored => {
             let remedy = restored_remedy(image, key, saved);
             let source = offsets_left_at_source(image, key)
-                .map(|left| list_offsets("The source had", left))
+                .map(|left| list_offsets("The source had", &left.offsets))
                 .unwrap_or_default();
             return format!(
                 "the group {group} got its offsets from the deleted copy back.{offsets}{source} {remedy}"
@@ -320,14 +328,18 @@ pub fn discard_deleted(image: &MetadataImage, groups: &[String]) -> Vec<Record> 
     keys.filter(|key| groups.contains(&key.group)).map(removal_record).collect()
 }
 
-/// Plans to remove the entries of restored offsets that a client has since deleted in the copy. Such a group follows
-/// the source again, and its users no longer count as moved consumers. `target.groups` must be complete.
+/// Plans to remove the entries of restored offsets that a client has since deleted or reset in the copy. After a
+/// deletion, the group follows the source again, and its users no longer count as moved consumers. After a reset, the
+/// group may pass the restored offsets without a new decision. `target.groups` must be complete.
 pub fn discard_reverted(target: TargetOffsets<'_>) -> Vec<Record> {
     let mut records = Vec::new();
     for (key, saved, topic) in entries_of(target.image, target.mirror) {
         let is_restored = saved.state == SavedOffsetsState::Restored && saved.copy_id == topic.id;
         let current = target.groups.get(&key.group).and_then(|group| group.topics.get(&topic.id));
-        if is_restored && is_copying(target.image, topic) && current.is_none_or(|it| !it.is_active_locally) {
+        let is_deleted = current.is_none_or(|it| !it.is_active_locally);
+        let is_reset = !offsets_ahead(target.image, key, saved).is_empty()
+            && is_superseded(target.image, key, saved, target.groups);
+        if is_restored && is_copying(target.image, topic) && (is_deleted || is_reset) {
             records.push(removal_record(key));
         }
     }

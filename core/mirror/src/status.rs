@@ -67,6 +67,14 @@ pub struct MirrorDetails {
 }
 
 impl MirrorStatus {
+    /// Whether a group that follows the source in all its topics lacks some of the source's offsets.
+    pub fn has_uncopied_offsets(&self) -> bool {
+        self.details
+            .unsettled_groups
+            .iter()
+            .any(|id| self.copied_groups.contains(id) && !self.moved_groups.contains(id))
+    }
+
     /// Returns the differences in topics, settings, ACLs and group offsets that the controller found when it
     /// last compared source and target.
     ///

@@ -212,7 +212,7 @@ pub enum OffsetConflict {
     /// `highwater mirror resume --truncate` dropped records that the group had already read.
     Truncated,
     /// The group was last seen running at the source, but has not committed there in this topic. This and all later
-    /// variants require metadata format level 8, and end when the group runs in the target.
+    /// variants require metadata format level 8.
     LastSeenAtSource,
     /// No controller has observed the group's move, so the group may have committed at the source afterwards.
     Unobserved,

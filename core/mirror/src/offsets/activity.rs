@@ -4,6 +4,8 @@
 //! metadata. If the metadata has neither for a group, the group's move counts as unobserved.
 
 use super::{GroupTopicOffsets, PartitionOffsets, TargetOffsets};
+use crate::decision::Decision;
+use crate::finding::MirrorFinding;
 use crate::rollback::source_offsets_after_move;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{MetadataImage, OffsetConflict};
@@ -40,13 +42,19 @@ pub(super) enum SourcePresence {
     None,
     /// It has members only at the source, and had none there at the last comparison.
     Rejoined,
-    /// It has run only at the source, and has not worked in the target since.
+    /// It has run only at the source while it was ahead in the target. Later work in the target does not end this
+    /// state, because that work starts beyond the records in question. A reset does.
     LastSeen,
     /// Its move was not observed, and it has not worked in the target since.
     Unknown,
 }
 
 impl SourcePresence {
+    /// Marks a note about the group as needing a decision, if its offsets may be those of a trial.
+    pub(super) fn mark(self, note: MirrorFinding) -> MirrorFinding {
+        if self == Self::None { note } else { note.needing(Decision::Offsets) }
+    }
+
     /// Returns the conflict that persists this presence in the metadata.
     pub(super) const fn to_conflict(self) -> Option<OffsetConflict> {
         match self {
@@ -216,15 +224,19 @@ impl TrackedOffsets {
         evidence: GroupEvidence,
         change: TargetOffsetChange,
     ) -> SourcePresence {
-        let is_idle_in_copy =
-            pair.target.is_active_locally && !evidence.has_target_members && !pair.is_writable();
+        let is_ahead_in_copy =
+            pair.target.is_active_locally && !pair.is_writable() && pair.first_partition_ahead().is_some();
+        let is_only_at_source = pair.group.has_members && !evidence.has_target_members;
         match self.presence {
-            _ if !is_idle_in_copy => SourcePresence::None,
-            _ if pair.group.has_members && !self.had_source_members => SourcePresence::Rejoined,
-            _ if pair.group.has_members => SourcePresence::LastSeen,
-            _ if change != TargetOffsetChange::Unchanged => SourcePresence::None,
+            _ if !is_ahead_in_copy => SourcePresence::None,
+            _ if is_only_at_source && !self.had_source_members => SourcePresence::Rejoined,
+            _ if is_only_at_source => SourcePresence::LastSeen,
+            _ if change == TargetOffsetChange::Rewound => SourcePresence::None,
+            SourcePresence::Rejoined | SourcePresence::LastSeen => SourcePresence::LastSeen,
+            _ if evidence.has_target_members || change != TargetOffsetChange::Unchanged => {
+                SourcePresence::None
+            }
             _ if evidence.has_returned => SourcePresence::LastSeen,
-            SourcePresence::Rejoined => SourcePresence::LastSeen,
             unchanged => unchanged,
         }
     }

@@ -9,11 +9,11 @@ mod activity;
 
 pub use activity::GroupOffsetTracker;
 
-use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
 use crate::promotion::is_earlier_stage;
 use crate::rollback::{conflict_from_history, is_idle_since_stage, is_restored, returned_groups};
+use crate::saved_offsets::{list_offsets, pending_replacements, reset_advice};
 use crate::status::{CopyState, MirrorStop, PartitionReports};
 use activity::{GroupActivity, SourcePresence, TargetOffsetChange};
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic, REMOVED_OFFSET};
@@ -195,22 +195,31 @@ impl<'a> TargetOffsets<'a> {
     }
 
     /// Returns the offsets that `mirror attach` commits so that a group that has been active in the target has
-    /// the source's offsets again. Skips promoted topics in which the group has permanently moved to the
-    /// target.
+    /// the source's offsets again. Skips promoted topics in which the group has its own position in the
+    /// target, because it may have moved there in an earlier stage. Rejects the request if that leaves nothing to do.
     ///
     /// If there are offsets to commit, rejects the request when the group has members in the target, is a share
     /// group, or has a partition that is not being copied.
     pub fn offsets_to_attach(&self, group: &'a SourceGroup) -> Result<GroupOffsets, MirrorRejection> {
         let (id, conflicts) = (&group.id, self.image.mirrors().offset_conflicts(self.mirror));
         let mut offsets = Vec::new();
+        let mut skipped = None;
         for pair in self.topic_offsets(group).iter().filter(|pair| pair.target.is_active_locally) {
             let has_conflict = conflicts.contains_key(&(id.clone(), pair.topic_name.to_owned()));
-            let has_all_commits = pair.first_lagging_partition().is_none()
-                || is_idle_since_stage(self.image, group, pair.topic_id);
-            let has_moved_permanently = pair.is_writable() && !group.has_members && has_all_commits;
-            if has_conflict || (!pair.source.is_empty() && !has_moved_permanently) {
+            if has_conflict || !self.has_moved_permanently(pair) {
                 offsets.extend(pair.replacement_offsets());
+            } else {
+                skipped = Some(pair.topic_name);
             }
+        }
+        if let Some(topic) = skipped
+            && offsets.is_empty()
+            && pending_replacements(self.image, self.mirror, group).is_empty()
+        {
+            return Err(MirrorRejection::invalid(format!(
+                "Nothing is attached, because the group {id} has its own position in the promoted topic {topic}. To \
+                 discard that position and follow the source, run `highwater group delete-offsets {id} --topic {topic}`."
+            )));
         }
         let reason = match (
             self.groups.get(id),
@@ -231,6 +240,15 @@ impl<'a> TargetOffsets<'a> {
         reason.map_or(Ok(GroupOffsets { group: id.clone(), is_share: false, offsets }), |reason| {
             Err(MirrorRejection::invalid(reason))
         })
+    }
+
+    /// Whether a group has its own position in a promoted topic, and shows no sign of a return to the source.
+    fn has_moved_permanently(&self, pair: &GroupTopicOffsets<'_>) -> bool {
+        let has_own_position = match pair.first_lagging_partition() {
+            Some(_) => is_idle_since_stage(self.image, pair.group, pair.topic_id),
+            None => pair.first_partition_ahead().is_some(),
+        };
+        pair.is_writable() && has_own_position && (pair.source.is_empty() || !pair.group.has_members)
     }
 
     /// Returns the source and target offsets for each mirror topic in which the group has offsets or activity
@@ -276,12 +294,7 @@ impl<'a> TargetOffsets<'a> {
                 target,
             })
         };
-        let mut pairs = Vec::from_iter(by_topic.into_iter().filter_map(pair));
-        // A group that moved in an earlier stage matters only if it also consumes a topic of this one.
-        if pairs.iter().all(|pair| pair.mirror_topic.is_none()) {
-            pairs.retain(|pair| !pair.target.is_active_locally);
-        }
-        pairs
+        by_topic.into_iter().filter_map(pair).collect()
     }
 
     fn clamp_to_copied(&self, topic_id: TopicId, mut offsets: PartitionOffsets) -> PartitionOffsets {
@@ -422,12 +435,12 @@ impl<'a> TargetOffsets<'a> {
         } else if group.has_members {
             let text =
                 format!("the group {} has worked on it here, and has members at the source.", group.id);
-            MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text)
+            activity.presence.mark(MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text))
         } else if ahead.is_some()
-            && !has_members
+            && (!has_members || activity.presence != SourcePresence::None)
             && let Some(note) = self.trial_note(pair)
         {
-            if activity.presence == SourcePresence::None { note } else { note.needing(Decision::Offsets) }
+            activity.presence.mark(note)
         } else {
             return;
         };
@@ -437,7 +450,7 @@ impl<'a> TargetOffsets<'a> {
         comparison.findings.push(finding);
     }
 
-    /// Returns the note for an idle group that is ahead in a copy. Restored offsets have their own note.
+    /// Returns the note for a group that is ahead in a copy. Restored offsets have their own note.
     fn trial_note(&self, pair: &GroupTopicOffsets<'_>) -> Option<MirrorFinding> {
         let id = &pair.group.id;
         if pair.is_writable() || is_restored(self.image, id, pair.topic_id) {
@@ -445,10 +458,7 @@ impl<'a> TargetOffsets<'a> {
         }
         // `promote` shows this note once the topic is writable, when `attach` skips it.
         let remedy = if pair.mirror_topic.is_some_and(|it| it.phase == MirrorPhase::Promoting) {
-            format!(
-                "`highwater group reset-offsets {id} --topic {} --to-earliest --execute` lets it read all records.",
-                pair.topic_name
-            )
+            reset_advice(id, pair.topic_name, &pair.source) + &list_offsets("The source has", &pair.source)
         } else {
             self.remedy_text(pair)
         };

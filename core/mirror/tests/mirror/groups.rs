@@ -116,6 +116,7 @@ impl GroupFixture {
         self.decision
     }
 
+    /// Returns the offset that `attach` commits, or `None` if it refuses.
     fn attach(&mut self, source_offset: i64, target_offset: i64) -> Option<i64> {
         let (([group], target_groups), reports) =
             (self.group_in_both_clusters(Some(source_offset), Some(target_offset)), self.mirror.reports());
@@ -125,7 +126,7 @@ impl GroupFixture {
             reports: &reports,
             groups: &target_groups,
         };
-        target.offsets_to_attach(&group).unwrap().offsets.first().map(|(_, offset, _)| offset.0)
+        target.offsets_to_attach(&group).ok().map(|change| change.offsets[0].1.0)
     }
 
     fn promote(&mut self) {

@@ -68,6 +68,9 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
     if attached.dry_run && !attached.offsets.is_empty() {
         note("nothing has changed yet; --execute replaces these offsets");
     }
+    if !attached.offsets.is_empty() {
+        note("a group keeps its own position in any promoted topic that is not listed");
+    }
     Ok(())
 }
 
@@ -75,7 +78,7 @@ fn human(attached: &Attached<'_>) -> String {
     let groups = format_name_list(attached.groups);
     if attached.offsets.is_empty() {
         return format!(
-            "nothing to attach: each topic of {groups} follows the source already, or has moved for good"
+            "nothing to attach: each topic of {groups} follows the source already, or has failed over"
         );
     }
     let format_offset = |offset: Option<i64>| offset.map_or("none".to_owned(), |offset| offset.to_string());

@@ -1,9 +1,10 @@
-//! `--wait`: waits until the copy has every record that the source had at the start of the wait.
+//! `--wait`: waits until the copy has every record and group offset that the source had at the start of the wait.
 
 use super::controller;
-use super::findings::complete_stop_advice;
+use super::findings::{complete_stop_advice, section, within};
 use highwater_command_support::output::{note, progress};
 use highwater_command_support::waiting::ReportBackoff;
+use highwater_mirror::finding::{FindingVerdict, format_findings};
 use highwater_mirror::message::MirrorScope;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -15,6 +16,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long to tolerate paused or stopped partitions, because a recent `resume` takes time to reach the leaders.
 const STOP_GRACE: Duration = Duration::from_secs(1);
+/// How long the group coordinators may take to accept the offsets, once the records have arrived.
+const OFFSETS_TIMEOUT: Duration = Duration::from_secs(30);
 const BAR: &str = "{wide_bar} {human_pos} of {human_len} records, {eta} left";
 
 /// Returns the mirror once it has caught up. Fails if a paused or stopped partition makes that impossible.
@@ -30,7 +33,7 @@ pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Resul
         let obstacle = behind.iter().find(|(_, it)| matches!(it.state, State::Paused | State::Stopped));
         if behind.is_empty() {
             bar.finish_and_clear();
-            return Ok(view);
+            return until_offsets_copied(client, scope).await;
         }
         if let Some((topic, partition)) = obstacle.filter(|_| started.elapsed() >= STOP_GRACE) {
             bar.finish_and_clear();
@@ -54,6 +57,26 @@ pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Resul
         }
         sleep((started.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         view = MirrorView::of(&controller::status(client, "status", scope).await?);
+    }
+}
+
+/// Has the controller copy the groups' offsets, which it holds back until their records have arrived.
+async fn until_offsets_copied(client: &Client, scope: &MirrorScope) -> Result<MirrorView, CliError> {
+    let started = Instant::now();
+    loop {
+        let status = controller::compared(client, "status", scope).await?;
+        let findings = within(&status.findings(), &scope.topics);
+        let pending = format_findings(&findings, |verdict| verdict == FindingVerdict::Pending);
+        if pending.is_empty() || !status.has_uncopied_offsets() {
+            return Ok(MirrorView::of(&status));
+        }
+        if started.elapsed() >= OFFSETS_TIMEOUT {
+            return Err(CliError::new(format!(
+                "the records are copied, but the offsets of some groups are not{}",
+                section("pending", &pending)
+            )));
+        }
+        sleep((started.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }
 

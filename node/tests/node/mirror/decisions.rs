@@ -61,7 +61,7 @@ fn a_revoked_writer_and_a_missing_authorizer_need_a_decision() {
 }
 
 #[test]
-fn restored_offsets_need_a_decision_until_the_group_commits() {
+fn restored_offsets_need_a_decision_even_after_the_group_advances() {
     with_pair(start_broker, |old, new| {
         create_orders(old, 2);
         new.mirror(old);
@@ -69,6 +69,9 @@ fn restored_offsets_need_a_decision_until_the_group_commits() {
         new.run_ok("mirror delete old --delete-topics --execute");
         assert!(new.mirror(old).contains("mirror attach old billing --execute"));
         new.assert_output("mirror promote old", 1, "--accept offsets");
+        commit(new, 7);
+        new.assert_output("mirror promote old", 1, "--accept offsets");
+        commit(new, 6);
         new.run_ok("mirror promote old --accept offsets");
         let reset = "group reset-offsets billing --topic orders:0 --to-offset 2 --execute";
         new.assert_output("mirror delete old --dry-run", 0, reset);

@@ -89,6 +89,8 @@ fn a_return_in_one_topic_needs_a_decision_in_a_quiet_one() {
         new.run_ok("mirror promote old --dry-run");
         commit_refunds(old, 3);
         new.assert_output("mirror promote old orders", 1, "--accept offsets");
+        commit(new, 7);
+        new.assert_output("mirror promote old orders", 1, "--accept offsets");
         new.run_ok("mirror attach old billing --execute");
         new.run_ok("mirror promote old");
         assert_eq!(committed(new), 2);
@@ -252,4 +254,70 @@ fn a_revoked_reader_of_a_deleted_copy_needs_a_decision() {
             assert_eq!(new.run_ok("acl list").matches("User:app").count(), grants);
         });
     }
+}
+
+#[test]
+fn a_reset_of_restored_offsets_ends_the_decision_permanently() {
+    with_pair(start_broker, |old, new| {
+        roll_back_trial(old, new);
+        start_stage(old, new, "orders");
+        assert_eq!(committed(new), 6);
+        commit(new, 2);
+        new.run_ok("mirror verify old");
+        commit(new, 8);
+        new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
+fn attach_removes_trial_offsets_in_a_topic_without_source_offsets() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        old.run_ok("group delete-offsets billing --topic refunds");
+        new.mirror(old);
+        commit_refunds(new, 6);
+        new.run_ok("mirror attach old billing --execute");
+        assert!(!new.run_ok("group describe billing").contains("refunds"));
+    });
+}
+
+#[test]
+fn a_return_in_an_earlier_stage_blocks_a_stage_that_the_group_does_not_read() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        commit(new, 6);
+        complete_stage(old, new, "orders");
+        commit(old, 3);
+        old.run_ok("topic create refunds");
+        start_stage(old, new, "refunds");
+        commit(new, 7);
+        new.assert_output("mirror promote old", 1, "then at the source again");
+        new.run_ok("mirror attach old billing --execute");
+        new.run_ok("mirror promote old");
+        assert_eq!(committed(new), 3);
+    });
+}
+
+#[test]
+fn attach_takes_effect_or_fails_in_a_promoted_topic() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.run_ok(&format!("mirror create old --from {} --interval 1m --wait", old.address));
+        assert_eq!(committed(new), 2);
+        commit(new, 6);
+        new.assert_output("mirror promote old", 0, "orders:0 --to-offset 2");
+        let discard = "group delete-offsets billing --topic orders";
+        new.assert_output("mirror attach old billing --execute", 1, discard);
+        new.run_ok(discard);
+        new.run_ok("mirror verify old");
+        assert_eq!(committed(new), 2);
+
+        commit(new, 6);
+        commit(old, 6);
+        new.run_ok("mirror attach old billing --execute");
+        commit(old, 8);
+        new.run_ok("mirror verify old");
+        assert_eq!(committed(new), 8);
+    });
 }

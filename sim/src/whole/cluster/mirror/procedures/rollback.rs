@@ -15,7 +15,7 @@ const TOPIC: &str = "back-a";
 
 /// Keeps its restored offsets until the promotion.
 const IDLE: &str = "back-idle";
-/// Commits again in the new copy.
+/// Commits again in the new copy, which leaves the decision open until the promotion.
 const ADVANCING: &str = "back-advancing";
 /// Gets a member at the source after the restore.
 const REJOINING: &str = "back-rejoining";
@@ -104,7 +104,6 @@ async fn restore(session: &mut OperatorSession, trial: &Trial) -> Checked {
 
 async fn replace_restored_offsets(session: &mut OperatorSession, trial: &Trial) -> Checked {
     trial.commit(session, Target, &[ADVANCING], trial.target_offset + 1).await?;
-    session.findings.resolve(ADVANCING);
     for partition in 0..2 {
         session.delete_offset(Target, REVERTED, (TOPIC, partition)).await?;
     }
@@ -126,6 +125,7 @@ async fn replace_restored_offsets(session: &mut OperatorSession, trial: &Trial) 
 /// The clusters may have different records beyond the point of promotion, so no saved offset exceeds that point.
 async fn roll_back_promotion(session: &mut OperatorSession, trial: &Trial) -> Checked {
     session.promote(&[TOPIC]).await?;
+    session.findings.resolve(ADVANCING);
     session.verify().await?;
     trial.check(session, &[IDLE], trial.target_offset).await?;
     trial.commit(session, Target, &[IDLE], END + 3).await?;
