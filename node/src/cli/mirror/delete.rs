@@ -153,7 +153,8 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Says where the source still blocks the clients of rolled-back topics, unless the `reported` notes do.
+/// Says where the source still blocks the clients of rolled-back topics, unless the `reported` notes do. Names
+/// every fence, because the producers of a promoted topic that stays may return to the source too.
 fn blocked_client_notes(
     status: &MirrorStatus,
     is_rolled_back: impl Fn(&str) -> bool,
@@ -162,7 +163,9 @@ fn blocked_client_notes(
     let (fences, others): (Vec<_>, Vec<_>) = status
         .findings()
         .iter()
-        .filter_map(|finding| finding.restricted_to(&is_rolled_back))
+        .filter_map(|finding| {
+            finding.restricted_to(|topic| finding.is_source_fenced() || is_rolled_back(topic))
+        })
         .partition(MirrorFinding::is_source_fenced);
     let fenced = Vec::from_iter(fences.iter().flat_map(|it| &it.topics).map(String::as_str));
     let command = unfence_command(&status.mirror, &fenced);
@@ -235,7 +238,7 @@ fn remaining_findings(status: &MirrorStatus, deleted: &[String]) -> FindingsRepo
 }
 
 /// Asks the controller what the deletion of the copies in `status` affects.
-async fn assess(client: &Client, status: &MirrorStatus) -> Result<DeletionImpact, CliError> {
+pub(super) async fn assess(client: &Client, status: &MirrorStatus) -> Result<DeletionImpact, CliError> {
     if status.topics.iter().all(|topic| topic.phase.is_writable()) {
         return Ok(DeletionImpact::default());
     }
@@ -259,8 +262,7 @@ fn check_only_copies(
     if impact.only_copies.is_empty() {
         return Ok(None);
     }
-    let topics = format_name_list(&impact.only_copies);
-    let loss = format!("These copies may have records that the source no longer has: {topics}.");
+    let loss = only_copies_text(&impact.only_copies);
     if args.force {
         return Ok(Some(loss));
     }
@@ -274,6 +276,10 @@ fn check_only_copies(
     let failure =
         status.sync_failure.as_ref().map(|it| format!("\n  The source cannot be read: {}", it.reason));
     Err(CliError::new(format!("nothing is deleted\n  {loss}{}\n  {remedy}", failure.unwrap_or_default())))
+}
+
+pub(super) fn only_copies_text(topics: &[String]) -> String {
+    format!("These copies may have records that the source no longer has: {}.", format_name_list(topics))
 }
 
 /// Refuses while groups need the mirror. Nothing copies their offsets after it is deleted.

@@ -16,7 +16,7 @@ mod reading;
 mod selection;
 mod source;
 mod status;
-pub(super) mod unsaved_offsets;
+pub(super) mod topic_deletion;
 pub(super) mod values;
 mod verify;
 mod wait;

@@ -1,6 +1,6 @@
 //! `highwater topic delete`
 
-use crate::cli::mirror::unsaved_offsets;
+use crate::cli::mirror::topic_deletion::MirrorLosses;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
@@ -41,19 +41,16 @@ struct DeletionReport<'a> {
 /// Deletes the topics, or none if one of them fails validation.
 pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
     let mode = args.dry_run.mode();
-    let (outcome, failures, mut not_backed_up) = args.connect.run(|cluster| async move {
+    let (outcome, failures, mut not_backed_up, losses) = args.connect.run(|cluster| async move {
+        let losses = MirrorLosses::find(&cluster, &args.topics).await;
         if mode.is_dry_run() {
             let not_backed_up = unsaved::find(&cluster, &args.topics).await;
             let missing = if args.if_exists { IfMissing::Skip } else { IfMissing::Fail };
-            return Ok((preview(&cluster, &args.topics, missing).await?, Vec::new(), not_backed_up));
+            return Ok((preview(&cluster, &args.topics, missing).await?, Vec::new(), not_backed_up, losses));
         }
         let not_backed_up = unsaved::find_after_upload(&cluster, &args.topics).await;
-        let affected = unsaved_offsets::affected_topics(&cluster).await;
         let (outcome, failures) = delete(&cluster, &args.topics, args.if_exists).await?;
-        if let Some(warning) = unsaved_offsets::warning(&affected, &outcome.deleted) {
-            note(warning);
-        }
-        Ok((outcome, failures, not_backed_up))
+        Ok((outcome, failures, not_backed_up, losses))
     })?;
     not_backed_up.retain(|range| outcome.deleted.contains(&range.partition.topic));
     let report = DeletionReport { outcome: &outcome, not_backed_up };
@@ -66,6 +63,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
                 .collect()
         })?;
     }
+    losses.warnings(&outcome.deleted).into_iter().for_each(note);
     if let Some(loss) = unsaved::describe(&report.not_backed_up) {
         let after_deletion = "their producers must send them again; `highwater backup now TOPIC` before a deletion avoids this";
         note(format!("{loss}\n  {}", mode.wording(after_deletion, unsaved::REMEDY)));

@@ -51,3 +51,14 @@ fn blocks_after_the_end_of_a_trial_are_policy() {
         new.run_ok("mirror promote old");
     });
 }
+
+#[test]
+fn deleting_a_mirror_names_the_fence_of_a_topic_that_stays() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
+        new.mirror(old);
+        new.run_ok("mirror promote old --fence");
+        new.assert_output(ROLL_BACK, 0, "--operation Write --topic orders`");
+    });
+}

@@ -195,8 +195,12 @@ fn deleting_mirror_topics_previews_the_data_that_only_the_target_has() {
     let output =
         new.assert_output("mirror delete old --delete-topics", 0, "saved for the next copy: billing");
     assert!(!output.contains("lose their offsets"), "{output}");
+    assert!(!new.assert_output("topic delete orders --dry-run", 0, "would be").contains("no longer has"));
     old.run_ok("topic delete orders");
     new.until("mirror delete old --delete-topics", "that the source no longer has: orders");
+    for command in ["topic delete orders --dry-run", "topic delete orders"] {
+        new.assert_output(command, 0, "that the source no longer has: orders");
+    }
 }
 
 #[test]
