@@ -78,10 +78,12 @@ impl Controller {
             }
         }
         if !blocking.is_empty() && !allow_weaker_settings {
-            let message = format!(
-                "{} Give this cluster the old settings and ACLs, or accept that with --allow-weaker-settings.",
-                blocking.join(" ")
-            );
+            let advice = if restoration.generation.is_some() {
+                "Give this cluster the old settings and ACLs, or accept that with --allow-weaker-settings."
+            } else {
+                "To restore the topic with weaker protection, add --allow-weaker-settings."
+            };
+            let message = format!("{} {advice}", blocking.join(" "));
             return Err(ApiError::new(ErrorCode::PolicyViolation, message));
         }
         comparison.notes.extend(blocking);
