@@ -153,6 +153,11 @@ impl RestoreReceipt {
             .collect())
     }
 
+    /// Returns the time of the restored state: the requested time, or else that of the backup.
+    pub(crate) fn state_time(&self) -> Option<Timestamp> {
+        self.details.time.as_ref().map(|time| time.at).or(self.backup.map(|backup| backup.time))
+    }
+
     /// Returns the origin of the generation that this restore has started, if it has a parent in the same store.
     pub(super) fn origin(&self) -> Option<Origin> {
         match self.backup {

@@ -82,7 +82,8 @@ pub const LEADER_EPOCH_LEAP: i32 = 100_000;
 /// those that the lost cluster used.
 const VERSION_LEAP: u64 = 1_000_000_000;
 
-const REMOTE_STORAGE: &str = "remote.storage.enable";
+/// The topic setting that turns tiering on.
+pub const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 /// Topic settings that a restore drops, because they refer to brokers of the lost cluster.
 const THROTTLED_REPLICAS: [&str; 2] =
@@ -237,8 +238,8 @@ pub struct RestorePlan {
     pub deleted_subjects: Vec<String>,
     /// The subjects of the schemas that a restored topic has in the registry.
     pub subjects: Vec<String>,
-    /// For each of a restored topic's own subjects, the latest live version in the backup, if it has one.
-    pub latest_versions: SortedMap<String, Option<i32>>,
+    /// For each subject of a restored topic, the versions that are not deleted in the backup, in ascending order.
+    pub live_versions: SortedMap<String, Vec<i32>>,
     /// For each of a restored topic's own live subjects, its compatibility level in the backup, unless it inherits one.
     pub subject_levels: SortedMap<String, Option<Compatibility>>,
     /// The ids of permanently deleted schemas that a restored topic's records use, and that the backup no longer has.

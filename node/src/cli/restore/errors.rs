@@ -7,7 +7,7 @@ use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_tier::history::Branch;
 use highwater_tier::restore::command::{
-    BackupSearch, Candidate, ReceiptDifference, RestoreError, TopicPresence,
+    BackupSearch, Candidate, CopyOrigin, ReceiptDifference, RestoreError, TopicPresence,
 };
 use std::fmt::Display;
 
@@ -148,9 +148,10 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             datetime::format(restored_at)
         )),
         ConsumersRunning { name, groups } => refusal(format!(
-            "these groups may have read records of {name} that this restore lacks, and could skip restored or new records: {}\n  \
-             stop their consumers until the restore is done; a killed one counts until its session.timeout.ms ends\n  \
-             {USE_NEW_NAME}",
+            "these groups subscribe to {name}, have no offsets for the restored topic, and could skip restored or new records: {}\n  \
+             stop their consumers, restore the topic, set their offsets with `highwater group reset-offsets`, and then start them\n  \
+             a killed consumer counts until its session.timeout.ms ends\n  \
+             {USE_NEW_NAME}; --allow-running-consumers accepts that they may skip records",
             format_name_list(&groups)
         )),
         BackupExpired(error) => describe(*error).context(
@@ -172,7 +173,8 @@ fn indented(items: impl Iterator<Item = impl Display>) -> String {
 /// Lists the branches or topics that fit the request, each with the flags that select it.
 fn describe_choice(topic: Option<&str>, candidates: &[Candidate], current_branch: Option<u32>) -> CliError {
     let has_several_branches = candidates.iter().any(|candidate| candidate.branch != candidates[0].branch);
-    let lines = candidates.iter().map(|Candidate { branch, summary, presence }| {
+    let has_copies = candidates.iter().any(|candidate| candidate.origin.is_some());
+    let lines = candidates.iter().map(|Candidate { branch, summary, presence, origin }| {
         let time = datetime::format(summary.backup.time);
         let in_branch = || candidates.iter().filter(|other| other.branch == *branch);
         let mut flags = Vec::from_iter(has_several_branches.then(|| format!("--branch {branch}")));
@@ -190,8 +192,17 @@ fn describe_choice(topic: Option<&str>, candidates: &[Candidate], current_branch
             TopicPresence::Exists => ", not deleted".to_owned(),
             TopicPresence::Unknown => String::new(),
         };
+        let origin = match *origin {
+            Some(CopyOrigin { restored_at, state_time }) => format!(
+                "; restored at {} with the records up to {}",
+                datetime::format(restored_at),
+                datetime::format(state_time)
+            ),
+            None if has_copies => "; an original (no restore recorded)".to_owned(),
+            None => String::new(),
+        };
         format!(
-            "{}  backup of {time}: {}{state}{current}",
+            "{}  backup of {time}: {}{state}{current}{origin}",
             flags.join(" "),
             count(summary.records, "record", "records")
         )

@@ -86,6 +86,9 @@ pub(super) struct RestoreArgs {
     /// If you restore a deleted topic whose deny ACLs have been removed, continue without those ACLs
     #[arg(long, requires = "topic", conflicts_with = "restore_removed_denials")]
     skip_removed_denials: bool,
+    /// Restore the topic even if running consumers subscribe to its name. These consumers may skip records
+    #[arg(long, requires = "topic")]
+    allow_running_consumers: bool,
     /// Give the restored topic this new name, so that you can restore it even while the original topic exists
     #[arg(long = "as", value_name = "NEW", requires = "topic")]
     new_name: Option<String>,
@@ -141,6 +144,7 @@ impl RestoreArgs {
             is_read_only: self.read_only,
             settings: self.settings.clone(),
             allow_weaker_settings: self.allow_weaker_settings,
+            allow_running_consumers: self.allow_running_consumers,
             download_all: self.download,
             skip_damaged: self.skip_damaged,
             force: self.force,
@@ -180,7 +184,8 @@ pub(super) fn run(args: &RestoreArgs, output: Output) -> Result<(), CliError> {
     if args.dry_run {
         return block_on(async {
             let dry_run = command.dry_run().await.map_err(errors::describe)?;
-            let notes = omissions::notes_on_dry_run(&dry_run.plan);
+            let mut notes = omissions::notes_on_dry_run(&dry_run.plan);
+            notes.extend(omissions::note_on_tiering(command.params, &dry_run.selection, &dry_run.plan));
             let report = Report::of(source, &dry_run.selection, &dry_run.plan, Outcome::Rehearsed, notes);
             output.print(&report, Report::text)?;
             dry_run.verdict.map_err(errors::describe)
@@ -218,17 +223,19 @@ async fn finish(
         RestoreOutcome::Restored(restore) => {
             let CommittedRestore { selection, plan, mut notes, copied_to } = *restore;
             notes.extend(omissions::note_on_expiring_records(&selection, &plan));
+            notes.extend(omissions::note_on_tiering(&args.params(), &selection, &plan));
             notes.extend(match copied_to {
                 Some(url) => Some(note_on_copy(source, &url)),
                 None => position::note_on_branches(&selection, &plan),
             });
-            notes.extend(omissions::notes_on_latest_versions(client, &plan).await);
+            notes.extend(omissions::notes_on_versions(client, &plan).await);
             notes.extend(omissions::notes_on_levels(client, &plan).await);
             if let Some(name) = args.new_name.as_ref().or(args.topic.as_ref()) {
                 notes.push(format!(
-                    "The offsets of groups do not come back with a topic. New consumers of {name} start where their \
-                     auto.offset.reset says, unless `highwater group reset-offsets` moves them first. Consumers that \
-                     are still running may keep their old positions instead, and skip restored records."
+                    "The offsets of groups do not come back with a topic. Before you start a group's consumers, run \
+                     `highwater group reset-offsets GROUP --topic {name} --to-earliest --execute`, or use --to-datetime. \
+                     Otherwise, consumers with auto.offset.reset=latest skip all records written before they start. \
+                     Consumers that are still running may skip records too."
                 ));
             }
             output.print(&Report::of(source, &selection, &plan, Outcome::Restored, notes), Report::text)?;

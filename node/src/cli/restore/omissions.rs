@@ -7,8 +7,8 @@ use highwater_core::time::Timestamp;
 use highwater_input::datetime;
 use highwater_operations::client::Client;
 use highwater_registry_client::{Deleted, Registry};
-use highwater_tier::restore::command::{PartitionRange, Selection, TopicPresence};
-use highwater_tier::restore::{AclChanges, RestorePlan};
+use highwater_tier::restore::command::{PartitionRange, RestoreParams, Selection, TopicPresence};
+use highwater_tier::restore::{AclChanges, REMOTE_STORAGE, RestorePlan};
 use serde::Serialize;
 
 const KEEP_RECORDS: &str = "--set retention.ms=-1 --set retention.bytes=-1";
@@ -85,6 +85,29 @@ pub(super) fn note_on_expiring_records(selection: &Selection, plan: &RestorePlan
     })
 }
 
+/// Names the topics that are downloaded on request, but keep the tiering that they have in the backup.
+pub(super) fn note_on_tiering(
+    params: &RestoreParams,
+    selection: &Selection,
+    plan: &RestorePlan,
+) -> Option<String> {
+    if !params.download_all || params.settings.iter().any(|(name, _)| name == REMOTE_STORAGE) {
+        return None;
+    }
+    let tiered = plan.restoration.topics.iter().filter(|topic| {
+        topic.settings.get(REMOTE_STORAGE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    });
+    let tiered = Vec::from_iter(tiered.map(|topic| topic.name.clone()));
+    (!tiered.is_empty()).then(|| {
+        format!(
+            "These topics are downloaded, but keep the backup's {REMOTE_STORAGE}=true, which an earlier restore may have \
+             set: {}. A restore with `--set {REMOTE_STORAGE}=false` turns tiering off, as compaction requires. It needs {}.",
+            format_name_list(&tiered),
+            retry_requirement(selection)
+        )
+    })
+}
+
 /// Returns the warnings on expired records, later uploads, deleted subjects and changed ACLs.
 pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> Vec<String> {
     let mut notes = notes_on_acls(&plan.acl_changes, selection.presence);
@@ -151,14 +174,17 @@ fn note_on_ends(selection: &Selection, plan: &RestorePlan) -> Option<String> {
     ))
 }
 
-/// Names the restored topic's subjects whose latest version differs from the backup's. A restore neither deletes nor
+/// Names the restored topic's subjects whose versions differ from the backup's. A restore neither deletes nor
 /// undeletes their versions, because it cannot tell the leftovers of an earlier attempt from versions in use.
-pub(super) async fn notes_on_latest_versions(client: &Client, plan: &RestorePlan) -> Vec<String> {
+pub(super) async fn notes_on_versions(client: &Client, plan: &RestorePlan) -> Vec<String> {
     let registry = Registry::of_cluster(client.clone());
     let mut notes = Vec::new();
-    for (subject, &saved) in plan.latest_versions.iter() {
+    for (subject, saved) in plan.live_versions.iter() {
         match registry.versions(subject, Deleted::Hidden).await {
-            Ok(live) => notes.extend(note_on_versions(subject, saved, &live)),
+            Ok(live) => {
+                notes.extend(note_on_newer_versions(subject, saved, &live));
+                notes.extend(note_on_deleted_versions(subject, saved, &live));
+            }
             Err(error) => {
                 notes.push(format!("Warning: the versions of {subject} could not be checked: {error}"));
             }
@@ -167,22 +193,31 @@ pub(super) async fn notes_on_latest_versions(client: &Client, plan: &RestorePlan
     notes
 }
 
-fn note_on_versions(subject: &str, saved: Option<i32>, live: &[i32]) -> Option<String> {
-    let newer = live.iter().filter(|number| Some(**number) > saved);
+fn note_on_newer_versions(subject: &str, saved: &[i32], live: &[i32]) -> Option<String> {
+    let newer = live.iter().filter(|number| Some(*number) > saved.last());
     let commands =
         Vec::from_iter(newer.map(|number| format!("`highwater schema delete {subject} {number}`")));
-    if commands.is_empty() {
-        let deleted = saved.filter(|number| !live.contains(number))?;
-        return Some(format!(
-            "Warning: version {deleted} of {subject} is the latest in the backup, but stays deleted. If producers need \
-             it, run `highwater schema register {subject} FILE`."
-        ));
-    }
-    Some(format!(
-        "Warning: {subject} keeps newer versions than the restored ones, and producers may use the latest. If they are \
-         unwanted, or left from an earlier attempt, run {}.",
-        commands.join(", ")
-    ))
+    (!commands.is_empty()).then(|| {
+        format!(
+            "Warning: {subject} keeps newer versions than the restored ones, and producers may use the latest. If they \
+             are unwanted, run {}. Check the restored topic first, because a later restore does not undelete them.",
+            commands.join(", ")
+        )
+    })
+}
+
+fn note_on_deleted_versions(subject: &str, saved: &[i32], live: &[i32]) -> Option<String> {
+    let deleted = saved.iter().filter(|number| !live.contains(number));
+    let commands = Vec::from_iter(deleted.map(|number| {
+        format!("`highwater schema show {subject} {number} | highwater schema register {subject} -`")
+    }));
+    (!commands.is_empty()).then(|| {
+        format!(
+            "Warning: versions of {subject} that are live in the backup stay deleted. If producers need one, register it \
+             again, which makes it the latest version (add --reference if it has references): {}.",
+            commands.join(", ")
+        )
+    })
 }
 
 /// Names the restored topic's subjects that already existed, and keep another compatibility level than the backup's.

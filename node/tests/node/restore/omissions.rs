@@ -128,6 +128,8 @@ fn a_topic_regains_the_denials_and_names_the_subjects_that_its_teardown_removed(
     fixture.run_ok(&bootstrap, "topic delete orders");
     let (_, _, choices) = fixture.run(&bootstrap, "restore URL --topic orders");
     assert_eq!(choices.matches("deleted since").count(), 2, "{choices}");
+    let (original, copy) = choices.rsplit_once("--topic-id").unwrap();
+    assert!(original.contains("an original") && copy.contains("restored at"), "{choices}");
 }
 
 #[test]
@@ -309,6 +311,13 @@ fn a_second_attempt_names_the_schema_versions_that_the_first_has_left() {
     assert!(!fixture.run_ok(&bootstrap, "restore URL --topic orders --as copy").contains("newer versions"));
     fixture.run_ok(&bootstrap, "topic delete copy");
     assert_line(&fixture.run_ok(&bootstrap, &earlier), &["newer versions", "schema delete copy-value 1"]);
+
+    fixture.run_all(&bootstrap, &["schema delete copy-value 1", "topic delete copy"]);
+    std::fs::write(fixture.dir.path().join("newer.avsc"), r#"{"type":"long"}"#).unwrap();
+    fixture.run_ok(&bootstrap, "schema register copy-value newer.avsc");
+    let report = fixture.run_ok(&bootstrap, "restore URL --topic orders --as copy");
+    assert_line(&report, &["newer versions", "schema delete copy-value 2"]);
+    assert_line(&report, &["stay deleted", "schema show copy-value 1 | highwater schema register"]);
 }
 
 #[test]

@@ -174,7 +174,7 @@ async fn assign_copy(client: &Client) {
 }
 
 #[tokio::test]
-async fn consumers_of_an_earlier_attempt_block_only_a_different_log() {
+async fn consumers_block_every_restore_to_a_used_name() {
     let fixture = Fixture::new();
     let broker = fixture.idle_broker("data");
     let bootstrap = address(&broker);
@@ -184,7 +184,32 @@ async fn consumers_of_an_earlier_attempt_block_only_a_different_log() {
     assign_copy(&client).await;
     fixture.run_ok(&bootstrap, "topic delete copy");
     fixture.assert_fails(&bootstrap, COPY, "could skip restored or new records: billing");
-    fixture.run_ok(&bootstrap, "restore URL --topic copy");
+    fixture.assert_fails(&bootstrap, "restore URL --topic copy", "records: billing");
+    let report = fixture.run_ok(&bootstrap, "restore URL --topic copy --allow-running-consumers");
+    assert_line(&report, &["reset-offsets GROUP --topic copy"]);
+}
+
+#[test]
+fn a_download_reports_the_tiering_that_an_earlier_restore_has_set() {
+    const UNTIER: &str = "--set remote.storage.enable=false";
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.run_ok(&bootstrap, COPY);
+    let download = "restore URL --topic copy --download --as";
+    assert_line(&fixture.run_ok(&bootstrap, &format!("{download} second")), &["second", UNTIER]);
+    assert!(!fixture.run_ok(&bootstrap, &format!("{download} third {UNTIER}")).contains(UNTIER));
+}
+
+#[test]
+fn a_refusal_of_wider_grants_gives_advice_for_a_topic() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, &["acl allow -u bob -o read -t orders", "acl allow -u eve -o read -t copy"]);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.assert_fails(&bootstrap, COPY, "restore the topic with weaker protection");
 }
 
 #[tokio::test]
@@ -218,7 +243,7 @@ async fn subscribers_block_the_same_topic_of_another_branch() {
     }
     assert_eq!(fixture.run(&bootstrap, "topic delete orders").2, "");
     fixture.assert_fails(&bootstrap, "restore URL --topic orders --branch 0", "records: named, pattern");
-    fixture.run_ok(&bootstrap, "restore URL --topic orders --branch 1");
+    fixture.run_ok(&bootstrap, "restore URL --topic orders --branch 1 --allow-running-consumers");
     assert_line(&fixture.run_ok(&bootstrap, "group describe idle"), &["committed nothing"]);
 }
 
@@ -238,7 +263,6 @@ async fn consumers_block_a_shorter_log_of_their_topic() {
     for at in times {
         fixture.assert_fails(&bootstrap, &format!("restore URL --topic copy {at}"), "records: billing");
     }
-    fixture.run_ok(&bootstrap, &format!("restore URL --topic copy {}", at_now()));
 }
 
 #[test]

@@ -81,7 +81,7 @@ pub enum RestoreError {
     NameTaken { name: String },
     /// An earlier run with the same parameters created the topic `name`, but this run would restore further records.
     StaleCopy { name: String, restored_at: Timestamp },
-    /// Members of these groups have positions in another topic that had this name.
+    /// Members of these groups subscribe to this name, which an earlier topic has had.
     ConsumersRunning { name: String, groups: Vec<String> },
     /// The selected backup could not be read again, so garbage collection may be deleting the topic.
     BackupExpired(Box<Self>),
@@ -95,6 +95,16 @@ pub struct Candidate {
     pub branch: u32,
     pub summary: BackupSummary,
     pub presence: TopicPresence,
+    /// The restore that created the topic, if the store records one.
+    pub origin: Option<CopyOrigin>,
+}
+
+/// The restore that created a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CopyOrigin {
+    pub restored_at: Timestamp,
+    /// The time of the restored state.
+    pub state_time: Timestamp,
 }
 
 /// Whether a backed-up topic still exists.

@@ -18,7 +18,7 @@ mod target;
 mod topic;
 mod watch;
 
-pub use error::{BackupSearch, Candidate, ReceiptDifference, RestoreError, TopicPresence};
+pub use error::{BackupSearch, Candidate, CopyOrigin, ReceiptDifference, RestoreError, TopicPresence};
 pub use host::{ImportMode, RestoreActivity, RestoreHost, RestoreTarget};
 pub use ranges::PartitionRange;
 pub use select::Selection;
@@ -61,6 +61,8 @@ pub struct RestoreParams {
     pub settings: Vec<(String, String)>,
     /// Whether to accept a cluster that does not enforce the ACLs, or expires offsets sooner.
     pub allow_weaker_settings: bool,
+    /// Whether to restore `topic` although consumers of its name are running, and may skip records.
+    pub allow_running_consumers: bool,
     /// Whether the brokers download the records of all topics.
     pub download_all: bool,
     /// Whether to restore without the records of damaged or missing objects.

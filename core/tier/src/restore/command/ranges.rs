@@ -42,16 +42,3 @@ pub(super) fn trimmed(copied: &[CopiedPartition], current: &[PartitionRange]) ->
         PartitionRange::non_empty(log.index, copy.pointer?.start..log.offsets.start.min(copy.original_end))
     }))
 }
-
-/// Whether `plan` reaches the `last_ends` of its original, and omits no later record that the store is known to have.
-pub(super) fn reaches_ends(plan: &RestorePlan, last_ends: &[Offset]) -> bool {
-    let restored_end = |index: usize| Some(plan.partitions.get(index)?.saved?.end);
-    let mut cuts = plan.partitions.iter().filter_map(|end| end.cut.as_ref());
-    plan.damage.is_empty()
-        && plan.later_uploads.is_empty()
-        && cuts.all(|cut| cut.reason == CutReason::EndOfStore)
-        && last_ends
-            .iter()
-            .enumerate()
-            .all(|(index, end)| restored_end(index).unwrap_or(Offset::ZERO) >= *end)
-}

@@ -226,7 +226,5 @@ fn restored_before(
     restored_at: Timestamp,
     trimmed: Vec<PartitionRange>,
 ) -> RestoreOutcome {
-    let state_time =
-        earlier.details.time.as_ref().map(|time| time.at).or(earlier.backup.map(|backup| backup.time));
-    RestoreOutcome::RestoredBefore { restored_at, state_time, trimmed }
+    RestoreOutcome::RestoredBefore { restored_at, state_time: earlier.state_time(), trimmed }
 }

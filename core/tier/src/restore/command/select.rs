@@ -1,8 +1,8 @@
 //! Selects the branch, backup and topic that the operator's request refers to. If several fit, the command lists them.
 
-use super::{BackupSearch, Candidate, RestoreCommand, RestoreError, RestoreHost, TopicPresence};
+use super::{BackupSearch, Candidate, CopyOrigin, RestoreCommand, RestoreError, RestoreHost, TopicPresence};
 use crate::backup::BackupName;
-use crate::history::{self, BackupSummary, Branch, History, SelectedBackup};
+use crate::history::{self, BackupSummary, Branch, History, RestoreReceipt, SelectedBackup};
 use crate::restore::{PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::ExistingTopic;
@@ -65,6 +65,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                     branch: branch.id,
                     summary: BackupSummary::of_cluster(&selection.selected.backup),
                     presence: TopicPresence::Unknown,
+                    origin: None,
                 }),
             }
             newest.push(selection);
@@ -78,6 +79,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             [] => return Err(self.failed_search(&history, &newest)),
             [only] => *only,
             _ => {
+                Box::pin(self.read_origins(&mut candidates)).await?;
                 return Err(RestoreError::Ambiguous {
                     topic: self.params.topic.clone(),
                     candidates,
@@ -92,6 +94,19 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             };
         selection.selected.unreadable.iter().for_each(|reason| self.host.warn_skipped_backup(reason));
         Ok(Selection { topic_id: summary.topic_id, presence, ..selection })
+    }
+
+    /// Sets the origin of each candidate topic that a restore has created.
+    async fn read_origins(&self, candidates: &mut [Candidate]) -> Result<(), RestoreError> {
+        for candidate in candidates {
+            let Some(id) = candidate.summary.topic_id else { continue };
+            let reading = RestoreReceipt::read_for_topic(&*self.source.store, id);
+            let found = self.request(self.source, "looking for an earlier restore", reading).await?;
+            candidate.origin = found.and_then(|(receipt, restored_at)| {
+                Some(CopyOrigin { restored_at, state_time: receipt.state_time()? })
+            });
+        }
+        Ok(())
     }
 
     /// Reads the newest readable one of `backups`, which belong to `branch`.
@@ -198,6 +213,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 branch: branch.id,
                 summary: *summary,
                 presence: if is_deleted(summary) { TopicPresence::Deleted } else { TopicPresence::Unknown },
+                origin: None,
             })
             .collect())
     }

@@ -70,7 +70,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let usage = self.recent_name_usage(home, new_name).await?;
         let (selection, mut plan, schemas) = self.plan_topic(target, &summary, name, options).await?;
         plan.leap_over_epoch(usage.highest_epoch);
-        if self.may_diverge(&usage, &selection, &plan, generation) {
+        let was_name_used = new_name == name || !usage.topics.is_empty();
+        if was_name_used && !self.params.allow_running_consumers {
             check_no_consumers(target, new_name).await?;
         }
         self.check_losses(&plan)?;
@@ -111,21 +112,6 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         hold.receipt.details.partitions = copied_partitions(&plan);
         self.write_hold(&hold).await?;
         self.commit(target, home, selection, plan).await
-    }
-
-    /// Whether consumers of the restored name may have read records that the copy lacks. They would commit their old
-    /// positions, and skip the records that have those offsets in the copy.
-    fn may_diverge(
-        &self,
-        usage: &NameUsage,
-        selection: &Selection,
-        plan: &RestorePlan,
-        generation: u32,
-    ) -> bool {
-        let Some(last) = usage.topics.last() else { return self.params.new_name.is_none() };
-        let is_same_log =
-            Some(last.topic.id) == selection.topic_id && self.is_own_history(selection, generation);
-        !is_same_log || !ranges::reaches_ends(plan, &last.ends)
     }
 
     /// Whether `selection` is on the branch of the cluster's `generation`. Branches and clones share topic ids, so an id
@@ -185,7 +171,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if !self.params.skip_schemas && summary.topics.iter().any(|topic| topic.id == SCHEMAS_TOPIC_ID) {
             // An earlier attempt may have left subjects that this backup lacks.
             let new_name = self.restored_name(name);
-            plan.latest_versions.extend(["key", "value"].map(|part| (format!("{new_name}-{part}"), None)));
+            plan.live_versions
+                .extend(["key", "value"].map(|part| (format!("{new_name}-{part}"), Vec::new())));
         }
         Ok((selection, plan, schemas))
     }
@@ -255,9 +242,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         for version in
             versions.iter().filter(|version| is_own_subject(&version.subject, self.restored_name(name)))
         {
-            let latest = plan.latest_versions.entry(version.subject.to_string()).or_default();
-            *latest = (*latest).max((!version.is_deleted).then_some(version.number));
+            let live = plan.live_versions.entry(version.subject.to_string()).or_default();
             if !version.is_deleted {
+                live.push(version.number);
                 plan.subject_levels.insert(version.subject.to_string(), version.level);
             }
         }
@@ -351,10 +338,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     }
 }
 
-/// Fails if group members may still have positions in a deleted topic `name`, whose log differs from the copy.
+/// Fails if group members subscribe to `name`, which an earlier topic has had.
 ///
-/// The copied batches keep their leader epochs, so such a consumer would place the divergence of the two logs at the
-/// end of the copy, and skip restored records.
+/// A consumer that keeps its position skips records if the logs differ. One that drops it has no committed offset, so
+/// with `auto.offset.reset=latest` it skips records even if the logs are equal.
 async fn check_no_consumers<T: RestoreTarget>(target: &T, name: &str) -> Result<(), T::Error> {
     let groups = target.consuming_groups(name).await?;
     if groups.is_empty() {
