@@ -77,8 +77,8 @@ pub struct TieringConfig {
     /// `highwater.tiering.metadata.interval.ms`: the interval between backups of the cluster metadata to the
     /// object store, while the metadata changes.
     pub backup_interval: Duration,
-    /// `highwater.tiering.stop.timeout.ms`: how long a graceful shutdown or a topic deletion waits for the
-    /// backup in the object store to catch up. A deletion waits at most 5 seconds.
+    /// `highwater.tiering.stop.timeout.ms`: how long a graceful shutdown, a topic deletion or a reduction of
+    /// retention waits for the backup in the object store to catch up. Only a shutdown waits more than 5 seconds.
     pub stop_timeout: Duration,
     /// `highwater.tiering.request.timeout.ms`: the base timeout of a request to the object store. A request
     /// gets additional time in proportion to its size.

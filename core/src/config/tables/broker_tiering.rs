@@ -71,9 +71,9 @@ definitions! {
     "highwater.tiering.secret.access.key", Password, None, ValidValues::Any, High, ClusterWide, Implemented,
         "Secret of the access key for S3, or the key of the storage account for Azure.";
     "highwater.tiering.stop.timeout.ms", Long, Some("5000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
-        "Milliseconds for which a graceful shutdown, or the deletion of a topic, waits for the newest \
-         records to be backed up to the object store. A topic deletion waits 5 seconds at most, even if \
-         this value is higher.";
+        "Milliseconds for which a graceful shutdown, the deletion of a topic, or a reduction of retention \
+         waits for the newest records to be backed up to the object store. A deletion or a reduction \
+         waits 5 seconds at most, even if this value is higher.";
     "highwater.tiering.storage.class", String, None, ValidValues::Any, Low, ClusterWide, Implemented,
         "Storage class for newly uploaded records, such as STANDARD_IA. On Azure, this is the access tier. \
          The node refuses classes whose objects cannot be read immediately, such as GLACIER.";
