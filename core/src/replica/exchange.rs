@@ -11,7 +11,7 @@ use crate::guard;
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token};
 use crate::sorted::SortedSet;
 use crate::tier::{ManifestPointer, ProducerSnapshot};
-use crate::time::Timestamp;
+use crate::time::{Instant, Timestamp};
 use std::sync::Arc;
 
 /// The acknowledgement level of a produce request, which determines when the replica replies.
@@ -182,6 +182,12 @@ pub enum ReplicaInput {
     Configure(ReplicaSettings),
     /// The replicas whose brokers are currently fenced or shutting down, according to the committed metadata.
     Inactive(Vec<BrokerId>),
+    /// The topic is about to be deleted, so the replica rejects produced records, but not transaction markers.
+    /// The block also applies to a follower that becomes the leader.
+    BlockWrites {
+        /// The time at which the block ends if the topic still exists.
+        until: Instant,
+    },
     /// The topic was deleted, or the partition was moved off this broker. The replica goes offline permanently.
     Delete,
 }

@@ -179,6 +179,8 @@ pub struct Replica {
     /// The timestamp of the last batch, while this process continues a compacted log that it found on disk and
     /// has not caught up yet. See [`tombstones`].
     recovered_tail_timestamp: Option<Timestamp>,
+    /// See [`ReplicaInput::BlockWrites`].
+    writes_blocked_until: Instant,
     tier: ReplicaTierState,
     role: ReplicaRole,
 }
@@ -217,6 +219,7 @@ impl Replica {
             watches: PartitionWatches::default(),
             lost: LostOffsets::default(),
             recovered_tail_timestamp: tail_timestamp,
+            writes_blocked_until: Instant::ZERO,
             tier: ReplicaTierState::default(),
             role: ReplicaRole::Offline(OfflineReason::Starting),
         };
@@ -625,6 +628,7 @@ impl Machine for Replica {
             }
             ReplicaInput::BackupEpochs(epochs) => self.truncate_to_backup(&epochs, out),
             ReplicaInput::WatchStore { token } => self.watch_store(token, out),
+            ReplicaInput::BlockWrites { until } => self.block_writes(until),
             ReplicaInput::ColdReadReady => self.wake_cold_readers(out),
             ReplicaInput::CancelWaiter { token } => self.cancel_waiter(token),
             ReplicaInput::AbortedTransactionsCompacted(markers) => {

@@ -13,7 +13,7 @@ use crate::error_code::ErrorCode;
 use crate::guard;
 use crate::ids::{LeaderEpoch, Offset, Token};
 use crate::machine::Outbox;
-use crate::time::{Now, Timestamp};
+use crate::time::{Instant, Now, Timestamp};
 
 /// The acknowledgement level and the expected leader epoch with which a produced batch is appended.
 #[derive(Clone, Copy)]
@@ -70,6 +70,7 @@ impl Replica {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
         self.check_accepts_writes(batch)?;
+        self.check_not_blocked(now, batch)?;
         if request.acks == Acks::All && !guard!(AppendMinIsr, leader.has_min_isr(&self.settings)) {
             return Err(ErrorCode::NotEnoughReplicas.into());
         }
@@ -105,6 +106,19 @@ impl Replica {
             is_transactional,
         };
         Ok(AdmittedBatch { end: self.log.next, result, stamped: Some(stamped) })
+    }
+
+    pub(super) fn block_writes(&mut self, until: Instant) {
+        self.writes_blocked_until = self.writes_blocked_until.max(until);
+    }
+
+    /// Rejects records while writes are blocked. All clients retry the error, and know that nothing was appended.
+    fn check_not_blocked(&self, now: Now, batch: &ValidBatch) -> Result<(), ProduceError> {
+        if now.mono < self.writes_blocked_until && !batch.header().attributes.is_control() {
+            let message = "the topic is being deleted".to_owned();
+            return Err(ProduceError { code: ErrorCode::NotEnoughReplicas, message });
+        }
+        Ok(())
     }
 
     /// Updates the producer state with a newly appended batch, and schedules the periodic check for expired

@@ -209,6 +209,7 @@ impl ScriptRunner {
             }),
             "inactive" => ReplicaInput::Inactive(c.brokers("brokers")),
             "configure" => ReplicaInput::Configure(c.settings()),
+            "block-writes" => ReplicaInput::BlockWrites { until: self.now().mono + Duration::from_secs(15) },
             "delete" => ReplicaInput::Delete,
             _ => return None,
         })

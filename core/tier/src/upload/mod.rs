@@ -40,7 +40,7 @@ mod settings;
 
 pub use host::{LocalLog, UploaderContext, UploaderError, UploaderTask, UploaderWakeup};
 pub use repair::{RepairRequest, RepairState};
-pub use request::{UploadRequest, UploadShortfall};
+pub use request::{FinalUpload, UploadRequest, UploadShortfall};
 pub use retention_change::topics_with_reduced_retention;
 pub use settings::UploaderSettings;
 

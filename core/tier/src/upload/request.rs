@@ -5,7 +5,12 @@ use super::damage::{first_lost_range, is_upload_blocked_by_damage};
 use super::{LocalLog, RepairState, first_offset_to_upload};
 use highwater_core::ids::Offset;
 use highwater_core::replica::Replica;
+use highwater_core::time::Instant;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How long writes stay blocked after the time limit of a final backup, so that the deletion can take effect.
+const DELETION_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// An explicit request to upload a partition's records now. The requester polls [`UploadRequest::is_satisfied`]
 /// for completion.
@@ -72,6 +77,41 @@ impl UploadRequest {
 
     fn is_blocked_by_damage(&self, replica: &Replica) -> bool {
         first_offset_to_upload(replica) < self.until && is_upload_blocked_by_damage(replica)
+    }
+}
+
+/// The last upload of a partition before its topic is deleted. The caller blocks writes, and requests the upload once
+/// the records that the leader had already accepted can be uploaded.
+#[derive(Clone, Copy, Debug)]
+pub struct FinalUpload {
+    /// The end of the accepted records, including appends in flight.
+    end: Offset,
+    /// The time after which the upload no longer waits for open transactions. A transaction that has more records
+    /// to write cannot commit while writes are blocked.
+    transactions_deadline: Instant,
+    /// The time until which the replica must reject records.
+    pub writes_blocked_until: Instant,
+}
+
+impl FinalUpload {
+    /// Plans the upload for a backup that starts `now` and takes at most `time_limit`.
+    pub fn new(replica: &Replica, now: Instant, time_limit: Duration) -> Self {
+        Self {
+            end: replica.next_offset(),
+            transactions_deadline: now + time_limit / 5,
+            writes_blocked_until: now + time_limit + DELETION_TIME_MAX,
+        }
+    }
+
+    /// Returns whether the accepted records are replicated, and their transactions have ended or run out of time.
+    /// Always `true` if the replica is not the leader.
+    pub fn is_due(&self, replica: &Replica, now: Instant) -> bool {
+        let reached = if now < self.transactions_deadline {
+            replica.last_stable_offset()
+        } else {
+            replica.high_watermark()
+        };
+        replica.leader_epoch().is_none() || reached >= self.end
     }
 }
 

@@ -4,6 +4,7 @@
 use super::RequestCall;
 use super::authorization::BrokerAccess;
 use crate::forward::{RequestRejection, Responder};
+use crate::tiering::DestructiveChange::RetentionReduction;
 use highwater_core::config::{BROKER, StoreSettings};
 use highwater_core::metadata::{ConfigResource, Controller, MetadataImage, Plan, PlanContext, Record};
 use highwater_core::sorted::SortedSet;
@@ -119,7 +120,7 @@ pub(super) fn back_up_then_plan<R>(
     }
     let access = broker.clone();
     broker.spawn(async move {
-        access.metadata().backups().back_up_before("reducing the retention of topics", topics, None).await;
+        access.metadata().backups().back_up_before(RetentionReduction, topics, None).await;
         access.metadata().plan(responder, plan);
     });
 }

@@ -4,9 +4,11 @@
 use super::RequestCall;
 use crate::api::authorization::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
 use crate::api::authorization::{BrokerAccess, missing_permission_message};
+use crate::tiering::DestructiveChange::TopicDeletion;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{Controller, MetadataImage, PlanContext};
 use highwater_core::security::Resource;
+use highwater_core::sorted::SortedSet;
 use highwater_core::time::millis_i32;
 use highwater_mirror::rollback::should_save_offsets;
 use highwater_protocol::messages::{
@@ -86,8 +88,8 @@ pub(super) fn create(call: RequestCall<'_>, mut request: CreateTopicsRequest) {
 }
 
 /// Handles DeleteTopics: has the controller delete the topics that the client may delete, unless the client has
-/// exceeded its controller mutation quota. If a topic is backed up to the object store, first updates its
-/// backup.
+/// exceeded its controller mutation quota. If a topic is backed up to the object store, first blocks writes
+/// to it and updates its backup.
 pub(super) fn delete(call: RequestCall<'_>, mut request: DeleteTopicsRequest) {
     let image = call.metadata().image();
     let denied =
@@ -117,7 +119,16 @@ pub(super) fn delete(call: RequestCall<'_>, mut request: DeleteTopicsRequest) {
     // Give the backup half of the request's timeout, and leave the other half for the deletion itself.
     let backup_timeout =
         u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms / 2));
-    let backed_up = call.metadata().backups().filter_backed_up(&to_delete);
+    let mut backed_up = call.metadata().backups().filter_backed_up(&to_delete);
+    if !backed_up.is_empty() {
+        // A deletion that the controller will reject must not block writes.
+        let controller = Controller::new(MetadataImage::clone(&image));
+        let results =
+            controller.plan_delete_topics(call.metadata().plan_context(), &request).response.responses;
+        let accepted = results.iter().filter(|result| result.error_code == ErrorCode::None);
+        let accepted = SortedSet::from_iter(accepted.map(|result| TopicId(result.topic_id.0)));
+        backed_up.retain(|id| accepted.contains(id));
+    }
     let copies =
         Vec::from_iter(to_delete.iter().map(|topic| topic.id).filter(|id| should_save_offsets(&image, *id)));
     let plan = move |controller: &Controller, context: PlanContext<'_>| {
@@ -131,7 +142,7 @@ pub(super) fn delete(call: RequestCall<'_>, mut request: DeleteTopicsRequest) {
     let (broker, responder) = (call.broker.clone(), call.responder);
     call.broker.spawn(async move {
         if !backed_up.is_empty() {
-            broker.metadata().backups().back_up_before("deleting topics", backed_up, backup_timeout).await;
+            broker.metadata().backups().back_up_before(TopicDeletion, backed_up, backup_timeout).await;
         }
         broker.save_mirrored_offsets(&copies, backup_timeout.map(|half| half / 2)).await;
         broker.metadata().plan(responder, plan);

@@ -12,8 +12,8 @@ use highwater_core::replica::{Replica, ReplicaInput};
 use highwater_core::tier::{ManifestPointer, ProducerSnapshot};
 use highwater_core::time::{Instant, Timestamp};
 use highwater_tier::upload::{
-    LocalLog, RepairRequest, RepairState, UploadRequest, UploadShortfall, Uploader, UploaderContext,
-    UploaderError, UploaderSettings, UploaderTask, first_offset_to_upload,
+    FinalUpload, LocalLog, RepairRequest, RepairState, UploadRequest, UploadShortfall, Uploader,
+    UploaderContext, UploaderError, UploaderSettings, UploaderTask, first_offset_to_upload,
 };
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -160,6 +160,20 @@ impl Partition {
     /// Schedules a run of the partition's uploader.
     pub(crate) fn wake_uploader(&self) {
         let _ = self.step(|state, _| state.storage.tier.request_run());
+    }
+
+    /// Blocks writes for the backup before the topic's deletion, which takes at most `time_limit`.
+    pub(crate) fn prepare_final_upload(&self, time_limit: Duration) -> Result<FinalUpload, CellPoisoned> {
+        self.step(|state, now| {
+            let upload = FinalUpload::new(state.cell.replica(), now.mono, time_limit);
+            state.cell.handle_input(now, ReplicaInput::BlockWrites { until: upload.writes_blocked_until });
+            upload
+        })
+    }
+
+    /// Whether `upload` [is due](FinalUpload::is_due), or the partition has panicked.
+    pub(crate) fn is_final_upload_due(&self, upload: &FinalUpload) -> bool {
+        self.inspect(|replica, _| upload.is_due(replica, self.shell.clock.mono())).unwrap_or(true)
     }
 
     /// Requests that the leader upload all records below its last stable offset to the object store. Returns

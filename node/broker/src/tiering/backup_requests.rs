@@ -25,7 +25,7 @@ use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
 use highwater_tier::control::{BackupControlReply, BackupGaps, BackupRequest};
 use highwater_tier::garbage::PartitionAudit;
 use highwater_tier::names::ObjectKind;
-use highwater_tier::upload::{RepairRequest, UploadRequest, UploadShortfall, UploaderSettings};
+use highwater_tier::upload::{FinalUpload, RepairRequest, UploadRequest, UploadShortfall, UploaderSettings};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -78,6 +78,23 @@ struct UploadCommand {
     /// message, where older releases ignore them and upload the entire log.
     #[serde(skip)]
     missing_offsets: Vec<(TopicPartition, Vec<Range<Offset>>)>,
+    /// Follows `missing_offsets`. Older releases ignore it, and upload without blocking writes.
+    #[serde(skip)]
+    deletion: PendingDeletion,
+}
+
+/// The topics that are deleted after a backup, and must therefore accept no more records.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct PendingDeletion {
+    topics: Vec<TopicId>,
+    backup_time_limit: Duration,
+}
+
+/// A change that deletes records, and is therefore preceded by a backup.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DestructiveChange {
+    TopicDeletion,
+    RetentionReduction,
 }
 
 impl UploadCommand {
@@ -148,7 +165,7 @@ enum BackupMessage {
 impl BackupMessage {
     fn encode(&self) -> Vec<u8> {
         let bytes = match self {
-            Self::Upload(upload) => postcard::to_allocvec(&(self, &upload.missing_offsets)),
+            Self::Upload(upload) => postcard::to_allocvec(&(self, &upload.missing_offsets, &upload.deletion)),
             _ => postcard::to_allocvec(self),
         };
         bytes.expect("postcard can encode every backup message")
@@ -159,7 +176,11 @@ impl BackupMessage {
         if let Self::Upload(upload) = &mut message
             && !rest.is_empty()
         {
-            upload.missing_offsets = postcard::from_bytes(rest)?;
+            let (missing_offsets, rest) = postcard::take_from_bytes(rest)?;
+            upload.missing_offsets = missing_offsets;
+            if !rest.is_empty() {
+                upload.deletion = postcard::from_bytes(rest)?;
+            }
         }
         Ok(message)
     }
@@ -184,7 +205,22 @@ type PartitionShortfalls = Vec<(TopicPartition, UploadShortfall)>;
 struct UploadProgress {
     /// The partitions whose upload request has not completed yet.
     pending: Vec<(Weak<Partition>, UploadRequest)>,
+    /// The partitions whose writes are blocked, and whose final upload has not been requested yet.
+    draining: Vec<(Weak<Partition>, FinalUpload)>,
     shortfalls: PartitionShortfalls,
+}
+
+impl UploadProgress {
+    fn request_due_final_uploads(&mut self) {
+        self.draining.retain(|(weak, upload)| {
+            let Some(partition) = weak.upgrade() else { return false };
+            let is_due = partition.is_final_upload_due(upload);
+            if is_due {
+                self.pending.extend(partition.request_upload(None).map(|request| (weak.clone(), request)));
+            }
+            !is_due
+        });
+    }
 }
 
 /// Coordinates on-demand backups. The active controller commands all brokers to upload, and then backs up the
@@ -316,12 +352,12 @@ impl BackupRequests {
             .is_upload_enabled
     }
 
-    /// Brings the backup of `topics` up to date before `action` deletes records, and logs a warning if that fails.
+    /// Brings the backup of `topics` up to date before `change` deletes records, and logs a warning if that fails.
     /// Waits for at most `time_limit`, the stop timeout or `DELETION_WAIT_MAX`, whichever is shortest. The
     /// upload of the records may use half of that time, and the metadata backup the rest.
     pub(crate) async fn back_up_before(
         &self,
-        action: &str,
+        change: DestructiveChange,
         topics: Vec<TopicId>,
         time_limit: Option<Duration>,
     ) {
@@ -330,6 +366,14 @@ impl BackupRequests {
         let timeout =
             if self.can_back_up() { time_limit.unwrap_or(limit).min(limit) } else { Duration::ZERO };
         let mut upload = UploadCommand { id: self.next_id(), topics, ..UploadCommand::default() };
+        let action = match change {
+            DestructiveChange::TopicDeletion => {
+                upload.deletion =
+                    PendingDeletion { topics: upload.topics.clone(), backup_time_limit: timeout };
+                "deleting topics"
+            }
+            DestructiveChange::RetentionReduction => "reducing the retention of topics",
+        };
         upload.add_schemas(&self.maintenance.view.image());
         self.register_job(upload.id);
         let started_at = clock.mono();
@@ -526,8 +570,18 @@ impl BackupRequests {
             topics => topics.iter().flat_map(|id| view.partition_table().topic_partitions(*id)).collect(),
         };
         let mut repairs = upload.repairs();
+        let to_delete = SortedSet::from_iter(upload.deletion.topics.iter().copied());
+        let time_limit = upload.deletion.backup_time_limit.min(DELETION_WAIT_MAX);
         let mut progress = UploadProgress::default();
         for partition in partitions.iter().filter(|it| is_uploaded(it, &image, &config.tiering)) {
+            if to_delete.contains(&partition.id().topic_id)
+                && let Ok(final_upload) = partition.prepare_final_upload(time_limit)
+            {
+                progress.draining.push((Arc::downgrade(partition), final_upload));
+                // Start with the stable records, because the others may not be replicated in time.
+                partition.request_upload(None);
+                continue;
+            }
             let repair = match repairs.remove(&partition.id()) {
                 None | Some(RepairRequest::Offsets(_)) if upload.is_full_upload => {
                     Some(RepairRequest::Everything)
@@ -554,6 +608,7 @@ impl BackupRequests {
         // Swap the progress out, so that no partition is locked under the `uploads` lock. This is safe because
         // only one controller polls, and its frames are handled sequentially.
         let mut progress = swap(UploadProgress::default());
+        progress.request_due_final_uploads();
         while let Some((partition, request)) = progress.pending.last() {
             if let Some(partition) = partition.upgrade() {
                 let Poll::Ready(shortfall) = partition.poll_upload(request) else { break };
@@ -564,7 +619,8 @@ impl BackupRequests {
             }
             progress.pending.pop();
         }
-        let report = progress.pending.is_empty().then(|| progress.shortfalls.clone());
+        let is_complete = progress.pending.is_empty() && progress.draining.is_empty();
+        let report = is_complete.then(|| progress.shortfalls.clone());
         swap(progress);
         report
     }

@@ -16,7 +16,7 @@ mod tiers;
 mod upload_limits;
 mod uploads;
 
-pub(crate) use backup_requests::BackupRequests;
+pub(crate) use backup_requests::{BackupRequests, DestructiveChange};
 pub use backups::BackupStatus;
 pub use bucket::{Bucket, OpenStore, StoreCounters, StoreOperation};
 pub(crate) use cold::run as run_cold_reads;

@@ -1,10 +1,11 @@
 //! Commands name the records that they leave out of the backup, and the cluster that has taken the store.
 
 use super::{Fixture, address, numbers};
-use crate::broker::client::Client;
+use crate::broker::client::{Client, batch_of};
 use crate::broker::harness::Broker;
 use highwater_client::{Cluster, ClusterOptions, ProducerOptions, TransactionOptions, TransactionalProducer};
 use highwater_core::client::producer::NewRecord;
+use highwater_protocol::ErrorCode;
 use highwater_security::SecureDial;
 use serde_json::{Value, json};
 
@@ -44,6 +45,44 @@ async fn a_deletion_by_a_kafka_client_saves_the_last_records() {
     Client::connect(broker.address()).await.delete_topic("orders").await;
     fixture.run_ok(&address(&broker), "restore URL --topic orders");
     assert_eq!(fixture.run_ok(&address(&broker), "consume orders"), numbers(0..10).repeat(2));
+}
+
+/// Writes to `orders` on one node until the topic is gone, and returns the number of acknowledged records.
+async fn produce_until_deleted(client: Client) -> usize {
+    let mut acknowledged = 0;
+    while client.topics().await.contains_key("orders") {
+        let response = client.produce("orders", 0, batch_of(&[b"late"])).await.unwrap();
+        acknowledged += usize::from(response.error_code == ErrorCode::None);
+    }
+    acknowledged
+}
+
+#[tokio::test]
+async fn a_deletion_saves_all_acknowledged_records_of_a_running_producer() {
+    let fixture = Fixture::new();
+    let cluster = fixture.cluster();
+    let bootstrap = cluster.bootstrap();
+    fixture.run_all(&bootstrap, &["topic create orders --partitions 1", PRODUCE, "backup now"]);
+    let nodes = Vec::from_iter(bootstrap.split(',').map(|node| node.parse().unwrap()));
+    let produce = async |node: usize| produce_until_deleted(Client::connect(nodes[node]).await).await;
+    let delete = async { Client::connect(nodes[0]).await.delete_topic("orders").await };
+    let (first, second, third, ()) = tokio::join!(produce(0), produce(1), produce(2), delete);
+    fixture.run_all(&bootstrap, &["restore URL --topic orders", PRODUCE]);
+    assert_eq!(fixture.run_ok(&bootstrap, "consume orders").lines().count(), 20 + first + second + third);
+}
+
+#[tokio::test]
+async fn neither_a_rejected_deletion_nor_a_trim_nor_shorter_retention_blocks_writes() {
+    let fixture = Fixture::new();
+    let broker = fixture.broker("data").set("delete.topic.enable=false").start();
+    fixture.run_all(&address(&broker), &["topic create orders --partitions 1", PRODUCE, "backup now"]);
+    fixture.assert_fails(&address(&broker), "topic delete orders", "delete.topic.enable");
+    fixture.run_all(
+        &address(&broker),
+        &["topic trim orders --all --execute", "topic alter orders -c retention.ms=3600000"],
+    );
+    let client = Client::connect(broker.address()).await;
+    assert_eq!(client.produce("orders", 0, batch_of(&[b"next"])).await.unwrap().error_code, ErrorCode::None);
 }
 
 #[test]
