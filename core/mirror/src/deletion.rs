@@ -1,13 +1,14 @@
-//! Decides which records and groups `mirror delete --delete-topics` affects.
+//! Decides which records and groups `mirror delete --delete-topics` and `topic delete` affect.
 
 use crate::plan::{MirroredTopic, mirrored_topics};
 use crate::promotion::SourceEnds;
 use crate::status::{CopyState, MirrorDetails, MirrorStatus, MirrorStop, PartitionReport, PartitionReports};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_core::metadata::MetadataImage;
+use highwater_core::metadata::{MetadataImage, MirrorPhase};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// The offsets that the source has confirmed, by topic name. Deleted and unreadable topics have no entry.
 #[derive(Debug, Default)]
@@ -16,6 +17,29 @@ pub struct SourceLogs {
     pub starts: SortedMap<(String, PartitionIndex), Offset>,
     /// The id and the end offsets of each topic.
     pub ends: SortedMap<String, SourceEnds>,
+}
+
+impl SourceLogs {
+    /// Returns the ends of the topic that was copied, unless the source has deleted or recreated it.
+    fn original(&self, (topic, copy): MirroredTopic<'_>) -> Option<&SourceEnds> {
+        let name = topic.name.to_string();
+        self.ends.get(&name).filter(|it| it.id == copy.source_id || copy.source_id == TopicId::ZERO)
+    }
+
+    /// Returns the offsets of a writable topic that were copied, and that the source still has.
+    fn retained_ranges(&self, (topic, copy): MirroredTopic<'_>) -> SortedMap<PartitionIndex, Range<Offset>> {
+        let ranges = topic.partitions.iter().enumerate().filter_map(|(index, (&partition, _))| {
+            let copied_end = match &copy.phase {
+                MirrorPhase::Promoted(ends) => *ends.get(index)?,
+                MirrorPhase::FailedOver(ends) => (*ends.get(index)?)?,
+                MirrorPhase::Copying | MirrorPhase::Promoting | MirrorPhase::FailingOver => return None,
+            };
+            let start = *self.starts.get(&(topic.name.to_string(), partition))?;
+            let end = self.original((topic, copy))?.partitions.get(index)?.high_watermark.min(copied_end);
+            (start < end).then_some((partition, start..end))
+        });
+        ranges.collect()
+    }
 }
 
 /// The effects of deleting a mirror together with its copies.
@@ -27,6 +51,8 @@ pub struct DeletionImpact {
     unaffected_groups: SortedSet<String>,
     /// The groups that have moved to the target in all of their topics that stay.
     moved_groups: SortedSet<String>,
+    /// For each writable topic, the copied offsets that the source has confirmed.
+    retained_at_source: SortedMap<String, SortedMap<PartitionIndex, Range<Offset>>>,
 }
 
 impl DeletionImpact {
@@ -38,12 +64,16 @@ impl DeletionImpact {
         source: &SourceLogs,
         groups: &SortedMap<String, MirroredGroupStatus>,
     ) -> Self {
-        let mut copies = mirrored_topics(image, name);
-        copies.retain(|(_, copy)| !copy.phase.is_writable());
+        let (writable, mut copies): (Vec<_>, Vec<_>) =
+            mirrored_topics(image, name).into_iter().partition(|(_, copy)| copy.phase.is_writable());
+        let retained_at_source = writable
+            .into_iter()
+            .map(|(topic, copy)| (topic.name.to_string(), source.retained_ranges((topic, copy))))
+            .collect();
         let deleted = SortedSet::from_iter(copies.iter().map(|(topic, _)| topic.id));
         copies.retain(|copy| !is_contained_in_source(image, *copy, reports, source));
         let only_copies = copies.iter().map(|(topic, _)| topic.name.to_string()).collect();
-        let mut impact = Self { only_copies, ..Self::default() };
+        let mut impact = Self { only_copies, retained_at_source, ..Self::default() };
         for group in groups.values().filter(|group| !group.topics.is_empty()) {
             let kept = Vec::from_iter(group.topics.iter().filter(|(id, _)| !deleted.contains(*id)));
             if kept.is_empty() {
@@ -70,6 +100,23 @@ impl DeletionImpact {
         Self { only_copies: topics.map(|topic| topic.name.clone()).collect(), ..Self::default() }
     }
 
+    /// Returns the parts of `log`, the offsets of a writable partition, that the source lacks or has not confirmed.
+    pub fn target_only_ranges(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+        log: Range<Offset>,
+    ) -> Vec<Range<Offset>> {
+        let mut ranges = match self.retained_at_source.get(topic).and_then(|it| it.get(&partition)) {
+            Some(retained) => {
+                vec![log.start..retained.start.min(log.end), retained.end.max(log.start)..log.end]
+            }
+            None => vec![log],
+        };
+        ranges.retain(|range| !range.is_empty());
+        ranges
+    }
+
     /// Removes the groups that need the mirror only for the deleted copies from `details`.
     pub fn retain_affected_groups(&self, details: &mut MirrorDetails) {
         details.unsettled_groups.retain(|id| !self.unaffected_groups.contains(id));
@@ -86,8 +133,7 @@ fn is_contained_in_source(
     source: &SourceLogs,
 ) -> bool {
     let name = topic.name.to_string();
-    let original =
-        source.ends.get(&name).filter(|it| it.id == copy.source_id || copy.source_id == TopicId::ZERO);
+    let original = source.original((topic, copy));
     let follows_start =
         image.mirrors().get(&copy.mirror).is_some_and(|it| !it.has_local_retention && !it.is_paused)
             && !copy.is_paused;

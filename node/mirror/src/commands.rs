@@ -189,7 +189,9 @@ impl MirrorService {
         let run = self.current_run(&name)?;
         let reports = self.collect_reports(&name).await;
         let image = self.host.image();
-        let topics = Vec::from_iter(syncing::copied_topics(&image, &name));
+        let topics = Vec::from_iter(
+            plan::mirrored_topics(&image, &name).iter().map(|(topic, _)| topic.name.to_string()),
+        );
         // A failed read confirms nothing, so all records and groups then count as affected.
         let logs = async { run.source()?.0.logs(&run.mirror.cluster_id, &topics).await };
         let logs = logs.await.unwrap_or_default();

@@ -238,10 +238,18 @@ fn remaining_findings(status: &MirrorStatus, deleted: &[String]) -> FindingsRepo
 }
 
 /// Asks the controller what the deletion of the copies in `status` affects.
-pub(super) async fn assess(client: &Client, status: &MirrorStatus) -> Result<DeletionImpact, CliError> {
+async fn assess(client: &Client, status: &MirrorStatus) -> Result<DeletionImpact, CliError> {
     if status.topics.iter().all(|topic| topic.phase.is_writable()) {
         return Ok(DeletionImpact::default());
     }
+    request_impact(client, status).await
+}
+
+/// Has the controller compare all topics of a mirror with the source, including the writable ones.
+pub(super) async fn request_impact(
+    client: &Client,
+    status: &MirrorStatus,
+) -> Result<DeletionImpact, CliError> {
     let command = MirrorControlRequest::AssessDeletion {
         name: status.name.clone(),
         nonce: u64::from_le_bytes(random()?),

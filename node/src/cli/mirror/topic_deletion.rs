@@ -1,12 +1,14 @@
 //! The warnings of `highwater topic delete` about the topics of mirrors.
 
-use super::delete::{assess, only_copies_text};
+use super::delete::{only_copies_text, request_impact};
+use highwater_core::ids::Offset;
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_REDUNDANCY};
 use highwater_mirror::deletion::DeletionImpact;
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::client::Client;
+use highwater_operations::offsets::{self, EARLIEST, LATEST, PartitionName};
 use highwater_protocol::messages::ApiVersionsRequest;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -21,6 +23,8 @@ pub(in crate::cli) struct MirrorLosses {
     unsaved_offsets: Vec<String>,
     /// The copies that may have records that the source no longer has.
     only_copies: Vec<String>,
+    /// The writable partitions with records that the source may lack, each with a description of their offsets.
+    target_only: Vec<(PartitionName, String)>,
 }
 
 impl MirrorLosses {
@@ -30,13 +34,17 @@ impl MirrorLosses {
         let Ok(Some((level, mirrors))) = timeout(QUERY_TIMEOUT, query(client)).await else { return losses };
         for mut status in mirrors {
             status.topics.retain(|topic| topics.contains(&topic.name));
+            if status.topics.is_empty() {
+                continue;
+            }
             if level < FORMAT_REDUNDANCY {
                 losses.unsaved_offsets.extend(status.topics.iter().map(|topic| topic.name.clone()));
             }
-            let impact = match timeout(QUERY_TIMEOUT, assess(client, &status)).await {
+            let impact = match timeout(QUERY_TIMEOUT, request_impact(client, &status)).await {
                 Ok(Ok(impact)) => impact,
                 _ => DeletionImpact::from_status(&status),
             };
+            losses.target_only.extend(target_only_offsets(client, &status, &impact).await);
             losses.only_copies.extend(impact.only_copies);
         }
         losses
@@ -46,8 +54,48 @@ impl MirrorLosses {
     pub(in crate::cli) fn warnings(mut self, deleted: &[String]) -> Vec<String> {
         self.only_copies.retain(|topic| deleted.contains(topic));
         let records = (!self.only_copies.is_empty()).then(|| only_copies_text(&self.only_copies));
-        records.into_iter().chain(offsets_warning(&self.unsaved_offsets, deleted)).collect()
+        self.target_only.retain(|(name, _)| deleted.contains(&name.topic));
+        records
+            .into_iter()
+            .chain(target_only_warning(&self.target_only))
+            .chain(offsets_warning(&self.unsaved_offsets, deleted))
+            .collect()
     }
+}
+
+/// Describes the offsets of the writable topics in `status` that the source lacks or has not confirmed.
+async fn target_only_offsets(
+    client: &Client,
+    status: &MirrorStatus,
+    impact: &DeletionImpact,
+) -> Vec<(PartitionName, String)> {
+    let writable = status.topics.iter().filter(|topic| topic.phase.is_writable());
+    let partitions = Vec::from_iter(writable.flat_map(|topic| {
+        topic.partitions.iter().map(|it| PartitionName { topic: topic.name.clone(), partition: it.index })
+    }));
+    let list = |position| timeout(QUERY_TIMEOUT, offsets::list(client, &partitions, position));
+    let starts = list(EARLIEST).await.ok().and_then(Result::ok).unwrap_or_default();
+    let ends = list(LATEST).await.ok().and_then(Result::ok).unwrap_or_default();
+    let described = partitions.iter().filter_map(|name| {
+        let Some((&start, &end)) = starts.get(name).zip(ends.get(name)) else {
+            return Some((name.clone(), "its offsets could not be read".to_owned()));
+        };
+        let ranges = impact.target_only_ranges(&name.topic, name.partition, Offset(start)..Offset(end));
+        let ranges = Vec::from_iter(ranges.iter().map(|it| format!("{} to {}", it.start, it.end.plus(-1))));
+        (!ranges.is_empty()).then(|| (name.clone(), format!("offsets {}", ranges.join(" and "))))
+    });
+    described.collect()
+}
+
+fn target_only_warning(partitions: &[(PartitionName, String)]) -> Option<String> {
+    let lines = Vec::from_iter(
+        partitions
+            .iter()
+            .map(|(name, offsets)| format!("  {} partition {}: {offsets}", name.topic, name.partition.0)),
+    );
+    (!lines.is_empty()).then(|| format!(
+        "the mirror's source lacks these records or has not confirmed them, so a new copy may not bring them back:\n{}",
+        lines.join("\n")))
 }
 
 /// Returns the cluster's metadata format level and its mirrors.

@@ -1,4 +1,4 @@
-//! The checks of `mirror delete --delete-topics`.
+//! The checks of `mirror delete --delete-topics` and `topic delete`.
 
 use super::harness::{Operator, numbers, start_broker, with_pair};
 use super::waves::create_orders;
@@ -50,10 +50,31 @@ fn deleting_the_only_copy_needs_force_even_if_the_mirror_has_not_noticed() {
 
 #[test]
 fn deleting_the_copy_of_an_unreachable_source_needs_force() {
-    let (source, target) = (start_broker(), start_broker());
-    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    let source = start_broker();
+    let target = start_broker();
+    let old = Operator::at(source.address());
+    let new = Operator::at(target.address());
     create_orders(&old, 2);
     new.mirror(&old);
     source.kill();
     assert_needs_force(&new);
+}
+
+#[test]
+fn deleting_a_promoted_topic_names_the_offsets_that_the_source_lacks() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders --partitions 1");
+        old.produce("orders", 0..10);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        let preview = "topic delete orders --dry-run";
+        assert!(!new.assert_output(preview, 0, "would be deleted").contains("partition 0"));
+        new.produce("orders", 10..13);
+        old.produce("orders", 20..25);
+        new.assert_output(preview, 0, "orders partition 0: offsets 10 to 12");
+        old.run_ok("topic trim orders --before-offset 4 --execute");
+        new.assert_output(preview, 0, "offsets 0 to 3 and 10 to 12");
+        old.run_ok("topic delete orders");
+        new.assert_output("topic delete orders", 0, "offsets 0 to 12");
+    });
 }
