@@ -37,6 +37,8 @@ pub struct TargetTopics {
     /// The promoted topics that no longer belong to a mirror.
     earlier_stages: SortedSet<String>,
     has_migrated: bool,
+    /// Whether a topic with a promoted name exists.
+    has_promoted_topic: bool,
     /// Whether a topic was promoted from a source that the metadata no longer names.
     has_unattributed_promotion: bool,
 }
@@ -66,8 +68,12 @@ impl TargetTopics {
         let is_mirrored = |name: &str| image.topic(name).is_some_and(|it| mirrors.topic(it.id).is_some());
         let migrated = mirrors.history().migrated_names(cluster_id);
         let earlier_stages = migrated.filter(|name| !is_mirrored(name)).map(str::to_owned).collect();
+        let has_promoted_topic = origins
+            .iter()
+            .any(|(name, origin)| *origin == TopicOrigin::Promoted && image.topic(name.as_str()).is_some());
         Self {
             origins,
+            has_promoted_topic,
             earlier_stages,
             has_migrated: mirrors.has_migrated_from(cluster_id),
             has_unattributed_promotion,
@@ -93,10 +99,25 @@ impl TargetTopics {
         !self.has_migrated && !self.has_unattributed_promotion
     }
 
+    /// Whether all topics that were promoted from the source have been deleted since. The registry then keeps its
+    /// shared subjects and settings, because an operator may be about to recreate a topic, but they may be a trial's.
+    pub const fn is_rolled_back(&self) -> bool {
+        self.has_migrated && !self.has_promoted_topic && !self.has_unattributed_promotion
+    }
+
+    /// Whether a subject names no topic, and may have a trial's changes. `subject` has no context prefix.
+    pub fn is_subject_left_by_rollback(&self, subject: &str) -> bool {
+        self.is_rolled_back() && self.origin_of_subject(subject).is_none()
+    }
+
+    fn origin_of_subject(&self, subject: &str) -> Option<TopicOrigin> {
+        self.origins.get(subject.rsplit_once('-')?.0).copied()
+    }
+
     /// Whether a subject's deletions and settings follow the source. `subject` has no context prefix. It belongs to
     /// a topic if its name is `TOPIC-key`, `TOPIC-value` or `TOPIC-RECORD`.
     pub fn is_subject_following(&self, subject: &str) -> bool {
-        match subject.rsplit_once('-').and_then(|(topic, _)| self.origins.get(topic)) {
+        match self.origin_of_subject(subject) {
             Some(TopicOrigin::Planned | TopicOrigin::Copied) => true,
             Some(TopicOrigin::Promoted | TopicOrigin::Unrelated) => false,
             None => self.is_registry_following(),

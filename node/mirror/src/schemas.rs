@@ -15,7 +15,7 @@ use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::decode_client_settings;
 pub use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan::format_name_list;
-pub use highwater_mirror::promotion::NewerVersions;
+pub use highwater_mirror::promotion::{LeftoverLevel, NewerVersions};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,8 +50,10 @@ pub type OpenRegistry = fn(&str, &ConfigMap, LocalRegistry) -> Result<Box<dyn Sc
 pub struct SchemaReport {
     /// The subjects that cannot be copied to the target's schema registry.
     pub conflicts: Vec<SchemaConflict>,
-    /// The subjects that follow the source, but whose latest version exists only in the target.
+    /// The subjects that no promoted topic needs, and whose latest version exists only in the target.
     pub newer_versions: Vec<NewerVersions>,
+    /// The shared levels that still differ from the source after a complete rollback.
+    pub leftover_levels: Vec<LeftoverLevel>,
     /// The subjects for which the target retains versions, deletions or settings that differ from the source.
     pub deviations: Vec<String>,
 }
@@ -96,7 +98,8 @@ struct SchemaCopyState {
     /// to start. It remains set after such a copy has completed.
     requested_after: Option<Instant>,
     conflicts: Vec<SchemaConflict>,
-    newer_versions: Vec<NewerVersions>,
+    /// The differences that the operator must resolve or accept.
+    decisions: Vec<MirrorFinding>,
     deviations: Vec<String>,
     failure: Option<String>,
 }
@@ -145,8 +148,7 @@ impl SchemaTaskHandle {
             let subjects = format_name_list(&state.deviations);
             MirrorFinding::new(FindingVerdict::Note, format!("{summary}: {subjects}."))
         });
-        let newer_versions = state.newer_versions.iter().map(NewerVersions::finding);
-        failure.chain(conflicts).chain(newer_versions).chain(deviations).collect()
+        failure.chain(conflicts).chain(state.decisions.iter().cloned()).chain(deviations).collect()
     }
 }
 
@@ -274,7 +276,7 @@ async fn run_round(
 ) -> Result<(), String> {
     if !should_copy_schemas(&mirrors.host.image(), &run.name) {
         // After the last promotion, nothing is left to decide.
-        run.schemas.state.lock().newer_versions.clear();
+        run.schemas.state.lock().decisions.clear();
         return Ok(());
     }
     if !can_copy_now(mirrors, run) {
@@ -294,7 +296,8 @@ async fn run_round(
         return Ok(());
     }
     let topics = TargetTopics::new(&mirrors.host.image(), &run.mirror.cluster_id);
-    let SchemaReport { mut conflicts, newer_versions, deviations } = copier.copy(topics).await?;
+    let SchemaReport { mut conflicts, newer_versions, leftover_levels, deviations } =
+        copier.copy(topics).await?;
     if conflicts.len() > CONFLICTS_LISTED_MAX {
         let more = conflicts.split_off(CONFLICTS_LISTED_MAX).len();
         conflicts.push(SchemaConflict {
@@ -307,7 +310,8 @@ async fn run_round(
         tracing::warn!(mirror = run.name, "{}", conflict.description);
     }
     state.conflicts = conflicts;
-    state.newer_versions = newer_versions;
+    state.decisions = newer_versions.iter().map(NewerVersions::finding).collect();
+    state.decisions.extend(leftover_levels.iter().map(LeftoverLevel::finding));
     state.deviations = deviations;
     state.last_copy = Some((started_at, started_at.elapsed()));
     Ok(())

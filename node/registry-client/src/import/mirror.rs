@@ -3,11 +3,13 @@
 use super::gap::GAP_SUBJECT;
 use super::pass::{guid_of, is_identical};
 use super::plan::{IMPORT, references_first};
+use super::settings::Settings;
 use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote, Version, subject};
 use highwater_core::config::ConfigMap;
 use highwater_mirror_link::schemas::{
-    LocalRegistry, NewerVersions, RegistryFuture, SchemaConflict, SchemaCopier, SchemaReport, TargetTopics,
+    LeftoverLevel, LocalRegistry, NewerVersions, RegistryFuture, SchemaConflict, SchemaCopier, SchemaReport,
+    TargetTopics,
 };
 use highwater_schema::frame::SchemaId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,6 +89,7 @@ impl Copier {
         self.adopt_identical_versions(&mut permitted).await?;
         let failed = self.import.apply(&permitted, &|_, _| {}).await?.failed;
         self.import_conflicting_ids(&failed).await?;
+        let target_only = self.target_only_subjects().await?;
         self.copied = Some(self.seen.clone());
         let conflict = |(name, reason): (&String, &String)| SchemaConflict {
             topic: self.topic_of(name),
@@ -97,19 +100,65 @@ impl Copier {
         };
         // A subject that needs a conflicting version of an earlier stage has a conflict of its own.
         let blocking = failed.iter().filter(|(name, _)| !self.import.is_of_earlier_stage(name));
-        let following = permitted
-            .subjects
-            .keys()
-            .filter(|name| self.import.is_following(name) && !failed.contains_key(*name));
+        let compared = permitted.subjects.keys().filter(|name| {
+            (self.import.is_following(name) || self.is_left_by_rollback(name)) && !failed.contains_key(*name)
+        });
+        let mut newer_versions = Vec::from_iter(compared.filter_map(|name| self.newer_versions(name)));
+        newer_versions.extend(target_only);
         Ok(SchemaReport {
             conflicts: blocking.map(conflict).collect(),
-            newer_versions: following.filter_map(|name| self.newer_versions(name)).collect(),
+            newer_versions,
+            leftover_levels: self.leftover_levels(),
             deviations: self.deviations(),
         })
     }
 
     fn topic_of(&self, name: &str) -> Option<String> {
         self.import.topics.topic_of_subject(subject::split(name).1).map(str::to_owned)
+    }
+
+    fn is_left_by_rollback(&self, name: &str) -> bool {
+        self.import.topics.is_subject_left_by_rollback(subject::split(name).1)
+    }
+
+    /// Returns the live versions of the subjects that name a copied topic, and that the source lacks.
+    async fn target_only_subjects(&self) -> Result<Vec<NewerVersions>, RegistryError> {
+        let Import { target, desired, .. } = &self.import;
+        let mut found = Vec::new();
+        for subject in target.subjects(Deleted::Hidden).await? {
+            let topic = self.topic_of(&subject);
+            if topic.is_some()
+                && self.import.is_following(&subject)
+                && !desired.subjects.contains_key(&subject)
+            {
+                let versions = target.versions(&subject, Deleted::Hidden).await?;
+                found.push(NewerVersions { subject, topic, versions });
+            }
+        }
+        found.retain(|it| !it.versions.is_empty());
+        Ok(found)
+    }
+
+    /// Returns the global level and those of shared subjects, where they differ after a complete rollback.
+    fn leftover_levels(&self) -> Vec<LeftoverLevel> {
+        let Import { desired, present, topics, .. } = &self.import;
+        if !topics.is_rolled_back() {
+            return Vec::new();
+        }
+        let compare = |subject: Option<&String>, remote: &Settings, local: &Settings| {
+            let context = subject.and_then(|name| desired.contexts.get(subject::split(name).0));
+            let inherited = context.and_then(level).or(global_level(desired));
+            let source_level = level(remote).or(inherited)?;
+            (level(local).or(inherited) != Some(source_level))
+                .then(|| LeftoverLevel { subject: subject.cloned(), source_level: source_level.to_owned() })
+        };
+        let global = desired.global.as_ref().zip(present.global.as_ref());
+        let shared = present.subjects.iter().filter(|(name, _)| self.is_left_by_rollback(name));
+        let mut levels = Vec::from_iter(global.and_then(|(remote, local)| compare(None, remote, local)));
+        levels.extend(shared.filter_map(|(name, local)| {
+            compare(Some(name), &desired.subjects.get(name)?.settings, &local.settings)
+        }));
+        levels
     }
 
     /// Returns the live versions of a subject that only the target has, and that follow the source's latest version.
@@ -216,8 +265,7 @@ impl Copier {
     fn deviations(&self) -> Vec<String> {
         let Import { desired, present, topics, .. } = &self.import;
         let mut names = Vec::new();
-        let level = |it: &Contents| it.global.as_ref()?.config.as_ref()?.get("compatibilityLevel").cloned();
-        if !topics.is_registry_following() && level(desired) != level(present) {
+        if !topics.is_registry_following() && global_level(desired) != global_level(present) {
             names.push("the global level".to_owned());
         }
         for (name, local) in &present.subjects {
@@ -258,6 +306,14 @@ impl Copier {
                 && local.and_then(|it| it.version(remote.version)).is_none_or(|it| it.id != remote.id)
         })
     }
+}
+
+fn level(settings: &Settings) -> Option<&str> {
+    settings.config.as_ref()?.get("compatibilityLevel")?.as_str()
+}
+
+fn global_level(contents: &Contents) -> Option<&str> {
+    level(contents.global.as_ref()?)
 }
 
 impl SchemaCopier for Copier {

@@ -322,3 +322,40 @@ fn an_identical_version_conflicts_if_the_sources_id_denotes_another_schema() {
     mirror(&source, &target, "1h");
     target.run("mirror promote old --accept schemas").assert_exit(1, &["version 1 has id 2 here"]);
 }
+
+#[test]
+fn a_subject_of_a_copied_topic_that_only_the_target_has_needs_a_decision() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders other").ok();
+    mirror(&source, &target, "1h");
+    register(&target, "orders-value", "\"int\"");
+    register(&target, "local-value", "\"int\"");
+    target.run("mirror promote old other").ok();
+    target.run("mirror promote old").assert_exit(1, &["schema delete orders-value 1`", "--accept schemas"]);
+    target.run("schema delete orders-value 1").ok();
+    target.run("mirror promote old").ok();
+}
+
+#[test]
+fn shared_versions_and_levels_need_a_decision_once_all_promoted_topics_are_deleted() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders other").ok();
+    register(&source, "shared", &order(&[ITEM]));
+    mirror(&source, &target, "1h");
+    target.run("mirror promote old").ok();
+    register(&target, "shared", &order(&[ITEM, TIP]));
+    target.run("schema level --set NONE").ok();
+    target.run("schema level shared --set NONE").ok();
+    target.run("mirror delete old").ok();
+    target.run("topic delete orders other").ok();
+    let from = &source.address;
+    let registry = url(&source);
+    target.run(&format!("mirror create old --from {from} --schemas {registry} --topics orders")).ok();
+    let remedies =
+        ["schema delete shared 2", "schema level --set BACKWARD", "schema level shared --set BACKWARD"];
+    target.run("mirror promote old").assert_exit(1, &remedies);
+    for remedy in remedies {
+        target.run(remedy).ok();
+    }
+    target.run("mirror promote old").ok();
+}
