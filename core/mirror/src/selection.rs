@@ -3,6 +3,7 @@
 
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::MirrorRejection;
+use crate::status::MirrorStatus;
 use highwater_core::metadata::{Mirror, MirrorOptions, is_internal, validate_topic_name};
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::security::{Acl, PatternType, ResourceType, WILDCARD};
@@ -103,6 +104,19 @@ impl MirrorSelection {
             return TopicDecision::Excluded;
         }
         self.vendor_unless_named(name, has_mirror_maker).map_or(TopicDecision::Copied, TopicDecision::Vendor)
+    }
+
+    /// Returns the findings that keep a topic that `--topics` names literally from being copied. An excluded topic,
+    /// such as one of another stage, does not count.
+    pub fn uncopied_named_topics(&self, status: &MirrorStatus) -> Vec<MirrorFinding> {
+        let findings = status.findings();
+        let with_verdict = |verdict: FindingVerdict| findings.iter().filter(move |it| it.verdict == verdict);
+        let is_missing = |name: &String| {
+            self.named_topics.contains(name)
+                && status.topics.iter().all(|topic| topic.name != *name)
+                && !with_verdict(FindingVerdict::Excluded).any(|it| it.topics.contains(name))
+        };
+        with_verdict(FindingVerdict::Differs).filter(|it| it.topics.iter().any(is_missing)).cloned().collect()
     }
 
     /// Whether `--exclude-topics` matches a topic. Returns `false` for a topic that merely does not match

@@ -13,6 +13,8 @@ use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{DryRunRequest, MirrorControlRequest, MirrorScope, encode_client_settings};
 use highwater_mirror::plan::format_name_list;
+use highwater_mirror::selection::MirrorSelection;
+use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 use highwater_operations::mirrors::MirrorView;
 use highwater_registry_client::Remote;
@@ -164,14 +166,30 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let topics = view.topics.into_iter().map(|topic| topic.name).collect();
         output.print(&Created { mirror: view.name, source: view.source, topics, notes }, human)?;
         if args.wait {
-            if wait::until_current(&client, &scope).await?.topics.is_empty() {
-                let status = controller::status(&client, "status", &scope).await?;
+            wait::until_current(&client, &scope).await?;
+            let status = controller::status(&client, "status", &scope).await?;
+            check_named_topics(&status)?;
+            if status.topics.is_empty() {
                 check_empty_mirror(&args.name, &status.findings())?;
             }
             note("the copied topics have caught up with the source");
         }
         Ok(())
     })
+}
+
+/// Fails if the mirror cannot copy a topic that `--topics` names.
+fn check_named_topics(status: &MirrorStatus) -> Result<(), CliError> {
+    let selection =
+        MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
+    let reasons = Vec::from_iter(selection.uncopied_named_topics(status).iter().map(ToString::to_string));
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "the mirror exists, but does not copy every topic that --topics names\n  {}",
+        reasons.join("\n  ")
+    )))
 }
 
 /// Fails if a mirror has no topics because other mirrors have taken the selected ones.
