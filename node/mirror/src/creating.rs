@@ -53,6 +53,10 @@ impl MirrorService {
         // the command returns.
         let findings =
             syncing::apply_catalog(&self, name, &catalog).await.map_err(|_| not_controller_error())?;
+        let removed = acls_only_in(&image, &self.host.image());
+        notes.extend(
+            (!removed.is_empty()).then(|| format!("These ACLs are removed here: {}.", removed.join(", "))),
+        );
         let saved = saved_offsets::findings(&self.host.image(), name, FindingVerdict::Note);
         let findings = [findings, merge_findings(saved)].concat();
         notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
@@ -103,13 +107,12 @@ impl MirrorService {
         let verb = if before.mirrors().get(name).is_some() { "update" } else { "create" };
         let scope = MirrorScope { mirror: name.to_owned(), topics: Vec::new() };
         let mut notes = [vec![crate::dry_run::headline(&after, &scope, verb)?], narrowing].concat();
-        for (change, from, to) in [("add", &*before, &after), ("remove", &after, &*before)] {
-            let acls = to.security().acls.iter().filter(|acl| !from.security().acls.contains(acl));
-            let acls = Vec::from_iter(acls.map(ToString::to_string));
-            if !acls.is_empty() {
-                notes.push(format!("would {change} ACLs: {}", plan::format_name_list(&acls)));
-            }
-        }
+        let added = acls_only_in(&after, &before);
+        let removed = acls_only_in(&before, &after);
+        notes.extend(
+            (!added.is_empty()).then(|| format!("would add ACLs: {}", plan::format_name_list(&added))),
+        );
+        notes.extend((!removed.is_empty()).then(|| format!("would remove ACLs: {}", removed.join(", "))));
         notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
         Ok(notes)
     }
@@ -239,4 +242,10 @@ fn inherit_credentials(existing: &Mirror, requested: &mut Mirror) {
     if has_no_settings && requested.bootstrap == existing.bootstrap && has_same_registry {
         requested.client = existing.client.clone();
     }
+}
+
+/// Describes each ACL that `image` has and `other` lacks.
+fn acls_only_in(image: &MetadataImage, other: &MetadataImage) -> Vec<String> {
+    let acls = image.security().acls.iter().filter(|acl| !other.security().acls.contains(acl));
+    acls.map(ToString::to_string).collect()
 }

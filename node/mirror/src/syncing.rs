@@ -6,6 +6,7 @@
 
 use crate::late_writes::LateWrites;
 use crate::promoting::PromotionAttempts;
+use crate::source::DefaultAccess;
 use crate::{MirrorRun, MirrorService, commit_error, groups};
 use highwater_core::metadata::{MetadataImage, MirrorPhase, Record};
 use highwater_core::sorted::SortedSet;
@@ -77,6 +78,8 @@ pub(crate) struct SyncRoundState {
 /// The source cluster's catalog (its topics, settings, ACLs and quotas) as it was last read, with the time of
 /// the read and the differences from the target at that time.
 struct CachedCatalog {
+    /// Regular rounds reuse this result, because the source logs each probe that it denies.
+    default_access: Option<DefaultAccess>,
     catalog: SourceCatalog,
     read_at: Instant,
     findings: Vec<MirrorFinding>,
@@ -331,9 +334,23 @@ async fn sync_catalog(
         None => source.catalog(selection, &copied_names).await?,
     };
     check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
-    let findings = apply_catalog(mirrors, &run.name, &catalog).await?;
+    let mut findings = apply_catalog(mirrors, &run.name, &catalog).await?;
+    let mut default_access = state.cached_catalog.as_ref().and_then(|last| last.default_access);
+    let open = plan::OpenCopies::find(&mirrors.host.image(), mirrors.plan_context(), &run.name);
+    if let (Some(open), Some(_)) = (open, &catalog.acls) {
+        let access = match default_access {
+            Some(known) if round_kind == SyncRoundKind::Regular => known,
+            _ => source.default_access().await?,
+        };
+        default_access = Some(access);
+        findings.extend(match access {
+            DefaultAccess::Closed => Some(open.closed_source_finding()),
+            DefaultAccess::OpenOrSuperUser | DefaultAccess::Unknown => Some(open.unknown_source_finding()),
+            DefaultAccess::Open | DefaultAccess::NoAuthorizer => None,
+        });
+    }
     state.cached_catalog =
-        Some(CachedCatalog { catalog, read_at: Instant::now(), findings: findings.clone() });
+        Some(CachedCatalog { default_access, catalog, read_at: Instant::now(), findings: findings.clone() });
     Ok(findings)
 }
 

@@ -66,7 +66,12 @@ impl SyncDraft<'_> {
     }
 
     /// Returns `removed` without the ACLs on which applications in the target may depend.
-    pub(super) fn withhold_removals(&mut self, mut removed: Vec<Acl>, topics: &TargetTopics) -> Vec<Acl> {
+    pub(super) fn withhold_removals(
+        &mut self,
+        mut removed: Vec<Acl>,
+        excluded: &SortedSet<Acl>,
+        topics: &TargetTopics,
+    ) -> Vec<Acl> {
         let exclusion = compile_exclusion(&self.options.excluded_acls);
         removed.retain(|acl| {
             let is_excluded = exclusion.as_ref().is_some_and(|pattern| matches_acl(pattern, acl));
@@ -78,8 +83,12 @@ impl SyncDraft<'_> {
             if !should_stay || !self.image().security().acls.contains(acl) {
                 return true;
             }
-            let finding = if is_excluded {
-                let sentence = format!("This excluded ACL stays until `highwater acl remove`: {acl}.");
+            let is_revoked = acl.permission == Permission::Allow && !excluded.contains(acl);
+            let finding = if is_excluded && !is_revoked {
+                let sentence = format!(
+                    "This excluded ACL stays while the clients of a promoted topic may need it: {acl}. \
+                     `highwater acl remove` ends it."
+                );
                 MirrorFinding::new(FindingVerdict::Note, sentence)
             } else {
                 self.withheld_removal_finding(acl, topics)
@@ -90,7 +99,7 @@ impl SyncDraft<'_> {
         removed
     }
 
-    /// A revoked grant that still gives access to copied topics blocks their promotion.
+    /// A revoked grant that still gives access to copied topics needs a decision before their promotion.
     fn withheld_removal_finding(&self, acl: &Acl, topics: &TargetTopics) -> MirrorFinding {
         let exposed = topics.exposed_by(self.image(), acl);
         let sentence = format!(
@@ -103,12 +112,8 @@ impl SyncDraft<'_> {
                 acl.permission == Permission::Allow && acl.resource_type != ResourceType::Topic;
             return if may_affect_copies { finding.needing(Decision::Acls) } else { finding };
         }
-        let sentence = format!(
-            "{sentence} It also affects topics that are still copied. To keep it, name its user or resource in \
-             `highwater mirror create {} --exclude-acls`.",
-            self.name
-        );
-        MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics(exposed)
+        let sentence = format!("{sentence} It also affects topics that are still copied.");
+        MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(exposed).needing(Decision::Acls)
     }
 
     /// Whether `report_leftover_grants` reports `acl` if the source lacks it.
@@ -123,7 +128,6 @@ impl SyncDraft<'_> {
             && self.image().security().acls.contains(acl)
             && !topics.exposed_by(self.image(), acl).is_empty()
             && Authorizer::from_config(self.context.static_config).is_some()
-            && !compile_exclusion(&self.options.excluded_acls).is_some_and(|it| matches_acl(&it, acl))
     }
 
     /// Reports the copied grants that no longer follow the source, after `forget` or with `--no-acls`.
@@ -139,7 +143,9 @@ impl SyncDraft<'_> {
                     }
                     continue;
                 }
-                (CopiedRule::ReleasedAcl(acl), Some(acls)) if !acls.contains(acl) => {
+                (CopiedRule::ReleasedAcl(acl), Some(acls))
+                    if !acls.contains(acl) && !catalog.excluded_acls.contains(acl) =>
+                {
                     (acl, "the source has removed it")
                 }
                 (CopiedRule::ReleasedAcl(acl) | CopiedRule::Acl(acl), None) if is_unchecked => {
@@ -150,14 +156,14 @@ impl SyncDraft<'_> {
             if self.needs_decision(acl, topics) {
                 let copier =
                     if self.inherited_rules.contains(rule) { "An earlier mirror" } else { "This mirror" };
-                let sentence = format!(
-                    "{copier} copied this ACL, and {reason}: {acl}. `highwater acl remove` ends it. To keep \
-                     it, name its user or resource in `highwater mirror create {} --exclude-acls`.",
-                    self.name
-                );
+                let sentence =
+                    format!("{copier} copied this ACL, and {reason}: {acl}. `highwater acl remove` ends it.");
                 let exposed = topics.exposed_by(self.image(), acl);
-                self.findings
-                    .push(MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics(exposed));
+                self.findings.push(
+                    MirrorFinding::new(FindingVerdict::Note, sentence)
+                        .with_topics(exposed)
+                        .needing(Decision::Acls),
+                );
             }
         }
     }

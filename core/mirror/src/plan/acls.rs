@@ -13,7 +13,6 @@ use super::format_name_list;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding, SOURCE_FENCED, WRITES_DENIED};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
-use crate::selection::MirrorSelection;
 use highwater_core::metadata::{CopiedRule, Record};
 use highwater_core::security::{
     Acl, Authorizer, Operation, PatternType, Permission, Resource, ResourceType, SecurityRecord, WILDCARD,
@@ -49,10 +48,15 @@ pub(super) fn is_write_grant(acl: &Acl) -> bool {
     acl.permission == Permission::Allow && matches!(acl.operation, Operation::Write | Operation::All)
 }
 
-/// Returns those of `acls` that let the user of `grant` write to resources of the same type.
-pub(super) fn grants_of_writer<'a>(grant: &Acl, acls: impl IntoIterator<Item = &'a Acl>) -> Vec<&'a Acl> {
+/// Returns those of `acls` that allow `operation` to the user of `grant`, on resources of the same type.
+pub(super) fn grants_of_user<'a>(
+    grant: &Acl,
+    operation: Operation,
+    acls: impl IntoIterator<Item = &'a Acl>,
+) -> Vec<&'a Acl> {
     acls.into_iter()
-        .filter(|it| is_write_grant(it) && it.resource_type == grant.resource_type)
+        .filter(|it| it.permission == Permission::Allow && it.resource_type == grant.resource_type)
+        .filter(|it| it.operation == operation || it.operation == Operation::All)
         .filter(|it| it.principal == grant.principal || is_for_all_users(it))
         .collect()
 }
@@ -76,12 +80,7 @@ fn can_narrow(acl: &Acl, topics: &TargetTopics) -> bool {
     }
 }
 
-fn retained_grant_finding(
-    draft: &SyncDraft<'_>,
-    acl: &Acl,
-    topics: &TargetTopics,
-    consumers: &MigratedConsumers,
-) -> MirrorFinding {
+fn retained_grant_finding(acl: &Acl, topics: &TargetTopics, consumers: &MigratedConsumers) -> MirrorFinding {
     if acl.operation == Operation::Read && !consumers.is_grant_attributed(acl) {
         let sentence = format!(
             "The source has removed this ACL, and its user is one of several who may run a moved group: {acl}. \
@@ -89,26 +88,18 @@ fn retained_grant_finding(
         );
         return MirrorFinding::new(FindingVerdict::Differs, sentence);
     }
-    let is_excluded =
-        || MirrorSelection::compile(draft.mirror, &draft.options).is_ok_and(|it| !it.is_acl_selected(acl));
-    if acl.operation == Operation::Read && !consumers.is_grant_confirmed(acl) && !is_excluded() {
+    if acl.operation == Operation::Read && !consumers.is_grant_confirmed(acl) {
         let sentence = format!(
             "The source has removed this ACL, and its user's group consumed a deleted copy, perhaps as a trial: {acl}. \
-             `highwater acl remove` revokes it. To keep it, name its user or resource in \
-             `highwater mirror create {} --exclude-acls`.",
-            draft.name
+             `highwater acl remove` revokes it."
         );
-        return MirrorFinding::new(FindingVerdict::Differs, sentence);
+        return acl_difference_finding(acl, topics, sentence);
     }
     let client = if acl.operation == Operation::Read { "consumer" } else { "producer" };
     let sentence = format!(
         "The source has removed this ACL, and it stays here so that the {client} can move: {acl}. `highwater acl remove` ends that."
     );
-    if is_excluded() {
-        MirrorFinding::new(FindingVerdict::Note, sentence)
-    } else {
-        acl_difference_finding(acl, topics, sentence)
-    }
+    acl_difference_finding(acl, topics, sentence)
 }
 
 /// Reports that access differs between the clusters because of `acl`. That needs a decision if it can affect copies.
@@ -173,10 +164,10 @@ impl SyncDraft<'_> {
                 format!("This ACL was deleted here: {acl}."),
             ));
         }
-        let removed = self.withhold_removals(removed, topics);
+        let removed = self.withhold_removals(removed, excluded, topics);
         let changes = guard.admit(self, new, removed);
-        self.track_producer_blocks(&changes, source_acls, excluded, topics);
-        self.change_acls(changes);
+        self.track_blocks(&changes, source_acls, excluded, topics);
+        self.change_acls(changes, excluded);
         self.report_acl_effects(&desired, topics);
         self.report_untracked_grants(source_acls, excluded, topics);
         self.report_target_only_acls(source_acls, topics);
@@ -232,7 +223,7 @@ impl SyncDraft<'_> {
             if !is_write_grant(acl) {
                 continue;
             }
-            let grants = grants_of_writer(acl, source_acls);
+            let grants = grants_of_user(acl, Operation::Write, source_acls);
             let is_uncovered = |name: &str| !grants.iter().any(|grant| grant.covers_name(name));
             let blocks_producer = match acl.resource_type {
                 ResourceType::Topic => {
@@ -249,7 +240,7 @@ impl SyncDraft<'_> {
             }
         }
         let findings =
-            Vec::from_iter(retained.iter().map(|acl| retained_grant_finding(self, acl, topics, consumers)));
+            Vec::from_iter(retained.iter().map(|acl| retained_grant_finding(acl, topics, consumers)));
         self.findings.extend(findings);
         retained
     }
@@ -258,8 +249,12 @@ impl SyncDraft<'_> {
         self.copied_rules.contains(&CopiedRule::Acl(acl.clone()))
     }
 
-    fn change_acls(&mut self, changes: Vec<(Acl, bool)>) {
+    fn change_acls(&mut self, changes: Vec<(Acl, bool)>, excluded: &SortedSet<Acl>) {
         if self.mirror.is_paused && !changes.is_empty() {
+            for (acl, _) in changes.iter().filter(|(acl, is_present)| !is_present && excluded.contains(acl)) {
+                let sentence = format!("The mirror removes this excluded ACL when it resumes: {acl}.");
+                self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
+            }
             return self.findings.push(MirrorFinding::new(
                 FindingVerdict::Differs,
                 self.paused_text("The source has other ACLs"),
@@ -344,7 +339,8 @@ impl SyncDraft<'_> {
         let is_each_copy_protected = !narrowed.is_empty()
             && copied.iter().all(|topic| narrowed.contains(&narrow_to_topic(acl, topic)));
         let remedy = format!(
-            "`highwater acl deny` sets it here, and `highwater mirror create {} --exclude-acls PATTERN` leaves it out",
+            "`highwater acl deny` sets it here, and `highwater mirror create {} --exclude-acls PATTERN` leaves it out, \
+             but also removes the copied grants that match",
             self.name
         );
         let is_plain_fence =

@@ -5,14 +5,15 @@ mod acl_guard;
 mod acl_overlap;
 mod acl_stages;
 mod acls;
+mod blocks;
 mod consumers;
 mod cutover;
 mod defaults;
 mod definition;
 mod follow;
 mod history;
+mod open_topics;
 mod pausing;
-mod producer_blocks;
 mod progress;
 mod values;
 
@@ -26,6 +27,7 @@ pub use definition::{
 pub use follow::{NEW_TOPICS_MAX, REGISTRY_TOPIC, follow};
 pub(crate) use history::source_record;
 pub use history::{HISTORY_SAVED_PREFIX, forget, history_notes, record_schema_conflicts};
+pub use open_topics::OpenCopies;
 pub use pausing::{TruncationContext, pause, record_truncation_conflicts, resume};
 pub use progress::{accept_missed, apply_persisted_stops, missed_offsets, record_progress};
 

@@ -64,9 +64,9 @@ fn revocations_spare_only_the_promoted_topic_even_while_it_is_recreated() {
 }
 
 #[test]
-fn a_revoked_grant_for_both_stages_is_a_difference() {
+fn a_revoked_grant_for_both_stages_needs_a_decision() {
     let findings = check_later_stage(&mut completed_stage(&[grant("*")]), &[], &[grant("*")]);
-    assert!(findings.contains("Differs The source has removed"), "{findings}");
+    assert!(findings.contains("still copied. Otherwise `promote` needs --accept acls"), "{findings}");
 }
 
 #[test]

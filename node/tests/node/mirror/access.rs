@@ -132,3 +132,18 @@ fn check_names_hidden_topics_and_groups() {
         new.assert_output(&check, 1, "the group billing");
     });
 }
+
+#[test]
+fn a_topic_that_only_the_target_opens_needs_a_decision() {
+    let target = start_with_acls();
+    let source = with_test_settings(Serve::ephemeral())
+        .set("authorizer.class.name=StandardAuthorizer")
+        .set("super.users=User:ANONYMOUS")
+        .start();
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create orders");
+    new.mirror(&old);
+    new.assert_output("mirror promote old", 1, "everybody can use these topics without ACLs: orders");
+    new.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
+    new.run_ok("mirror promote old");
+}

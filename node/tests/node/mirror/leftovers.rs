@@ -149,14 +149,14 @@ fn a_writer_that_lost_access_between_stages_needs_a_decision() {
             old.run_ok(&format!("acl {change} --user app --operation write --topic a --prefix"));
             start_stage(old, new, "a2");
             new.assert_output("mirror promote old", 1, "User:app");
-            new.run_ok("mirror create old --exclude-acls app");
-            new.run_ok("mirror promote old");
+            new.run_ok("mirror promote old --accept acls");
+            assert!(new.run_ok("acl list").contains("User:app"));
         });
     }
 }
 
 #[test]
-fn a_revoked_grant_is_a_difference_after_forget() {
+fn a_revoked_grant_needs_a_decision_after_forget() {
     with_pair(start_with_acls, |old, new| {
         create_with_grant(old, "read --topic a1");
         let source = new.json(&format!("mirror check --from {}", old.address));
@@ -165,9 +165,9 @@ fn a_revoked_grant_is_a_difference_after_forget() {
         new.run_ok("topic delete a1");
         old.run_ok("acl remove --user app");
         start_stage(old, new, "a1");
-        new.assert_output("mirror verify old", 1, "User:app");
+        new.assert_output("mirror promote old", 1, "User:app");
         new.run_ok("acl remove --user app");
-        new.run_ok("mirror verify old");
+        new.run_ok("mirror promote old");
     });
 }
 
@@ -180,7 +180,7 @@ fn a_rollback_leaves_no_revoked_grant_on_other_resources() {
             new.run_ok("topic delete a1 a2");
             old.run_ok("acl remove --user app");
             start_stage(old, new, "a1");
-            new.assert_output("mirror verify old", 1, "User:app");
+            new.assert_output("mirror promote old", 1, "User:app");
             new.run_ok("mirror delete old --delete-topics --execute");
             start_stage(old, new, "a1,a2");
             assert!(!new.run_ok("acl list").contains("User:app"));
@@ -241,17 +241,36 @@ fn a_migrated_topic_keeps_its_offset_until_the_group_commits_at_the_source() {
 
 #[test]
 fn a_revoked_reader_of_a_deleted_copy_needs_a_decision() {
-    for (decision, grants) in [("acl remove --user app", 0), ("mirror create old --exclude-acls app", 2)] {
+    for (accepted, grants) in [("offsets", 0), ("offsets,acls", 2)] {
         with_pair(start_with_acls, |old, new| {
             old.run_ok("acl allow --user ANONYMOUS --operation all --topic * --group *");
             old.run_ok("acl allow --user app --operation read --topic orders --group billing");
             roll_back_trial(old, new);
             old.run_ok("acl remove --user app");
             new.mirror(old);
-            new.assert_output("mirror promote old", 1, "perhaps as a trial");
-            new.run_ok(decision);
-            new.run_ok("mirror promote old --accept offsets");
+            new.assert_output("mirror promote old --accept offsets", 1, "perhaps as a trial");
+            if grants == 0 {
+                new.run_ok("acl remove --user app");
+            }
+            new.run_ok(&format!("mirror promote old --accept {accepted}"));
             assert_eq!(new.run_ok("acl list").matches("User:app").count(), grants);
+        });
+    }
+}
+
+#[test]
+fn a_withheld_block_of_a_consumer_needs_a_decision_once_it_applies() {
+    for block in ["acl remove --user app", "acl deny --user app --operation read --group billing"] {
+        with_pair(start_with_acls, |old, new| {
+            old.run_ok("acl allow --user ANONYMOUS --operation all --topic * --group *");
+            old.run_ok("acl allow --user app --operation read --topic orders --group billing");
+            roll_back_trial(old, new);
+            old.run_ok(block);
+            new.mirror(old);
+            new.run_ok("mirror attach old billing --execute");
+            new.until("mirror verify old", "now blocks the client");
+            new.assert_output("mirror promote old", 1, "now blocks the client");
+            new.run_ok("mirror promote old --accept acls");
         });
     }
 }

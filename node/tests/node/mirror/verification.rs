@@ -203,7 +203,7 @@ fn an_exclusion_removes_a_copied_grant_and_keeps_a_copied_denial() {
     old.run_ok("acl allow --user guest --operation read --group granted");
     old.run_ok("acl deny --user guest --operation read --group denied");
     new.mirror(&old);
-    new.run_ok("mirror create old --exclude-acls guest");
+    new.assert_output("mirror create old --exclude-acls guest", 0, "removed here: allow read on group");
     new.assert_output("mirror verify old", 0, "copied before it was excluded");
     let acls = new.run_ok("acl list");
     assert_eq!([acls.contains("granted"), acls.contains("denied")], [false, true]);

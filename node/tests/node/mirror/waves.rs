@@ -148,8 +148,7 @@ fn the_acls_that_only_the_target_has_are_named() {
     new.run_ok("acl deny --user * --operation write --topic orders");
     new.assert_output("mirror promote old", 1, "will shut all producers out here");
     new.run_ok("mirror create old --no-acls");
-    new.assert_output("mirror verify old", 1, "only a mirror with --acls sees");
-    new.run_ok("mirror create old --exclude-acls ANONYMOUS");
+    new.assert_output("mirror promote old", 1, "only a mirror with --acls sees");
     new.assert_output("mirror verify old", 0, "--no-acls leaves out");
 }
 

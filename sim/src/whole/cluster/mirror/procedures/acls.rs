@@ -20,6 +20,7 @@ const ALL_TOPICS: Resource<'_> = Resource::topic("acl-*");
 const GROUP: Resource<'_> = Resource::group("acl-readers");
 const TRANSACTIONAL_ID: Resource<'_> = Resource(ResourceType::TransactionalId, "acl-txn");
 
+const APPLIED_BLOCK: &str = "now blocks the client here";
 const WOULD_SHUT_OUT: &str = "would shut applications out here, so it is not copied";
 
 fn consumer_grants() -> [Acl; 2] {
@@ -228,7 +229,11 @@ async fn protect_moved_consumer(session: &mut OperatorSession) -> Checked {
     session.acls.retain(|acl| !consumer_grants().contains(acl));
     session.findings.resolve("consumer can move");
     session.findings.resolve("not mirrored");
-    session.verify().await.map(drop)
+    session.findings.expect(Note, APPLIED_BLOCK);
+    session.verify().await?;
+    session.findings.resolve(APPLIED_BLOCK);
+    session.findings.tolerate(APPLIED_BLOCK);
+    Ok(())
 }
 
 async fn protect_promoted_topic(session: &mut OperatorSession) -> Checked {

@@ -1,5 +1,5 @@
 //! Checks the ACLs that successive mirrors of one source copy (O83). A grant that the source has revoked must
-//! disappear from the target, or block the promotion of the copies that it exposes.
+//! disappear from the target, or need a decision for the copies that it exposes.
 
 use super::super::history::ClusterSide::{Source, Target};
 use super::super::policies::{allow, deny};
@@ -9,9 +9,10 @@ use super::rollback::expect_restored;
 use super::session::OperatorSession;
 use highwater_core::security::Operation::{Describe, Read};
 use highwater_core::security::{Acl, Permission, Resource};
-use highwater_mirror::finding::FindingVerdict::{Differs, Excluded, Note};
+use highwater_mirror::finding::FindingVerdict::{Excluded, Note};
 use highwater_mirror::message::MirrorControlRequest;
 
+const DECISION: &str = "needs --accept acls";
 const FIRST: Resource<'_> = Resource::topic("step-a");
 const SECOND: Resource<'_> = Resource::topic("step-b");
 const BOTH_TOPICS: Resource<'_> = Resource::topic("step-*");
@@ -89,15 +90,14 @@ async fn refuse_to_forget(session: &mut OperatorSession) -> Checked {
     Ok(())
 }
 
-/// A mirror with `--no-acls` cannot detect revocations, so each copied grant blocks the promotion.
+/// A mirror with `--no-acls` cannot detect revocations, so each copied grant needs a decision.
 async fn stop_copying_acls(session: &mut OperatorSession) -> Checked {
     const REASON: &str = "only a mirror with --acls sees whether the source has removed it";
     session.mirror.should_copy_rules = false;
     for grant in session.acls.iter().filter(|acl| acl.permission == Permission::Allow) {
-        session.findings.expect(Differs, format!("{REASON}: {grant}."));
+        session.findings.expect(Note, format!("{REASON}: {grant}. ... {DECISION}"));
     }
     define_excluding(session, "").await?;
-    session.expect_refusal(session.promote_command(&[]), REASON).await?;
     session.mirror.should_copy_rules = true;
     session.findings.resolve_all();
     define_excluding(session, "").await
@@ -114,10 +114,11 @@ async fn revoke_trial_consumer(session: &mut OperatorSession) -> Checked {
     delete_mirror(session).await?;
     session.remove_acls(Source, &grants).await?;
     for grant in &grants {
-        session.findings.expect(Differs, format!("perhaps as a trial: {grant}."));
+        session.findings.expect(Note, format!("perhaps as a trial: {grant}. ... {DECISION}"));
     }
     expect_restored(session, GROUP, 0);
     define_excluding(session, "").await?;
+    session.findings.tolerate("now blocks the client here");
     session.delete_group(Target, GROUP).await?;
     session.acls.retain(|acl| !grants.contains(acl));
     session.findings.resolve_all();
@@ -134,14 +135,10 @@ async fn revoke_shared_grants(session: &mut OperatorSession) -> Checked {
 
     session.remove_acls(Source, &shared_grants()).await?;
     for grant in shared_grants() {
-        session.findings.expect(Differs, format!("{grant}. ... {REASON} ... [\"step-b\"]"));
+        session.findings.expect(Note, format!("{grant}. ... {REASON} ... {DECISION} ... [\"step-b\"]"));
     }
     session.verify().await?;
-    session.expect_refusal(session.promote_command(&[SECOND.1]), REASON).await?;
-    session.findings.resolve_all();
-    for grant in shared_grants() {
-        session.findings.expect(Note, format!("This excluded ACL stays ... {grant}."));
-    }
+    // An exclusion is no decision to keep a revoked grant.
     define_excluding(session, "carol|dave").await
 }
 
@@ -152,15 +149,14 @@ async fn release_shared_grants(session: &mut OperatorSession) -> Checked {
     session.forget_source().await?;
     session.mirror.topics = SECOND.1.to_owned();
     for grant in shared_grants() {
-        session.findings.expect(Differs, format!("{REASON}: {grant}."));
+        session.findings.expect(Note, format!("{REASON}: {grant}. ... {DECISION}"));
     }
     define_excluding(session, "").await?;
-    session.expect_refusal(session.promote_command(&[]), REASON).await?;
 
     let [topic_grant, cluster_grant] = shared_grants();
     session.remove_acls(Target, &[topic_grant]).await?;
     session.findings.resolve_all();
-    session.findings.expect(Note, format!("Only this cluster has these ACLs: {cluster_grant}."));
+    session.findings.expect(Note, format!("{REASON}: {cluster_grant}. ... {DECISION}"));
     define_excluding(session, "dave").await?;
     session.findings.resolve_all();
     session.remove_acls(Target, &[cluster_grant]).await

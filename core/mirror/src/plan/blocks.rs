@@ -1,25 +1,38 @@
-//! Remembers how the source has blocked producers during a migration, beyond the deletion of a copy.
+//! Remembers how the source has blocked clients during a migration, beyond the deletion of a copy.
 //!
-//! A *block* is a denial of writes, or the revocation of a grant of writes. The mirror withholds a block while its
-//! topic exists in the target. A new copy starts with the source's ACLs, including the block, so that it is never less
+//! A *block* is a denial, or the revocation of a grant. The mirror withholds a block while clients in the target may
+//! need the access. A new copy starts with the source's ACLs, including the block, so that it is never less
 //! protected than the original. Only the operator knows whether the block is policy, so `promote` needs a decision.
 
-use super::acls::{grants_of_writer, is_fence, is_write_denial, is_write_grant};
+use super::acls::{grants_of_user, is_fence, is_write_denial, is_write_grant};
 use super::follow::{RECORDS_MAX, SyncDraft};
 use super::source_record;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{TargetTopics, TopicOrigin};
 use highwater_core::metadata::{CopiedRule, SourceRecord};
-use highwater_core::security::{Acl, Authorizer, Permission, ResourceType};
+use highwater_core::security::{Acl, Authorizer, Operation, Permission, ResourceType};
 use highwater_core::sorted::SortedSet;
 
-/// Whether the presence or absence of `acl` in a cluster blocks a producer. No mirror copies a fence.
+/// Whether the presence or absence of `acl` in a cluster blocks a client. No mirror copies a fence.
 fn is_block(acl: &Acl, is_present: bool) -> bool {
-    if is_present {
-        return is_write_denial(acl) && !is_fence(acl);
-    }
-    is_write_grant(acl) && matches!(acl.resource_type, ResourceType::Topic | ResourceType::TransactionalId)
+    is_present == (acl.permission == Permission::Deny) && !is_fence(acl)
+}
+
+fn affects_producers(acl: &Acl) -> bool {
+    is_write_denial(acl)
+        || (is_write_grant(acl)
+            && matches!(acl.resource_type, ResourceType::Topic | ResourceType::TransactionalId))
+}
+
+/// Returns those of `acls` that can replace a revoked `grant` on the resources that they cover.
+fn replacements<'a>(grant: &Acl, acls: impl IntoIterator<Item = &'a Acl>) -> Vec<&'a Acl> {
+    let operation = match grant.operation {
+        Operation::All if affects_producers(grant) => Operation::Write,
+        Operation::All => Operation::Read,
+        other => other,
+    };
+    grants_of_user(grant, operation, acls)
 }
 
 /// Whether `part` is `acl`, perhaps narrowed to one topic.
@@ -28,7 +41,7 @@ fn is_part_of(part: &Acl, acl: &Acl) -> bool {
         && *acl == Acl { pattern: acl.pattern, name: acl.name.clone(), ..part.clone() }
 }
 
-/// Returns the topics of this origin whose producers may depend on `acl`.
+/// Returns the topics of this origin whose clients may depend on `acl`.
 fn affected_topics<'a>(acl: &Acl, topics: &'a TargetTopics, origin: TopicOrigin) -> Vec<&'a str> {
     if acl.resource_type == ResourceType::Topic {
         topics.covered_by(acl, origin)
@@ -40,7 +53,7 @@ fn affected_topics<'a>(acl: &Acl, topics: &'a TargetTopics, origin: TopicOrigin)
 impl SyncDraft<'_> {
     /// Plans the history's entries for blocks. The records must precede those for `changes`, the ACLs that the mirror
     /// is about to create (`true`) or remove (`false`).
-    pub(super) fn track_producer_blocks(
+    pub(super) fn track_blocks(
         &mut self,
         changes: &[(Acl, bool)],
         source_acls: &SortedSet<Acl>,
@@ -65,11 +78,12 @@ impl SyncDraft<'_> {
         };
         // The source may have blocked the producers of a promoted topic while no mirror existed.
         let was_promoted = |acl: &Acl| {
-            affected_topics(acl, topics, TopicOrigin::Planned).iter().any(|it| migrated.contains(it))
+            affects_producers(acl)
+                && affected_topics(acl, topics, TopicOrigin::Planned).iter().any(|it| migrated.contains(it))
         };
         let is_still_granted = |acl: &Acl| {
             acl.permission == Permission::Allow
-                && grants_of_writer(acl, source_acls.iter().chain(excluded))
+                && replacements(acl, source_acls.iter().chain(excluded))
                     .iter()
                     .any(|it| it.covers_name(&acl.name))
         };
@@ -99,7 +113,7 @@ impl SyncDraft<'_> {
         self.records.extend(records);
     }
 
-    /// Asks for a decision about each applied block that would lock a producer out of a copy.
+    /// Asks for a decision about each applied block that would lock a client out of a copy.
     pub(super) fn report_applied_blocks(&mut self, topics: &TargetTopics) {
         if Authorizer::from_config(self.context.static_config).is_none() {
             return;
@@ -112,7 +126,7 @@ impl SyncDraft<'_> {
             let (change, command) = if acl.permission == Permission::Deny {
                 ("added", "remove")
             } else {
-                let grants = grants_of_writer(acl, acls.iter());
+                let grants = replacements(acl, acls.iter());
                 blocked.retain(|topic| {
                     let name =
                         if acl.resource_type == ResourceType::Topic { *topic } else { acl.name.as_str() };
@@ -123,9 +137,10 @@ impl SyncDraft<'_> {
             if blocked.is_empty() || !is_block(acl, acls.contains(acl)) {
                 continue;
             }
+            let client = if affects_producers(acl) { "producer" } else { "client" };
             let sentence = format!(
-                "The source {change} this ACL during an earlier attempt or stage, and that now blocks the producer here, \
-                 too: {acl}. If it was meant to move the producer, undo it here with `highwater acl {command}`."
+                "The source {change} this ACL during an earlier attempt or stage, and that now blocks the {client} here, \
+                 too: {acl}. If it was meant to move the {client}, undo it here with `highwater acl {command}`."
             );
             let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
             self.findings.push(finding.with_topics(blocked).needing(Decision::Acls));
