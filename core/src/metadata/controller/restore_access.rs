@@ -90,7 +90,8 @@ impl AccessPlan {
         let revoked = Vec::from_iter(saved.iter().filter(|acl| !is_kept(acl)).cloned());
         if !revoked.is_empty() {
             self.notes.push(format!(
-                "This cluster lacks these ACLs of the backup, so they do not return; `highwater acl allow` grants them: {}.",
+                "This cluster lacks these ACLs of the backup, so they do not return: {}. If you need one, grant it with \
+                 `highwater acl allow` on the name of the restored topic.",
                 format_acls(&revoked)
             ));
         }

@@ -48,6 +48,7 @@ pub use reader::DamagedObject;
 pub(crate) use reader::READ_ATTEMPTS;
 pub use torn::TornTransaction;
 
+use crate::backup::BackupName;
 use crate::control::LostOffsetRange;
 use crate::history::partitions_of;
 use crate::names::ObjectName;
@@ -232,6 +233,8 @@ pub struct RestorePlan {
     pub later_uploads: Vec<LaterUpload>,
     /// The backups that still have records which were deleted after an earlier restore.
     pub expired_records: Vec<ExpiredRecords>,
+    /// The last backup of another topic that had the restored name, such as the result of an earlier attempt.
+    pub replaced_topic: Option<(BackupName, TopicId)>,
     /// The ACLs that may or may not have applied to the restored records.
     pub acl_changes: AclChanges,
     /// The subjects of a restored topic's original that the backup has only as deleted ones.

@@ -13,7 +13,7 @@ use std::fmt::Display;
 
 const USE_NEW_NAME: &str = "--as NEW brings the topic back under another name";
 const STOP_CLIENTS: &str = "if you have just deleted it, a client has created it again: stop its producers and \
-    consumers or turn off auto.create.topics.enable, save any new records, and delete it again";
+    consumers, save any new records, and delete it again";
 pub(super) const REPLACE_TOPIC: &str = "restore under another name with --as NEW, and delete the earlier copy only \
     after that has succeeded";
 const REPAIR_OBJECTS: &str = "if the cluster's disks still have the records, `highwater backup now TOPIC --anew` uploads \

@@ -53,8 +53,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
       restores the records up to two hours ago, using the store and access keys in server.properties
   highwater restore s3://records/east --topic orders
       restores the deleted topic `orders` into the running cluster
-  highwater restore s3://records/east --topic orders --as orders-old --at '3h ago'
-      creates the topic `orders-old` with the records that `orders` had three hours ago
+  highwater restore s3://records/east --topic orders --as old-orders --at '3h ago'
+      creates the topic `old-orders` with the records that `orders` had three hours ago
   highwater restore s3://records/east --read-only
       restores into an empty cluster that has its own store; the original cluster can keep running
 

@@ -121,6 +121,14 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
             format_name_list(&plan.deleted_subjects)
         ));
     }
+    if let Some((backup, id)) = plan.replaced_topic {
+        notes.push(format!(
+            "Warning: this restore omits the records that were written to the last topic of this name, such as an \
+             earlier restore's. Until that topic's backup expires, a restore with `--at {} --topic-id {id} --as NEW` \
+             copies it.",
+            datetime::format(backup.time)
+        ));
+    }
     let requirement = retry_requirement(selection);
     for expired in &plan.expired_records {
         notes.push(format!(

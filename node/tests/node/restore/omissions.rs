@@ -290,7 +290,7 @@ fn grants_count_as_the_originals_until_its_deletion() {
     let bootstrap = address(&broker);
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
     let restore = format!("restore URL --topic orders {}", at_now());
-    fixture.assert_fails(&bootstrap, &restore, "auto.create.topics.enable");
+    fixture.assert_fails(&bootstrap, &restore, "stop its producers");
     fixture.run_all(&bootstrap, &["backup now", "acl allow -u bob -o read -t orders", "topic delete orders"]);
     fixture.run_all(&bootstrap, &["acl allow -u eve -o read -t orders", "backup now"]);
     fixture.assert_fails(&bootstrap, &restore, "User:eve");

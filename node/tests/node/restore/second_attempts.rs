@@ -331,3 +331,22 @@ fn both_attempts_name_the_backup_that_has_the_expired_records() {
     fixture.run_ok(&address(&second), &format!("restore URL --force {flags}"));
     assert_eq!(fixture.run_ok(&address(&second), "consume orders"), numbers(0..10));
 }
+
+#[test]
+fn a_second_attempt_names_the_backup_with_the_writes_after_the_first() {
+    const RESTORE: &str = "restore URL --topic orders";
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    let preview: serde_json::Value =
+        serde_json::from_str(&fixture.run_ok("", "restore URL --dry-run --json")).unwrap();
+    fixture.run_ok(&bootstrap, "topic delete orders");
+    assert!(!fixture.run_ok(&bootstrap, RESTORE).contains("last topic of this name"));
+    fixture.run_all(&bootstrap, &[PRODUCE, "topic delete orders"]);
+
+    let report = fixture.run_ok(&bootstrap, &format!("{RESTORE} --at @{}", preview["backup_timestamp"]));
+    let flags = report.split('`').find(|part| part.ends_with("--as NEW")).expect(&report);
+    fixture.run_ok(&bootstrap, &format!("{RESTORE} {flags}"));
+    assert_eq!(fixture.run_ok(&bootstrap, "consume NEW --from earliest").lines().count(), 20);
+}

@@ -74,6 +74,11 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if was_name_used && !self.params.allow_running_consumers {
             check_no_consumers(target, new_name).await?;
         }
+        if new_name == name && !self.params.is_read_only {
+            let is_original = |id| Some(id) == selection.topic_id && selection.is_on_branch_of(generation);
+            let replaced = usage.topics.last().filter(|last| !is_original(last.topic.id));
+            plan.replaced_topic = replaced.map(|last| (last.backup, last.topic.id));
+        }
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
         let former = Box::pin(self.find_former_acls(home, &usage, &selection, generation)).await?;
