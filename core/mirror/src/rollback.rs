@@ -140,7 +140,8 @@ pub(crate) fn source_offsets_after_move<'a>(
     image: &'a MetadataImage,
     pair: &GroupTopicOffsets<'_>,
 ) -> Option<&'a PartitionOffsets> {
-    let (id, group) = (pair.topic_id, &pair.group.id);
+    let id = pair.topic_id;
+    let group = &pair.group.id;
     if !pair.target.is_active_locally || image.mirrors().topic(id).is_none() {
         return None;
     }

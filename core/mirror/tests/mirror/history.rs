@@ -158,7 +158,8 @@ fn a_commit_before_the_recorded_restore_needs_a_decision_unless_it_is_lower() {
     for (offset, needs_decision) in [(10, false), (20, true), (30, true)] {
         let mut fixture = rolled_back_at(20);
         fixture.run(500);
-        let (reports, groups) = (&fixture.reports(), &groups_at(&fixture, offset));
+        let reports = &fixture.reports();
+        let groups = &groups_at(&fixture, offset);
         let target = TargetOffsets { image: &fixture.image, mirror: MIRROR_NAME, reports, groups };
         let restore = rollback::plan_restore(target, Some(&[])).remove(0);
         let state = if let RestoreAction::Discard(state) = restore.action {

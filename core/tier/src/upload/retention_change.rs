@@ -16,7 +16,8 @@ pub fn topics_with_reduced_retention<'a>(
     context: PlanContext<'_>,
 ) -> Vec<&'a Arc<Topic>> {
     let after = image.replayed(records);
-    let (mut candidates, mut brokers) = (SortedSet::new(), SortedSet::new());
+    let mut candidates = SortedSet::new();
+    let mut brokers = SortedSet::new();
     for record in records {
         let Record::Config { resource, .. } = record else { continue };
         match resource {

@@ -111,7 +111,8 @@ pub(super) fn back_up_then_plan<R>(
     if !metadata.backups().is_supported() {
         return metadata.plan(responder, plan);
     }
-    let (image, context) = (metadata.image(), metadata.plan_context());
+    let image = metadata.image();
+    let context = metadata.plan_context();
     let records = plan(&Controller::new(MetadataImage::clone(&image)), context).records;
     let topics =
         metadata.backups().filter_backed_up(&topics_with_reduced_retention(&image, &records, context));

@@ -200,7 +200,8 @@ impl NodeSecurity {
 
     /// Returns a broker's restriction that this node would bypass if it served anonymous callers of `api`.
     pub fn bypassed_restriction(&self, api: HttpApi) -> Option<BypassedRestriction> {
-        let (image, local) = (self.view.image(), self.view.id());
+        let image = self.view.image();
+        let local = self.view.id();
         match anonymous::bypassed_restriction(&image, local, api) {
             // The metadata cannot tell whether a dedicated controller has an authorizer.
             None if !self.has_authorizer() => anonymous::bypassed_acls(&image, local),
