@@ -176,8 +176,8 @@ fn blocked_client_notes(
              the source, remove its ACLs there: {command}.", format_name_list(&fenced)));
     }
     if others.iter().any(|it| !it.topics.is_empty() && it.decision() == Some(Decision::Acls)) {
-        let note = "The source blocks clients that have access here. If that was meant to move them, undo it there \
-                    first, because a new mirror blocks them here, too.";
+        let note = "Access differs between the clusters. If the source blocks clients in order to move them, undo \
+                    that there first, because a new mirror blocks them here, too.";
         notes.push(note.to_owned());
     }
     notes
