@@ -207,7 +207,7 @@ fn format_acls(acls: &Acls) -> String {
 
 #[test]
 fn no_history_gives_access_that_both_clusters_denied_or_hides_wider_access() {
-    for seed in 0..7 {
+    for seed in 0..14 {
         let mut migration = Migration::new(seed);
         (0..11).for_each(|_| migration.step());
     }

@@ -208,6 +208,7 @@ fn turning_off_acls_reports_the_copied_grants() {
         old.run_ok("acl allow --user gone --operation read --topic first");
         new.mirror(old);
         new.run_ok("mirror create old --no-acls");
-        assert!(new.assert_output("mirror verify old", 1, "This mirror copied this ACL").contains("gone"));
+        assert!(new.assert_output("mirror verify old", 0, "This mirror copied this ACL").contains("gone"));
+        assert!(new.assert_output("mirror promote old", 1, "--accept acls").contains("gone"));
     });
 }
