@@ -29,6 +29,7 @@ mod coordinators;
 mod copy;
 mod expired_records;
 mod later_uploads;
+mod other_branches;
 mod partition;
 mod point_in_time;
 mod reader;
@@ -42,6 +43,7 @@ pub use copy::CopyParams;
 pub use expired_records::ExpiredRecords;
 pub use highwater_core::coordinator::group::LoweredOffset;
 pub use later_uploads::LaterUpload;
+pub use other_branches::BranchAhead;
 pub use point_in_time::cut::ChunkExcerpt;
 pub use point_in_time::{CutReason, PartitionCut, PointInTime, RestoreState};
 pub use reader::DamagedObject;
@@ -235,6 +237,10 @@ pub struct RestorePlan {
     pub expired_records: Vec<ExpiredRecords>,
     /// The last backup of another topic that had the restored name, such as the result of an earlier attempt.
     pub replaced_topic: Option<(BackupName, TopicId)>,
+    /// If a restore created `replaced_topic`, the offset at which it ended each partition, in index order.
+    pub replaced_topic_ends: Vec<Offset>,
+    /// The branches with records that a restored cluster may lack.
+    pub branches_ahead: Vec<BranchAhead>,
     /// The ACLs that may or may not have applied to the restored records.
     pub acl_changes: AclChanges,
     /// The subjects of a restored topic's original that the backup has only as deleted ones.

@@ -29,7 +29,7 @@ use highwater_operations::random::random;
 use highwater_tier::history::RequestedTime;
 use highwater_tier::restore::RemovedDenials;
 use highwater_tier::restore::command::{
-    CommittedRestore, RestoreCommand, RestoreOutcome, RestoreParams, RestoreStore,
+    CommittedRestore, RestoreCommand, RestoreOutcome, RestoreParams, RestoreStore, RestoreTarget,
 };
 use host::TerminalHost;
 pub(super) use report::format_lost_ranges;
@@ -226,7 +226,15 @@ async fn finish(
             notes.extend(omissions::note_on_tiering(&args.params(), &selection, &plan));
             notes.extend(match copied_to {
                 Some(url) => Some(note_on_copy(source, &url)),
-                None => position::note_on_branches(&selection, &plan),
+                None => {
+                    // The restore may have changed the delay.
+                    let summary = ConnectedCluster { args, client }.summary().await.ok();
+                    position::note_on_branches(
+                        &selection,
+                        &plan,
+                        summary.map(|summary| summary.delete_delay_ms),
+                    )
+                }
             });
             notes.extend(omissions::notes_on_versions(client, &plan).await);
             notes.extend(omissions::notes_on_levels(client, &plan).await);

@@ -2,13 +2,13 @@
 
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::coordinator::schemas::Compatibility;
-use highwater_core::security::Acl;
+use highwater_core::security::{Acl, PatternType};
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
 use highwater_operations::client::Client;
 use highwater_registry_client::{Deleted, Registry};
 use highwater_tier::restore::command::{PartitionRange, RestoreParams, Selection, TopicPresence};
-use highwater_tier::restore::{AclChanges, REMOTE_STORAGE, RestorePlan};
+use highwater_tier::restore::{AclChanges, BranchAhead, REMOTE_STORAGE, RestorePlan};
 use serde::Serialize;
 
 const KEEP_RECORDS: &str = "--set retention.ms=-1 --set retention.bytes=-1";
@@ -110,7 +110,7 @@ pub(super) fn note_on_tiering(
 
 /// Returns the warnings on expired records, later uploads, deleted subjects and changed ACLs.
 pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> Vec<String> {
-    let mut notes = notes_on_acls(&plan.acl_changes, selection.presence);
+    let mut notes = notes_on_acls(plan, selection.presence);
     notes.extend(notes_on_users(&plan.acl_changes));
     notes.extend(note_on_ends(selection, plan));
     if !plan.deleted_subjects.is_empty() {
@@ -121,14 +121,8 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
             format_name_list(&plan.deleted_subjects)
         ));
     }
-    if let Some((backup, id)) = plan.replaced_topic {
-        notes.push(format!(
-            "Warning: this restore omits the records that were written to the last topic of this name, such as an \
-             earlier restore's. Until that topic's backup expires, a restore with `--at {} --topic-id {id} --as NEW` \
-             copies it.",
-            datetime::format(backup.time)
-        ));
-    }
+    notes.extend(note_on_replaced_topic(plan));
+    notes.extend(plan.branches_ahead.iter().map(note_on_branch_ahead));
     let requirement = retry_requirement(selection);
     for expired in &plan.expired_records {
         notes.push(format!(
@@ -142,6 +136,37 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
         notes.push(format!("Warning: {} It needs {requirement}.", later.describe()));
     }
     notes
+}
+
+/// Says how to copy the last topic of the restored name, and which of its records are new.
+fn note_on_replaced_topic(plan: &RestorePlan) -> Option<String> {
+    let (backup, id) = plan.replaced_topic?;
+    let note = format!(
+        "Warning: this restore omits the records that were written to the last topic of this name, such as an \
+         earlier restore's. Until that topic's backup expires, a restore with `--at {} --topic-id {id} --as NEW` \
+         copies it.",
+        datetime::format(backup.time)
+    );
+    if plan.replaced_topic_ends.is_empty() {
+        return Some(note);
+    }
+    let ends = plan.replaced_topic_ends.iter().enumerate();
+    let flags = Vec::from_iter(ends.map(|(index, end)| format!("`--partition {index} --from {}`", end.0)));
+    Some(format!(
+        "{note} Loading the whole copy would duplicate restored records. To dump only the records written after the \
+         earlier restore, run `highwater consume NEW --isolation-level read_committed --json` with each of: {}.",
+        flags.join(", ")
+    ))
+}
+
+fn note_on_branch_ahead(BranchAhead { branch, backup, topics }: &BranchAhead) -> String {
+    format!(
+        "Warning: the newest backup of branch {branch} has topics or records that this restore may lack: {}. They are \
+         deleted after highwater.tiering.delete.delay.ms (one day by default). Until then, `highwater restore URL \
+         --branch {branch} --at {} --topic TOPIC --as NEW` copies a topic into the restored cluster.",
+        topics.join(", "),
+        datetime::format(backup.time)
+    )
 }
 
 /// Lists `ranges` of `topic` with their first and last offsets.
@@ -183,7 +208,7 @@ fn note_on_ends(selection: &Selection, plan: &RestorePlan) -> Option<String> {
 }
 
 /// Names the restored topic's subjects whose versions differ from the backup's. A restore neither deletes nor
-/// undeletes their versions, because it cannot tell the leftovers of an earlier attempt from versions in use.
+/// undeletes versions of a live subject, because it cannot tell the leftovers of an earlier attempt from versions in use.
 pub(super) async fn notes_on_versions(client: &Client, plan: &RestorePlan) -> Vec<String> {
     let registry = Registry::of_cluster(client.clone());
     let mut notes = Vec::new();
@@ -208,7 +233,8 @@ fn note_on_newer_versions(subject: &str, saved: &[i32], live: &[i32]) -> Option<
     (!commands.is_empty()).then(|| {
         format!(
             "Warning: {subject} keeps newer versions than the restored ones, and producers may use the latest. If they \
-             are unwanted, run {}. Check the restored topic first, because a later restore does not undelete them.",
+             are unwanted, run {}. Check the restored topic first, because a later restore does not undelete them \
+             while the subject has a live version.",
             commands.join(", ")
         )
     })
@@ -272,7 +298,18 @@ fn notes_on_users(changes: &AclChanges) -> Vec<String> {
     groups.map(|(users, text)| format!("{text}: {}.", users.join(", "))).collect()
 }
 
-fn notes_on_acls(changes: &AclChanges, presence: TopicPresence) -> Vec<String> {
+/// Formats `acl` as it applies after the restore. A renamed topic receives its original's ACLs under its own name.
+fn format_restored_acl(plan: &RestorePlan, acl: &Acl) -> String {
+    match (&plan.restoration.protection.topic, plan.restoration.topics.first()) {
+        (Some(original), Some(restored)) if original.name != restored.name => {
+            Acl { pattern: PatternType::Literal, name: restored.name.clone(), ..acl.clone() }.to_string()
+        }
+        _ => acl.to_string(),
+    }
+}
+
+fn notes_on_acls(plan: &RestorePlan, presence: TopicPresence) -> Vec<String> {
+    let changes = &plan.acl_changes;
     let earlier = if presence == TopicPresence::Deleted {
         "These denials were removed before the topic was deleted, and return unless you give --skip-removed-denials; \
          `highwater acl remove` lifts them"
@@ -310,7 +347,10 @@ fn notes_on_acls(changes: &AclChanges, presence: TopicPresence) -> Vec<String> {
     let groups = groups.into_iter().filter(|(acls, _)| !acls.is_empty());
     groups
         .map(|(acls, text)| {
-            format!("{text}: {}.", Vec::from_iter(acls.iter().map(Acl::to_string)).join(", "))
+            format!(
+                "{text}: {}.",
+                Vec::from_iter(acls.iter().map(|acl| format_restored_acl(plan, acl))).join(", ")
+            )
         })
         .collect()
 }

@@ -244,7 +244,11 @@ fn notes_on_namesakes(plan: &RestorePlan, saved: &MetadataImage) -> Vec<String> 
 }
 
 /// Returns the note on the branches that a cluster restore leaves behind in its store, if there are any.
-pub(super) fn note_on_branches(selection: &Selection, plan: &RestorePlan) -> Option<String> {
+pub(super) fn note_on_branches(
+    selection: &Selection,
+    plan: &RestorePlan,
+    delete_delay_ms: Option<u64>,
+) -> Option<String> {
     let generation = plan.restoration.generation?;
     let effect = if selection.starts_branch(plan) {
         format!(
@@ -256,7 +260,8 @@ pub(super) fn note_on_branches(selection: &Selection, plan: &RestorePlan) -> Opt
     } else {
         format!("continues branch {}", selection.branch)
     };
+    let value = delete_delay_ms.map(|delay| format!(", which is {delay} ms")).unwrap_or_default();
     Some(format!(
-        "This restore {effect}. The other branches are deleted after highwater.tiering.delete.delay.ms."
+        "This restore {effect}. The other branches are deleted after highwater.tiering.delete.delay.ms{value}."
     ))
 }

@@ -273,7 +273,10 @@ fn a_copy_returns_to_its_name_with_the_acl_changes_made_there() {
     fixture.run_all(&bootstrap, &["acl allow -u bob -o write -t orders", "acl allow -u * -o read -t orders"]);
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
     fixture.run_all(&bootstrap, &[COPY, "topic delete copy", "acl remove -t copy"]);
-    assert_line(&fixture.run_ok(&bootstrap, COPY), &["removed from the restored name", "User:bob"]);
+    assert_line(
+        &fixture.run_ok(&bootstrap, COPY),
+        &["removed from the restored name", "\"copy\" for User:bob"],
+    );
 
     fixture.run_all(&bootstrap, &["acl remove -u bob -t orders", "acl deny -u eve -o read -t orders"]);
     fixture.run_all(&bootstrap, &["topic delete orders", "acl remove -u eve -t orders"]);
@@ -333,6 +336,19 @@ fn both_attempts_name_the_backup_that_has_the_expired_records() {
 }
 
 #[test]
+fn a_second_cluster_restore_names_the_topics_of_the_first_attempt() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let at = at_now();
+    drop(old);
+    let first = fixture.idle_broker("first");
+    fixture.run_all(&address(&first), &["restore URL --force", "topic create fresh", PRODUCE, "backup now"]);
+    let report = fixture.run_ok("", &format!("restore URL --dry-run {at}"));
+    assert_line(&report, &["this restore may lack", "fresh", "orders", "--as NEW"]);
+}
+
+#[test]
 fn a_second_attempt_names_the_backup_with_the_writes_after_the_first() {
     const RESTORE: &str = "restore URL --topic orders";
     let fixture = Fixture::new();
@@ -346,6 +362,7 @@ fn a_second_attempt_names_the_backup_with_the_writes_after_the_first() {
     fixture.run_all(&bootstrap, &[PRODUCE, "topic delete orders"]);
 
     let report = fixture.run_ok(&bootstrap, &format!("{RESTORE} --at @{}", preview["backup_timestamp"]));
+    assert_line(&report, &["last topic of this name", "`--partition 0 --from 10`"]);
     let flags = report.split('`').find(|part| part.ends_with("--as NEW")).expect(&report);
     fixture.run_ok(&bootstrap, &format!("{RESTORE} {flags}"));
     assert_eq!(fixture.run_ok(&bootstrap, "consume NEW --from earliest").lines().count(), 20);

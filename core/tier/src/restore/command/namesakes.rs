@@ -9,7 +9,7 @@ use super::{
 use crate::history::{self, NameUsage, RestoreReceipt};
 use crate::restore::RestorePlan;
 use crate::restore::access::{find_earlier_acls, removed_denials, returning_grants};
-use highwater_core::ids::TopicId;
+use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::restoration::DefaultAccess;
 use highwater_core::security::{Acl, Permission};
 
@@ -81,6 +81,29 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         acls.sort();
         acls.dedup();
         Ok(FormerAcls { acls, is_returning_copy })
+    }
+
+    /// Records in `plan` the last other topic in the `usage` of the restored name, and where its own records begin.
+    pub(super) async fn find_replaced_topic(
+        &self,
+        home: &RestoreStore,
+        usage: &NameUsage,
+        selection: &Selection,
+        generation: u32,
+        plan: &mut RestorePlan,
+    ) -> Result<(), RestoreError> {
+        let Some(last) = usage.topics.last() else { return Ok(()) };
+        if Some(last.topic.id) != selection.topic_id {
+            let reading = RestoreReceipt::read_for_topic(&*home.store, last.topic.id);
+            let found = self.request(home, "looking for an earlier restore", reading).await?;
+            let copies = found.into_iter().flat_map(|(receipt, _)| receipt.details.partitions);
+            plan.replaced_topic_ends =
+                copies.map(|copy| copy.pointer.map_or(Offset(0), |pointer| pointer.end)).collect();
+        } else if selection.is_on_branch_of(generation) {
+            return Ok(());
+        }
+        plan.replaced_topic = Some((last.backup, last.topic.id));
+        Ok(())
     }
 
     /// Returns whether a restore created the topic `id` from a topic with this `name`.

@@ -8,6 +8,7 @@ use crate::ownership::{self, IdentifiedOwner, OwnershipMarker};
 use crate::restore::access::{find_earlier_acls, find_last_acls};
 use crate::restore::expired_records::find_expired_records;
 use crate::restore::later_uploads::find_later_uploads;
+use crate::restore::other_branches::find_branches_ahead;
 use crate::restore::schemas::BackupSchemas;
 use crate::restore::{
     self, CopyParams, PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState, schemas,
@@ -126,6 +127,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.add_acls_of_other_backups(selection, &mut plan).await?;
         let mut registry = BackupSchemas::default();
         if matches!(scope, RestoreScope::Cluster) {
+            if !self.params.is_read_only {
+                let search = Box::pin(find_branches_ahead(store, &selection.history, backup.name, &plan));
+                plan.branches_ahead = self.read_source(search).await?;
+            }
             let changes = &mut plan.acl_changes;
             self.read_source(changes.compare_with_newest(
                 store,

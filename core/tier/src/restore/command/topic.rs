@@ -75,9 +75,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             check_no_consumers(target, new_name).await?;
         }
         if new_name == name && !self.params.is_read_only {
-            let is_original = |id| Some(id) == selection.topic_id && selection.is_on_branch_of(generation);
-            let replaced = usage.topics.last().filter(|last| !is_original(last.topic.id));
-            plan.replaced_topic = replaced.map(|last| (last.backup, last.topic.id));
+            Box::pin(self.find_replaced_topic(home, &usage, &selection, generation, &mut plan)).await?;
         }
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
