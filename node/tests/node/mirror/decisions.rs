@@ -156,7 +156,7 @@ fn a_rollback_names_the_producers_that_the_source_still_blocks() {
         old.run_ok("acl deny --user denied --operation write --topic first");
         old.run_ok("acl remove --user revoked");
         assert!(new.assert_output("mirror promote old", 1, "User:denied").contains("User:revoked"));
-        new.assert_output("mirror delete old --delete-topics --execute", 0, "undo it there");
+        new.assert_output("mirror delete old --delete-topics --execute", 0, "undo that there");
     });
 }
 
