@@ -33,6 +33,7 @@ pub mod offsets;
 pub mod ownership;
 pub mod plan;
 pub mod promotion;
+pub mod promotion_points;
 pub mod rollback;
 pub mod saved_offsets;
 pub mod selection;

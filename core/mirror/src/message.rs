@@ -7,6 +7,7 @@
 use crate::catalog::SourceCatalog;
 use crate::deletion::DeletionImpact;
 use crate::finding::MirrorFinding;
+use crate::promotion_points::PromotionPoints;
 use crate::status::{MirrorDetails, MirrorStatus, PartitionReport};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
@@ -147,6 +148,8 @@ pub enum MirrorControlRequest {
         /// A random number, as in `Compare`.
         nonce: u64,
     },
+    /// Queries where the named topics were promoted. The reply is [`MirrorControlReply::PromotionPoints`].
+    PromotionPoints(Vec<String>),
 }
 
 /// The command that a [`MirrorControlRequest::DryRun`] checks. A separate type keeps requests from nesting.
@@ -221,6 +224,8 @@ pub enum MirrorControlReply {
     Attached(Vec<AttachedOffset>),
     /// The reply to `AssessDeletion`.
     DeletionImpact(DeletionImpact),
+    /// The reply to `PromotionPoints`.
+    PromotionPoints(PromotionPoints),
 }
 
 /// The error with which the controller rejects a mirror request.

@@ -9,6 +9,7 @@ use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
 use crate::rollback::{
     entries_of, is_awaiting_restore, offsets_left_at_source, removal_record, source_topic,
 };
+use crate::selection::MirrorSelection;
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{
@@ -120,6 +121,14 @@ fn forget_remedy(cluster_id: &str, group: &str) -> String {
     format!("After a trial, `highwater mirror forget {cluster_id} --group {group} --execute` discards them.")
 }
 
+/// Whether the mirror `name` can give the group the source's offsets.
+fn is_group_selected(image: &MetadataImage, name: &str, group: &str) -> bool {
+    image.mirrors().get(name).is_some_and(|mirror| {
+        MirrorSelection::compile(mirror, &image.mirrors().options(name))
+            .is_ok_and(|it| it.is_group_selected(group))
+    })
+}
+
 /// The restore may happen before the operator reads this, and `forget` then fails.
 fn pending_remedy(
     image: &MetadataImage,
@@ -128,8 +137,14 @@ fn pending_remedy(
     saved: &SavedOffsets,
 ) -> String {
     let SavedOffsetsKey { cluster_id, group, .. } = key;
-    let has_source_offsets = offsets_left_at_source(image, key).is_some_and(|it| !it.offsets.is_empty());
-    let command = if has_source_offsets && !saved.is_share {
+    let left = offsets_left_at_source(image, key).map(|left| left.offsets.clone()).unwrap_or_default();
+    if !is_group_selected(image, mirror, group) {
+        return format!(
+            "After a trial, wait for that, and then {}",
+            reset_advice(group, &saved.topic, &left)
+        );
+    }
+    let command = if !left.is_empty() && !saved.is_share {
         format!("mirror attach {mirror} {group} --execute")
     } else {
         format!("group delete-offsets {group} --topic {}", saved.topic)
@@ -144,7 +159,7 @@ fn pending_remedy(
 fn restored_remedy(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> String {
     let group = &key.group;
     let left = offsets_left_at_source(image, key).map(|left| left.offsets.clone()).unwrap_or_default();
-    match image.mirrors().topic(saved.copy_id) {
+    match image.mirrors().topic(saved.copy_id).filter(|copy| is_group_selected(image, &copy.mirror, group)) {
         Some(copy) if copy.phase == MirrorPhase::Copying && !saved.is_share && !left.is_empty() => format!(
             "After a trial, `highwater mirror attach {} {group} --execute` gives it the source's offsets.",
             copy.mirror

@@ -14,6 +14,7 @@ use highwater_mirror::message::{
 };
 use highwater_mirror::offsets::TargetOffsets;
 use highwater_mirror::plan::{self, TruncationContext};
+use highwater_mirror::promotion_points::PromotionPoints;
 use highwater_mirror::status::{MirrorStatus, OngoingFailure};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MirrorResponse;
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 /// The maximum size of an encoded mirror command. The largest commands contain a mirror's definition or many
 /// topic names.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
-/// The maximum size of an encoded read-only command, which contains at most one mirror name.
+/// The maximum size of an encoded read-only command, which contains only a mirror name or topic names.
 const QUERY_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of mirror commands that a node executes concurrently. Each command may send requests to
 /// all brokers and to the source.
@@ -44,6 +45,7 @@ impl MirrorService {
                         | MirrorControlRequest::Describe { .. }
                         | MirrorControlRequest::Compare { .. }
                         | MirrorControlRequest::PreviewDeletion(_)
+                        | MirrorControlRequest::PromotionPoints(_)
                         | MirrorControlRequest::AssessDeletion { .. }
                 )
             )
@@ -101,6 +103,7 @@ impl MirrorService {
             }
             MirrorControlRequest::Delete { name, delete_topics } => self.delete(&name, delete_topics).await,
             MirrorControlRequest::PreviewDeletion(name) => Ok(self.preview_deletion(&name).await),
+            MirrorControlRequest::PromotionPoints(topics) => self.promotion_points(&topics).await,
             MirrorControlRequest::Forget { cluster_id, execute } => {
                 let notes = self.commit(|image| {
                     let (records, notes) = plan::forget(image, &cluster_id)?;
@@ -197,6 +200,11 @@ impl MirrorService {
         let logs = logs.await.unwrap_or_default();
         let groups = groups::read_groups_of_all_stages(&self, &name).await.unwrap_or_default();
         Ok(MirrorControlReply::DeletionImpact(DeletionImpact::new(&image, &name, &reports, &logs, &groups)))
+    }
+
+    async fn promotion_points(&self, topics: &[String]) -> Result<MirrorControlReply, MirrorRejection> {
+        let points = self.commit(|image| Ok((Vec::new(), PromotionPoints::new(image, topics))));
+        points.await.map(MirrorControlReply::PromotionPoints)
     }
 
     async fn statuses(self: &Arc<Self>, name: Option<String>) -> Result<Vec<MirrorStatus>, MirrorRejection> {

@@ -480,8 +480,9 @@ fn no_such_group_error(
         ),
         Some(finding) => finding.to_string(),
         None => format!(
-            "The source has no offsets of the group {id}. `highwater group delete-offsets {id} --topic TOPIC` removes \
-             those here, and `highwater mirror forget {cluster_id} --group {id} --execute` discards saved ones."
+            "The source has no offsets of the group {id}. If its offsets here are from a trial, `highwater group \
+             delete-offsets {id} --topic TOPIC` removes them, and `highwater mirror forget {cluster_id} --group {id} \
+             --execute` discards saved ones."
         ),
     })
 }

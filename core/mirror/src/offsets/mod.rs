@@ -154,7 +154,8 @@ impl<'a> TargetOffsets<'a> {
                 && !group.offsets.is_empty()
             {
                 let sentence = format!(
-                    "The group {} is of another type here. `highwater group delete` makes room for it.",
+                    "The group {} is of another type here. `highwater group delete` makes room for it. That \
+                     discards its offsets in all topics here, so use --exclude-groups if the group is in use.",
                     group.id
                 );
                 comparison.moved_groups.extend((!pairs.is_empty()).then(|| group.id.clone()));
@@ -196,7 +197,8 @@ impl<'a> TargetOffsets<'a> {
 
     /// Returns the offsets that `mirror attach` commits so that a group that has been active in the target has
     /// the source's offsets again. Skips promoted topics in which the group has its own position in the
-    /// target, because it may have moved there in an earlier stage. Rejects the request if that leaves nothing to do.
+    /// target, because it may have moved there in an earlier stage. Rejects the request if that leaves nothing to do,
+    /// unless the group already follows the source in a topic that is being copied.
     ///
     /// If there are offsets to commit, rejects the request when the group has members in the target, is a share
     /// group, or has a partition that is not being copied.
@@ -204,22 +206,23 @@ impl<'a> TargetOffsets<'a> {
         let (id, conflicts) = (&group.id, self.image.mirrors().offset_conflicts(self.mirror));
         let mut offsets = Vec::new();
         let mut skipped = None;
-        for pair in self.topic_offsets(group).iter().filter(|pair| pair.target.is_active_locally) {
+        let pairs = self.topic_offsets(group);
+        let is_following =
+            pairs.iter().any(|it| !it.is_writable() && !it.target.is_active_locally && !it.source.is_empty());
+        for pair in pairs.iter().filter(|pair| pair.target.is_active_locally) {
             let has_conflict = conflicts.contains_key(&(id.clone(), pair.topic_name.to_owned()));
             if has_conflict || !self.has_moved_permanently(pair) {
                 offsets.extend(pair.replacement_offsets());
             } else {
-                skipped = Some(pair.topic_name);
+                skipped = Some(pair);
             }
         }
-        if let Some(topic) = skipped
+        if let Some(pair) = skipped
+            && !is_following
             && offsets.is_empty()
             && pending_replacements(self.image, self.mirror, group).is_empty()
         {
-            return Err(MirrorRejection::invalid(format!(
-                "Nothing is attached, because the group {id} has its own position in the promoted topic {topic}. To \
-                 discard that position and follow the source, run `highwater group delete-offsets {id} --topic {topic}`."
-            )));
+            return Err(self.own_position_error(pair));
         }
         let reason = match (
             self.groups.get(id),
@@ -240,6 +243,24 @@ impl<'a> TargetOffsets<'a> {
         reason.map_or(Ok(GroupOffsets { group: id.clone(), is_share: false, offsets }), |reason| {
             Err(MirrorRejection::invalid(reason))
         })
+    }
+
+    /// Explains why `attach` keeps a group's position in a promoted topic.
+    fn own_position_error(&self, pair: &GroupTopicOffsets<'_>) -> MirrorRejection {
+        let (id, topic) = (&pair.group.id, pair.topic_name);
+        let passed = pair.target.offsets.iter().filter_map(|(&partition, (offset, _))| {
+            let end = self.common_end(TopicPartition { topic_id: pair.topic_id, partition })?;
+            (*offset > end).then_some((partition, (end, String::new())))
+        });
+        let limits = list_offsets(
+            "The group has read beyond the promotion point, so it skips records if you set its offset at the source above",
+            &passed.collect(),
+        );
+        MirrorRejection::invalid(format!(
+            "Nothing is attached, because the group {id} has its own position in the promoted topic {topic}. If it \
+             continues to read {topic} here, do nothing. Only if it returns to the source for {topic}, or that position is \
+             from a trial, discard it here with `highwater group delete-offsets {id} --topic {topic}`.{limits}"
+        ))
     }
 
     /// Whether a group has its own position in a promoted topic, and shows no sign of a return to the source.

@@ -87,7 +87,7 @@ impl SyncDraft<'_> {
             let finding = if is_excluded && !is_revoked {
                 let sentence = format!(
                     "This excluded ACL stays while the clients of a promoted topic may need it: {acl}. \
-                     `highwater acl remove` ends it."
+                     If none of them does, `highwater acl remove` ends it."
                 );
                 MirrorFinding::new(FindingVerdict::Note, sentence)
             } else {
@@ -104,7 +104,7 @@ impl SyncDraft<'_> {
         let exposed = topics.exposed_by(self.image(), acl);
         let sentence = format!(
             "The source has removed this ACL, and it stays for the applications here: {acl}. \
-             `highwater acl remove` ends it."
+             If none of them needs it, `highwater acl remove` ends it."
         );
         if acl.permission != Permission::Allow || exposed.is_empty() {
             let finding = MirrorFinding::new(FindingVerdict::Note, sentence);

@@ -139,7 +139,7 @@ impl SyncDraft<'_> {
             }
             let client = if affects_producers(acl) { "producer" } else { "client" };
             let sentence = format!(
-                "The source {change} this ACL during an earlier attempt or stage, and that now blocks the {client} here, \
+                "The source {change} this ACL after the migration began, and that now blocks the {client} here, \
                  too: {acl}. If it was meant to move the {client}, undo it here with `highwater acl {command}`."
             );
             let finding = MirrorFinding::new(FindingVerdict::Note, sentence);

@@ -38,6 +38,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         | ForgetGroup { execute: false, .. }
         | AssessDeletion { .. }
         | DryRun(_)
+        | PromotionPoints(_)
         | PreviewDeletion(_) => {
             return None;
         }

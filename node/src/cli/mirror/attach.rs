@@ -54,10 +54,13 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
         groups: args.groups.clone(),
         execute: args.execute,
     };
-    let reply = args
-        .connect
-        .run(|client| async move { controller::send_scoped(&client, "attach", scope, command).await })?;
-    let MirrorControlReply::Attached(offsets) = reply else { return Err(controller::unexpected()) };
+    let (offsets, points) = args.connect.run(|client| async move {
+        let reply = controller::send_scoped(&client, "attach", scope, command).await?;
+        let MirrorControlReply::Attached(offsets) = reply else { return Err(controller::unexpected()) };
+        let mut topics = Vec::from_iter(offsets.iter().map(|offset| offset.topic.clone()));
+        topics.dedup();
+        Ok((offsets, controller::promotion_points(&client, topics).await))
+    })?;
     let attached = Attached {
         mirror: &args.name,
         groups: &args.groups,
@@ -65,6 +68,7 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
         offsets,
     };
     output.print(&attached, human)?;
+    attached.offsets.iter().filter_map(|offset| points.attach_warning(offset)).for_each(note);
     if attached.dry_run && !attached.offsets.is_empty() {
         note("nothing has changed yet; --execute replaces these offsets");
     }
@@ -78,7 +82,8 @@ fn human(attached: &Attached<'_>) -> String {
     let groups = format_name_list(attached.groups);
     if attached.offsets.is_empty() {
         return format!(
-            "nothing to attach: each topic of {groups} follows the source already, or has failed over"
+            "nothing to attach: each topic of {groups} follows the source already, or is writable here and keeps \
+             its position"
         );
     }
     let format_offset = |offset: Option<i64>| offset.map_or("none".to_owned(), |offset| offset.to_string());

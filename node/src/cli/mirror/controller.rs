@@ -4,6 +4,7 @@ use highwater_client::ClientError;
 use highwater_command_support::output::note;
 use highwater_command_support::waiting::{ReportBackoff, format_name_list};
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest, MirrorScope, STILL_READING};
+use highwater_mirror::promotion_points::PromotionPoints;
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -129,6 +130,14 @@ pub(super) fn notes(reply: MirrorControlReply) -> Result<Vec<String>, CliError> 
     match reply {
         MirrorControlReply::Done(notes) => Ok(notes),
         _ => Err(unexpected()),
+    }
+}
+
+/// Returns where `topics` were promoted. Empty if the query fails, as with a controller of an earlier release.
+pub(super) async fn promotion_points(client: &Client, topics: Vec<String>) -> PromotionPoints {
+    match send(client, &MirrorControlRequest::PromotionPoints(topics)).await {
+        Ok(MirrorControlReply::PromotionPoints(points)) => points,
+        _ => PromotionPoints::default(),
     }
 }
 

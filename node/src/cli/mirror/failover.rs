@@ -129,7 +129,8 @@ fn how_to_rewind(status: &MirrorStatus) -> Option<String> {
     Some(format!(
         "If one of these groups produces, its offsets may be ahead of its copied output: {names}. Before you start it, \
          `highwater group reset-offsets {group} --all-topics --to-earliest --execute` lets it process all input again. \
-         With --shift-by -N instead of --to-earliest, it repeats N offsets of each partition."
+         With --shift-by -N instead of --to-earliest, it repeats N offsets of each partition. If the group also reads \
+         topics that have not failed over, replace --all-topics with --topic TOPIC."
     ))
 }
 

@@ -55,7 +55,9 @@ pub(super) fn drop_past_decisions<'a>(
 pub(super) fn nothing_to_copy(findings: &[MirrorFinding]) -> Option<String> {
     let topics = format_name_list(&findings.iter().find(|finding| finding.is_moved_earlier())?.topics);
     Some(format!(
-        "There is nothing to copy, because an earlier mirror has moved {topics} here. Select other --topics."
+        "There is nothing to copy, because an earlier mirror has moved {topics} here. Select other --topics. To \
+         copy a topic again after a rollback, first run `highwater topic delete TOPIC --dry-run` here, save the records \
+         that the source lacks, and then delete the topic here."
     ))
 }
 

@@ -1,11 +1,13 @@
 //! The warnings of `highwater topic delete` about the topics of mirrors.
 
+use super::controller::promotion_points;
 use super::delete::{only_copies_text, request_impact};
 use highwater_core::ids::Offset;
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_REDUNDANCY};
 use highwater_mirror::deletion::DeletionImpact;
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
+use highwater_mirror::promotion_points::PromotionPoints;
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::client::Client;
 use highwater_operations::offsets::{self, EARLIEST, LATEST, PartitionName};
@@ -25,6 +27,8 @@ pub(in crate::cli) struct MirrorLosses {
     only_copies: Vec<String>,
     /// The writable partitions with records that the source may lack, each with a description of their offsets.
     target_only: Vec<(PartitionName, String)>,
+    /// The topics that deleted mirrors have made writable.
+    migrated: PromotionPoints,
 }
 
 impl MirrorLosses {
@@ -32,6 +36,12 @@ impl MirrorLosses {
     pub(in crate::cli) async fn find(client: &Client, topics: &[String]) -> Self {
         let mut losses = Self::default();
         let Ok(Some((level, mirrors))) = timeout(QUERY_TIMEOUT, query(client)).await else { return losses };
+        if level >= FORMAT_REDUNDANCY {
+            let mut others = topics.to_vec();
+            others.retain(|name| mirrors.iter().flat_map(|it| &it.topics).all(|topic| topic.name != *name));
+            losses.migrated =
+                timeout(QUERY_TIMEOUT, promotion_points(client, others)).await.unwrap_or_default();
+        }
         for mut status in mirrors {
             status.topics.retain(|topic| topics.contains(&topic.name));
             if status.topics.is_empty() {
@@ -58,6 +68,7 @@ impl MirrorLosses {
         records
             .into_iter()
             .chain(target_only_warning(&self.target_only))
+            .chain(deleted.iter().filter_map(|topic| self.migrated.deletion_warning(topic)))
             .chain(offsets_warning(&self.unsaved_offsets, deleted))
             .collect()
     }

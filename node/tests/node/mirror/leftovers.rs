@@ -340,3 +340,46 @@ fn attach_takes_effect_or_fails_in_a_promoted_topic() {
         assert_eq!(committed(new), 8);
     });
 }
+
+#[test]
+fn attach_and_topic_delete_name_the_promotion_point() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        start_stage(old, new, "refunds");
+        new.run_ok("mirror promote old");
+        new.produce("refunds", 10..15);
+        commit_refunds(new, 15);
+        new.run_ok("mirror verify old");
+        new.assert_output("mirror attach old billing", 1, "above 10 in partition 0");
+        commit_refunds(old, 10);
+        new.assert_output("mirror verify old", 1, "mirror attach");
+        new.assert_output("mirror attach old billing --execute", 0, "refunds:0 --to-offset 10");
+        new.run_ok("mirror delete old --force");
+        new.assert_output("topic delete refunds --dry-run", 0, "promoted at offset 10");
+    });
+}
+
+#[test]
+fn attach_keeps_an_earlier_stage_if_the_current_stage_already_follows() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        complete_stage(old, new, "orders");
+        commit(new, 6);
+        start_stage(old, new, "refunds");
+        new.assert_output("mirror attach old billing --execute", 0, "nothing to attach");
+        new.run_ok("mirror verify old");
+        assert_eq!(committed(new), 6);
+    });
+}
+
+#[test]
+fn an_excluded_group_is_told_to_reset_its_restored_offsets() {
+    with_pair(start_broker, |old, new| {
+        roll_back_trial(old, new);
+        start_stage(old, new, "orders --exclude-groups billing");
+        let reset = "group reset-offsets billing --topic orders:0 --to-offset 2 --execute";
+        new.assert_output("mirror promote old", 1, reset);
+        new.run_ok(reset);
+        new.run_ok("mirror promote old");
+    });
+}
