@@ -103,15 +103,16 @@ pub fn save_source_offsets(
                 PartitionOffsets::from_iter(offsets.map(|it| (it.partition, (it.offset, String::new()))));
             // In a topic of an earlier stage, the old entry is the only evidence of a return to the source.
             let is_earlier_stage = image.mirrors().topic(copy_id).is_none();
-            let is_saved = image
-                .mirrors()
-                .history()
-                .offsets(&key)
-                .is_some_and(|it| is_earlier_stage || it.offsets == offsets);
+            // Offsets that have expired at the source must not erase the old entry either.
+            let is_saved = offsets_left_at_source(image, &key)
+                .is_some_and(|it| is_earlier_stage || offsets.is_empty() || it.offsets == offsets);
+            // In a promoted topic, an empty entry records that the source has no offsets. Without an entry,
+            // `save_last_copied_offsets` would take the group's position in the target for its position there.
+            let is_informative = !offsets.is_empty() || image.mirrors().role_of(copy_id).is_none();
             let is_needed = is_ahead(image, copy_id, &target.offsets, &offsets)
                 || is_deletion_prepared(image, copy_id, &group.id)
                 || (is_rolling_back && !is_earlier_stage);
-            if is_needed && !is_saved && !offsets.is_empty() && !has_conflict(image, copy_id, &group.id) {
+            if is_needed && !is_saved && is_informative && !has_conflict(image, copy_id, &group.id) {
                 entries.push((
                     key,
                     SavedOffsets { is_share: group.is_share, offsets, ..empty_entry(topic, now) },

@@ -383,3 +383,17 @@ fn an_excluded_group_is_told_to_reset_its_restored_offsets() {
         new.run_ok("mirror promote old");
     });
 }
+
+#[test]
+fn trial_offsets_of_a_group_that_the_source_lacks_need_a_decision_after_the_mirror_is_deleted() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        start_stage(old, new, "refunds");
+        new.run_ok("mirror promote old");
+        new.run_ok("group reset-offsets trial --topic refunds --to-offset 5 --execute");
+        new.run_ok("mirror delete old");
+        new.run_ok("topic delete refunds");
+        start_stage(old, new, "refunds");
+        new.assert_output("mirror promote old", 1, "reset-offsets trial --topic refunds --to-earliest");
+    });
+}
