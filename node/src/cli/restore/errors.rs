@@ -18,7 +18,8 @@ pub(super) const REPLACE_TOPIC: &str = "restore under another name with --as NEW
     after that has succeeded";
 const REPAIR_OBJECTS: &str = "if the cluster's disks still have the records, `highwater backup now TOPIC --anew` uploads \
     them again; if --at still fails then, choose a time after that repair";
-const START_EMPTY: &str = "to restore once more, start the nodes with empty data directories";
+const START_EMPTY: &str = "to restore once more, start the nodes with empty data directories; before you empty them, \
+    stop the clients and save their writes with `highwater backup now`";
 
 /// Returns the error that the command prints for `error`.
 pub(super) fn describe(error: RestoreError) -> CliError {

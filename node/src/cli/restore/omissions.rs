@@ -154,7 +154,8 @@ fn note_on_replaced_topic(plan: &RestorePlan) -> Option<String> {
     let flags = Vec::from_iter(ends.map(|(index, end)| format!("`--partition {index} --from {}`", end.0)));
     Some(format!(
         "{note} Loading the whole copy would duplicate restored records. To dump only the records written after the \
-         earlier restore, run `highwater consume NEW --isolation-level read_committed --json` with each of: {}.",
+         earlier restore, run `highwater consume NEW --isolation-level read_committed --json` with each of: {}. \
+         Dump any further partitions entirely.",
         flags.join(", ")
     ))
 }

@@ -89,7 +89,6 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         home: &RestoreStore,
         usage: &NameUsage,
         selection: &Selection,
-        generation: u32,
         plan: &mut RestorePlan,
     ) -> Result<(), RestoreError> {
         let Some(last) = usage.topics.last() else { return Ok(()) };
@@ -99,7 +98,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             let copies = found.into_iter().flat_map(|(receipt, _)| receipt.details.partitions);
             plan.replaced_topic_ends =
                 copies.map(|copy| copy.pointer.map_or(Offset(0), |pointer| pointer.end)).collect();
-        } else if selection.is_on_branch_of(generation) {
+        } else if selection.is_on_branch_of(last.backup.generation) {
             return Ok(());
         }
         plan.replaced_topic = Some((last.backup, last.topic.id));
