@@ -337,7 +337,9 @@ async fn sync_catalog(
     let mut findings = apply_catalog(mirrors, &run.name, &catalog).await?;
     let mut default_access = state.cached_catalog.as_ref().and_then(|last| last.default_access);
     let open = plan::OpenCopies::find(&mirrors.host.image(), mirrors.plan_context(), &run.name);
-    if let (Some(open), Some(_)) = (open, &catalog.acls) {
+    if let Some(open) = open
+        && catalog.acls.is_some()
+    {
         let access = match default_access {
             Some(known) if round_kind == SyncRoundKind::Regular => known,
             _ => source.default_access().await?,

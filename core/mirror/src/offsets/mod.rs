@@ -203,7 +203,8 @@ impl<'a> TargetOffsets<'a> {
     /// If there are offsets to commit, rejects the request when the group has members in the target, is a share
     /// group, or has a partition that is not being copied.
     pub fn offsets_to_attach(&self, group: &'a SourceGroup) -> Result<GroupOffsets, MirrorRejection> {
-        let (id, conflicts) = (&group.id, self.image.mirrors().offset_conflicts(self.mirror));
+        let id = &group.id;
+        let conflicts = self.image.mirrors().offset_conflicts(self.mirror);
         let mut offsets = Vec::new();
         let mut skipped = None;
         let pairs = self.topic_offsets(group);
