@@ -184,7 +184,8 @@ fn note_on_ends(selection: &Selection, plan: &RestorePlan) -> Option<String> {
         let qualifier = if selection.point.is_some() { ", which may precede that time" } else { "" };
         return Some(format!(
             "Warning: the copy lacks {}{qualifier}. The original has these records, but they could not be uploaded. \
-             `highwater backup now {name}` names the cause; afterwards, delete the copy and restore it again.",
+             `highwater backup now {name}` names the cause; afterwards, delete the copy and restore it again. If \
+             transactions are always open, add --at with a time before that backup.",
             format_ranges(name, &plan.uncopied)
         ));
     }

@@ -26,6 +26,9 @@ use std::time::{Duration, Instant};
 /// How long the command retries a request. A node with thousands of new partitions responds once it has opened them.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// How long the copy of a live topic waits for its open transactions.
+const TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The interval between polls of a condition.
 pub(in crate::cli) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -33,6 +36,26 @@ pub(in crate::cli) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct ConnectedCluster<'a> {
     pub(super) args: &'a RestoreArgs,
     pub(super) client: &'a Client,
+}
+
+impl ConnectedCluster<'_> {
+    /// Waits until the transactions that are now open in `topic` have ended, because uploads stop before them.
+    async fn await_open_transactions(&self, topic: &str) -> Result<(), CliError> {
+        let status = backup::status(self.client, &[topic.to_owned()]).await?;
+        let logs = backup::logs(self.client, &status).await;
+        let partitions = Vec::from_iter(logs.keys().cloned());
+        loop {
+            let stable_ends =
+                offsets::list_readable(self.client, &partitions, LATEST, Isolation::ReadCommitted).await?;
+            if logs
+                .iter()
+                .all(|(partition, log)| stable_ends.get(partition).is_none_or(|end| *end >= log.end))
+            {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
 }
 
 /// A [`CliError`] that a [`RestoreError`] converts into. Both types belong to other crates.
@@ -68,6 +91,8 @@ impl RestoreTarget for ConnectedCluster<'_> {
     }
 
     async fn back_up(&self, topic: &str) -> bool {
+        // After a timeout or an error, the restore reports the records that the upload has left out.
+        let _ = tokio::time::timeout(TRANSACTIONS_TIMEOUT, self.await_open_transactions(topic)).await;
         backup::try_back_up(self.client, topic).await
     }
 
@@ -87,14 +112,7 @@ impl RestoreTarget for ConnectedCluster<'_> {
 
     async fn log_ranges(&self, name: &str) -> Option<Vec<PartitionRange>> {
         let status = backup::status(self.client, &[name.to_owned()]).await.ok()?;
-        let mut logs = backup::logs(self.client, &status).await;
-        // Uploads end at the last stable offset, so the records of open transactions do not count as missing.
-        let partitions = Vec::from_iter(logs.keys().cloned());
-        let stable_ends =
-            offsets::list_readable(self.client, &partitions, LATEST, Isolation::ReadCommitted).await.ok()?;
-        for partition in &partitions {
-            logs.get_mut(partition)?.end = *stable_ends.get(partition)?;
-        }
+        let logs = backup::logs(self.client, &status).await;
         let ranges = logs
             .values()
             .enumerate()

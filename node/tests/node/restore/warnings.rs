@@ -117,7 +117,7 @@ fn only_a_change_that_reduces_retention_saves_the_last_records() {
 }
 
 #[tokio::test]
-async fn a_deletion_names_the_records_behind_an_open_transaction() {
+async fn a_copy_and_a_deletion_name_the_records_behind_an_open_transaction() {
     let fixture = Fixture::new();
     let broker = start_with_orders(&fixture);
     let run = |args| fixture.run(&address(&broker), args);
@@ -132,6 +132,7 @@ async fn a_deletion_names_the_records_behind_an_open_transaction() {
     transaction.send("orders", None, NewRecord::default()).await.unwrap().delivered().await.unwrap();
     fixture.run_ok(&address(&broker), PRODUCE);
 
+    assert_output(run("restore URL --topic orders --as copy"), 1, &["lacks orders-0 (offsets 10 to 20)"]);
     let loss = "no restore will bring back orders-0 (offsets 10 to 20)";
     assert_output(run("topic delete orders --dry-run"), 0, &[loss, "backup now", "txn abort"]);
     let preview: Value = serde_json::from_str(&run("topic delete orders --dry-run --json").1).unwrap();
