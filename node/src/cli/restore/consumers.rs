@@ -3,6 +3,7 @@
 //! A deletion can empty a member's assignment while its client keeps the position, so subscriptions count too. Members
 //! of share groups have no positions: the brokers track their progress by topic id.
 
+use super::target::POLL_INTERVAL;
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
@@ -13,16 +14,21 @@ use highwater_protocol::messages::{
     ConsumerProtocolSubscription, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
 use highwater_protocol::{Message, Reader};
+use std::time::{Duration, Instant};
+
+/// How long the search waits, in total, for classic groups to finish their rebalances.
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the groups with members that subscribe to `topic`, or whose subscriptions are unknown.
 pub(super) async fn subscribed_groups(client: &Client, topic: &str) -> Result<Vec<String>, CliError> {
+    let deadline = Instant::now() + REBALANCE_TIMEOUT;
     let mut subscribed = Vec::new();
     for listed in listing(client, None, drop).await?.into_iter().filter(|group| group.state != "Empty") {
         let group = &listed.group;
         let may_read = match (listed.group_type.as_str(), listed.protocol_type.as_str()) {
             ("consumer", _) => may_consumer_group_read(client, group, topic).await?,
             ("streams", _) => may_streams_group_read(client, group, topic).await?,
-            (_, "consumer") => may_classic_group_read(client, group, topic).await?,
+            (_, "consumer") => may_classic_group_read(client, group, topic, deadline).await?,
             _ => false,
         };
         if may_read {
@@ -32,9 +38,21 @@ pub(super) async fn subscribed_groups(client: &Client, topic: &str) -> Result<Ve
     Ok(subscribed)
 }
 
-async fn may_classic_group_read(client: &Client, group: &str, topic: &str) -> Result<bool, CliError> {
-    Ok(committed::describe(client, group).await?.members.iter().any(|member| {
-        // A rebalancing group may report no subscriptions.
+async fn may_classic_group_read(
+    client: &Client,
+    group: &str,
+    topic: &str,
+    deadline: Instant,
+) -> Result<bool, CliError> {
+    let mut described = committed::describe(client, group).await?;
+    // A rebalancing group reports no subscriptions.
+    while matches!(&*described.group_state, "PreparingRebalance" | "CompletingRebalance")
+        && Instant::now() < deadline
+    {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        described = committed::describe(client, group).await?;
+    }
+    Ok(described.members.iter().any(|member| {
         decode_common_fields::<ConsumerProtocolSubscription>(&member.member_metadata)
             .is_none_or(|subscription| subscription.topics.iter().any(|name| name == topic))
             || decode_common_fields::<ConsumerProtocolAssignment>(&member.member_assignment).is_some_and(

@@ -151,7 +151,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         ConsumersRunning { name, groups } => refusal(format!(
             "these groups subscribe to {name}, have no offsets for the restored topic, and could skip restored or new records: {}\n  \
              stop their consumers, restore the topic, set their offsets with `highwater group reset-offsets`, and then start them\n  \
-             a killed consumer counts until its session.timeout.ms ends\n  \
+             a killed consumer counts until its session.timeout.ms ends, and any classic group until its rebalance ends\n  \
              {USE_NEW_NAME}; --allow-running-consumers accepts that they may skip records",
             format_name_list(&groups)
         )),

@@ -151,14 +151,21 @@ fn the_denials_of_another_branch_do_not_count_as_removed() {
 
 /// Gives the group `billing` a member that is assigned partition 0 of `copy`.
 async fn assign_copy(client: &Client) {
+    assign_copy_after(client, async {}).await;
+}
+
+/// Like [`assign_copy`], but keeps the group in its rebalance until `pause` completes.
+async fn assign_copy_after(client: &Client, pause: impl Future<Output = ()>) {
     let member = client.join("billing").await;
+    // Version 0 of the consumer protocol: one topic, and empty user data.
+    let metadata = Bytes::from_static(b"\0\0\0\0\0\x01\0\x04copy\0\0\0\0");
     let join = JoinGroupRequest {
         group_id: member.group.clone(),
         member_id: member.member_id.clone(),
         session_timeout_ms: 45_000,
         rebalance_timeout_ms: 45_000,
         protocol_type: "consumer".to_owned(),
-        protocols: vec![JoinGroupRequestProtocol { name: "range".to_owned(), metadata: Bytes::new() }],
+        protocols: vec![JoinGroupRequestProtocol { name: "range".to_owned(), metadata }],
         ..JoinGroupRequest::default()
     };
     // Version 0 of the consumer protocol: one topic, one partition, and empty user data.
@@ -170,6 +177,7 @@ async fn assign_copy(client: &Client) {
         assignments: vec![SyncGroupRequestAssignment { member_id: member.member_id, assignment }],
         ..SyncGroupRequest::default()
     };
+    pause.await;
     assert!(!client.send_in(&sync, 3).await.unwrap().error_code.is_error());
 }
 
@@ -366,4 +374,24 @@ fn a_second_attempt_names_the_backup_with_the_writes_after_the_first() {
     let flags = report.split('`').find(|part| part.ends_with("--as NEW")).expect(&report);
     fixture.run_ok(&bootstrap, &format!("{RESTORE} {flags}"));
     assert_eq!(fixture.run_ok(&bootstrap, "consume NEW --from earliest").lines().count(), 20);
+}
+
+#[tokio::test]
+async fn the_rebalance_of_an_unrelated_group_does_not_block_a_restore() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.run_ok(&bootstrap, "topic delete orders");
+    let client = Client::connect(broker.address()).await;
+    let mut restore = None;
+    let start_restore = async {
+        restore = Some(std::thread::spawn(move || {
+            fixture.run_ok(&bootstrap, "restore URL --topic orders");
+            fixture.run_ok(&bootstrap, "consume orders")
+        }));
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    };
+    assign_copy_after(&client, start_restore).await;
+    assert_eq!(restore.unwrap().join().unwrap(), numbers(0..10));
 }
