@@ -149,6 +149,12 @@ impl TargetTopics {
         }
     }
 
+    /// Whether `acl` covers a current or planned copy, and no promoted topic that exists.
+    pub(crate) fn covers_copy_without_promoted_topic(&self, image: &MetadataImage, acl: &Acl) -> bool {
+        (self.is_covered(acl, TopicOrigin::Copied) || self.is_covered(acl, TopicOrigin::Planned))
+            && self.covered_by(acl, TopicOrigin::Promoted).into_iter().all(|name| image.topic(name).is_none())
+    }
+
     pub(crate) fn owner(&self, acl: &Acl) -> AclOwner {
         let is_used_at_source = acl.resource_type != ResourceType::Topic
             || self.is_covered(acl, TopicOrigin::Copied)

@@ -84,6 +84,9 @@ impl SyncDraft<'_> {
                 return true;
             }
             let is_revoked = acl.permission == Permission::Allow && !excluded.contains(acl);
+            if is_revoked && topics.covers_copy_without_promoted_topic(self.image(), acl) {
+                return true;
+            }
             let finding = if is_excluded && !is_revoked {
                 let sentence = format!(
                     "This excluded ACL stays while the clients of a promoted topic may need it: {acl}. \

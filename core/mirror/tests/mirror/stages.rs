@@ -70,6 +70,14 @@ fn a_revoked_grant_for_both_stages_needs_a_decision() {
 }
 
 #[test]
+fn a_deleted_topic_keeps_no_revoked_grant_that_exposes_a_copy() {
+    let mut fixture = completed_stage(&[grant("*")]);
+    let id = fixture.id(0).topic_id;
+    commit_records(&mut fixture, vec![Record::RemoveTopic { id }]);
+    check_later_stage(&mut fixture, &[], &[]);
+}
+
+#[test]
 fn a_promoted_topic_is_protected_without_a_history() {
     let mut fixture = completed_stage(&[]);
     forget(&mut fixture);
