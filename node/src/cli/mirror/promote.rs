@@ -113,7 +113,11 @@ fn registry_notes(mirror: &Mirror) -> Vec<MirrorFinding> {
 
 fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<(), CliError> {
     let (promoted, is_repeated, with_gaps, findings, undecided) = args.connect.run(|client| async move {
-        let before = controller::status(&client, "promote", scope).await?;
+        let mut before = controller::status(&client, "promote", scope).await?;
+        if scope.topics.is_empty() && before.topics.iter().all(|topic| topic.phase.is_writable()) {
+            // A comparison may create copies, which must be promoted too. The one below reports a failure.
+            before = controller::compared(&client, "promote", scope).await.unwrap_or(before);
+        }
         let promoted = attempts(&client, args, scope, &before).await?;
         let promoted_before =
             before.topics.iter().filter(|topic| matches!(topic.phase, MirrorPhase::Promoted(_)));

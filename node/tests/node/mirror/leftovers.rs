@@ -397,3 +397,16 @@ fn trial_offsets_of_a_group_that_the_source_lacks_need_a_decision_after_the_mirr
         new.assert_output("mirror promote old", 1, "reset-offsets trial --topic refunds --to-earliest");
     });
 }
+
+#[test]
+fn promote_includes_a_deleted_topic_that_its_comparison_copies_again() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        start_stage(old, new, "orders,refunds");
+        new.run_ok("mirror create old --interval 60s");
+        new.run_ok("mirror promote old");
+        new.run_ok("topic delete refunds");
+        new.run_ok("mirror promote old");
+        new.produce("refunds", 10..15);
+    });
+}
