@@ -185,8 +185,8 @@ pub enum CopiedRule {
     ReleasedAcl(Acl),
     /// The description of a schema conflict that remained when the operator ended the copying of schemas.
     SchemaConflict(String),
-    /// A denial of writes that only the source has, or a grant of writes that only the source has revoked. Either may
-    /// be meant to move a producer.
+    /// A denial that only the source has, or a grant that only the source has revoked. Either may be meant to move a
+    /// client.
     WithheldBlock(Acl),
     /// Such a denial or revocation that a mirror has since applied to this cluster. A promotion needs a decision.
     AppliedBlock(Acl),
