@@ -239,6 +239,13 @@ pub(crate) fn is_idle_since_stage(image: &MetadataImage, group: &SourceGroup, id
         && outdated_source_entry(image, group, id).is_none()
 }
 
+/// Whether the group is known to have left offsets at the source when it moved to the topic `id`.
+pub(crate) fn had_source_offsets(image: &MetadataImage, group: &str, id: TopicId) -> bool {
+    key_for(image, id, group, CommitOrigin::Source)
+        .and_then(|key| offsets_left_at_source(image, &key))
+        .is_some_and(|left| !left.offsets.is_empty())
+}
+
 /// Whether the group got its offsets in the topic `id` from a deleted copy.
 pub(crate) fn is_restored(image: &MetadataImage, group: &str, id: TopicId) -> bool {
     key_for(image, id, group, CommitOrigin::Target)

@@ -4,7 +4,7 @@
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
 use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection};
-use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets};
+use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets, select_advice};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
 use crate::rollback::{
     entries_of, is_awaiting_restore, offsets_left_at_source, removal_record, source_topic,
@@ -20,6 +20,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 /// The start of the note in which `delete` names the groups whose offsets it saves.
 pub const SAVED_GROUPS_PREFIX: &str = "The offsets of these groups are saved for the next copy: ";
 
+const RETURNED_REASON: &str = "it may have committed at the source since";
 const RESET_REMEDY: &str =
     "Check the offsets before you start consumers. `highwater group reset-offsets` sets them.";
 
@@ -82,6 +83,16 @@ fn offsets_ahead(
     offsets.filter(|(index, offset)| *offset > at_source(*index)).collect()
 }
 
+/// Returns the group's current offsets in the entry's copy, if it has been active there.
+fn own_offsets<'a>(
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+    groups: &'a SortedMap<String, MirroredGroupStatus>,
+) -> Option<&'a PartitionOffsets> {
+    let topic = groups.get(&key.group)?.topics.get(&saved.copy_id)?;
+    topic.is_active_locally.then_some(&topic.offsets)
+}
+
 /// Whether a group that started in the new copy without its saved offsets is now beyond one of them. It may have
 /// started at the end of the log.
 fn has_passed_saved_offsets(
@@ -89,12 +100,8 @@ fn has_passed_saved_offsets(
     saved: &SavedOffsets,
     groups: &SortedMap<String, MirroredGroupStatus>,
 ) -> bool {
-    let current = groups.get(&key.group).and_then(|group| group.topics.get(&saved.copy_id));
-    let Some(current) = current.filter(|it| it.is_active_locally) else { return false };
-    saved
-        .offsets
-        .iter()
-        .any(|(index, (offset, _))| current.offsets.get(index).is_some_and(|it| it.0 > *offset))
+    let Some(current) = own_offsets(key, saved, groups) else { return false };
+    saved.offsets.iter().any(|(index, (offset, _))| current.get(index).is_some_and(|it| it.0 > *offset))
 }
 
 /// Whether the group has committed in the new copy, and has no restored offset left that could skip records. Until
@@ -105,13 +112,12 @@ fn is_superseded(
     saved: &SavedOffsets,
     groups: &SortedMap<String, MirroredGroupStatus>,
 ) -> bool {
-    let current = groups.get(&key.group).and_then(|group| group.topics.get(&saved.copy_id));
-    let Some(current) = current.filter(|it| it.is_active_locally) else { return false };
+    let Some(current) = own_offsets(key, saved, groups) else { return false };
     let is_replaced =
-        |index: PartitionIndex, offset: Offset| current.offsets.get(&index).is_some_and(|it| it.0 != offset);
+        |index: PartitionIndex, offset: Offset| current.get(&index).is_some_and(|it| it.0 != offset);
     let is_writable = image.mirrors().role_of(saved.copy_id).is_none();
     let is_resolved = |(index, offset): (PartitionIndex, Offset)| {
-        current.offsets.get(&index).is_some_and(|it| it.0 < offset || (is_writable && it.0 > offset))
+        current.get(&index).is_some_and(|it| it.0 < offset || (is_writable && it.0 > offset))
     };
     saved.offsets.iter().any(|(index, (offset, _))| is_replaced(*index, *offset))
         && offsets_ahead(image, key, saved).into_iter().all(is_resolved)
@@ -123,10 +129,16 @@ fn forget_remedy(cluster_id: &str, group: &str) -> String {
 
 /// Whether the mirror `name` can give the group the source's offsets.
 fn is_group_selected(image: &MetadataImage, name: &str, group: &str) -> bool {
-    image.mirrors().get(name).is_some_and(|mirror| {
-        MirrorSelection::compile(mirror, &image.mirrors().options(name))
-            .is_ok_and(|it| it.is_group_selected(group))
-    })
+    selection_of(image, name).is_some_and(|it| it.is_group_selected(group))
+}
+
+/// Whether the mirror `name` ignores the group without an exclusion. Its recorded source offsets may be outdated.
+fn is_group_unmatched(image: &MetadataImage, name: &str, group: &str) -> bool {
+    selection_of(image, name).is_some_and(|it| it.is_group_unmatched(group))
+}
+
+fn selection_of(image: &MetadataImage, name: &str) -> Option<MirrorSelection> {
+    MirrorSelection::compile(image.mirrors().get(name)?, &image.mirrors().options(name)).ok()
 }
 
 /// The restore may happen before the operator reads this, and `forget` then fails.
@@ -137,6 +149,9 @@ fn pending_remedy(
     saved: &SavedOffsets,
 ) -> String {
     let SavedOffsetsKey { cluster_id, group, .. } = key;
+    if is_group_unmatched(image, mirror, group) {
+        return select_advice(mirror);
+    }
     let left = offsets_left_at_source(image, key).map(|left| left.offsets.clone()).unwrap_or_default();
     if !is_group_selected(image, mirror, group) {
         return format!(
@@ -159,11 +174,19 @@ fn pending_remedy(
 fn restored_remedy(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> String {
     let group = &key.group;
     let left = offsets_left_at_source(image, key).map(|left| left.offsets.clone()).unwrap_or_default();
-    match image.mirrors().topic(saved.copy_id).filter(|copy| is_group_selected(image, &copy.mirror, group)) {
-        Some(copy) if copy.phase == MirrorPhase::Copying && !saved.is_share && !left.is_empty() => format!(
-            "After a trial, `highwater mirror attach {} {group} --execute` gives it the source's offsets.",
-            copy.mirror
-        ),
+    match image.mirrors().topic(saved.copy_id) {
+        Some(copy) if is_group_unmatched(image, &copy.mirror, group) => select_advice(&copy.mirror),
+        Some(copy)
+            if is_group_selected(image, &copy.mirror, group)
+                && copy.phase == MirrorPhase::Copying
+                && !saved.is_share
+                && !left.is_empty() =>
+        {
+            format!(
+                "After a trial, `highwater mirror attach {} {group} --execute` gives it the source's offsets.",
+                copy.mirror
+            )
+        }
         _ => format!("After a trial, {}", reset_advice(group, &saved.topic, &left)),
     }
 }
@@ -213,7 +236,13 @@ fn describe(
                 "the group {group} got its offsets from the deleted copy back.{offsets}{source} {remedy}"
             );
         }
-        SavedOffsetsState::GroupReturned => "it may have committed at the source since",
+        SavedOffsetsState::GroupReturned if is_group_selected(image, mirror, group) => {
+            return format!(
+                "the group {group} gets the source's offsets instead of those from the deleted copy, because \
+                 {RETURNED_REASON}.{offsets}"
+            );
+        }
+        SavedOffsetsState::GroupReturned => RETURNED_REASON,
         SavedOffsetsState::GroupActive => "it was already in use here",
         SavedOffsetsState::TopicWritable => "this copy became writable first",
         SavedOffsetsState::RecordsMissing => "the source lacks records that it has read",
@@ -350,8 +379,7 @@ pub fn discard_reverted(target: TargetOffsets<'_>) -> Vec<Record> {
     let mut records = Vec::new();
     for (key, saved, topic) in entries_of(target.image, target.mirror) {
         let is_restored = saved.state == SavedOffsetsState::Restored && saved.copy_id == topic.id;
-        let current = target.groups.get(&key.group).and_then(|group| group.topics.get(&topic.id));
-        let is_deleted = current.is_none_or(|it| !it.is_active_locally);
+        let is_deleted = own_offsets(key, saved, target.groups).is_none();
         let is_reset = !offsets_ahead(target.image, key, saved).is_empty()
             && is_superseded(target.image, key, saved, target.groups);
         if is_restored && is_copying(target.image, topic) && (is_deleted || is_reset) {

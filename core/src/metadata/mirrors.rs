@@ -174,7 +174,8 @@ pub enum CopiedRule {
     /// keep the old value. Requires metadata format level 7.
     Default(String, String),
     /// The name of a topic that a mirror made writable. The entry outlives the topic, which an operator may recreate,
-    /// and ends when a mirror copies it again. This and all later variants occur only in a [`SourceHistory`].
+    /// and ends when a mirror copies it again. The variants from here to `AppliedBlock` occur only in a
+    /// [`SourceHistory`].
     MigratedName(String),
     /// The `--exclude-acls` pattern of a deleted mirror.
     ExcludedAcls(String),
@@ -190,6 +191,9 @@ pub enum CopiedRule {
     WithheldBlock(Acl),
     /// Such a denial or revocation that a mirror has since applied to this cluster. A promotion needs a decision.
     AppliedBlock(Acl),
+    /// Marks a mirror whose selection of topics and groups is not the first for its source, so that `--groups` may
+    /// have been chosen for other topics. Requires metadata format level 8.
+    LaterSelection,
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.

@@ -7,7 +7,7 @@ use highwater_core::coordinator::internal_topics::{
     CoordinatorTopic, InternalTopicSettings, OFFSETS, SHARE_STATE,
 };
 use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
-use highwater_core::metadata::{Controller, MetadataImage, MirrorRecord, OffsetConflicts, Record};
+use highwater_core::metadata::{Controller, MirrorRecord, OffsetConflicts, Record};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
@@ -116,23 +116,6 @@ pub(crate) fn following_groups<'a>(
     })
 }
 
-/// Returns the target's groups whose copied offsets are going stale, because the mirror's `--groups` option no
-/// longer selects them. Such a group matches neither `--groups` nor `--exclude-groups`. It also has a mirrored
-/// topic that it has not started to consume on the target.
-fn deselected_groups<'a>(
-    image: &'a MetadataImage,
-    target_groups: &'a TargetGroups,
-    selection: &'a MirrorSelection,
-) -> impl Iterator<Item = &'a MirroredGroupStatus> {
-    target_groups.values().filter(|group| {
-        selection.is_group_unmatched(&group.id)
-            && group
-                .topics
-                .iter()
-                .any(|(id, topic)| !topic.is_active_locally && image.mirrors().topic(*id).is_some())
-    })
-}
-
 fn error_code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
@@ -188,15 +171,18 @@ pub(crate) async fn sync_offsets(
         // If the conflicts were not persisted, the next round must detect the same changes again.
         *run.syncing.offset_tracker.lock() = tracker;
     }
+    if read.has_unselected_groups() && target.should_check_unmatched(selection) {
+        let (unmatched, denied) = source.unmatched_groups(selection).await?;
+        compared.findings.extend(target.unmatched_findings(&unmatched.groups, &denied));
+        compared.findings.extend(unmatched.findings);
+    }
     compared.findings.extend(read.findings);
     compared.unsettled_groups.extend(
         following_groups(readable_groups, selection)
             .map(|group| group.id.clone())
             .filter(|id| !source_ids.contains(id)),
     );
-    compared
-        .unsettled_groups
-        .extend(deselected_groups(&image, readable_groups, selection).map(|group| group.id.clone()));
+    compared.unsettled_groups.extend(target.deselected_groups(selection));
 
     commit_changes(mirrors, run, &mut compared, target_groups.is_ok()).await?;
     let source_groups = (is_all_read && target_groups.is_ok()).then_some(read.groups.as_slice());

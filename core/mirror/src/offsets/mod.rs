@@ -6,13 +6,17 @@
 //! target may be wrong. The active controller calls `TargetOffsets::compare` periodically.
 
 mod activity;
+mod unmatched;
 
 pub use activity::GroupOffsetTracker;
+pub(crate) use unmatched::select_advice;
 
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
 use crate::promotion::is_earlier_stage;
-use crate::rollback::{conflict_from_history, is_idle_since_stage, is_restored, returned_groups};
+use crate::rollback::{
+    conflict_from_history, had_source_offsets, is_idle_since_stage, is_restored, returned_groups,
+};
 use crate::saved_offsets::{list_offsets, pending_replacements, reset_advice};
 use crate::status::{CopyState, MirrorStop, PartitionReports};
 use activity::{GroupActivity, SourcePresence, TargetOffsetChange};
@@ -201,7 +205,8 @@ impl<'a> TargetOffsets<'a> {
     /// unless the group already follows the source in a topic that is being copied.
     ///
     /// If there are offsets to commit, rejects the request when the group has members in the target, is a share
-    /// group, or has a partition that is not being copied.
+    /// group, or has a partition that is not being copied. Also rejects it if the group would lose its position in a
+    /// topic only because its offsets have expired at the source.
     pub fn offsets_to_attach(&self, group: &'a SourceGroup) -> Result<GroupOffsets, MirrorRejection> {
         let id = &group.id;
         let conflicts = self.image.mirrors().offset_conflicts(self.mirror);
@@ -211,11 +216,16 @@ impl<'a> TargetOffsets<'a> {
         let is_following =
             pairs.iter().any(|it| !it.is_writable() && !it.target.is_active_locally && !it.source.is_empty());
         for pair in pairs.iter().filter(|pair| pair.target.is_active_locally) {
-            let has_conflict = conflicts.contains_key(&(id.clone(), pair.topic_name.to_owned()));
-            if has_conflict || !self.has_moved_permanently(pair) {
-                offsets.extend(pair.replacement_offsets());
-            } else {
+            // A mere presence at the source says nothing about a topic in which the group has no offsets there.
+            let has_conflict = conflicts
+                .get(&(id.clone(), pair.topic_name.to_owned()))
+                .is_some_and(|it| !pair.source.is_empty() || SourcePresence::from_conflict(*it).is_none());
+            if !has_conflict && self.has_moved_permanently(pair) {
                 skipped = Some(pair);
+            } else if !has_conflict && self.has_expired_at_source(pair) {
+                return Err(expired_offsets_error(pair));
+            } else {
+                offsets.extend(pair.replacement_offsets());
             }
         }
         if let Some(pair) = skipped
@@ -244,6 +254,13 @@ impl<'a> TargetOffsets<'a> {
         reason.map_or(Ok(GroupOffsets { group: id.clone(), is_share: false, offsets }), |reason| {
             Err(MirrorRejection::invalid(reason))
         })
+    }
+
+    /// Whether a group has a position in the target, and the source no longer has the offsets that it left there.
+    fn has_expired_at_source(&self, pair: &GroupTopicOffsets<'_>) -> bool {
+        pair.source.is_empty()
+            && pair.first_partition_ahead().is_some()
+            && had_source_offsets(self.image, &pair.group.id, pair.topic_id)
     }
 
     /// Explains why `attach` keeps a group's position in a promoted topic.
@@ -576,6 +593,18 @@ impl<'a> TargetOffsets<'a> {
         })?;
         (has_diverged || old.source_id != new.source_id).then_some(truncation.end_offset)
     }
+}
+
+fn expired_offsets_error(pair: &GroupTopicOffsets<'_>) -> MirrorRejection {
+    let id = &pair.group.id;
+    let topic = pair.topic_name;
+    MirrorRejection::invalid(format!(
+        "Nothing is attached, because the source no longer has offsets of the group {id} in {topic}, so the group would \
+         lose its position.{} If that is from a trial, discard it here with `highwater group delete-offsets {id} --topic \
+         {topic}`. To keep it, set it at the source: {}",
+        list_offsets("Here it has", &pair.target.offsets),
+        reset_advice(id, topic, &pair.target.offsets)
+    ))
 }
 
 /// Returns what a group with this conflict has done, as the predicate of a sentence.

@@ -6,8 +6,8 @@ use super::{
 };
 use crate::message::MirrorRejection;
 use highwater_core::metadata::{
-    FORMAT_FEATURE, FORMAT_MIRRORS, MetadataImage, Mirror, MirrorOptions, MirrorRecord, MirrorTopic,
-    PlanContext, Record,
+    CopiedRule, FORMAT_FEATURE, FORMAT_MIRRORS, MetadataImage, Mirror, MirrorOptions, MirrorRecord,
+    MirrorTopic, PlanContext, Record,
 };
 use highwater_protocol::ErrorCode;
 use std::ops::RangeInclusive;
@@ -58,7 +58,9 @@ pub fn create(image: &MetadataImage, name: &str, requested: &Mirror) -> MirrorPl
     check_definition(image, name, requested)?;
     let Some(existing) = image.mirrors().get(name) else {
         history::check_capacity(image, &requested.cluster_id)?;
-        return Ok((vec![mirror_record(name, requested.clone())], Vec::new()));
+        let mut records = vec![mirror_record(name, requested.clone())];
+        records.extend(mark_later_selection(image, name, requested));
+        return Ok((records, Vec::new()));
     };
     if existing.cluster_id != requested.cluster_id {
         return Err(MirrorRejection::invalid(format!(
@@ -76,6 +78,7 @@ pub fn create(image: &MetadataImage, name: &str, requested: &Mirror) -> MirrorPl
         return Ok((Vec::new(), vec![format!("The mirror {name} exists already, with these options.")]));
     }
     let mut records = vec![mirror_record(name, changed)];
+    records.extend(mark_later_selection(image, name, requested));
     if existing.has_local_retention != requested.has_local_retention {
         // Replicas reload their settings only when their topic changes, so each topic gets a record.
         let next = |mirror_topic: &MirrorTopic| MirrorTopic {
@@ -89,6 +92,21 @@ pub fn create(image: &MetadataImage, name: &str, requested: &Mirror) -> MirrorPl
         );
     }
     Ok((records, vec![format!("The mirror {name} existed already, and has the new options now.")]))
+}
+
+/// Plans to record that `requested` changes a mirror's selection, or follows another stage or attempt.
+fn mark_later_selection(image: &MetadataImage, name: &str, requested: &Mirror) -> Option<Record> {
+    let mirrors = image.mirrors();
+    let cluster_id = &requested.cluster_id;
+    let is_later = match mirrors.get(name) {
+        Some(existing) => existing.topics != requested.topics || existing.groups != requested.groups,
+        None => {
+            mirrors.iter().any(|(_, other)| other.cluster_id == *cluster_id)
+                || mirrors.history().cluster_ids().contains(&cluster_id.as_str())
+        }
+    };
+    (is_later && image.supports_redundancy())
+        .then(|| Record::Mirror(MirrorRecord::Rule(name.to_owned(), CopiedRule::LaterSelection, true)))
 }
 
 /// Plans the metadata record that sets a mirror's options, which must follow the records of [`create`]. Returns

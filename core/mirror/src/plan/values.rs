@@ -85,6 +85,7 @@ impl SyncDraft<'_> {
                 | CopiedRule::SchemaConflict(_)
                 | CopiedRule::WithheldBlock(_)
                 | CopiedRule::AppliedBlock(_)
+                | CopiedRule::LaterSelection
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.

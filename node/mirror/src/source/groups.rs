@@ -35,6 +35,12 @@ pub struct SourceGroups {
     pub findings: Vec<MirrorFinding>,
 }
 
+impl SourceGroups {
+    pub(crate) fn has_unselected_groups(&self) -> bool {
+        self.findings.iter().any(|finding| finding.verdict == FindingVerdict::Excluded)
+    }
+}
+
 /// The groups and errors collected from the responses of one or more source brokers.
 #[derive(Default)]
 struct GroupReadResults {
@@ -42,6 +48,8 @@ struct GroupReadResults {
     /// The id and error code of each group whose offsets could not be read.
     rejected: Vec<(String, ErrorCode)>,
     excluded: Vec<String>,
+    /// The reasons why the list of groups may be incomplete.
+    failures: Vec<MirrorFinding>,
 }
 
 /// One partition's entry in an offset response: topic, partition, offset, metadata and error code.
@@ -62,6 +70,29 @@ impl SourceClient {
         known_groups: &[(String, bool)],
         require_stable: bool,
     ) -> Result<SourceGroups, SourceError> {
+        let is_selected = |id: &str| selection.is_group_selected(id);
+        Ok(self.filtered_groups(&is_selected, known_groups, require_stable).await?.into_groups())
+    }
+
+    /// Reads the offsets of the source's groups that `selection` neither includes nor excludes explicitly. Also returns
+    /// the ids of those that the mirror's user may not describe.
+    pub(crate) async fn unmatched_groups(
+        &self,
+        selection: &MirrorSelection,
+    ) -> Result<(SourceGroups, Vec<String>), SourceError> {
+        let mut all = self.filtered_groups(&|id: &str| selection.is_group_unmatched(id), &[], false).await?;
+        let denied = all.rejected.extract_if(.., |(_, code)| *code == ErrorCode::GroupAuthorizationFailed);
+        let denied = Vec::from_iter(denied.map(|(id, _)| id));
+        all.excluded.clear();
+        Ok((all.into_groups(), denied))
+    }
+
+    async fn filtered_groups(
+        &self,
+        is_selected: &(impl Fn(&str) -> bool + Sync),
+        known_groups: &[(String, bool)],
+        require_stable: bool,
+    ) -> Result<GroupReadResults, SourceError> {
         let metadata = self.metadata(Some(&[OFFSETS.name.to_owned()]), false).await?;
         let brokers = Vec::from_iter(metadata.brokers.iter().map(|broker| BrokerId(broker.node_id)));
         let mut findings = Vec::new();
@@ -75,7 +106,7 @@ impl SourceClient {
             ));
         }
         let mut all = GroupReadResults::default();
-        let list = |broker: &BrokerId| self.read_listed_groups(*broker, selection, require_stable);
+        let list = |broker: &BrokerId| self.read_listed_groups(*broker, is_selected, require_stable);
         for (broker, result) in brokers.iter().zip(join_all(brokers.iter().map(list)).await) {
             match result {
                 Ok(result) => all.append(result),
@@ -92,24 +123,20 @@ impl SourceClient {
             all.groups.iter().map(|it| &it.id).chain(all.rejected.iter().map(|(id, _)| id)),
         );
         let unlisted = Vec::from_iter(
-            known_groups
-                .iter()
-                .filter(|(id, _)| selection.is_group_selected(id) && !reported.contains(id))
-                .cloned(),
+            known_groups.iter().filter(|(id, _)| is_selected(id) && !reported.contains(id)).cloned(),
         );
         if findings.is_empty() && !unlisted.is_empty() {
             all.append(self.read_unlisted_groups(&brokers, &unlisted, require_stable).await);
         }
         all.groups.sort_by(|a, b| a.id.cmp(&b.id));
         all.groups.dedup_by(|a, b| a.id == b.id);
-        findings.extend(all.findings());
-        Ok(SourceGroups { groups: all.groups, findings })
+        Ok(GroupReadResults { failures: findings, ..all })
     }
 
     async fn read_listed_groups(
         &self,
         broker: BrokerId,
-        selection: &MirrorSelection,
+        is_selected: &(impl Fn(&str) -> bool + Sync),
         require_stable: bool,
     ) -> Result<GroupReadResults, ClientError> {
         let connection = self.cluster.broker(broker).await?;
@@ -118,7 +145,7 @@ impl SourceClient {
             return Err(ClientError::kafka(listed.error_code));
         }
         let (selected, excluded): (Vec<_>, Vec<_>) =
-            listed.groups.into_iter().partition(|group| selection.is_group_selected(&group.group_id));
+            listed.groups.into_iter().partition(|group| is_selected(&group.group_id));
         let groups = Vec::from_iter(
             selected.iter().map(|it| (it.group_id.clone(), it.group_type.eq_ignore_ascii_case("share"))),
         );
@@ -293,6 +320,12 @@ impl GroupReadResults {
         self.groups.extend(other.groups);
         self.rejected.extend(other.rejected);
         self.excluded.extend(other.excluded);
+        self.failures.extend(other.failures);
+    }
+
+    fn into_groups(self) -> SourceGroups {
+        let findings = self.findings();
+        SourceGroups { groups: self.groups, findings: [self.failures, findings].concat() }
     }
 
     fn findings(&self) -> Vec<MirrorFinding> {

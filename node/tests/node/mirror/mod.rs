@@ -9,6 +9,7 @@ mod leftovers;
 mod producer_blocks;
 mod promotion;
 mod second_attempts;
+mod stale_offsets;
 mod stopped_partitions;
 mod tiering;
 mod verification;

@@ -43,7 +43,7 @@ fn a_group_that_returned_to_the_source_follows_it() {
         new.run_ok("mirror delete old --delete-topics --execute");
         commit(old, 3);
         new.mirror(old);
-        new.assert_output("mirror verify old", 0, "billing has lost its offsets");
+        new.assert_output("mirror verify old", 0, "billing gets the source's offsets instead");
         new.assert_output("mirror verify old", 0, "They were 6 in partition 0.");
     });
 }

@@ -14,8 +14,6 @@ use highwater_mirror::finding::FindingVerdict::Note;
 use highwater_mirror::message::{AttachedOffset, MirrorControlReply, MirrorControlRequest};
 use highwater_protocol::messages as wire;
 
-const RETURNED_REASON: &str = "it may have committed at the source since";
-
 /// The coordinator that is offline during a deletion: that of the moved group, or another one.
 #[derive(Clone, Copy)]
 pub(super) enum OfflineCoordinator {
@@ -37,6 +35,12 @@ fn expect_loss(session: &mut OperatorSession, group: &str, reason: &str) {
         .expect(Note, format!("{group} has lost its offsets from the deleted copy, because {reason}"));
 }
 
+fn expect_return(session: &mut OperatorSession, group: &str) {
+    session
+        .findings
+        .expect(Note, format!("{group} gets the source's offsets ... committed at the source since"));
+}
+
 async fn discard_unsafe_offsets(session: &mut OperatorSession) -> Checked {
     let groups @ [conflicting, returned, beyond_end] =
         ["risk-conflicting", "risk-returned", "risk-beyond-end"];
@@ -51,8 +55,8 @@ async fn discard_unsafe_offsets(session: &mut OperatorSession) -> Checked {
     trial.commit(session, Source, &[returned], trial.source_offset + 1).await?;
     maybe_crash_controller(session).await;
 
-    expect_loss(session, conflicting, RETURNED_REASON);
-    expect_loss(session, returned, RETURNED_REASON);
+    expect_return(session, conflicting);
+    expect_return(session, returned);
     expect_loss(session, beyond_end, "the source lacks records");
     trial.copy(session).await?;
     trial.check(session, &[conflicting, returned], trial.source_offset + 1).await?;
@@ -82,7 +86,7 @@ async fn return_in_another_topic(session: &mut OperatorSession) -> Checked {
     check_equal("the reply", reply, MirrorControlReply::Attached(changes.into()))?;
 
     session.select_mirror("pair");
-    expect_loss(session, returned, RETURNED_REASON);
+    expect_return(session, returned);
     expect_restored(session, idle, quiet.target_offset);
     quiet.copy(session).await?;
     quiet.check(session, &[returned, attached], quiet.source_offset).await?;
