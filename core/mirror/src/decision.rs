@@ -3,11 +3,12 @@
 /// A kind of difference with which `mirror promote` proceeds only if `--accept` names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Decision {
-    /// The target allows access that the source does not.
+    /// Access differs between the clusters, or the target blocks a client that the source may have meant to move.
     Acls,
     /// A group's offsets in the target are ahead of the source's, and may be those of a trial.
     Offsets,
-    /// No mirror copies the source's schema registry, or a subject's latest version exists only in the target.
+    /// No mirror copies the source's schema registry, or the target has subjects, versions or compatibility levels
+    /// that may be those of a trial.
     Schemas,
     /// The source deleted records before they were copied.
     Gaps,

@@ -1,5 +1,6 @@
 //! Keeps one stage of a migration from changing the ACLs of another, and reports each change that it withholds.
 
+use super::acl_access::AccessComparison;
 use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::catalog::SourceCatalog;
@@ -13,7 +14,7 @@ use highwater_core::security::{Acl, Authorizer, Permission, ResourceType};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// Compiles an `--exclude-acls` pattern, which `mirror create` has validated. Returns `None` if it is empty.
-fn compile_exclusion(text: &str) -> Option<Pattern> {
+pub(super) fn compile_exclusion(text: &str) -> Option<Pattern> {
     if text.is_empty() { None } else { Pattern::compile(text, PatternLimits::FILTER).ok() }
 }
 
@@ -71,6 +72,7 @@ impl SyncDraft<'_> {
         mut removed: Vec<Acl>,
         excluded: &SortedSet<Acl>,
         topics: &TargetTopics,
+        access: &AccessComparison<'_>,
     ) -> Vec<Acl> {
         let exclusion = compile_exclusion(&self.options.excluded_acls);
         removed.retain(|acl| {
@@ -94,7 +96,7 @@ impl SyncDraft<'_> {
                 );
                 MirrorFinding::new(FindingVerdict::Note, sentence)
             } else {
-                self.withheld_removal_finding(acl, topics)
+                self.withheld_removal_finding(acl, topics, access)
             };
             self.findings.push(finding);
             false
@@ -102,13 +104,21 @@ impl SyncDraft<'_> {
         removed
     }
 
-    /// A revoked grant that still gives access to copied topics needs a decision before their promotion.
-    fn withheld_removal_finding(&self, acl: &Acl, topics: &TargetTopics) -> MirrorFinding {
+    /// A removed ACL that still affects copied topics needs a decision before their promotion.
+    fn withheld_removal_finding(
+        &self,
+        acl: &Acl,
+        topics: &TargetTopics,
+        access: &AccessComparison<'_>,
+    ) -> MirrorFinding {
+        const CAUSE: &str = "The source has removed this ACL, and it stays for the applications here";
+        if acl.permission == Permission::Deny
+            && let Some(finding) = access.decision(acl, CAUSE)
+        {
+            return finding;
+        }
         let exposed = topics.exposed_by(self.image(), acl);
-        let sentence = format!(
-            "The source has removed this ACL, and it stays for the applications here: {acl}. \
-             If none of them needs it, `highwater acl remove` ends it."
-        );
+        let sentence = format!("{CAUSE}: {acl}. If none of them needs it, `highwater acl remove` ends it.");
         if acl.permission != Permission::Allow || exposed.is_empty() {
             let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
             let may_affect_copies =
@@ -171,22 +181,31 @@ impl SyncDraft<'_> {
         }
     }
 
-    /// Reports the grants on resources other than topics that only the target has. Without a history, those that an
+    /// Reports the ACLs on resources other than topics that only the target has. Without a history, grants that an
     /// earlier mirror left behind look like the operator's own.
-    pub(super) fn report_untracked_grants(
+    pub(super) fn report_untracked_acls(
         &mut self,
         source_acls: &SortedSet<Acl>,
         excluded: &SortedSet<Acl>,
         topics: &TargetTopics,
+        access: &AccessComparison<'_>,
     ) {
+        let image = self.image().clone();
         let mut by_type: SortedMap<ResourceType, Vec<String>> = SortedMap::new();
-        for acl in self.image().security().acls.iter() {
+        for acl in image.security().acls.iter().filter(|acl| acl.resource_type != ResourceType::Topic) {
             let is_tracked = source_acls.contains(acl)
                 || excluded.contains(acl)
                 || self.was_copied(acl)
                 || self.is_undecided_release(acl, topics);
-            if acl.permission == Permission::Allow && acl.resource_type != ResourceType::Topic && !is_tracked
-            {
+            if is_tracked {
+                continue;
+            }
+            let is_local_grant = acl.permission == Permission::Allow
+                && !self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
+                && !self.inherited_rules.contains(&CopiedRule::ReleasedAcl(acl.clone()));
+            if !is_local_grant && let Some(finding) = access.decision(acl, "Only this cluster has this ACL") {
+                self.findings.push(finding);
+            } else if acl.permission == Permission::Allow {
                 by_type.entry(acl.resource_type).or_default().push(acl.to_string());
             }
         }

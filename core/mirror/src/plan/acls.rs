@@ -6,6 +6,7 @@
 //! instead. Likewise, an ACL that allows writes stays in the target when the source removes it. This is
 //! harmless while only the mirror writes to those topics, and `promote` makes the operator decide about both.
 
+use super::acl_access::AccessComparison;
 use super::acl_guard::AclGuard;
 use super::consumers::MigratedConsumers;
 use super::follow::SyncDraft;
@@ -112,7 +113,7 @@ pub(super) fn acl_difference_finding(acl: &Acl, topics: &TargetTopics, sentence:
     finding.with_topics(copied).needing(Decision::Acls)
 }
 
-fn narrow_to_topic(acl: &Acl, topic: &str) -> Acl {
+pub(super) fn narrow_to_topic(acl: &Acl, topic: &str) -> Acl {
     Acl { pattern: PatternType::Literal, name: topic.to_owned(), ..acl.clone() }
 }
 
@@ -131,6 +132,7 @@ impl SyncDraft<'_> {
     ) {
         let image = self.image().clone();
         let guard = AclGuard::new(self, source_acls, excluded, topics);
+        let access = AccessComparison::new(self, source_acls, excluded, topics);
         let source_acls = &self.withhold_grants(source_acls, topics);
         let consumers = MigratedConsumers::new(self);
         let mut desired = self.desired_acls(source_acls, topics, &consumers);
@@ -159,23 +161,36 @@ impl SyncDraft<'_> {
         let removed = Vec::from_iter(copied_acls.filter(|acl| !desired.contains(*acl)).cloned());
 
         for acl in deleted {
-            self.findings.push(MirrorFinding::new(
-                FindingVerdict::Excluded,
-                format!("This ACL was deleted here: {acl}."),
-            ));
+            self.findings.push(self.deletion_finding(&acl, &access));
         }
-        let removed = self.withhold_removals(removed, excluded, topics);
+        let removed = self.withhold_removals(removed, excluded, topics, &access);
         let changes = guard.admit(self, new, removed);
         self.track_blocks(&changes, source_acls, excluded, topics);
         self.change_acls(changes, excluded);
         self.report_acl_effects(&desired, topics);
-        self.report_untracked_grants(source_acls, excluded, topics);
-        self.report_target_only_acls(source_acls, topics);
+        self.report_untracked_acls(source_acls, excluded, topics, &access);
+        self.report_target_only_acls(source_acls, topics, &access);
+    }
+
+    /// Reports a copied ACL that an operator has deleted. Deleting an applied block was itself a decision.
+    fn deletion_finding(&self, acl: &Acl, access: &AccessComparison<'_>) -> MirrorFinding {
+        const CAUSE: &str = "This ACL was deleted here";
+        let is_decided = acl.permission == Permission::Deny
+            && self.inherited_rules.contains(&CopiedRule::AppliedBlock(acl.clone()));
+        match access.decision(acl, CAUSE) {
+            Some(finding) if !is_decided => finding,
+            _ => MirrorFinding::new(FindingVerdict::Excluded, format!("{CAUSE}: {acl}.")),
+        }
     }
 
     /// Reports to the operator each ACL that applies to copied topics, but exists only in the target and was
     /// not copied by this mirror. Such an ACL may come from another source or an earlier `promote --fence`.
-    fn report_target_only_acls(&mut self, source_acls: &SortedSet<Acl>, topics: &TargetTopics) {
+    fn report_target_only_acls(
+        &mut self,
+        source_acls: &SortedSet<Acl>,
+        topics: &TargetTopics,
+        access: &AccessComparison<'_>,
+    ) {
         let image = self.image().clone();
         for acl in image.security().acls.iter().filter(|acl| !source_acls.contains(*acl)) {
             let covered = topics.covered_by(acl, TopicOrigin::Copied);
@@ -189,8 +204,13 @@ impl SyncDraft<'_> {
                     (FindingVerdict::Note, "applies to copied topics")
                 };
             let is_protective = acl.permission == Permission::Deny && verdict == FindingVerdict::Note;
+            let cause = format!("This ACL {effect}, and does not follow the source");
+            if is_protective && let Some(finding) = access.decision(acl, &cause) {
+                self.findings.push(finding);
+                continue;
+            }
             let remedy = if is_protective { "" } else { " `highwater acl remove` ends it." };
-            let sentence = format!("This ACL {effect}, and does not follow the source: {acl}.{remedy}");
+            let sentence = format!("{cause}: {acl}.{remedy}");
             let finding = MirrorFinding::new(verdict, sentence).with_topics(covered);
             let is_revoked = self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
                 && self.needs_decision(acl, topics);
@@ -325,7 +345,11 @@ impl SyncDraft<'_> {
         let is_topic_acl = acl.resource_type == ResourceType::Topic;
         let blocks_consumers = consumers.is_any_blocked_by(acl);
         let blocks_applications = blocks_consumers
-            || if is_topic_acl { !promoted.is_empty() || !unrelated.is_empty() } else { self.is_add_only };
+            || if is_topic_acl {
+                !promoted.is_empty() || !unrelated.is_empty()
+            } else {
+                topics.is_used_after_migration(acl)
+            };
         let is_late =
             !is_first_copy && if is_topic_acl { !copied.is_empty() } else { !topics.has_only_planned() };
         let may_be_fence = is_fence(acl) || (is_write_denial(acl) && is_late && unrelated.is_empty());

@@ -9,7 +9,7 @@ use highwater_core::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record, 
 use highwater_core::security::{Acl, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-const WILDCARD_PRINCIPAL: &str = "User:*";
+pub(super) const WILDCARD_PRINCIPAL: &str = "User:*";
 
 /// Plans the metadata records that persist which groups consume which of the mirror's topics in the target, so
 /// that the mirror does not copy ACL changes that would lock these consumers out. Returns at most `RECORDS_MAX`

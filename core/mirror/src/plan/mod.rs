@@ -1,6 +1,7 @@
 //! Plans the metadata records for the operator's mirror commands and for changes at the source. The functions
 //! only read the metadata image; the active controller appends the records that they return.
 
+mod acl_access;
 mod acl_guard;
 mod acl_overlap;
 mod acl_stages;

@@ -11,7 +11,7 @@ use highwater_core::security::PatternType::{Literal, Prefixed};
 use highwater_core::security::Permission::{Allow, Deny};
 use highwater_core::security::ResourceType::{Cluster, Group, Topic, TransactionalId};
 use highwater_core::security::{
-    Acl, AclSubject, Acls, Authorizer, CLUSTER_NAME, Operation, Resource, ResourceType,
+    Acl, AclSubject, Acls, Authorizer, CLUSTER_NAME, Operation, Resource, ResourceType, SecurityRecord,
 };
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic, fence_acl};
 use highwater_mirror::decision::Decision;
@@ -186,8 +186,9 @@ impl Migration {
             .any(|it| it.verdict.blocks_promotion() || it.decision() == Some(Decision::Acls));
         if !is_stopped && copy.is_some_and(|it| !it.phase.is_writable()) {
             for request in requests(Resource::topic(topic)) {
-                assert!(
-                    !self.exceeds(&self.source, request),
+                assert_eq!(
+                    self.allows(&self.image.security().acls, request),
+                    self.allows(&self.source, request),
                     "undecided {request:?}: {}\n{findings:?}",
                     self.describe()
                 );
@@ -206,7 +207,7 @@ fn format_acls(acls: &Acls) -> String {
 }
 
 #[test]
-fn no_history_gives_access_that_both_clusters_denied_or_hides_wider_access() {
+fn no_history_gives_access_that_both_clusters_denied_or_hides_different_access() {
     for seed in 0..14 {
         let mut migration = Migration::new(seed);
         (0..11).for_each(|_| migration.step());
@@ -223,4 +224,42 @@ fn a_new_grant_arrives_with_its_denial_for_a_promoted_topic() {
         migration.follow(MIRROR_NAME);
     }
     assert_eq!(format_acls(&migration.image.security().acls), format_acls(&migration.source));
+}
+
+#[test]
+fn a_change_in_the_target_needs_a_decision_only_if_access_to_a_copy_differs() {
+    let acl = |permission, resource_type, name: &str, user: &str| Acl {
+        permission,
+        resource_type,
+        operation: Read,
+        principal: format!("User:{user}"),
+        ..fence_acl(name)
+    };
+    // Each case has an ACL, whether the source has it, and the remedy once the target has the opposite.
+    let cases = [
+        (acl(Allow, Topic, "*", "ada"), true, Some("acl allow")),
+        (acl(Allow, Topic, "a1", "ada"), true, None),
+        (acl(Allow, Topic, "other", "bob"), true, None),
+        (acl(Allow, Group, "*", "ada"), true, Some("acl allow")),
+        (acl(Allow, Group, "*", "bob"), true, None),
+        (acl(Deny, Group, "secret", "ada"), true, Some("acl deny")),
+        (acl(Deny, Topic, "a1", "ada"), false, Some("acl remove")),
+        (acl(Deny, Group, "readers", "ada"), false, Some("acl remove")),
+        (acl(Deny, Topic, "a1", "bob"), false, None),
+        (acl(Allow, Topic, "a1", "bob"), false, None),
+    ];
+    let mut migration = Migration::new(0);
+    for (acl, is_at_source, _) in &cases {
+        migration.source.set(acl, *is_at_source);
+    }
+    migration.follow(MIRROR_NAME);
+    let copied = migration.image.clone();
+    for (acl, is_at_source, remedy) in cases {
+        migration.image =
+            copied.replayed(&[Record::Security(SecurityRecord::Acl(acl.clone(), !is_at_source))]);
+        let decision =
+            migration.follow(MIRROR_NAME).into_iter().find(|it| it.decision() == Some(Decision::Acls));
+        assert_eq!(decision.is_some(), remedy.is_some(), "{acl}");
+        assert!(decision.zip(remedy).is_none_or(|(it, remedy)| it.to_string().contains(remedy)), "{acl}");
+    }
 }

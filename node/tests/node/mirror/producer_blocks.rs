@@ -9,6 +9,7 @@ fn copy_again(old: &Operator, new: &Operator, before: &[&str], after: &[&str]) {
     old.run_ok("topic create orders");
     old.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
     old.run_ok("acl allow --user revoked --operation write --topic orders");
+    old.run_ok("acl allow --user denied --operation write --topic orders");
     old.run_ok("acl deny --user policy --operation write --topic orders");
     new.mirror(old);
     for command in before {
@@ -21,7 +22,7 @@ fn copy_again(old: &Operator, new: &Operator, before: &[&str], after: &[&str]) {
     }
     new.mirror(old);
     let acls = new.run_ok("acl list");
-    assert!(acls.contains("User:denied") && !acls.contains("User:revoked"), "{acls}");
+    assert!(acls.matches("User:denied").count() == 2 && !acls.contains("User:revoked"), "{acls}");
 }
 
 #[test]
@@ -37,6 +38,7 @@ fn the_blocks_of_an_earlier_attempt_need_a_decision() {
             new.assert_output("mirror promote old", 1, "User:denied");
             new.run_ok("mirror promote old --accept acls --dry-run");
             new.run_ok("acl remove --user denied");
+            new.run_ok("acl allow --user denied --operation write --topic orders");
             new.assert_output("mirror promote old", 1, "User:revoked");
             new.run_ok("acl allow --user revoked --operation write --topic orders");
             new.run_ok("mirror promote old");

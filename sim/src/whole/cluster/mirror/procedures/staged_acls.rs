@@ -67,7 +67,7 @@ async fn inherit_history(session: &mut OperatorSession) -> Checked {
     session.acls.remove(&revoked);
     session.remove_acls(Source, &[revoked]).await?;
     session.findings.expect(Excluded, "--exclude-acls leaves out 1 ");
-    session.findings.expect(Excluded, format!("This ACL was deleted here: {deleted}."));
+    session.findings.expect(Note, format!("This ACL was deleted here: {deleted}. ... {DECISION}"));
     session
         .findings
         .expect(Note, format!("another mirror of this source has excluded them: {excluded_first}."));

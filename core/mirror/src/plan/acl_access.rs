@@ -1,0 +1,141 @@
+//! Compares the access that the two clusters give, regardless of how their ACLs came to differ.
+//!
+//! An ACL that only one cluster has needs a decision if it changes what a client of a copy may do. The comparison
+//! ignores the source's fences, and assumes that both clusters treat a resource without ACLs alike.
+
+use super::acl_overlap::{enclosing, intersect, is_contained, split_by_operation};
+use super::acl_stages::compile_exclusion;
+use super::acls::{is_fence, narrow_to_topic};
+use super::consumers::WILDCARD_PRINCIPAL;
+use super::follow::SyncDraft;
+use crate::decision::Decision;
+use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::ownership::{TargetTopics, TopicOrigin};
+use crate::selection::matches_acl;
+use highwater_core::pattern::Pattern;
+use highwater_core::security::Permission::{Allow, Deny};
+use highwater_core::security::{
+    Acl, Acls, Authorizer, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD,
+};
+use highwater_core::sorted::SortedSet;
+
+/// The ACLs of both clusters before a batch of changes.
+pub(super) struct AccessComparison<'a> {
+    source: Acls,
+    target: Acls,
+    topics: &'a TargetTopics,
+    authorizer: Option<Authorizer>,
+    exclusion: Option<Pattern>,
+}
+
+impl<'a> AccessComparison<'a> {
+    pub(super) fn new(
+        draft: &SyncDraft<'_>,
+        source_acls: &SortedSet<Acl>,
+        excluded: &SortedSet<Acl>,
+        topics: &'a TargetTopics,
+    ) -> Self {
+        let target = Acls::clone(&draft.image().security().acls);
+        let mut source = Acls::default();
+        for acl in source_acls.iter().chain(excluded).filter(|acl| !is_fence(acl) || target.contains(acl)) {
+            source.set(acl, true);
+        }
+        let authorizer = Authorizer::from_config(draft.context.static_config);
+        Self {
+            source,
+            target,
+            topics,
+            authorizer,
+            exclusion: compile_exclusion(&draft.options.excluded_acls),
+        }
+    }
+
+    /// Returns a finding that needs a decision if access to copies differs because only one cluster has `acl`.
+    /// `cause` starts the finding's first sentence.
+    pub(super) fn decision(&self, acl: &Acl, cause: &str) -> Option<MirrorFinding> {
+        let affected = self.affected_copies(acl);
+        if affected.is_empty() {
+            return None;
+        }
+        let remedy = if self.target.contains(acl) {
+            "`highwater acl remove` ends it".to_owned()
+        } else {
+            format!("`highwater acl {}` restores it", acl.permission.name())
+        };
+        let sentence = format!("{cause}: {acl}. Access therefore differs from the source. {remedy}.");
+        Some(MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(affected).needing(Decision::Acls))
+    }
+
+    fn affected_copies(&self, acl: &Acl) -> Vec<&'a str> {
+        if self.authorizer.is_none()
+            || self.source.contains(acl) == self.target.contains(acl)
+            || self.exclusion.as_ref().is_some_and(|pattern| matches_acl(pattern, acl))
+        {
+            return Vec::new();
+        }
+        if acl.resource_type != ResourceType::Topic {
+            return if self.differs(acl) { self.copies_of_user(&acl.principal) } else { Vec::new() };
+        }
+        let mut covered = self.topics.covered_by(acl, TopicOrigin::Copied);
+        covered.retain(|topic| self.differs(&narrow_to_topic(acl, topic)));
+        covered
+    }
+
+    /// Returns the copies that either cluster may let `principal` use. Only its user links an ACL on a group, a
+    /// transactional id or the cluster to topics.
+    fn copies_of_user(&self, principal: &str) -> Vec<&'a str> {
+        let is_grant = |acl: &Acl| {
+            acl.permission == Allow
+                && (principal == WILDCARD_PRINCIPAL
+                    || [principal, WILDCARD_PRINCIPAL].contains(&acl.principal.as_str()))
+        };
+        let may_use = |acls: &Acls, topic: &str| {
+            let mut rules = acls.for_resource(Resource::topic(topic)).peekable();
+            (self.is_open_by_default() && rules.peek().is_none()) || rules.any(is_grant)
+        };
+        let copies = self.topics.names(TopicOrigin::Copied);
+        copies.filter(|topic| may_use(&self.source, topic) || may_use(&self.target, topic)).collect()
+    }
+
+    /// Whether only one cluster allows a request that `acl` decides.
+    fn differs(&self, acl: &Acl) -> bool {
+        let mut scope = Acl { permission: Deny, operation: Operation::All, ..acl.clone() };
+        // The first ACL on an open resource closes it to all other users and operations.
+        let closes_resource = self.is_open(&self.source, acl) != self.is_open(&self.target, acl);
+        if closes_resource {
+            scope = Acl { principal: WILDCARD_PRINCIPAL.to_owned(), host: WILDCARD.to_owned(), ..scope };
+        }
+        split_by_operation(&scope).iter().filter(|part| closes_resource || acl.includes(part)).any(|part| {
+            self.allows_more(&self.source, &self.target, part)
+                || self.allows_more(&self.target, &self.source, part)
+        })
+    }
+
+    /// Whether `acls` allow a request of `part` that `others` do not.
+    fn allows_more(&self, acls: &Acls, others: &Acls, part: &Acl) -> bool {
+        let is_not_denied = |part: &Acl| !is_contained(part, acls, Deny);
+        let granted = if self.is_open(acls, part) { vec![part.clone()] } else { overlaps(part, acls, Allow) };
+        granted.into_iter().filter(is_not_denied).any(|allowed| {
+            let is_granted = self.is_open(others, &allowed) || is_contained(&allowed, others, Allow);
+            !is_granted || overlaps(&allowed, others, Deny).iter().any(is_not_denied)
+        })
+    }
+
+    fn is_open(&self, acls: &Acls, part: &Acl) -> bool {
+        self.is_open_by_default() && enclosing(acls, part).next().is_none()
+    }
+
+    fn is_open_by_default(&self) -> bool {
+        self.authorizer.as_ref().is_some_and(Authorizer::allow_if_no_acl)
+    }
+}
+
+/// Narrows `part` to each of `acls` that has this permission for some of its requests.
+fn overlaps(part: &Acl, acls: &Acls, permission: Permission) -> Vec<Acl> {
+    let overlap = |acl: &Acl| if acl.permission == permission { intersect(part, acl) } else { None };
+    if part.pattern == PatternType::Literal && part.name != WILDCARD {
+        enclosing(acls, part).filter_map(overlap).collect()
+    } else {
+        acls.iter().filter_map(overlap).collect()
+    }
+}
