@@ -172,7 +172,12 @@ impl TargetTopics {
     pub(crate) fn is_used_after_migration(&self, acl: &Acl) -> bool {
         match acl.resource_type {
             ResourceType::Topic => self.is_covered(acl, TopicOrigin::Promoted),
-            _ => self.has_migrated,
+            // A promoted topic may be missing only because an operator is recreating it. A new copy shows that the
+            // migration starts again, and it must start with the source's ACLs.
+            _ => {
+                self.has_migrated
+                    && !(self.is_rolled_back() && self.names(TopicOrigin::Planned).next().is_some())
+            }
         }
     }
 

@@ -122,3 +122,16 @@ fn revocations_arrive_after_a_promoted_trial_is_deleted_and_forgotten() {
     forget(&mut fixture);
     check_later_stage(&mut fixture, &[], &[]);
 }
+
+#[test]
+fn group_acls_follow_when_a_copy_starts_after_a_rollback_but_not_while_a_topic_is_recreated() {
+    let before = [Acl { resource_type: ResourceType::Group, ..grant("readers") }];
+    let after = [Acl { permission: Permission::Deny, ..before[0].clone() }];
+    let mut fixture = completed_stage(&before);
+    check_later_stage(&mut fixture, &before, &before);
+    for (topic, expected) in [(TOPIC, &before), (LATER, &after)] {
+        let id = fixture.image.topic(topic).unwrap().id;
+        commit_records(&mut fixture, vec![Record::RemoveTopic { id }]);
+        check_later_stage(&mut fixture, &after, expected);
+    }
+}

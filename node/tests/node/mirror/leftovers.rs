@@ -173,14 +173,17 @@ fn a_revoked_grant_needs_a_decision_after_forget() {
 
 #[test]
 fn a_rollback_leaves_no_revoked_grant_on_other_resources() {
-    for grant in ["write --transactional-id app", "read --group app"] {
+    for (grant, status, output) in
+        [("write --transactional-id app", 1, "User:app"), ("read --group app", 0, "a1")]
+    {
         with_pair(start_with_acls, |old, new| {
             create_with_grant(old, grant);
             complete_stage(old, new, "a1,a2");
             new.run_ok("topic delete a1 a2");
             old.run_ok("acl remove --user app");
             start_stage(old, new, "a1");
-            new.assert_output("mirror promote old", 1, "User:app");
+            assert!(!new.run_ok("acl list").contains("User:app"));
+            new.assert_output("mirror promote old --dry-run", status, output);
             new.run_ok("mirror delete old --delete-topics --execute");
             start_stage(old, new, "a1,a2");
             assert!(!new.run_ok("acl list").contains("User:app"));
