@@ -53,9 +53,15 @@ impl AcceptArgs {
             .filter_map(|finding| {
                 finding.restricted_to(|name| status.topics.iter().any(|it| it.name == name))
             });
+        let blocking = Vec::from_iter(blocking.map(|it| it.to_string()));
+        let advice = if blocking.is_empty() {
+            "resolve each of these"
+        } else {
+            "the differences must be resolved first; then resolve what is left to decide"
+        };
         Err(CliError::new(format!(
-            "nothing is promoted\n{}{}\nresolve each of these, or repeat the command with --accept {kinds}",
-            section("differences", &Vec::from_iter(blocking.map(|it| it.to_string()))),
+            "nothing is promoted\n{}{}\n{advice}, or repeat the command with --accept {kinds}",
+            section("differences, which --accept does not cover", &blocking),
             list(&undecided)
         )))
     }
