@@ -150,6 +150,9 @@ pub enum MirrorControlRequest {
     },
     /// Queries where the named topics were promoted. The reply is [`MirrorControlReply::PromotionPoints`].
     PromotionPoints(Vec<String>),
+    /// Queries the schema conflicts that affect the named mirror's read-only topics, as of the last comparison.
+    /// The reply is [`MirrorControlReply::Done`].
+    SchemaConflicts(String),
 }
 
 /// The command that a [`MirrorControlRequest::DryRun`] checks. A separate type keeps requests from nesting.

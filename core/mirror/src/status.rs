@@ -67,6 +67,22 @@ pub struct MirrorDetails {
 }
 
 impl MirrorStatus {
+    /// Returns the findings that leave it unknown whether the read-only topics have caught up. Writable topics no
+    /// longer depend on the source, and a controller of an earlier release reports only its failures.
+    pub fn comparison_failures(&self) -> Vec<MirrorFinding> {
+        let has_failed = self.sync_failure.is_some();
+        let is_finished = !self.topics.is_empty() && self.topics.iter().all(|it| it.phase.is_writable());
+        if is_finished || (self.details.findings.is_none() && !has_failed) {
+            return Vec::new();
+        }
+        // A failed round may have kept a selected topic from joining the mirror.
+        let is_awaited = |name: &str| {
+            self.topics.iter().find(|it| it.name == name).map_or(has_failed, |it| !it.phase.is_writable())
+        };
+        let unknown = self.findings().into_iter().filter(|it| it.verdict == FindingVerdict::Unknown);
+        unknown.filter_map(|it| it.restricted_to(is_awaited)).collect()
+    }
+
     /// Whether a group that follows the source in all its topics lacks some of the source's offsets.
     pub fn has_uncopied_offsets(&self) -> bool {
         self.details

@@ -46,6 +46,7 @@ impl MirrorService {
                         | MirrorControlRequest::Compare { .. }
                         | MirrorControlRequest::PreviewDeletion(_)
                         | MirrorControlRequest::PromotionPoints(_)
+                        | MirrorControlRequest::SchemaConflicts(_)
                         | MirrorControlRequest::AssessDeletion { .. }
                 )
             )
@@ -104,6 +105,9 @@ impl MirrorService {
             MirrorControlRequest::Delete { name, delete_topics } => self.delete(&name, delete_topics).await,
             MirrorControlRequest::PreviewDeletion(name) => Ok(self.preview_deletion(&name).await),
             MirrorControlRequest::PromotionPoints(topics) => self.promotion_points(&topics).await,
+            MirrorControlRequest::SchemaConflicts(name) => {
+                Ok(MirrorControlReply::Done(self.schema_conflicts(&*self.current_run(&name)?)))
+            }
             MirrorControlRequest::Forget { cluster_id, execute } => {
                 let notes = self.commit(|image| {
                     let (records, notes) = plan::forget(image, &cluster_id)?;

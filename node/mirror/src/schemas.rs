@@ -11,10 +11,10 @@ use bytes::Bytes;
 use highwater_core::config::ConfigMap;
 use highwater_core::metadata::{MetadataImage, Mirror};
 use highwater_core::sync::Mutex;
-use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::message::decode_client_settings;
 pub use highwater_mirror::ownership::TargetTopics;
-use highwater_mirror::plan::format_name_list;
+use highwater_mirror::plan::{format_name_list, mirrored_topics};
 pub use highwater_mirror::promotion::{LeftoverLevel, NewerVersions};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -167,6 +167,20 @@ impl MirrorService {
         self.schema_copying_run(run)
             .map(|copying_run| copying_run.schemas.findings(&copying_run.name))
             .unwrap_or_default()
+    }
+
+    /// Describes the conflicts that may keep records in the read-only topics of the mirror `run` from decoding.
+    pub(crate) fn schema_conflicts(&self, run: &MirrorRun) -> Vec<String> {
+        let image = self.host.image();
+        if !should_copy_schemas(&image, &run.name) {
+            return Vec::new();
+        }
+        let topics = mirrored_topics(&image, &run.name);
+        let is_copy =
+            |name: &str| topics.iter().any(|(topic, copy)| &*topic.name == name && !copy.phase.is_writable());
+        let findings =
+            Vec::from_iter(self.schema_findings(run).iter().filter_map(|it| it.restricted_to(is_copy)));
+        format_findings(&findings, |verdict| verdict == FindingVerdict::Differs)
     }
 }
 

@@ -39,6 +39,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         | AssessDeletion { .. }
         | DryRun(_)
         | PromotionPoints(_)
+        | SchemaConflicts(_)
         | PreviewDeletion(_) => {
             return None;
         }

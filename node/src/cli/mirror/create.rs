@@ -10,12 +10,13 @@ use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_input::datetime::parse_positive_duration;
-use highwater_mirror::finding::MirrorFinding;
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::message::{DryRunRequest, MirrorControlRequest, MirrorScope, encode_client_settings};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_operations::mirrors::MirrorView;
 use highwater_registry_client::Remote;
 use serde::Serialize;
@@ -164,18 +165,47 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let scope = MirrorScope { mirror: args.name.clone(), topics: Vec::new() };
         let view = MirrorView::of(&controller::status(&client, "status", &scope).await?);
         let topics = view.topics.into_iter().map(|topic| topic.name).collect();
-        output.print(&Created { mirror: view.name, source: view.source, topics, notes }, human)?;
+        let created = Created { mirror: view.name, source: view.source, topics, notes };
+        output.print(&created, human)?;
         if args.wait {
-            wait::until_current(&client, &scope).await?;
-            let status = controller::status(&client, "status", &scope).await?;
-            check_named_topics(&status)?;
-            if status.topics.is_empty() {
-                check_empty_mirror(&args.name, &status.findings())?;
-            }
-            note("the copied topics have caught up with the source");
+            wait_for_copy(&client, &scope, &created.notes).await?;
         }
         Ok(())
     })
+}
+
+/// Waits until the mirror has caught up, and prints the remaining differences that are not `reported` yet.
+async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]) -> Result<(), CliError> {
+    // Copying can take hours, so check before the wait, too.
+    let status = controller::compared(client, "status", scope).await?;
+    check_named_topics(&status)?;
+    check_schemas(client, &scope.mirror).await?;
+    let status = wait::until_caught_up_with(client, scope, &status).await?;
+    check_named_topics(&status)?;
+    check_schemas(client, &scope.mirror).await?;
+    let found = status.findings();
+    if status.topics.is_empty() {
+        check_empty_mirror(&scope.mirror, &found)?;
+    }
+    let mut differences = format_findings(&found, |verdict| verdict == FindingVerdict::Differs);
+    differences.retain(|difference| !reported.contains(difference));
+    let differences = findings::section("differences", &differences);
+    note(format!("the copied topics have caught up with the source{}", differences.trim_end()));
+    Ok(())
+}
+
+/// Fails if the mirror cannot copy schemas that its records may need.
+async fn check_schemas(client: &Client, mirror: &str) -> Result<(), CliError> {
+    let command = MirrorControlRequest::SchemaConflicts(mirror.to_owned());
+    // A controller of an earlier release rejects this request. Its conflicts appear among the differences.
+    let conflicts = controller::send(client, &command).await.and_then(controller::notes).unwrap_or_default();
+    if conflicts.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "the mirror exists and copies records, but cannot copy every schema{}",
+        findings::section("conflicts", &conflicts).trim_end()
+    )))
 }
 
 /// Fails if the mirror cannot copy a topic that `--topics` names.

@@ -6,6 +6,7 @@ use highwater_command_support::output::{note, progress};
 use highwater_command_support::waiting::ReportBackoff;
 use highwater_mirror::finding::{FindingVerdict, format_findings};
 use highwater_mirror::message::MirrorScope;
+use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::mirrors::{MirrorView, PartitionView, State};
@@ -16,17 +17,28 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long to tolerate paused or stopped partitions, because a recent `resume` takes time to reach the leaders.
 const STOP_GRACE: Duration = Duration::from_secs(1);
-/// How long the group coordinators may take to accept the offsets, once the records have arrived.
+/// How long reading the source and copying its group offsets may take, once the records have arrived.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(30);
 const BAR: &str = "{wide_bar} {human_pos} of {human_len} records, {eta} left";
 
-/// Returns the mirror once it has caught up. Fails if a paused or stopped partition makes that impossible.
+/// Returns the mirror once it has caught up.
 pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Result<MirrorView, CliError> {
+    // The source may have topics and partitions that the last round has not seen.
+    let compared = controller::compared(client, "status", scope).await?;
+    Ok(MirrorView::of(&until_caught_up_with(client, scope, &compared).await?))
+}
+
+/// Waits for all that the source had at the time of `compared`. Fails if a paused or stopped partition makes that
+/// impossible.
+pub(super) async fn until_caught_up_with(
+    client: &Client,
+    scope: &MirrorScope,
+    compared: &MirrorStatus,
+) -> Result<MirrorStatus, CliError> {
     let started = Instant::now();
     let mut rarely = ReportBackoff::new();
     let bar = progress(None, BAR);
-    // The source may have topics and partitions that the last round has not seen.
-    let mut view = MirrorView::of(&controller::compared(client, "status", scope).await?);
+    let mut view = MirrorView::of(compared);
     let since_ms = view.now_ms;
     loop {
         let behind = behind(&view, since_ms);
@@ -61,20 +73,35 @@ pub(super) async fn until_current(client: &Client, scope: &MirrorScope) -> Resul
 }
 
 /// Has the controller copy the groups' offsets, which it holds back until their records have arrived.
-async fn until_offsets_copied(client: &Client, scope: &MirrorScope) -> Result<MirrorView, CliError> {
+async fn until_offsets_copied(client: &Client, scope: &MirrorScope) -> Result<MirrorStatus, CliError> {
     let started = Instant::now();
+    let mut rarely = ReportBackoff::new();
     loop {
         let status = controller::compared(client, "status", scope).await?;
+        let unknown = Vec::from_iter(
+            within(&status.comparison_failures(), &scope.topics).iter().map(ToString::to_string),
+        );
         let findings = within(&status.findings(), &scope.topics);
         let pending = format_findings(&findings, |verdict| verdict == FindingVerdict::Pending);
-        if pending.is_empty() || !status.has_uncopied_offsets() {
-            return Ok(MirrorView::of(&status));
+        if unknown.is_empty() && (pending.is_empty() || !status.has_uncopied_offsets()) {
+            return Ok(status);
         }
         if started.elapsed() >= OFFSETS_TIMEOUT {
+            let reason = if unknown.is_empty() {
+                "the offsets of some groups are not"
+            } else {
+                "the clusters cannot be compared in full"
+            };
             return Err(CliError::new(format!(
-                "the records are copied, but the offsets of some groups are not{}",
+                "the records are copied, but {reason}{}{}",
+                section("not compared", &unknown),
                 section("pending", &pending)
             )));
+        }
+        if let Some(reason) = unknown.first()
+            && rarely.is_due(started.elapsed())
+        {
+            note(format!("waiting: {reason}"));
         }
         sleep((started.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }

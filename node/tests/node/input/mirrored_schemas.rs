@@ -321,6 +321,10 @@ fn an_identical_version_conflicts_if_the_sources_id_denotes_another_schema() {
     register(&source, "orders-value", "\"int\"");
     mirror(&source, &target, "1h");
     target.run("mirror promote old --accept schemas").assert_exit(1, &["version 1 has id 2 here"]);
+    target.run("mirror create old --wait").assert_exit(1, &["cannot copy every schema", "orders-value"]);
+    register(&target, "orders-key", "\"long\"");
+    target.run("mirror promote old").assert_exit(1, &["which --accept does not cover", "resolved first"]);
+    target.run("mirror create old --schemas none --wait").ok();
 }
 
 #[test]

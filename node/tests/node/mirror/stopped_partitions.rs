@@ -85,7 +85,10 @@ fn an_existing_target_topic_is_neither_overwritten_nor_deleted() {
     new.assert_output(&format!("mirror create old {flags}"), 0, "orders: not copied");
     // Omitted options keep their values.
     assert_eq!(new.json("mirror create old --rate 1MB")["topics"], json!(["orders-eu", "payments"]));
+    // The paused topic would fail the wait, so the check must come first.
+    new.run_ok("mirror pause old payments");
     new.assert_output("mirror create old --topics orders,payments --wait", 1, "does not copy every topic");
+    new.run_ok("mirror resume old payments");
     new.run_ok("mirror create old --exclude-topics orders --wait");
 
     new.assert_output("mirror delete old --delete-topics", 0, "would be deleted: orders-eu, payments");

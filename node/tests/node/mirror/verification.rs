@@ -289,3 +289,14 @@ fn failover_does_not_advise_a_failover() {
     let output = new.assert_output("mirror failover old", 0, "the source no longer has it");
     assert!(!output.contains("mirror failover"), "{output}");
 }
+
+#[test]
+fn wait_fails_while_the_offsets_of_a_group_cannot_be_read() {
+    let (source, target) = (start_with_acls(), start_broker());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    super::waves::create_orders(&old, 2);
+    new.mirror(&old);
+    old.run_ok("acl deny --user * --operation all --group billing");
+    new.assert_output("mirror create old --wait", 1, "cannot be compared in full");
+    new.run_ok("mirror create old --exclude-groups billing --wait");
+}
