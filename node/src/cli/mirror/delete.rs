@@ -104,14 +104,13 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             let mut status = controller::compared(&client, "delete", &scope).await?;
             let impact = assess(&client, &status).await?;
             impact.retain_affected_groups(&mut status.details);
+            if !args.force {
+                check_losses(args, &status, &impact)?;
+            }
             if !kept_topics.is_empty() {
-                if !args.force {
-                    check_groups(&status)?;
-                    check_late_records(&status)?;
-                }
                 found = remaining_findings(&status, &deleted_topics);
             }
-            found.notes.extend(check_only_copies(args, &status, &impact)?);
+            found.notes.extend(only_copies_note(args, &impact));
             if !deleted_topics.is_empty() && !status.moved_groups.is_empty() {
                 found.notes.push(format!("{LOST_OFFSETS_PREFIX}{}.", format_name_list(&status.moved_groups)));
             }
@@ -204,23 +203,43 @@ fn stranded_groups_note(deleted: &MirrorStatus, all: &[MirrorStatus], notes: &[S
         .then(|| format!("These groups have not moved, and their offsets no longer follow: {names}."))
 }
 
-/// Refuses while promoted topics have records only at the source. A failover has already accepted such a loss.
-fn check_late_records(status: &MirrorStatus) -> Result<(), CliError> {
+/// Refuses a deletion that needs `--force`. Lists every reason, because the flag overrides them all.
+fn check_losses(args: &DeleteArgs, status: &MirrorStatus, impact: &DeletionImpact) -> Result<(), CliError> {
+    let mut reasons = Vec::new();
+    if status.topics.iter().any(|topic| topic.phase.is_writable()) {
+        reasons.extend(group_reasons(status)?);
+        reasons.extend(late_records_reason(status));
+    }
+    // The copies alone do not fail a preview, which names them in a note.
+    if !impact.only_copies.is_empty() && (args.execute || !reasons.is_empty()) {
+        reasons.push(only_copies_reason(status, &impact.only_copies));
+    }
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "nothing is deleted\n  {}\n  --force deletes the mirror despite all of the above",
+        reasons.join("\n  ")
+    )))
+}
+
+/// Names the promoted topics that have records only at the source. A failover has already accepted such a loss.
+fn late_records_reason(status: &MirrorStatus) -> Option<String> {
     let late = status
         .topics
         .iter()
         .filter(|it| matches!(it.phase, MirrorPhase::Promoted(_)) && it.source_growth > 0);
     let late = Vec::from_iter(late.map(|topic| &topic.name));
     if late.is_empty() {
-        return Ok(());
+        return None;
     }
-    Err(CliError::new(format!(
-        "nothing is deleted, because the source has records that came too late to be copied: {}\n  \
+    Some(format!(
+        "The source has records that came too late to be copied: {}\n    \
          `highwater mirror status {} --partitions` shows where the copy ended; stop the producers there and save \
-         those records; --force deletes the mirror without them",
+         those records",
         format_name_list(&late),
         status.name
-    )))
+    ))
 }
 
 /// A controller that saves offsets reports precisely which ones it cannot save.
@@ -261,45 +280,56 @@ pub(super) async fn request_impact(
     })
 }
 
-/// Refuses to delete what may be the only copy of records. Returns a note instead in a preview, and with `--force`.
-fn check_only_copies(
-    args: &DeleteArgs,
-    status: &MirrorStatus,
-    impact: &DeletionImpact,
-) -> Result<Option<String>, CliError> {
+/// Warns of deleting what may be the only copy of records, in a preview or with `--force`.
+fn only_copies_note(args: &DeleteArgs, impact: &DeletionImpact) -> Option<String> {
     if impact.only_copies.is_empty() {
-        return Ok(None);
+        return None;
     }
     let loss = only_copies_text(&impact.only_copies);
     if args.force {
-        return Ok(Some(loss));
+        return Some(loss);
     }
-    let remedy = format!(
-        "`highwater mirror failover {} TOPIC` keeps a copy, and --force deletes them anyway.",
-        args.name
-    );
-    if !args.execute {
-        return Ok(Some(format!("{loss} {remedy}")));
-    }
+    Some(format!("{loss} {}, and --force deletes them anyway.", failover_advice(&args.name)))
+}
+
+/// Explains a refusal to delete `topics`, which may hold the only copy of records.
+pub(super) fn only_copies_reason(status: &MirrorStatus, topics: &[String]) -> String {
     let failure =
-        status.sync_failure.as_ref().map(|it| format!("\n  The source cannot be read: {}", it.reason));
-    Err(CliError::new(format!("nothing is deleted\n  {loss}{}\n  {remedy}", failure.unwrap_or_default())))
+        status.sync_failure.as_ref().map(|it| format!("\n    The source cannot be read: {}", it.reason));
+    format!(
+        "{}{}\n    {}",
+        only_copies_text(topics),
+        failure.unwrap_or_default(),
+        failover_advice(&status.name)
+    )
+}
+
+fn failover_advice(mirror: &str) -> String {
+    format!("`highwater mirror failover {mirror} TOPIC` keeps a copy")
 }
 
 pub(super) fn only_copies_text(topics: &[String]) -> String {
     format!("These copies may have records that the source no longer has: {}.", format_name_list(topics))
 }
 
-/// Refuses while groups need the mirror. Nothing copies their offsets after it is deleted.
-fn check_groups(status: &MirrorStatus) -> Result<(), CliError> {
+/// Explains why groups still need the mirror. Nothing copies their offsets after it is deleted.
+fn group_reasons(status: &MirrorStatus) -> Result<Vec<String>, CliError> {
     // Treat an unreachable source and its groups as gone only after a failover.
     let has_failed_over = status.topics.iter().any(|it| matches!(it.phase, MirrorPhase::FailedOver(_)));
-    let is_source_gone = has_failed_over && status.sync_failure.is_some();
-    let MirrorDetails { active_groups, unsettled_groups, .. } = &status.details;
-    if is_source_gone || (active_groups.is_empty() && unsettled_groups.is_empty()) {
-        return Ok(());
+    if has_failed_over && status.sync_failure.is_some() {
+        return Ok(Vec::new());
     }
-    let reason = if active_groups.is_empty() {
+    let MirrorDetails { active_groups, unsettled_groups, .. } = &status.details;
+    let mut reasons = Vec::new();
+    if !active_groups.is_empty() {
+        reasons.push(format!(
+            "These groups were last seen working at the source, and their offsets would no longer follow: {}\n    \
+             move them first, or leave them out with `highwater mirror create {} --exclude-groups GROUP`",
+            format_name_list(active_groups),
+            status.name
+        ));
+    }
+    if !unsettled_groups.is_empty() {
         let mut causes = format_findings(&status.findings(), FindingVerdict::blocks_promotion);
         let selection =
             MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
@@ -313,17 +343,13 @@ fn check_groups(status: &MirrorStatus) -> Result<(), CliError> {
                 status.name
             ));
         }
-        let causes = section("fix this first", &causes);
-        format!("these groups may have wrong offsets here: {}{causes}", format_name_list(unsettled_groups))
-    } else {
-        format!(
-            "these groups were last seen working at the source, and their offsets would no longer follow: {}\n  \
-             move them first, or leave them out with `highwater mirror create {} --exclude-groups GROUP`; ",
-            format_name_list(active_groups),
-            status.name
-        )
-    };
-    Err(CliError::new(format!("nothing is deleted, because {reason}--force deletes the mirror anyway")))
+        let causes = section("fix this first", &causes).trim_end().replace('\n', "\n    ");
+        reasons.push(format!(
+            "These groups may have wrong offsets here: {}{causes}",
+            format_name_list(unsettled_groups)
+        ));
+    }
+    Ok(reasons)
 }
 
 fn human(deleted: &Deleted) -> String {

@@ -214,7 +214,8 @@ pub(super) fn finish(drill: &mut Drill) -> DrillResult {
 }
 
 fn follow_advice(drill: &mut Drill, name: &str, message: &str) {
-    if message.contains("--force deletes the mirror without them") {
+    // A refusal lists groups first, so this forces the deletion only once no group needs the mirror.
+    if message.contains("nothing is deleted\n  The source has records that came too late") {
         drill.run(&highwater(&format!("mirror delete {name} --force")));
     }
     if message.contains("--truncate") {
