@@ -26,6 +26,16 @@ impl SourceLogs {
         self.ends.get(&name).filter(|it| it.id == copy.source_id || copy.source_id == TopicId::ZERO)
     }
 
+    /// Whether the source still has the topic, but has deleted old records that the copy holds.
+    fn has_trimmed(&self, (topic, copy): MirroredTopic<'_>, reports: &PartitionReports) -> bool {
+        self.original((topic, copy)).is_some()
+            && topic.partitions.iter().any(|(&partition, _)| {
+                let report = reports.get(&TopicPartition { topic_id: topic.id, partition });
+                let start = self.starts.get(&(topic.name.to_string(), partition));
+                report.zip(start).is_some_and(|(report, &start)| report.start < start.min(report.end))
+            })
+    }
+
     /// Returns the offsets of a writable topic that were copied, and that the source still has.
     fn retained_ranges(&self, (topic, copy): MirroredTopic<'_>) -> SortedMap<PartitionIndex, Range<Offset>> {
         let ranges = topic.partitions.iter().enumerate().filter_map(|(index, (&partition, _))| {
@@ -47,6 +57,8 @@ impl SourceLogs {
 pub struct DeletionImpact {
     /// The copies with records that the source lacks, or has not confirmed.
     pub only_copies: Vec<String>,
+    /// Those of `only_copies` that the mirror would copy again without their oldest records.
+    trimmed_at_source: Vec<String>,
     /// The groups that use none of the topics that stay.
     unaffected_groups: SortedSet<String>,
     /// The groups that have moved to the target in all of their topics that stay.
@@ -73,7 +85,9 @@ impl DeletionImpact {
         let deleted = SortedSet::from_iter(copies.iter().map(|(topic, _)| topic.id));
         copies.retain(|copy| !is_contained_in_source(image, *copy, reports, source));
         let only_copies = copies.iter().map(|(topic, _)| topic.name.to_string()).collect();
-        let mut impact = Self { only_copies, retained_at_source, ..Self::default() };
+        copies.retain(|copy| source.has_trimmed(*copy, reports));
+        let trimmed_at_source = copies.iter().map(|(topic, _)| topic.name.to_string()).collect();
+        let mut impact = Self { only_copies, trimmed_at_source, retained_at_source, ..Self::default() };
         for group in groups.values().filter(|group| !group.topics.is_empty()) {
             let kept = Vec::from_iter(group.topics.iter().filter(|(id, _)| !deleted.contains(*id)));
             if kept.is_empty() {
@@ -98,6 +112,13 @@ impl DeletionImpact {
                 && !topic.partitions.iter().all(|it| it.report.as_ref().is_some_and(is_contained))
         });
         Self { only_copies: topics.map(|topic| topic.name.clone()).collect(), ..Self::default() }
+    }
+
+    /// Returns the copies in `status` that `topic delete` deletes only with `--force`, because the source has trimmed
+    /// them or cannot be read. If the source has deleted or rewritten a topic, deleting the copy is the usual remedy.
+    pub fn protected_copies(&self, status: &MirrorStatus) -> Vec<String> {
+        let at_risk = if status.sync_failure.is_some() { &self.only_copies } else { &self.trimmed_at_source };
+        status.topics.iter().map(|topic| &topic.name).filter(|name| at_risk.contains(name)).cloned().collect()
     }
 
     /// Returns the parts of `log`, the offsets of a writable partition, that the source lacks or has not confirmed.

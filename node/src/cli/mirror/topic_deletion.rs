@@ -1,7 +1,7 @@
-//! The warnings of `highwater topic delete` about the topics of mirrors.
+//! The checks and warnings of `highwater topic delete` about the topics of mirrors.
 
 use super::controller::promotion_points;
-use super::delete::{only_copies_text, request_impact};
+use super::delete::{only_copies_reason, only_copies_text, request_impact};
 use highwater_core::ids::Offset;
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_REDUNDANCY};
 use highwater_mirror::deletion::DeletionImpact;
@@ -9,6 +9,7 @@ use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::promotion_points::PromotionPoints;
 use highwater_mirror::status::MirrorStatus;
+use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::offsets::{self, EARLIEST, LATEST, PartitionName};
 use highwater_protocol::messages::ApiVersionsRequest;
@@ -25,6 +26,8 @@ pub(in crate::cli) struct MirrorLosses {
     unsaved_offsets: Vec<String>,
     /// The copies that may have records that the source no longer has.
     only_copies: Vec<String>,
+    /// Why the deletion needs `--force`, with one entry for each affected mirror.
+    refusals: Vec<String>,
     /// The writable partitions with records that the source may lack, each with a description of their offsets.
     target_only: Vec<(PartitionName, String)>,
     /// The topics that deleted mirrors have made writable.
@@ -55,9 +58,22 @@ impl MirrorLosses {
                 _ => DeletionImpact::from_status(&status),
             };
             losses.target_only.extend(target_only_offsets(client, &status, &impact).await);
+            let protected = impact.protected_copies(&status);
+            losses.refusals.extend((!protected.is_empty()).then(|| only_copies_reason(&status, &protected)));
             losses.only_copies.extend(impact.only_copies);
         }
         losses
+    }
+
+    /// Refuses a deletion that needs `--force`.
+    pub(in crate::cli) fn check(&self) -> Result<(), CliError> {
+        if self.refusals.is_empty() {
+            return Ok(());
+        }
+        Err(CliError::new(format!(
+            "nothing is deleted, because a new copy may not bring all records back\n  {}\n  --force deletes them anyway",
+            self.refusals.join("\n  ")
+        )))
     }
 
     /// Returns the warnings for the `deleted` topics.

@@ -24,6 +24,9 @@ pub(in crate::cli) struct DeleteArgs {
     /// Do not report an error for a topic that does not exist
     #[arg(long)]
     if_exists: bool,
+    /// Delete a mirror's read-only copy even if the source has deleted its oldest records, or cannot be read
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
     #[command(flatten)]
@@ -43,6 +46,9 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
     let mode = args.dry_run.mode();
     let (outcome, failures, mut not_backed_up, losses) = args.connect.run(|cluster| async move {
         let losses = MirrorLosses::find(&cluster, &args.topics).await;
+        if !args.force {
+            losses.check()?;
+        }
         if mode.is_dry_run() {
             let not_backed_up = unsaved::find(&cluster, &args.topics).await;
             let missing = if args.if_exists { IfMissing::Skip } else { IfMissing::Fail };

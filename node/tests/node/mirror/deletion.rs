@@ -57,6 +57,8 @@ fn deleting_the_copy_of_an_unreachable_source_needs_force() {
     create_orders(&old, 2);
     new.mirror(&old);
     source.kill();
+    new.until("mirror status", "cannot be read since");
+    new.assert_output("topic delete orders", 1, "--force");
     assert_needs_force(&new);
 }
 
@@ -76,5 +78,36 @@ fn deleting_a_promoted_topic_names_the_offsets_that_the_source_lacks() {
         new.assert_output(preview, 0, "offsets 0 to 3 and 10 to 12");
         old.run_ok("topic delete orders");
         new.assert_output("topic delete orders", 0, "offsets 0 to 12");
+    });
+}
+
+#[test]
+fn deleting_a_copy_that_would_come_back_shorter_needs_force() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.run_ok(&format!("mirror create old --from {} --keep-longer --wait", old.address));
+        old.run_ok("topic trim orders --before-offset 4 --execute");
+        new.assert_output("topic delete orders", 1, "mirror failover old TOPIC");
+        assert_eq!(new.run_ok("consume orders"), numbers(0..10));
+        new.assert_output("topic delete orders --force", 0, "no longer has: orders.");
+    });
+}
+
+#[test]
+fn a_refusal_lists_every_reason_that_force_overrides() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        old.run_ok("topic create clicks quiet --partitions 1");
+        old.produce("clicks", 0..3);
+        let _member = old.spawn("consume quiet --group billing --follow");
+        old.until("group describe billing", "quiet");
+        new.mirror(old);
+        new.run_ok("mirror promote old orders");
+        old.produce("orders", 10..12);
+        old.run_ok("topic delete clicks");
+        let refusal = new.assert_output(DELETE, 1, "--force");
+        for reason in ["move them first", "too late to be copied: orders", "no longer has: clicks"] {
+            assert!(refusal.contains(reason), "{refusal}");
+        }
     });
 }
