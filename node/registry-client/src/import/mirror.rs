@@ -1,8 +1,8 @@
 //! The import that a node runs for `highwater mirror create --schemas`.
 
 use super::gap::GAP_SUBJECT;
-use super::pass::{guid_of, is_identical};
-use super::plan::{IMPORT, references_first};
+use super::ids::try_import_id;
+use super::plan::IMPORT;
 use super::settings::Settings;
 use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote, Version, subject};
@@ -12,10 +12,7 @@ use highwater_mirror_link::schemas::{
     TargetTopics,
 };
 use highwater_schema::frame::SchemaId;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The prefix of the deleted subjects that each hold the id of a source version whose number is taken in the target.
-const ID_SUBJECT_PREFIX: &str = "__highwater_mirror_id_";
+use std::collections::BTreeMap;
 
 /// A subject without versions whose mode is set briefly, to detect whether the source is the local registry.
 const PROBE_SUBJECT: &str = "__highwater_mirror_probe";
@@ -85,8 +82,7 @@ impl Copier {
         // Operators make the source read-only for a migration. The target must remain writable.
         let mut desired = self.contents.clone().without_shared_modes();
         desired.retain_purged(&self.import.desired);
-        let mut permitted = self.import.prepare(desired).await?;
-        self.adopt_identical_versions(&mut permitted).await?;
+        let permitted = self.import.prepare(desired).await?;
         let failed = self.import.apply(&permitted, &|_, _| {}).await?.failed;
         self.import_conflicting_ids(&failed).await?;
         let target_only = self.target_only_subjects().await?;
@@ -175,56 +171,6 @@ impl Copier {
         })
     }
 
-    /// Treats a version as copied if both registries have registered the same schema under its number, each with its
-    /// own id. Records carry both ids, so `desired` adopts the target's id only once the source's id resolves too.
-    async fn adopt_identical_versions(&self, desired: &mut Contents) -> Result<(), RegistryError> {
-        let present = &self.import.present;
-        let mut identical = BTreeSet::new();
-        for (name, version) in references_first(desired) {
-            let Some(local) = present.subjects.get(name).and_then(|it| it.version(version.version)) else {
-                continue;
-            };
-            let has_same_references =
-                version.definition.uses(name).iter().all(|used| identical.contains(used));
-            if has_same_references
-                && is_identical(name, (&*desired, &version.definition), (present, &local.definition))
-                && (local.id == version.id || self.try_preserve_id(name, version).await?)
-            {
-                identical.insert((name.to_owned(), version.version));
-            }
-        }
-        for (name, subject) in &mut desired.subjects {
-            for version in &mut subject.versions {
-                if let Some(local) = present.subjects.get(name).and_then(|it| it.version(version.version))
-                    && local.id != version.id
-                    && identical.contains(&(name.clone(), version.version))
-                {
-                    *version = Version { deleted: version.deleted, ..local.clone() };
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Imports the id of a source version. Returns whether its id and GUID now denote its schema in the target.
-    async fn try_preserve_id(&self, name: &str, version: &Version) -> Result<bool, RegistryError> {
-        let Import { target, desired, present, .. } = &self.import;
-        let context = subject::split(name).0;
-        if let Err(error) = self.import_id(context, version).await {
-            return if error.affects_all_requests() { Err(error) } else { Ok(false) };
-        }
-        for (context, id) in [(context, Some(SchemaId::Id(version.id))), ("", guid_of(version))] {
-            let Some(id) = id else { continue };
-            let found = target.find_schema(context, id).await?;
-            if !found.is_some_and(|it| {
-                is_identical(name, (desired, &version.definition), (present, &it.definition))
-            }) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
     /// Makes the source's ids resolve in subjects whose version numbers collide, because copied records carry them.
     async fn import_conflicting_ids(&self, failed: &BTreeMap<String, String>) -> Result<(), RegistryError> {
         for name in failed.keys() {
@@ -238,27 +184,11 @@ impl Copier {
                     version.definition.uses(name).iter().any(|(used, _)| failed.contains_key(used));
                 // After a refusal, the subject's conflict still blocks the promotion.
                 if !is_ambiguous {
-                    self.try_preserve_id(name, version).await?;
+                    try_import_id(&self.import.target, name, version).await?;
                 }
             }
         }
         Ok(())
-    }
-
-    async fn import_id(&self, context: &str, version: &Version) -> Result<(), RegistryError> {
-        let target = &self.import.target;
-        if target.find_schema(context, SchemaId::Id(version.id)).await?.is_some() {
-            return Ok(());
-        }
-        let name = format!("{context}{ID_SUBJECT_PREFIX}{}", version.id);
-        target.set_mode(&name, Some(IMPORT)).await?;
-        let imported = async {
-            target.import_version(&name, version).await?;
-            target.delete(&name, None).await
-        };
-        let imported = imported.await;
-        target.set_mode(&name, None).await?;
-        imported.map(drop)
     }
 
     /// Lists the subjects and settings in which the last import left the target different from the source.

@@ -5,6 +5,7 @@
 
 mod contents;
 mod gap;
+mod ids;
 mod mirror;
 mod pass;
 mod plan;
@@ -18,6 +19,7 @@ pub use restored::has_schemas;
 use crate::{Registry, RegistryError, subject};
 use gap::Gaps;
 use highwater_mirror_link::schemas::TargetTopics;
+use ids::adopt_identical_versions;
 use pass::{Effect, Pass};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +75,11 @@ impl Import {
     /// permanently.
     pub async fn preview(&self, source: &Contents) -> Result<Changes, RegistryError> {
         let present = Contents::read_target(&self.target, source, &self.present).await?;
-        Pass::new(&self.target, source, &present, Effect::Preview).run(&mut Gaps::default(), &|_, _| {}).await
+        let mut desired = source.clone();
+        adopt_identical_versions(&self.target, &mut desired, &present, Effect::Preview).await?;
+        Pass::new(&self.target, &desired, &present, Effect::Preview)
+            .run(&mut Gaps::default(), &|_, _| {})
+            .await
     }
 
     /// Applies `source` to the target. After an error or cancellation, the next run resumes the work.
@@ -92,12 +98,14 @@ impl Import {
         self.apply(&permitted, progress).await
     }
 
-    /// Reads the target, and returns the part of `source` that the import may apply.
+    /// Reads the target, adopts its identical versions, and returns the part of `source` that the import may apply.
     async fn prepare(&mut self, source: Contents) -> Result<Contents, RegistryError> {
         self.is_complete = false;
         self.desired = source;
         self.present = Contents::read_target(&self.target, &self.desired, &self.present).await?;
-        Ok(self.permitted_contents())
+        let mut permitted = self.permitted_contents();
+        adopt_identical_versions(&self.target, &mut permitted, &self.present, Effect::Write).await?;
+        Ok(permitted)
     }
 
     async fn apply(

@@ -272,3 +272,30 @@ fn the_advised_command_opens_the_target_although_a_setting_names_the_source() {
         assert_eq!(export(&target)["global"]["mode"], "READWRITE");
     }
 }
+
+#[test]
+fn an_identical_version_with_another_id_conflicts_only_if_the_sources_id_is_taken() {
+    let (source, target) = (broker(), broker());
+    register(&source, "gone", "\"string\"");
+    source.run("schema delete gone").ok();
+    source.run("schema delete gone --permanent").ok();
+    register(&target, "shared", "\"int\"");
+    register(&source, "shared", "\"int\"");
+    register(&source, "shared", "\"long\"");
+    let import = format!("schema import --from {}", url(&source));
+    let before = export(&target);
+    assert!(target.run(&format!("{import} --dry-run")).ok().contains("1 version added"));
+    assert_eq!(export(&target), before);
+    assert!(target.run(&import).ok().contains("1 version added"));
+    assert!(target.run(&import).ok().contains("0 versions added"));
+    let after = export(&target);
+    assert_eq!(after["subjects"]["shared"]["versions"][1]["id"], 3);
+    assert_eq!(after["subjects"]["__highwater_mirror_id_2"]["versions"][0]["id"], 2);
+
+    register(&target, "own", "\"float\"");
+    register(&target, "taken", "\"bytes\"");
+    register(&source, "taken", "\"bytes\"");
+    for command in [format!("{import} --dry-run"), import] {
+        target.run(&command).assert_exit(1, &["taken: version 1 has id 5 here"]);
+    }
+}
