@@ -210,7 +210,7 @@ fn a_return_in_a_topic_that_the_trial_did_not_read_ends_only_that_trial() {
     with_pair(start_broker, |old, new| {
         create_topics(old);
         new.mirror(old);
-        for (verdict, offset) in [("has lost its offsets", 2), ("got its offsets", 6)] {
+        for (verdict, offset) in [("gets the source's offsets", 2), ("got its offsets", 6)] {
             commit(new, 6);
             new.run_ok("mirror delete old --delete-topics --execute");
             commit_refunds(old, 3);
