@@ -25,6 +25,7 @@ use crate::ids::{LeaderEpoch, Offset, Token};
 use crate::machine::{Machine, Outbox};
 use crate::planted;
 use crate::replica::Isolation;
+use crate::replica::special_timestamps::{EARLIEST, LATEST};
 use crate::share::{
     Acknowledgement, AcknowledgementError, AcquireLimits, AcquiredRange, DeadLetterRequest, HolderId,
     SharePartition, SharePartitionEffect, SharePartitionInput, ShareSettings, StateRevision,
@@ -35,10 +36,6 @@ use crate::time::{ArmedDeadline, Instant, Now, Timestamp};
 /// The delay before a leader repeats a failed request to the share coordinator for ownership of a share
 /// partition's state.
 const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(200);
-
-/// The special ListOffsets timestamp that selects the latest offset. `EARLIEST` selects the earliest.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 
 /// The lifecycle of a leader's service for one share group on one partition. It starts in `Claiming`, and moves
 /// to `Serving` when the share coordinator grants ownership of the group's state. Both states can move to

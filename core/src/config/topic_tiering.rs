@@ -7,6 +7,9 @@ use super::topic::{InvalidTopicConfig, TopicSettingsReader};
 use super::value::split_list;
 use crate::retention::RetentionLimits;
 
+/// The topic setting that turns tiering on.
+pub const REMOTE_STORAGE: &str = "remote.storage.enable";
+
 /// The sentinel value of `local.retention.*` that means "use the value of `retention.*`".
 const INHERIT_RETENTION: i64 = -2;
 /// The sentinel value of `remote.copy.lag.*` that means "use the value of `local.retention.*`".
@@ -110,7 +113,7 @@ pub(crate) fn fit_local_limits(layers: &ConfigLayers<'_>, settings: &mut ConfigM
     for names in [&AGE_SETTINGS, &SIZE_SETTINGS] {
         for (name, value) in [(names.local, INHERIT_RETENTION), (names.lag, INHERIT_LOCAL_RETENTION)] {
             let reader = TopicSettingsReader { layers, overrides: settings };
-            if reader.boolean("remote.storage.enable")
+            if reader.boolean(REMOTE_STORAGE)
                 && names.validate(&reader).is_err()
                 && reader.long(name) != value
             {
@@ -125,7 +128,7 @@ pub(crate) fn fit_local_limits(layers: &ConfigLayers<'_>, settings: &mut ConfigM
 impl TopicTieringConfig {
     pub(super) fn resolve(reader: &TopicSettingsReader<'_>) -> Self {
         let mut tiering = Self {
-            is_enabled: reader.boolean("remote.storage.enable"),
+            is_enabled: reader.boolean(REMOTE_STORAGE),
             is_copy_disabled: reader.boolean("remote.log.copy.disable"),
             delete_on_disable: reader.boolean("remote.log.delete.on.disable"),
             ..Self::default()
@@ -158,9 +161,9 @@ pub(crate) fn validate_topic_tiering(
     before: &ConfigMap,
     after: &ConfigMap,
 ) -> Result<(), InvalidTopicConfig> {
-    let was_enabled = TopicSettingsReader { layers, overrides: before }.boolean("remote.storage.enable");
+    let was_enabled = TopicSettingsReader { layers, overrides: before }.boolean(REMOTE_STORAGE);
     let reader = TopicSettingsReader { layers, overrides: after };
-    if !reader.boolean("remote.storage.enable") {
+    if !reader.boolean(REMOTE_STORAGE) {
         if was_enabled && !reader.boolean("remote.log.delete.on.disable") {
             return Err(InvalidTopicConfig::Conflict(
                 "Turning remote.storage.enable off deletes the topic's records in the object store. To do so, set \

@@ -63,7 +63,9 @@ pub use mirror::{
     CopyChange, CopyPosition, CopyRequest, FAILOVER_COORDINATOR, PROMOTED_EPOCH_MIN, is_promoted,
 };
 pub use producers::{EndedTransaction, ProducerBatches, ProducerStateEntry, Producers};
-pub use queries::{ActiveProducer, ConsumerFetchParams, FetchBounds, Isolation, ListedOffset};
+pub use queries::{
+    ActiveProducer, ConsumerFetchParams, FetchBounds, Isolation, ListedOffset, special_timestamps,
+};
 pub use recovery::{CorruptLog, RecoveredLog, ReplicaRecovery};
 pub use session::{ReplicaSession, ReplicaSessionConfig, SessionRejection};
 pub(crate) use session_scan::ScanDecision;

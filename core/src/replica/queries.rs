@@ -103,9 +103,11 @@ pub struct ActiveProducer {
 }
 
 /// The negative timestamps that have a special meaning in a ListOffsets request.
-mod special_timestamps {
-    pub(super) const LATEST: i64 = -1;
-    pub(super) const EARLIEST: i64 = -2;
+pub mod special_timestamps {
+    /// Requests the end offset.
+    pub const LATEST: i64 = -1;
+    /// Requests the log start offset.
+    pub const EARLIEST: i64 = -2;
     /// Requests the offset of the record with the largest timestamp (KIP-734).
     pub(super) const MAX_TIMESTAMP: i64 = -3;
     /// Requests the first offset on the local disk (KIP-405).

@@ -4,7 +4,7 @@ use super::cluster::ClusterClient;
 use super::{ClientError, ClientFuture, Cluster, Dial, Topic};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
-use highwater_core::replica::Isolation;
+use highwater_core::replica::{Isolation, special_timestamps};
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 /// The special ListOffsets timestamp that requests the end of the log: the high watermark, or the last stable
 /// offset with `read_committed` isolation.
-pub const LATEST: Timestamp = Timestamp(-1);
+pub const LATEST: Timestamp = Timestamp(special_timestamps::LATEST);
 /// The special timestamp that requests the log start offset.
-pub const EARLIEST: Timestamp = Timestamp(-2);
+pub const EARLIEST: Timestamp = Timestamp(special_timestamps::EARLIEST);
 
 /// The result of a ListOffsets lookup for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

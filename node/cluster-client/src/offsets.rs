@@ -12,10 +12,7 @@ use highwater_protocol::messages::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
 };
 
-/// Requests the offset after the last record that consumers may read.
-pub const LATEST: Timestamp = Timestamp(-1);
-/// Requests the log start offset.
-pub const EARLIEST: Timestamp = Timestamp(-2);
+pub use highwater_client::offsets::{EARLIEST, LATEST};
 
 /// A topic name and a partition index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]

@@ -24,6 +24,7 @@ use highwater_core::ids::{
     BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
 use highwater_core::metadata::Mirror;
+use highwater_core::replica::special_timestamps::{EARLIEST, LATEST};
 use highwater_core::replica::{CopyPosition, CopyRequest};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::{Instant, Now};
@@ -49,11 +50,6 @@ const FETCH_WAIT_MAX: Duration = Duration::from_millis(500);
 const SLOW_REQUEST_MS: i64 = 2000;
 /// The upper limit on how long a mirror pauses when a source broker throttles its fetches.
 const THROTTLE_MAX: Duration = Duration::from_secs(60);
-
-/// The special ListOffsets timestamp that queries the end offset of a log.
-const LATEST: i64 = -1;
-/// The special ListOffsets timestamp that queries the start offset of a log.
-const EARLIEST: i64 = -2;
 
 /// The interface through which `MirrorCopier` reads and changes the local broker's logs, into which it copies
 /// the source's records.

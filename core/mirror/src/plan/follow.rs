@@ -11,7 +11,7 @@ use crate::finding::{
 };
 use crate::ownership::TargetTopics;
 use crate::settings::TargetTopic;
-use highwater_core::config::ConfigMap;
+use highwater_core::config::{ConfigMap, REMOTE_STORAGE};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
     ConfigResource, Controller, CopiedRule, MetadataImage, Mirror, MirrorOptions, MirrorPhase, MirrorRecord,
@@ -30,8 +30,6 @@ pub const NEW_TOPICS_MAX: usize = 200;
 /// Planning stops adding changes to a batch of metadata records once the batch has this many records, because
 /// the controller does nothing else while it plans.
 pub(super) const RECORDS_MAX: usize = 5000;
-
-const TIERING_SETTING: &str = "remote.storage.enable";
 
 const SETTINGS_REMEDY: &str = "--exclude-settings leaves a setting out.";
 const TIERING_REMEDY: &str = "`highwater topic alter` sets its local.retention.bytes or local.retention.ms, or keeps it on \
@@ -307,9 +305,9 @@ impl SyncDraft<'_> {
             || self.try_set_settings(source, &settings, "its settings cannot be copied", SETTINGS_REMEDY);
         // Compaction needs all records on the local disk.
         let should_tier =
-            self.options.is_tiered && !source.is_compacted() && !settings.contains_key(TIERING_SETTING);
+            self.options.is_tiered && !source.is_compacted() && !settings.contains_key(REMOTE_STORAGE);
         if is_copied && should_tier && !is_paused {
-            settings.insert(TIERING_SETTING.to_owned(), "true".to_owned());
+            settings.insert(REMOTE_STORAGE.to_owned(), "true".to_owned());
             self.try_set_settings(source, &settings, "it cannot be tiered", TIERING_REMEDY);
         }
     }

@@ -3,7 +3,8 @@
 
 use super::{ApiError, Controller};
 use crate::config::{
-    BROKER, BrokerConfig, ConfigLayers, ConfigMap, TopicConfig, parse_boolean, validate_topic_tiering,
+    BROKER, BrokerConfig, ConfigLayers, ConfigMap, REMOTE_STORAGE, TopicConfig, parse_boolean,
+    validate_topic_tiering,
 };
 use crate::ids::{TopicId, TopicPartition};
 use crate::metadata::features::{FORMAT_FEATURE, FORMAT_TIERING};
@@ -12,7 +13,6 @@ use crate::metadata::records::ConfigResource;
 use crate::tier::{ManifestPointer, PointerKind};
 use highwater_protocol::ErrorCode;
 
-const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 const TIERING_URL: &str = "highwater.tiering.url";
 
 fn invalid(message: impl Into<String>) -> ApiError {
@@ -23,7 +23,7 @@ fn invalid(message: impl Into<String>) -> ApiError {
 fn requires_tiering_level(name: &str, value: &str) -> bool {
     let name = BROKER.definition(name).map_or(name, |definition| definition.name);
     match name {
-        REMOTE_STORAGE_ENABLE | "remote.log.copy.disable" | "remote.log.delete.on.disable" => {
+        REMOTE_STORAGE | "remote.log.copy.disable" | "remote.log.delete.on.disable" => {
             parse_boolean(value.trim()) == Some(true)
         }
         _ => ["highwater.tiering.", "remote.copy.lag.", "log.remote.copy.lag."]
@@ -69,7 +69,7 @@ impl Controller {
         if self.has_tiered_data(topic) && !is_compacted(layers, before) && is_compacted(layers, after) {
             return Err(invalid(format!(
                 "The topic {} cannot be compacted while it is tiered: compaction needs all records on the disk. Copy \
-                 it to a new topic. Or set {REMOTE_STORAGE_ENABLE}=false and remote.log.delete.on.disable=true first, which \
+                 it to a new topic. Or set {REMOTE_STORAGE}=false and remote.log.delete.on.disable=true first, which \
                  deletes the records that only the object store has.",
                 topic.name
             )));
@@ -100,7 +100,7 @@ impl Controller {
             && let Some(topic) = self.latest.topics().find(|topic| self.needs_store(before, topic))
         {
             return reject(format!(
-                "The topic {} needs the object store. Delete it, or turn its {REMOTE_STORAGE_ENABLE} off, before you remove {TIERING_URL}.",
+                "The topic {} needs the object store. Delete it, or turn its {REMOTE_STORAGE} off, before you remove {TIERING_URL}.",
                 topic.name
             ));
         }
@@ -145,7 +145,7 @@ impl Controller {
 
     fn needs_store(&self, layers: &ConfigLayers<'_>, topic: &Topic) -> bool {
         let settings = self.latest.config(&ConfigResource::Topic(topic.id));
-        let is_enabled = settings.contains_key(REMOTE_STORAGE_ENABLE)
+        let is_enabled = settings.contains_key(REMOTE_STORAGE)
             && TopicConfig::resolve(layers, settings).tiering.is_enabled;
         is_enabled || self.pointers_of(topic).any(|pointer| pointer.kind != PointerKind::Saved)
     }
@@ -162,7 +162,7 @@ fn is_compacted(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> bool {
 }
 
 fn is_remote_storage_enabled(settings: &ConfigMap) -> bool {
-    settings.get(REMOTE_STORAGE_ENABLE).is_some_and(|value| parse_boolean(value.trim()) == Some(true))
+    settings.get(REMOTE_STORAGE).is_some_and(|value| parse_boolean(value.trim()) == Some(true))
 }
 
 /// Rejects settings that enable tiered storage for the internal topic `name`.
@@ -170,7 +170,7 @@ pub(super) fn check_internal(name: &str, settings: &ConfigMap) -> Result<(), Api
     if is_remote_storage_enabled(settings) {
         return Err(invalid(format!(
             "The internal topic {name} cannot be tiered. It stays whole on the disks, and is saved in the object \
-             store without {REMOTE_STORAGE_ENABLE}."
+             store without {REMOTE_STORAGE}."
         )));
     }
     Ok(())

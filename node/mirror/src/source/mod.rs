@@ -16,6 +16,7 @@ pub use groups::SourceGroups;
 
 use crate::SourceDial;
 use futures_util::future::join_all;
+use highwater_client::offsets::{EARLIEST, LATEST};
 use highwater_client::{ClientError, ClientOptions, Cluster, ClusterOptions, Connection};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -45,10 +46,6 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The last version of Fetch that identifies topics by name instead of by id.
 const FETCH_BY_NAME_VERSION_MAX: i16 = 12;
-/// The ListOffsets timestamp that requests the latest offset of a partition.
-const LATEST: i64 = -1;
-/// The ListOffsets timestamp that requests the log start offset of a partition.
-const EARLIEST: i64 = -2;
 
 /// Maps each topic name to the end offsets of the topic's partitions at the source, or to the reason why they
 /// are unavailable.
@@ -253,7 +250,7 @@ impl SourceClient {
         let mut starts = SortedMap::new();
         for (leader, mut request) in plan_end_offset_requests(metadata).1 {
             for partition in request.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-                partition.timestamp = EARLIEST;
+                partition.timestamp = EARLIEST.0;
             }
             let response = self.connect_to(leader).await?.send(&request).await;
             for topic in response.map_err(|error| self.describe_broker_error(leader, &error))?.topics {
@@ -348,7 +345,7 @@ fn plan_end_offset_requests(
             let request_partition = ListOffsetsPartition {
                 partition_index: partition.partition_index,
                 current_leader_epoch: partition.leader_epoch,
-                timestamp: LATEST,
+                timestamp: LATEST.0,
                 ..ListOffsetsPartition::default()
             };
             match request.topics.last_mut().filter(|last| last.name == name) {

@@ -2,7 +2,7 @@
 
 use highwater_command_support::alter::{BROKER, TOPIC};
 use highwater_command_support::waiting::format_name_list;
-use highwater_core::config::ConfigSource;
+use highwater_core::config::{ConfigSource, REMOTE_STORAGE};
 use highwater_core::ids::BrokerId;
 use highwater_operations::client::Client;
 use highwater_protocol::messages::{
@@ -13,7 +13,6 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const BACKUP: &str = "highwater.tiering.backup";
-const TIERED: &str = "remote.storage.enable";
 
 /// The longest that each query delays the change.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -75,7 +74,7 @@ async fn current_setting(client: &Client, broker: Option<BrokerId>) -> Option<De
 
 async fn untiered_topics(client: &Client) -> Option<Vec<String>> {
     let topics = client.refresh(None).await.ok()?.topics.into_iter().filter(|topic| !topic.is_internal);
-    let resources = topics.filter_map(|topic| Some(resource(TOPIC, topic.name?, TIERED))).collect();
+    let resources = topics.filter_map(|topic| Some(resource(TOPIC, topic.name?, REMOTE_STORAGE))).collect();
     let mut results =
         client.send(&DescribeConfigsRequest { resources, ..Default::default() }).await.ok()?.results;
     results.retain(|topic| topic.configs.iter().any(|tiered| !is_true(tiered.value.as_deref())));

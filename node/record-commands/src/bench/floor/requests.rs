@@ -3,6 +3,7 @@
 use super::ResponseChunk;
 use super::log::{FileRange, Log};
 use bytes::Bytes;
+use highwater_client::offsets::EARLIEST;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Condvar, Mutex};
 use highwater_protocol::fetch::{FetchResponseWriter, FetchView};
@@ -26,8 +27,6 @@ use std::time::{Duration, Instant};
 
 const NODE: i32 = 1;
 const PARTITIONS_MAX: i32 = 10_000;
-/// The timestamp by which ListOffsets asks for a partition's first offset.
-const EARLIEST: i64 = -2;
 
 /// The supported APIs, each up to the last version that identifies topics only by name. librdkafka compresses with lz4
 /// only for brokers that have FindCoordinator.
@@ -213,7 +212,7 @@ impl Floor {
         let mut response = ListOffsetsPartitionResponse { partition_index, ..Default::default() };
         match self.partition(TopicRef::Name(topic), partition_index).as_deref().map(|log| log.lock()) {
             Some(log) => {
-                response.offset = if requested.timestamp == EARLIEST { log.start() } else { log.end() }
+                response.offset = if requested.timestamp == EARLIEST.0 { log.start() } else { log.end() }
             }
             None => response.error_code = ErrorCode::UnknownTopicOrPartition,
         }
