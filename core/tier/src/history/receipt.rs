@@ -63,6 +63,19 @@ pub struct ReceiptDetails {
     pub partitions: Vec<CopiedPartition>,
 }
 
+impl ReceiptDetails {
+    /// Returns the offset at which a topic restore ended each partition, in index order.
+    pub(crate) fn restored_ends(&self) -> impl Iterator<Item = Offset> {
+        self.partitions.iter().map(|copy| copy.pointer.map_or(Offset::ZERO, |pointer| pointer.end))
+    }
+
+    /// Whether the restored topic, with these partition `ends`, has records that were written after the restore.
+    pub(crate) fn is_exceeded_by(&self, ends: impl Iterator<Item = Offset>) -> bool {
+        let restored_ends = self.restored_ends().chain(std::iter::repeat(Offset::ZERO));
+        ends.zip(restored_ends).any(|(end, restored)| end > restored)
+    }
+}
+
 /// The state in which a topic restore has created a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedPartition {

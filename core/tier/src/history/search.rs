@@ -5,7 +5,7 @@ use crate::backup::{self, BackupError, BackupName, MetadataBackup};
 use crate::parallel;
 use crate::restore::{LEADER_EPOCH_LEAP, READ_ATTEMPTS};
 use crate::store::{Store, StoreError, StoreErrorKind};
-use highwater_core::ids::{LeaderEpoch, TopicId};
+use highwater_core::ids::{LeaderEpoch, Offset, TopicId};
 use highwater_core::metadata::restoration::OriginalTopic;
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::replica::PROMOTED_EPOCH_MIN;
@@ -142,6 +142,8 @@ pub(crate) async fn find_topics(
 pub(crate) struct Namesake {
     pub(crate) backup: BackupName,
     pub(crate) topic: OriginalTopic,
+    /// The end offset of each partition, in index order.
+    pub(crate) ends: Vec<Offset>,
 }
 
 /// The history of a topic name. Consumers' positions and ACLs belong to the name, and outlive its topics.
@@ -165,9 +167,11 @@ pub(crate) async fn find_name_usage(
         let Some(topic) = saved.image.topic(name) else { continue };
         highest = topic.partitions.values().map(|state| state.leader_epoch).fold(highest, Ord::max);
         let acls = saved.image.security().acls.for_resource(Resource::topic(name)).cloned().collect();
+        let pointers = partitions_of(topic).map(|partition| saved.image.pointer(partition));
         topics.push(Namesake {
             backup: summary.backup,
             topic: OriginalTopic { id: topic.id, name: name.to_owned(), acls, is_foreign: false },
+            ends: pointers.map(|saved| saved.map_or(Offset::ZERO, |pointer| pointer.end)).collect(),
         });
     }
     Ok(NameUsage { highest_epoch: highest, topics })

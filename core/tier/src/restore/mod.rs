@@ -57,7 +57,7 @@ use crate::names::ObjectName;
 use crate::parallel;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
-use highwater_core::config::{ConfigMap, split_list};
+use highwater_core::config::{ConfigMap, REMOTE_STORAGE, split_list};
 use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use highwater_core::coordinator::schemas::Compatibility;
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
@@ -84,9 +84,6 @@ pub const LEADER_EPOCH_LEAP: i32 = 100_000;
 /// (change of the store's owning cluster) since the backup, and at least once. The new versions then exceed
 /// those that the lost cluster used.
 const VERSION_LEAP: u64 = 1_000_000_000;
-
-/// The topic setting that turns tiering on.
-pub const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 /// Topic settings that a restore drops, because they refer to brokers of the lost cluster.
 const THROTTLED_REPLICAS: [&str; 2] =
@@ -207,6 +204,15 @@ impl PlannedObject {
     }
 }
 
+/// A deleted topic whose name a restore reuses, such as the result of an earlier attempt.
+#[derive(Debug)]
+pub struct ReplacedTopic {
+    pub id: TopicId,
+    pub last_backup: BackupName,
+    /// If a restore created the topic, the offset at which it ended each partition, in index order.
+    pub restored_ends: Vec<Offset>,
+}
+
 /// A planned restore. Planning writes nothing to the store.
 #[derive(Debug, Default)]
 pub struct RestorePlan {
@@ -235,10 +241,8 @@ pub struct RestorePlan {
     pub later_uploads: Vec<LaterUpload>,
     /// The backups that still have records which were deleted after an earlier restore.
     pub expired_records: Vec<ExpiredRecords>,
-    /// The last backup of another topic that had the restored name, such as the result of an earlier attempt.
-    pub replaced_topic: Option<(BackupName, TopicId)>,
-    /// If a restore created `replaced_topic`, the offset at which it ended each partition, in index order.
-    pub replaced_topic_ends: Vec<Offset>,
+    /// The last other topic of the restored name, if clients have written to it.
+    pub replaced_topic: Option<ReplacedTopic>,
     /// The branches with records that a restored cluster may lack.
     pub branches_ahead: Vec<BranchAhead>,
     /// The ACLs that may or may not have applied to the restored records.

@@ -1,6 +1,7 @@
 //! Reports the records, subjects and ACLs that an operator may expect of a restore, and how to get them.
 
 use highwater_command_support::waiting::format_name_list;
+use highwater_core::config::REMOTE_STORAGE;
 use highwater_core::coordinator::schemas::Compatibility;
 use highwater_core::security::{Acl, PatternType};
 use highwater_core::time::Timestamp;
@@ -8,7 +9,7 @@ use highwater_input::datetime;
 use highwater_operations::client::Client;
 use highwater_registry_client::{Deleted, Registry};
 use highwater_tier::restore::command::{PartitionRange, RestoreParams, Selection, TopicPresence};
-use highwater_tier::restore::{AclChanges, BranchAhead, REMOTE_STORAGE, RestorePlan};
+use highwater_tier::restore::{AclChanges, BranchAhead, ReplacedTopic, RestorePlan};
 use serde::Serialize;
 
 const KEEP_RECORDS: &str = "--set retention.ms=-1 --set retention.bytes=-1";
@@ -140,17 +141,17 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
 
 /// Says how to copy the last topic of the restored name, and which of its records are new.
 fn note_on_replaced_topic(plan: &RestorePlan) -> Option<String> {
-    let (backup, id) = plan.replaced_topic?;
+    let ReplacedTopic { id, last_backup, restored_ends } = plan.replaced_topic.as_ref()?;
     let note = format!(
         "Warning: this restore omits the records that were written to the last topic of this name, such as an \
          earlier restore's. Until that topic's backup expires, a restore with `--at {} --topic-id {id} --as NEW` \
          copies it.",
-        datetime::format(backup.time)
+        datetime::format(last_backup.time)
     );
-    if plan.replaced_topic_ends.is_empty() {
+    if restored_ends.is_empty() {
         return Some(note);
     }
-    let ends = plan.replaced_topic_ends.iter().enumerate();
+    let ends = restored_ends.iter().enumerate();
     let flags = Vec::from_iter(ends.map(|(index, end)| format!("`--partition {index} --from {}`", end.0)));
     Some(format!(
         "{note} Loading the whole copy would duplicate restored records. To dump only the records written after the \

@@ -395,3 +395,31 @@ async fn the_rebalance_of_an_unrelated_group_does_not_block_a_restore() {
     assign_copy_after(&client, start_restore).await;
     assert_eq!(restore.unwrap().join().unwrap(), numbers(0..10));
 }
+
+#[test]
+fn a_copy_of_a_copy_does_not_return_a_revoked_grant() {
+    const RESTORE: &str = "restore URL --topic second --as orders";
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, &["acl allow -u bob -o write -t orders", "acl allow -u * -o read -t orders"]);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.run_all(&bootstrap, &[COPY, "restore URL --topic copy --as second"]);
+    fixture.run_all(&bootstrap, &["acl remove -u bob -t orders", "topic delete orders"]);
+    fixture.assert_fails(&bootstrap, RESTORE, "User:bob");
+    fixture.run_all(&bootstrap, &["acl remove -u bob -t second", RESTORE]);
+}
+
+#[test]
+fn a_copy_without_writes_keeps_its_time_and_is_replaced_without_a_warning() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    let time = format!("{:.3}", jiff::Timestamp::now());
+    fixture.run_all(&bootstrap, &[PRODUCE, &format!("{COPY} --at {time}"), "topic delete orders"]);
+    fixture.run_all(&bootstrap, &["restore URL --topic copy --as orders", "topic delete orders"]);
+    fixture.assert_fails(&bootstrap, "restore URL --topic orders", &format!("records up to {time}"));
+    let report = fixture.run_ok(&bootstrap, &format!("restore URL --topic orders --at {time}"));
+    assert!(!report.contains("last topic of this name"), "{report}");
+}

@@ -9,6 +9,7 @@
 mod cluster;
 mod error;
 mod host;
+mod lineage;
 mod namesakes;
 mod ranges;
 mod repeat;
@@ -26,7 +27,7 @@ pub use select::Selection;
 use super::{RemovedDenials, RestoreOptions, RestorePlan, RestoreProgress};
 use crate::history::SelectedBackup;
 use crate::store::Store;
-use highwater_core::config::{ConfigLayers, ConfigMap, validate_topic};
+use highwater_core::config::{ConfigLayers, ConfigMap, REMOTE_STORAGE, validate_topic};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, RestoreTargetSummary};
 use highwater_core::time::Timestamp;
@@ -223,7 +224,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let setting = |name: &str| self.params.settings.iter().rfind(|(candidate, _)| candidate == name);
         // A compacted topic cannot be tiered.
         let is_untiered = setting("cleanup.policy").is_some_and(|(_, value)| value.contains("compact"))
-            || setting(super::REMOTE_STORAGE).is_some_and(|(_, value)| value.eq_ignore_ascii_case("false"));
+            || setting(REMOTE_STORAGE).is_some_and(|(_, value)| value.eq_ignore_ascii_case("false"));
         RestoreOptions {
             generation,
             metadata_offset: summary.metadata_offset,

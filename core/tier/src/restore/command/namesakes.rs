@@ -6,10 +6,9 @@
 use super::{
     RestoreCommand, RestoreError, RestoreHost, RestoreStore, RestoreTarget, Selection, TopicPresence,
 };
-use crate::history::{self, NameUsage, RestoreReceipt};
-use crate::restore::RestorePlan;
+use crate::history::{self, NameUsage, ReceiptDetails};
 use crate::restore::access::{find_earlier_acls, removed_denials, returning_grants};
-use highwater_core::ids::{Offset, TopicId};
+use crate::restore::{ReplacedTopic, RestorePlan};
 use highwater_core::metadata::restoration::DefaultAccess;
 use highwater_core::security::{Acl, Permission};
 
@@ -63,7 +62,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if namesakes.is_empty() {
             return Ok(FormerAcls::default());
         }
-        let is_returning_copy = self.is_copy_of(home, id, used_name).await?;
+        let is_returning_copy = self.read_lineage(home, id).await?.is_copy_of(used_name);
         let history = self.request(home, "listing the backups", history::load(&*home.store)).await?;
         let mut acls = Vec::new();
         for namesake in namesakes {
@@ -71,7 +70,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             if branch == history.branch_of_generation(generation)
                 && (name == used_name
                     || is_returning_copy
-                    || self.is_copy_of(home, namesake.topic.id, name).await?)
+                    || self.read_lineage(home, namesake.topic.id).await?.is_copy_of(name))
             {
                 let search = find_earlier_acls(&*home.store, &history, namesake.backup, &namesake.topic);
                 acls.extend(self.request(home, "searching the backups for removed ACLs", search).await?);
@@ -83,33 +82,27 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         Ok(FormerAcls { acls, is_returning_copy })
     }
 
-    /// Records in `plan` the last other topic in the `usage` of the restored name, and where its own records begin.
+    /// Returns the last other topic in the `usage` of the restored name, if clients have written to it.
     pub(super) async fn find_replaced_topic(
         &self,
         home: &RestoreStore,
         usage: &NameUsage,
         selection: &Selection,
-        plan: &mut RestorePlan,
-    ) -> Result<(), RestoreError> {
-        let Some(last) = usage.topics.last() else { return Ok(()) };
-        if Some(last.topic.id) != selection.topic_id {
-            let reading = RestoreReceipt::read_for_topic(&*home.store, last.topic.id);
-            let found = self.request(home, "looking for an earlier restore", reading).await?;
-            let copies = found.into_iter().flat_map(|(receipt, _)| receipt.details.partitions);
-            plan.replaced_topic_ends =
-                copies.map(|copy| copy.pointer.map_or(Offset(0), |pointer| pointer.end)).collect();
+    ) -> Result<Option<ReplacedTopic>, RestoreError> {
+        let Some(last) = usage.topics.last() else { return Ok(None) };
+        let details = if Some(last.topic.id) != selection.topic_id {
+            let restore = self.read_topic_restore(home, last.topic.id).await?;
+            restore.map(|restore| restore.receipt.details).unwrap_or_default()
         } else if selection.is_on_branch_of(last.backup.generation) {
-            return Ok(());
-        }
-        plan.replaced_topic = Some((last.backup, last.topic.id));
-        Ok(())
-    }
-
-    /// Returns whether a restore created the topic `id` from a topic with this `name`.
-    async fn is_copy_of(&self, home: &RestoreStore, id: TopicId, name: &str) -> Result<bool, RestoreError> {
-        let reading = RestoreReceipt::read_for_topic(&*home.store, id);
-        let found = self.request(home, "looking for an earlier restore", reading).await?;
-        Ok(found.is_some_and(|(receipt, _)| receipt.topic.as_deref() == Some(name)))
+            return Ok(None);
+        } else {
+            ReceiptDetails::default()
+        };
+        Ok(details.is_exceeded_by(last.ends.iter().copied()).then(|| ReplacedTopic {
+            id: last.topic.id,
+            last_backup: last.backup,
+            restored_ends: details.restored_ends().collect(),
+        }))
     }
 
     /// Adds the `former` denials that were removed to the original's ACLs, and returns whether there are any. Fails if a

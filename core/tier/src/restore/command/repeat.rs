@@ -1,5 +1,6 @@
 //! Recognises a restore that an earlier run has completed, so that the operator can repeat an interrupted command.
 
+use super::lineage::TopicRestore;
 use super::{
     PartitionRange, ReceiptDifference, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome,
     RestoreParams, RestoreStore, RestoreTarget, Selection, ranges,
@@ -109,9 +110,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         options: RestoreOptions,
     ) -> Result<RestoreOutcome, RestoreError> {
         let name = existing.name.clone();
-        let reading = RestoreReceipt::read_for_topic(&*home.store, existing.id);
-        let Some((earlier, restored_at)) =
-            self.request(home, "looking for an earlier restore", reading).await?
+        let Some(TopicRestore { receipt: earlier, restored_at }) =
+            self.read_topic_restore(home, existing.id).await?
         else {
             return Err(RestoreError::NameTaken { name });
         };

@@ -1,8 +1,8 @@
 //! Selects the branch, backup and topic that the operator's request refers to. If several fit, the command lists them.
 
-use super::{BackupSearch, Candidate, CopyOrigin, RestoreCommand, RestoreError, RestoreHost, TopicPresence};
+use super::{BackupSearch, Candidate, RestoreCommand, RestoreError, RestoreHost, TopicPresence};
 use crate::backup::BackupName;
-use crate::history::{self, BackupSummary, Branch, History, RestoreReceipt, SelectedBackup};
+use crate::history::{self, BackupSummary, Branch, History, SelectedBackup};
 use crate::restore::{PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::ExistingTopic;
@@ -100,11 +100,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     async fn read_origins(&self, candidates: &mut [Candidate]) -> Result<(), RestoreError> {
         for candidate in candidates {
             let Some(id) = candidate.summary.topic_id else { continue };
-            let reading = RestoreReceipt::read_for_topic(&*self.source.store, id);
-            let found = self.request(self.source, "looking for an earlier restore", reading).await?;
-            candidate.origin = found.and_then(|(receipt, restored_at)| {
-                Some(CopyOrigin { restored_at, state_time: receipt.state_time()? })
-            });
+            candidate.origin = self.read_lineage(self.source, id).await?.origin();
         }
         Ok(())
     }

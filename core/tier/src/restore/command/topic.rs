@@ -75,7 +75,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             check_no_consumers(target, new_name).await?;
         }
         if new_name == name && !self.params.is_read_only {
-            Box::pin(self.find_replaced_topic(home, &usage, &selection, &mut plan)).await?;
+            plan.replaced_topic = Box::pin(self.find_replaced_topic(home, &usage, &selection)).await?;
         }
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
