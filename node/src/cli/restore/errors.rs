@@ -130,8 +130,12 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             "this cluster has written the backups in {url}, and only an empty one can take them\n  \
              --topic NAME brings back one topic; to go back in time, start the nodes with empty data directories"
         )),
-        ClusterRestoredDifferently(difference) => describe_difference(difference, START_EMPTY),
-        TopicRestoredDifferently(difference) => describe_difference(difference, REPLACE_TOPIC),
+        ClusterRestoredDifferently(difference) => {
+            describe_difference("this cluster was already restored", difference, START_EMPTY)
+        }
+        TopicRestoredDifferently(difference) => {
+            describe_difference("a topic of this name was already restored", difference, REPLACE_TOPIC)
+        }
         NotOwner { url } => CliError::new(format!(
             "{url} belongs to another cluster, or this one has not finished its restore\n  \
              if another cluster has taken the store from this one, `highwater backup reclaim` takes it back\n  \
@@ -244,7 +248,7 @@ fn describe_search(BackupSearch { url, params, branches, other_topics }: &Backup
     }
 }
 
-fn describe_difference(difference: ReceiptDifference, advice: &str) -> CliError {
+fn describe_difference(conflict: &str, difference: ReceiptDifference, advice: &str) -> CliError {
     let earlier = match difference {
         ReceiptDifference::Topic(name) => format!("the topic {}", name.unwrap_or_default()),
         ReceiptDifference::Store => "another store".to_owned(),
@@ -259,5 +263,5 @@ fn describe_difference(difference: ReceiptDifference, advice: &str) -> CliError 
         ReceiptDifference::Download => "no --download".to_owned(),
         ReceiptDifference::Settings => "other values of --set".to_owned(),
     };
-    refusal(format!("an earlier restore has been here, with {earlier}\n  {advice}"))
+    refusal(format!("{conflict} by a different request: the earlier restore used {earlier}\n  {advice}"))
 }

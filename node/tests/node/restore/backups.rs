@@ -178,7 +178,7 @@ fn an_ambiguous_topic_name_needs_a_choice_and_a_repeated_restore_needs_the_same_
     fixture.assert_fails(
         &bootstrap,
         "restore URL --topic orders --at now",
-        "an earlier restore has been here",
+        "a topic of this name was already restored",
     );
 }
 
