@@ -1,7 +1,7 @@
 //! `highwater consume`: prints records, up to the end there is now or for ever.
 
 mod format;
-mod open_transactions;
+pub mod open_transactions;
 mod printer;
 mod reading;
 mod schemas;

@@ -28,7 +28,7 @@ pub(super) fn warn(args: &ConsumeArgs, range: &ResolvedRange) {
 
 /// Repeats `resolve` until every offset that its first result hides has become readable, and returns the last result.
 /// Ignores transactions that begin later, because a busy topic may always have an open one.
-pub(super) async fn wait(
+pub async fn wait(
     resolve: impl AsyncFn() -> Result<ResolvedRange, CliError>,
     timeout: Duration,
 ) -> Result<ResolvedRange, CliError> {

@@ -10,11 +10,13 @@ use highwater_core::ids::Offset;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_core::replica::Isolation;
 use highwater_core::security::{Acl, AclFilter, ResourceType};
+use highwater_input::position::{EndPosition, LogPosition};
 use highwater_operations::client::Client;
-use highwater_operations::offsets::{self, LATEST};
 use highwater_operations::{CliError, access};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
+use highwater_record_commands::consume::open_transactions;
+use highwater_records::reader::{ReaderOptions, RecordReader, partitions_of};
 use highwater_registry_client::Registry;
 use highwater_registry_client::import::{self, Import};
 use highwater_tier::control::BackupOverview;
@@ -40,21 +42,16 @@ pub(super) struct ConnectedCluster<'a> {
 
 impl ConnectedCluster<'_> {
     /// Waits until the transactions that are now open in `topic` have ended, because uploads stop before them.
-    async fn await_open_transactions(&self, topic: &str) -> Result<(), CliError> {
-        let status = backup::status(self.client, &[topic.to_owned()]).await?;
-        let logs = backup::logs(self.client, &status).await;
-        let partitions = Vec::from_iter(logs.keys().cloned());
-        loop {
-            let stable_ends =
-                offsets::list_readable(self.client, &partitions, LATEST, Isolation::ReadCommitted).await?;
-            if logs
-                .iter()
-                .all(|(partition, log)| stable_ends.get(partition).is_none_or(|end| *end >= log.end))
-            {
-                return Ok(());
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+    ///
+    /// A restore to a time waits too. An open transaction can precede committed records from before that time, and a
+    /// lookup by timestamp cannot rule that out, because timestamps need not increase.
+    async fn await_open_transactions(&self, name: &str) -> Result<(), CliError> {
+        let topic = self.client.topic(name).await.map_err(|error| CliError::of_topic(name, &error))?;
+        let partitions = Vec::from_iter(partitions_of(&topic));
+        let options = ReaderOptions { isolation: Isolation::ReadCommitted, ..ReaderOptions::default() };
+        let reader = RecordReader::new(self.client.clone(), &[topic], options);
+        let resolve = async || reader.resolve(&partitions, LogPosition::Earliest, EndPosition::Latest).await;
+        open_transactions::wait(resolve, TRANSACTIONS_TIMEOUT).await.map(drop)
     }
 }
 
