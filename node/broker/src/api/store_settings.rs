@@ -5,13 +5,11 @@ use super::RequestCall;
 use super::authorization::BrokerAccess;
 use crate::forward::{RequestRejection, Responder};
 use crate::tiering::DestructiveChange::RetentionReduction;
-use highwater_core::config::{BROKER, StoreSettings};
+use highwater_core::config::{BROKER, REMOTE_STORAGE, StoreSettings};
 use highwater_core::metadata::{ConfigResource, Controller, MetadataImage, Plan, PlanContext, Record};
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::{ErrorCode, Message};
 use highwater_tier::upload::topics_with_reduced_retention;
-
-const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 
 /// Whether a broker setting selects the object store, or controls how the node connects and authenticates to
 /// the store.
@@ -44,13 +42,13 @@ pub(super) fn tiering_rejection<'a>(
     mut settings: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Option<String> {
     let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
-    if !settings.any(|(name, value)| name == REMOTE_STORAGE_ENABLE && value.is_some_and(is_true)) {
+    if !settings.any(|(name, value)| name == REMOTE_STORAGE && value.is_some_and(is_true)) {
         return None;
     }
     let image = call.metadata().image();
     let current = image
         .topic(topic)
-        .and_then(|topic| image.config(&ConfigResource::Topic(topic.id)).get(REMOTE_STORAGE_ENABLE));
+        .and_then(|topic| image.config(&ConfigResource::Topic(topic.id)).get(REMOTE_STORAGE));
     if current.is_some_and(|value| is_true(value)) {
         return None;
     }
@@ -100,6 +98,8 @@ pub(super) fn probe_stores_then_plan<R>(
 
 /// Has the controller run `plan`, a change of settings. If the change reduces the retention of backed-up topics,
 /// first updates their backup. The change proceeds even if that backup fails or times out.
+///
+/// Later changes wait for this one, which would otherwise overwrite its own correction.
 pub(super) fn back_up_then_plan<R>(
     broker: &BrokerAccess,
     responder: Responder,
@@ -116,13 +116,16 @@ pub(super) fn back_up_then_plan<R>(
     let records = plan(&Controller::new(MetadataImage::clone(&image)), context).records;
     let topics =
         metadata.backups().filter_backed_up(&topics_with_reduced_retention(&image, &records, context));
-    if topics.is_empty() {
+    let ticket = metadata.backups().settings_queue.enqueue();
+    if topics.is_empty() && ticket.is_first() {
         return metadata.plan(responder, plan);
     }
     let access = broker.clone();
     broker.spawn(async move {
-        access.metadata().backups().back_up_before(RetentionReduction, topics, None).await;
-        access.metadata().plan(responder, plan);
+        if !topics.is_empty() {
+            access.metadata().backups().back_up_before(RetentionReduction, topics, None).await;
+        }
+        ticket.submit_in_order(move || access.metadata().plan(responder, plan)).await;
     });
 }
 

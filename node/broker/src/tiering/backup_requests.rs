@@ -8,6 +8,7 @@
 //! Frames can be lost, so the requester repeats its request until the peer replies that the work is done.
 
 use super::audits::{AuditResults, StoreAuditor, partition_name};
+use super::settings_queue::SettingsQueue;
 use super::store_maintenance::StoreMaintenance;
 use super::tasks::StoreTasks;
 use super::{backups, is_uploaded, leasing};
@@ -240,6 +241,7 @@ pub(crate) struct BackupRequests {
     last_completed: Mutex<Option<(u64, bool)>>,
     pub(super) auditor: StoreAuditor,
     pub(super) status_lock: tokio::sync::Mutex<()>,
+    pub(crate) settings_queue: SettingsQueue,
 }
 
 /// Appends an entry, and evicts the oldest one if there are already `TRACKED_REQUESTS_MAX`.
@@ -269,6 +271,7 @@ impl BackupRequests {
             last_completed: Mutex::default(),
             auditor: StoreAuditor::default(),
             status_lock: tokio::sync::Mutex::default(),
+            settings_queue: SettingsQueue::default(),
         });
         requests.peers.register_handler(FrameKind::Backup, Arc::<Self>::downgrade(&requests));
         requests

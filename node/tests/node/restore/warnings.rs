@@ -5,7 +5,12 @@ use crate::broker::client::{Client, batch_of};
 use crate::broker::harness::Broker;
 use highwater_client::{Cluster, ClusterOptions, ProducerOptions, TransactionOptions, TransactionalProducer};
 use highwater_core::client::producer::NewRecord;
+use highwater_core::metadata::resource_type;
 use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterableConfig,
+    IncrementalAlterConfigsRequestResource,
+};
 use highwater_security::SecureDial;
 use serde_json::{Value, json};
 
@@ -261,4 +266,39 @@ fn a_repeated_restore_names_trimmed_records() {
     let copy = "restore URL --topic orders --as copy";
     fixture.run_all(&address(&broker), &[copy, "topic trim copy:0 --before-offset 4 --execute"]);
     assert_output(fixture.run(&address(&broker), copy), 0, &["removed copy-0 (offsets 0 to 3)"]);
+}
+
+async fn set_retention(client: &Client, ms: &str) {
+    let setting = IncrementalAlterConfigsRequestAlterableConfig {
+        name: "retention.ms".to_owned(),
+        value: Some(ms.to_owned()),
+        ..Default::default()
+    };
+    let resource = IncrementalAlterConfigsRequestResource {
+        resource_type: resource_type::TOPIC,
+        resource_name: "orders".to_owned(),
+        configs: vec![setting],
+    };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    assert_eq!(client.connection.send(&request).await.unwrap().responses[0].error_code, ErrorCode::None);
+}
+
+#[tokio::test]
+async fn a_delayed_reduction_of_retention_does_not_overwrite_its_correction() {
+    let fixture = Fixture::new();
+    let broker = start_with_orders(&fixture);
+    fixture.run_ok(&address(&broker), PRODUCE);
+    let first = Client::connect(broker.address()).await;
+    let second = Client::connect(broker.address()).await;
+    let chunks = fixture.objects_named(".piece").len();
+    let correction = async {
+        // A new chunk proves that the reduction has arrived.
+        while fixture.objects_named(".piece").len() == chunks {
+            tokio::task::yield_now().await;
+        }
+        set_retention(&second, "999999999").await;
+    };
+    let correction = tokio::time::timeout(std::time::Duration::from_secs(30), correction);
+    tokio::join!(set_retention(&first, "3600000"), correction).1.unwrap();
+    assert_output(fixture.run(&address(&broker), "topic describe orders --json"), 0, &["999999999"]);
 }
