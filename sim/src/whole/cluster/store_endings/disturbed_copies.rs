@@ -40,7 +40,7 @@ impl StoreRun<'_> {
         RestoreJob::new(&self.bucket(), topic_params(name, new_name))
     }
 
-    /// Consumers must prevent a restore only if another log has had the name.
+    /// Consumers must prevent a restore to a name that any topic has had, but not to an unused name.
     async fn refuse_running_consumers(&mut self, ledger: &Ledger) -> Option<()> {
         const NAME: &str = "consumed";
         let mut job = self.copy_job(LEDGER, NAME);
