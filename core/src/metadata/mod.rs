@@ -67,6 +67,7 @@ pub use mirrors::{
     CopiedRule, Mirror, MirrorOptions, MirrorPhase, MirrorRecord, MirrorRole, MirrorTopic, MirrorTruncation,
     MirrorsImage, MissedOffsets, OffsetConflict, OffsetConflicts, SettingRule, ValueOwner, is_lower_limit,
 };
+pub use placement::cap_replication_factor;
 pub use records::{
     BrokerRegistration, BrokerState, ConfigResource, Endpoint, FeatureRange, PartitionState, QuotaEntity,
     Record, RecordError,

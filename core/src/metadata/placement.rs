@@ -28,13 +28,18 @@ pub(crate) fn placement_brokers(image: &MetadataImage) -> Vec<BrokerId> {
     image.brokers().map(|(id, _)| id).filter(stays).collect()
 }
 
+/// Limits `factor` to the number of brokers that may receive new replicas, including drained and offline ones.
+/// The result is at least 1.
+pub fn cap_replication_factor(image: &MetadataImage, factor: usize) -> i16 {
+    i16::try_from(factor.min(placement_brokers(image).len()).max(1)).unwrap_or(i16::MAX)
+}
+
 /// Returns the replication factor to use when neither the request nor `default.replication.factor` specifies
 /// one: the number of [`placement_brokers`], limited to between one and three.
 ///
 /// Kafka's default is 1. This default makes new topics redundant as soon as the cluster has grown.
 pub(super) fn auto_replication_factor(image: &MetadataImage) -> i16 {
-    let brokers = placement_brokers(image).len();
-    i16::try_from(brokers.clamp(1, AUTO_REPLICATION_FACTOR_MAX)).expect("at most three")
+    cap_replication_factor(image, AUTO_REPLICATION_FACTOR_MAX)
 }
 
 /// How well a broker can serve a new replica now, best first.

@@ -6,7 +6,7 @@ use crate::config::{
 };
 use crate::ids::{BrokerId, TopicId};
 use crate::metadata::placement::{
-    DEFAULT_REPLICATION_FACTOR_SETTING, ReplicaPlacer, auto_replication_factor, placement_brokers,
+    DEFAULT_REPLICATION_FACTOR_SETTING, ReplicaPlacer, auto_replication_factor, cap_replication_factor,
 };
 use crate::metadata::records::{ConfigResource, PartitionState, Record, topic_partition};
 use crate::metadata::topic_name::{self, METADATA_TOPIC};
@@ -72,11 +72,11 @@ impl Controller {
         configs: &[(&str, &str)],
         id: TopicId,
     ) -> Plan<Result<(), ErrorCode>> {
-        let brokers = placement_brokers(&self.latest).len();
+        let factor = usize::try_from(replication_factor).unwrap_or(1);
         let topic = CreatableTopic {
             name: name.to_owned(),
             num_partitions: partitions,
-            replication_factor: replication_factor.min(i16::try_from(brokers).unwrap_or(i16::MAX)).max(1),
+            replication_factor: cap_replication_factor(&self.latest, factor),
             configs: configs
                 .iter()
                 .map(|(name, value)| CreatableTopicConfig {

@@ -18,7 +18,7 @@ use highwater_core::coordinator::share_state::ShareKey;
 use highwater_core::coordinator::share_state::peer::{SharePeerReply, SharePeerRequest};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
-use highwater_core::metadata::Topic;
+use highwater_core::metadata::{PartitionState, Topic, cap_replication_factor};
 use highwater_core::replica::{Acks, ConsumerFetchParams, Isolation};
 use highwater_core::share::{DeadLetterRequest, FailedRecord, dead_letter_headers};
 use highwater_core::time::Timestamp;
@@ -487,11 +487,10 @@ fn create_topic(shares: &ShareService, name: &str, source: &Partition) {
     let message_bytes_max = source.config().message_bytes_max.saturating_add(DEAD_LETTER_OVERHEAD_BYTES);
     // Match the source's replication factor, so that a dead letter survives the same failures as its record.
     let image = shares.view.image();
-    let replicas = image.partition(source.id()).map_or(1, |state| state.replicas.len());
-    let active_broker_count = image.brokers().filter(|(_, broker)| broker.is_active()).count();
+    let replicas = image.partition(source.id()).map_or(1, PartitionState::replication_factor);
     shares.topic_creator.create_topic(
         name,
-        i16::try_from(replicas.min(active_broker_count)).unwrap_or(1),
+        cap_replication_factor(&image, replicas),
         &[
             ("errors.deadletterqueue.group.enable", "true"),
             // Retain dead letters indefinitely, so that they are still there when an operator reads them.

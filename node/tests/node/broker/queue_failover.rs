@@ -89,3 +89,23 @@ fn every_record_is_processed_or_dead_lettered_despite_worker_and_broker_kills() 
         node.stop_cleanly();
     }
 }
+
+#[test]
+fn a_dead_letter_topic_gets_a_replica_on_a_stopped_broker() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().expect("a directory"));
+    let [one, _two, three] = start_three_voters(&dirs);
+    one.command("topic create orders --partitions 1 --replication-factor 3");
+    one.command("group alter kitchen --config errors.deadletterqueue.topic.name=dlq.kitchen");
+    one.command("group alter kitchen --config share.delivery.count.limit=2");
+    produce(&one, &["poison".to_owned()]);
+    three.stop_cleanly();
+
+    let ledger = dirs[0].path().join("cooked");
+    let mut worker = worker(&one.address().to_string(), FAILING_SCRIPT, &ledger, &["--from-beginning"]);
+    wait_for_output(&one, &["dlq", "show", "dlq.kitchen", "--json"], |output| output.contains("poison"));
+    worker.kill().expect("the process is running");
+    worker.wait().expect("the process is a child of the test");
+    let described: serde_json::Value =
+        serde_json::from_str(&one.command("topic describe dlq.kitchen --json")).expect("one JSON document");
+    assert_eq!(described["topics"][0]["partitions"][0]["replicas"].as_array().map(Vec::len), Some(3));
+}
