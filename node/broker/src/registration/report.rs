@@ -2,7 +2,9 @@
 
 use crate::runtime::counters::NodeCounters;
 use highwater_core::ids::{BrokerId, TopicPartition};
-use highwater_core::metadata::{CommittedMetadata, DiskFault, MetadataImage, PartitionState, Record};
+use highwater_core::metadata::{
+    BrokerState, CommittedMetadata, DiskFault, MetadataImage, PartitionState, Record,
+};
 use highwater_core::planted;
 use highwater_core::sorted::SortedMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -54,7 +56,7 @@ pub(super) fn log_elections(before: &MetadataImage, committed: &CommittedMetadat
         }
         changed += 1;
         if changed <= LOGGED_ELECTIONS_MAX {
-            log_leader_change(topic, index, previous, after);
+            log_leader_change(&committed.image, topic, index, previous, after);
         }
     }
     if changed > LOGGED_ELECTIONS_MAX {
@@ -118,10 +120,18 @@ fn log_disk_health(broker: i32, fault: Option<DiskFault>) {
     }
 }
 
-fn log_leader_change(topic: &str, partition: i32, previous: &PartitionState, after: &PartitionState) {
+fn log_leader_change(
+    image: &MetadataImage,
+    topic: &str,
+    partition: i32,
+    previous: &PartitionState,
+    after: &PartitionState,
+) {
     let ids = |brokers: &[BrokerId]| brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let before = previous.leader.map(|leader| leader.0);
     let (isr, elr, epoch) = (ids(&after.isr), ids(&after.elr), after.leader_epoch.0);
+    let last_leader = previous.leader.and_then(|leader| image.broker(leader));
+    let is_controlled_shutdown = last_leader.is_some_and(|broker| broker.state == BrokerState::Stopping);
     match after.leader {
         Some(leader) => tracing::info!(
             topic,
@@ -132,6 +142,15 @@ fn log_leader_change(topic: &str, partition: i32, previous: &PartitionState, aft
             isr,
             elr,
             "a leader is elected"
+        ),
+        None if is_controlled_shutdown => tracing::warn!(
+            topic,
+            partition,
+            before,
+            leader_epoch = epoch,
+            elr,
+            "nobody can lead: the last leader is shutting down, and the partition is offline until an eligible \
+             replica starts again"
         ),
         None => tracing::warn!(
             topic,

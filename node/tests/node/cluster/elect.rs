@@ -1,6 +1,8 @@
 //! Unclean leader election after a partition's only complete replica has failed.
 
 use super::harness::{DevCluster, TEST_TIMEOUT};
+use crate::broker::harness::Serve;
+use crate::ports::stable_addresses;
 use crate::retry::Retry;
 use serde_json::Value;
 
@@ -62,4 +64,17 @@ pub(crate) fn unclean(cluster: &DevCluster) {
     cluster.wait_in_sync();
     cluster.cli(&["cluster", "elect", "lost"]);
     assert_eq!(cluster.leader("lost", 0), leader, "the preferred replica leads again");
+}
+
+#[test]
+fn a_controlled_shutdown_does_not_suggest_an_unclean_election() {
+    let [voter] = stable_addresses();
+    let node = || Serve::ephemeral().set(&format!("controller.quorum.voters=1@{voter}"));
+    let controller = node().args(["--peer-listen", &voter]).start();
+    let broker =
+        node().args(["--node-id", "2", "--peer-listen", "127.0.0.1:0"]).set("process.roles=broker").start();
+    controller.command("topic create orders --partitions 2 --replication-factor 1");
+    broker.stop_cleanly();
+    controller.wait_for_log("nobody can lead");
+    assert!(!controller.log().contains("--unclean"), "{}", controller.log());
 }
