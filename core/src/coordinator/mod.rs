@@ -166,9 +166,9 @@ pub trait Coordinator: Debug + Send + Sized + 'static {
     /// registers. The default implementation does nothing.
     fn update_retention(&mut self, _config: &CoordinatorConfig) {}
 
-    /// Returns whether the timer deletes data by age, such as expired offsets. For such a timer, `plan_timeout`
-    /// receives a wall-clock time that is protected against clock jumps ([`crate::ageing`]), so that a jump
-    /// deletes nothing.
+    /// Returns whether the timer expires offsets, transactions or other data by age. For such a timer,
+    /// `plan_timeout` receives a wall-clock time that is protected against clock jumps ([`crate::ageing`]), so that
+    /// a jump deletes nothing.
     fn is_expiration_timer(_timer: &Self::Timer) -> bool {
         false
     }

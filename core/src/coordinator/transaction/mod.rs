@@ -123,6 +123,9 @@ pub enum TransactionTimer {
     /// Fires when the batched requests to add partitions to this transactional id's transaction must be written
     /// to the log.
     PendingAdditions(String),
+    /// Fires right after the coordinator has inherited this transactional id's ongoing transaction, to deduct the
+    /// transaction's age from its timeout. Only timers receive a time that is protected against a fast clock.
+    InheritedAge(String),
     /// The next periodic check for expired transactional ids.
     Expiry,
 }
@@ -234,6 +237,9 @@ impl Coordinator for TransactionCoordinator {
             TransactionTimer::PendingAdditions(id) => {
                 TransactionPlanner::new(self, now, &id, durable, volatile, plan).flush_pending_additions();
             }
+            TransactionTimer::InheritedAge(id) => {
+                TransactionPlanner::new(self, now, &id, durable, volatile, plan).arm_remaining_timeout();
+            }
             TransactionTimer::Expiry => self.expire(now, durable, plan),
         }
     }
@@ -270,7 +276,7 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn is_expiration_timer(timer: &TransactionTimer) -> bool {
-        *timer == TransactionTimer::Expiry
+        matches!(timer, TransactionTimer::InheritedAge(_) | TransactionTimer::Expiry)
     }
 
     fn abandon(volatile: TransactionVolatile, error: ErrorCode) -> Vec<(Token, TransactionReply)> {

@@ -431,7 +431,8 @@ impl<'a> TransactionPlanner<'a> {
     fn resume(&mut self) {
         let Some(current) = self.current() else { return };
         if current.status == TransactionState::Ongoing {
-            return self.arm(self.time_until_timeout(current));
+            self.arm(Duration::from_millis(u64::try_from(current.timeout_ms).unwrap_or(0)));
+            return self.plan.arm(TransactionTimer::InheritedAge(self.id.to_owned()), self.now.mono);
         }
         let ending = EndingTransaction {
             unmarked: current.partitions().map(|(partition, _)| partition).collect(),
@@ -443,6 +444,13 @@ impl<'a> TransactionPlanner<'a> {
         }
         self.volatile.ending.insert(self.id.to_owned(), ending);
         self.send_markers();
+    }
+
+    /// Shortens the timeout of an ongoing transaction by the transaction's age.
+    pub(super) fn arm_remaining_timeout(&mut self) {
+        if let Some(ongoing) = self.current().filter(|current| current.status == TransactionState::Ongoing) {
+            self.arm(self.time_until_timeout(ongoing));
+        }
     }
 
     pub(super) fn handle_timeout(&mut self) {
