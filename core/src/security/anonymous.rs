@@ -1,9 +1,9 @@
-//! Decides whether a node may serve anonymous HTTP callers.
+//! Decides whether a node may serve anonymous HTTP callers, and whom a node without an authorizer may serve.
 //!
 //! An HTTP port reaches the data of all brokers with the node's own permissions, so a node with weaker settings
 //! would bypass theirs. Each broker therefore announces its restrictions as flags in its registration.
 
-use super::ListenerSettings;
+use super::{ANONYMOUS, ListenerSettings, NODE};
 use crate::config::ConfigMap;
 use crate::ids::BrokerId;
 use crate::metadata::{CHECKS_ACLS, DENIES_WITHOUT_ACL, MetadataImage};
@@ -31,7 +31,7 @@ impl HttpApi {
     }
 }
 
-/// A broker's restriction that anonymous callers would bypass through the local node.
+/// A broker's restriction that callers would bypass through the local node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BypassedRestriction {
     /// The broker requires authentication, and the local port does not.
@@ -50,7 +50,7 @@ pub enum BypassedRestriction {
          allow.everyone.if.no.acl.found"
     )]
     Authorization(BrokerId),
-    /// The broker's ACLs restrict anonymous clients, and the local node has no authorizer.
+    /// The broker's ACLs restrict the caller, and the local node has no authorizer.
     #[error("broker {0} checks ACLs, but this node does not: give this node the same authorizer.class.name")]
     MissingAuthorizer(BrokerId),
 }
@@ -91,15 +91,23 @@ pub fn acl_enforcing_brokers(image: &MetadataImage, local: BrokerId) -> impl Ite
     image.brokers().map(|(id, _)| id).filter(move |id| *id != local && has_flag(image, *id, CHECKS_ACLS))
 }
 
-/// Returns the restriction that anonymous callers would bypass through `local`, a node without an authorizer.
+/// Returns the restriction that `principal` would bypass through `local`, a node without an authorizer.
 ///
-/// An authorizer that allows them everything does not count, so that a rolling restart can turn on ACLs without an
-/// outage of the schema registry.
-pub fn bypassed_acls(image: &MetadataImage, local: BrokerId) -> Option<BypassedRestriction> {
-    let has_acls = || image.security().acls.iter().next().is_some();
+/// Until the cluster has ACLs, an authorizer that allows anonymous callers everything does not count, so that a
+/// rolling restart can turn on ACLs without an outage of the schema registry.
+pub fn bypassed_acls(image: &MetadataImage, local: BrokerId, principal: &str) -> Option<BypassedRestriction> {
+    if principal == NODE {
+        return None;
+    }
+    let has_acls = image.security().acls.iter().next().is_some();
     acl_enforcing_brokers(image, local)
-        .filter(|id| has_flag(image, *id, CHECKS_ANONYMOUS))
-        .find(|id| has_flag(image, *id, DENIES_WITHOUT_ACL) || has_acls())
+        .find(|id| {
+            if has_flag(image, *id, CHECKS_ANONYMOUS) {
+                has_acls || has_flag(image, *id, DENIES_WITHOUT_ACL)
+            } else {
+                has_acls && principal != ANONYMOUS
+            }
+        })
         .map(BypassedRestriction::MissingAuthorizer)
 }
 

@@ -296,6 +296,7 @@ impl SchemaRegistryService {
             let message = format!("This node refuses anonymous callers, because {restriction}.");
             return Err(RegistryApiError::new(RegistryErrorCode::Internal, message));
         }
+        self.require_authorizer(call)?;
         if request.is_cluster_id_query() {
             return Ok(RegistryRequest::cluster_id_response(self.view.image().cluster_id()));
         }
@@ -407,6 +408,14 @@ impl SchemaRegistryService {
             return Err(RegistryApiError::busy());
         }
         Ok(reservation)
+    }
+
+    /// Fails if other brokers' ACLs restrict the caller, and this node cannot check them. This applies to the
+    /// leader of `__schemas`, and to the receiving node, which may respond from its cache.
+    fn require_authorizer(&self, call: &SchemaCall) -> Result<(), RegistryApiError> {
+        let Some(restriction) = self.security.bypassed_acls(&call.principal) else { return Ok(()) };
+        let message = format!("Node {} refuses schema requests, because {restriction}.", self.view.id());
+        Err(RegistryApiError::new(RegistryErrorCode::Internal, message))
     }
 
     fn permissions(&self, call: &SchemaCall) -> CallerPermissions {

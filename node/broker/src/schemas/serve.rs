@@ -42,6 +42,9 @@ impl SchemaRegistryService {
         call: &SchemaCall,
         request: &Arc<RegistryRequest>,
     ) -> Result<RegistryResponse, AttemptFailure> {
+        if let Err(refusal) = self.require_authorizer(call) {
+            return Ok(refusal.into());
+        }
         // The loop retries only when a proposal is stale. That means that another change succeeded, so the
         // registry always makes progress.
         loop {

@@ -31,7 +31,7 @@ use highwater_core::security::anonymous::{self, BypassedRestriction, HttpApi};
 use highwater_core::security::sasl::BearerValidator;
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::Hash;
-use highwater_core::security::{Authorizer, ListenerSettings, jaas};
+use highwater_core::security::{ANONYMOUS, Authorizer, ListenerSettings, jaas};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use revocation::{AccountStatus, ActiveAccounts, AuthenticatedAccount};
@@ -200,13 +200,17 @@ impl NodeSecurity {
 
     /// Returns a broker's restriction that this node would bypass if it served anonymous callers of `api`.
     pub fn bypassed_restriction(&self, api: HttpApi) -> Option<BypassedRestriction> {
-        let image = self.view.image();
-        let local = self.view.id();
-        match anonymous::bypassed_restriction(&image, local, api) {
-            // The metadata cannot tell whether a dedicated controller has an authorizer.
-            None if !self.has_authorizer() => anonymous::bypassed_acls(&image, local),
-            restriction => restriction,
+        anonymous::bypassed_restriction(&self.view.image(), self.view.id(), api)
+            .or_else(|| self.bypassed_acls(ANONYMOUS))
+    }
+
+    /// Returns the restriction that `principal` would bypass because this node has no authorizer.
+    pub(crate) fn bypassed_acls(&self, principal: &str) -> Option<BypassedRestriction> {
+        // The metadata cannot tell whether a dedicated controller has an authorizer.
+        if self.has_authorizer() {
+            return None;
         }
+        anonymous::bypassed_acls(&self.view.image(), self.view.id(), principal)
     }
 
     fn warn_of_ignored_acls(&self) {

@@ -119,3 +119,35 @@ fn a_node_without_an_authorizer_closes_its_ports_once_acls_restrict_anonymous_ca
     assert_eq!(statuses(), (500, 403));
     assert_eq!(anonymous(&open).get("/topics").status, 503);
 }
+
+#[test]
+fn a_registry_without_an_authorizer_refuses_direct_and_forwarded_users() {
+    let [voter] = stable_addresses();
+    let node = || {
+        plaintext_node()
+            .set(&format!("controller.quorum.voters=1@{voter}"))
+            .set("listener.name.schemas.sasl.enabled.mechanisms=PLAIN")
+            .set("listener.name.schemas.plain.sasl.jaas.config=M required user_app=app-pw;")
+    };
+    let with_acls = |id| {
+        node()
+            .args(["--node-id", id, "--peer-listen", "127.0.0.1:0"])
+            .set("process.roles=broker")
+            .set("authorizer.class.name=StandardAuthorizer")
+    };
+    let register = |broker: &Broker| {
+        let registry = Http::at(broker.ready_value("schemas").unwrap()).basic("app", "app-pw");
+        registry.post("/subjects/t-value/versions", "application/json", r#"{"schema": "\"int\""}"#)
+    };
+    let leader = node().args(["--peer-listen", &voter]).start();
+    register(&leader).ok();
+
+    let transitional = with_acls("2").set("super.users=User:ANONYMOUS;User:app").start();
+    register(&transitional).ok();
+
+    let strict = with_acls("3").start();
+    for reply in [&leader, &strict].map(register) {
+        assert_eq!(reply.status, 500);
+        assert!(reply.message().starts_with("Node 1 refuses schema requests, because broker 3 checks ACLs"));
+    }
+}
