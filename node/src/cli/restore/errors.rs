@@ -263,5 +263,5 @@ fn describe_difference(conflict: &str, difference: ReceiptDifference, advice: &s
         ReceiptDifference::Download => "no --download".to_owned(),
         ReceiptDifference::Settings => "other values of --set".to_owned(),
     };
-    refusal(format!("{conflict} by a different request: the earlier restore used {earlier}\n  {advice}"))
+    refusal(format!("{conflict} by a different request, with {earlier}\n  {advice}"))
 }
