@@ -221,7 +221,11 @@ impl SourceClient {
     /// topic maps to an error unless all its partitions reported both offsets. The entire call fails if the
     /// metadata request or the request to any leader fails.
     pub async fn end_offsets(&self, topics: &[String]) -> Result<TopicEnds, SourceError> {
-        let (mut ends, by_leader) = plan_end_offset_requests(self.metadata(Some(topics), false).await?);
+        self.end_offsets_in(self.metadata(Some(topics), false).await?).await
+    }
+
+    async fn end_offsets_in(&self, metadata: MetadataResponse) -> Result<TopicEnds, SourceError> {
+        let (mut ends, by_leader) = plan_end_offset_requests(metadata);
         let query_leader = |(leader, request): (BrokerId, ListOffsetsRequest)| async move {
             let requests = [ListOffsetsRequest { isolation_level: 1, ..request.clone() }, request];
             self.list_offsets(leader, &requests).await
@@ -248,7 +252,7 @@ impl SourceClient {
         let metadata = self.metadata(Some(topics), false).await?;
         check_cluster(cluster_id, metadata.cluster_id.as_deref().unwrap_or_default())?;
         let mut starts = SortedMap::new();
-        for (leader, mut request) in plan_end_offset_requests(metadata).1 {
+        for (leader, mut request) in plan_end_offset_requests(metadata.clone()).1 {
             for partition in request.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
                 partition.timestamp = EARLIEST.0;
             }
@@ -262,7 +266,7 @@ impl SourceClient {
                 }
             }
         }
-        let ends = self.end_offsets(topics).await?.into_iter();
+        let ends = self.end_offsets_in(metadata).await?.into_iter();
         Ok(SourceLogs { starts, ends: ends.filter_map(|(name, ends)| Some((name, ends.ok()?))).collect() })
     }
 }
