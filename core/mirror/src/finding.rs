@@ -12,6 +12,10 @@ use std::fmt;
 /// `merge_findings` returns. It summarises the rest in one finding per severity.
 const FINDINGS_MAX: usize = 100;
 
+/// The placeholder name of the mirror that `highwater mirror check` simulates without creating it. The name
+/// appears in the commands that the check suggests to the operator.
+pub const PREVIEW_NAME: &str = "NAME";
+
 /// The start of the finding for a mirror topic whose source topic was deleted.
 pub(crate) const DELETED_AT_SOURCE: &str = "the source no longer has it.";
 
@@ -42,6 +46,11 @@ pub(crate) const SOURCE_FENCED: &str = "an ACL denies all writes at the source, 
 
 /// The start of the finding for a copied ACL that blocks a producer.
 pub(crate) const WRITES_DENIED: &str = "This copied ACL denies writes here, too: ";
+
+/// The end of each finding for a writable topic that lacks records of the source. It warns against deleting the
+/// topic to copy it again, because end offsets do not show what the source still has.
+pub(crate) const ONLY_COPY_WARNING: &str =
+    "If the source has trimmed or recreated a topic, this cluster has the only copy of its older records.";
 
 /// How a difference between a mirror's source and target clusters affects a migration. The variants are ordered
 /// by increasing severity.
@@ -143,7 +152,14 @@ impl MirrorFinding {
 
     /// Whether this finding names selected topics that belong to another mirror of the same source.
     pub fn is_in_other_mirror(&self) -> bool {
-        self.verdict == FindingVerdict::Excluded && self.text.ends_with(IN_OTHER_MIRROR)
+        !self.verdict.blocks_promotion()
+            && self.text.ends_with(IN_OTHER_MIRROR)
+            && self.text != DELETED_AT_SOURCE
+    }
+
+    /// Whether this finding names writable topics that lack records of the source.
+    pub(crate) fn is_missing_records(&self) -> bool {
+        self.text.ends_with(ONLY_COPY_WARNING)
     }
 
     /// Returns this finding as it applies after its topics have failed over. The report that a topic was

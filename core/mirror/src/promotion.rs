@@ -3,7 +3,6 @@
 
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
-use crate::selection::MirrorSelection;
 use crate::status::{CopyState, MirrorStop, PartitionReport, PartitionReports};
 use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
@@ -17,10 +16,6 @@ pub const SOURCE_QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// The controller abandons a promotion (the attempt to make mirror topics writable) if no command retries it
 /// for this long. Otherwise an unattended promotion could complete the next time that the producers pause.
 pub const PROMOTION_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Warns against deleting a writable topic to copy it again. End offsets do not show what the source still has.
-pub const ONLY_COPY_WARNING: &str =
-    "If the source has trimmed or recreated a topic, this cluster has the only copy of its older records.";
 
 /// A snapshot of the end offsets of one topic at the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,40 +146,6 @@ pub(crate) fn is_earlier_stage(image: &MetadataImage, mirror: &str, id: TopicId)
         .topic(id)
         .zip(mirrors.get(mirror))
         .is_some_and(|(origin, mirror)| origin.cluster_id == mirror.cluster_id && !origin.ends.is_empty())
-}
-
-/// Returns the names of the [`earlier_stage_topics`] that `--exclude-topics` does not match.
-pub fn earlier_promotions(image: &MetadataImage, mirror: &str, selection: &MirrorSelection) -> Vec<String> {
-    earlier_stage_topics(image, mirror)
-        .into_iter()
-        .filter_map(|id| Some(image.topic_by_id(id)?.name.to_string()))
-        .filter(|name| !selection.is_topic_excluded(name))
-        .collect()
-}
-
-/// Reports the records that the source has received in one of the [`earlier_promotions`] since its promotion.
-pub fn late_write_finding(
-    image: &MetadataImage,
-    mirror: &str,
-    topic: &str,
-    source: &SourceEnds,
-) -> Option<MirrorFinding> {
-    let origin = image.mirrors().history().topic(image.topic(topic)?.id)?;
-    let is_recreated = source.id != origin.source_id && origin.source_id != TopicId::ZERO;
-    let ends: &[Offset] = if is_recreated { &[] } else { &origin.ends };
-    let (partition, end) = source.partitions.iter().enumerate().find_map(|(index, current)| {
-        let end = ends.get(index).copied().unwrap_or(Offset::ZERO);
-        (current.high_watermark > end).then_some((index, end))
-    })?;
-    let text = format!(
-        "the source has received records since an earlier mirror promoted it, for example in partition {partition} \
-         from offset {end} on. Save them with `highwater consume {topic}` at the source, and run \
-         `highwater mirror create {mirror} --exclude-topics {topic}`. If you have rolled the promotion back and the \
-         source has every record that you need, run `highwater topic delete {topic}` here instead: it discards this copy \
-         and all records written to it, and the topic is copied again if `highwater mirror create {mirror} --topics` \
-         selects it. {ONLY_COPY_WARNING}"
-    );
-    Some(MirrorFinding::for_topic(FindingVerdict::Differs, topic, text))
 }
 
 /// Returns the report and the stop reason of each partition of `topic` whose current leader has stopped

@@ -1,37 +1,92 @@
-//! The offsets at which topics were promoted. From there on, source and target can hold different records.
+//! The offsets at which topics became writable, by promotion or failover. From there on, source and target can hold
+//! different records.
 
+use crate::finding::{FindingVerdict, MirrorFinding, ONLY_COPY_WARNING};
 use crate::message::AttachedOffset;
-use highwater_core::ids::Offset;
-use highwater_core::metadata::{MetadataImage, MirrorPhase};
+use crate::promotion::{SourceEnds, is_earlier_stage};
+use crate::selection::{MirrorSelection, TopicDecision};
+use highwater_core::ids::{Offset, TopicId};
+use highwater_core::metadata::{MetadataImage, MigratedTopic, MirrorPhase};
 use highwater_core::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
-/// Each partition's end offset at the promotion, by topic name. A topic has no offsets if a deleted mirror made it
-/// writable without recording them, as in a failover.
+/// Where the copies of writable topics ended, by topic name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PromotionPoints(SortedMap<String, Vec<Offset>>);
+pub struct PromotionPoints(SortedMap<String, WritableTopic>);
 
 impl PromotionPoints {
     /// Looks `topics` up in the mirrors and in the history of deleted mirrors.
     pub fn new(image: &MetadataImage, topics: &[String]) -> Self {
-        let points = topics.iter().filter_map(|name| {
-            let id = image.topic(name)?.id;
-            let ends = match image.mirrors().topic(id).map(|topic| &topic.phase) {
-                Some(MirrorPhase::Promoted(ends)) => ends.clone(),
-                Some(_) => return None,
-                None => image.mirrors().history().topic(id)?.ends.clone(),
-            };
-            Some((name.clone(), ends))
-        });
+        Self(topics.iter().filter_map(|name| WritableTopic::entry(image, image.topic(name)?.id)).collect())
+    }
+
+    /// Returns the topics of other mirrors that `mirror` checks for missing records: every writable topic of its source
+    /// that it selects, and those that deleted mirrors have promoted, unless it excludes them.
+    pub fn of_other_stages(image: &MetadataImage, mirror: &str, selection: &MirrorSelection) -> Self {
+        let mirrors = image.mirrors();
+        let Some(definition) = mirrors.get(mirror) else { return Self::default() };
+        let of_siblings = mirrors.siblings(mirror).flat_map(|it| mirrors.topics_of(it)).map(|(id, _)| id);
+        let points =
+            mirrors.history().topics_of(&definition.cluster_id).chain(of_siblings).filter_map(|id| {
+                let (name, topic) = WritableTopic::entry(image, id)?;
+                let is_checked = selection.decide_topic(&name, false) == TopicDecision::Copied
+                    || (is_earlier_stage(image, mirror, id) && !selection.is_topic_excluded(&name));
+                is_checked.then_some((name, topic))
+            });
         Self(points.collect())
+    }
+
+    /// Keeps only the topics that were copied from the cluster with this id.
+    pub fn of_source(self, cluster_id: &str) -> Self {
+        Self(self.0.into_iter().filter(|(_, topic)| topic.origin.cluster_id == cluster_id).collect())
+    }
+
+    /// Returns the names of the topics.
+    pub fn topics(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
+    /// Reports the records that the source has beyond the end of a copy that `mirror` has not made itself.
+    pub fn late_write_finding(
+        &self,
+        mirror: &str,
+        topic: &str,
+        source: &SourceEnds,
+    ) -> Option<MirrorFinding> {
+        let copy = self.0.get(topic)?;
+        if copy.copied_partitions() == 0 {
+            let text = "the end of its copy was not recorded, so check yourself that the source has no later records.";
+            return Some(MirrorFinding::for_topic(FindingVerdict::Note, topic, text));
+        }
+        let is_recreated = source.id != copy.origin.source_id && copy.origin.source_id != TopicId::ZERO;
+        let (partition, end) = source.partitions.iter().enumerate().find_map(|(index, current)| {
+            let end = if is_recreated { Some(Offset::ZERO) } else { copy.end(index) };
+            (current.high_watermark > end.unwrap_or(Offset::ZERO)).then_some((index, end))
+        })?;
+        let loss = match end {
+            Some(end) => format!(
+                "lacks records of the source, for example in partition {partition} from offset {end} on"
+            ),
+            None => format!(
+                "may lack records of the source, because the copy of partition {partition} ended at an unknown offset"
+            ),
+        };
+        let text = format!(
+            "it was {} by another mirror, and {loss}. Save them with `highwater consume {topic}` at the source, and run \
+             `highwater mirror create {mirror} --exclude-topics {topic}`. {}",
+            copy.verb(),
+            recopy_advice(mirror, topic)
+        );
+        Some(MirrorFinding::for_topic(FindingVerdict::Differs, topic, text))
     }
 
     /// Returns a warning if the group has read beyond the promotion point in the target.
     pub fn attach_warning(&self, offset: &AttachedOffset) -> Option<String> {
         let AttachedOffset { group, topic, partition, from, .. } = offset;
-        let end = self.0.get(topic)?.get(usize::try_from(*partition).ok()?)?.0;
+        let copy = self.0.get(topic)?;
+        let (end, verb) = (copy.end(usize::try_from(*partition).ok()?)?.0, copy.verb());
         ((*from)? > end).then(|| format!(
-            "{group} has read {topic} partition {partition} beyond offset {end}, where it was promoted, so its offset \
+            "{group} has read {topic} partition {partition} beyond offset {end}, where it was {verb}, so its offset \
              here would skip records at the source\n  if you have set that offset there, run `highwater group \
              reset-offsets {group} --topic {topic}:{partition} --to-offset {end} --execute` at the source"
         ))
@@ -39,13 +94,80 @@ impl PromotionPoints {
 
     /// Returns the warning for the deletion of a migrated topic that no mirror can compare with the source.
     pub fn deletion_warning(&self, topic: &str) -> Option<String> {
-        let points = self.0.get(topic)?.iter().enumerate().map(|(index, end)| {
-            format!("\n  partition {index} was promoted at offset {end}: any records from there on were written only here")
-        });
+        let copy = self.0.get(topic)?;
+        let points =
+            (0..copy.partitions).map(|index| format!("\n  partition {index} {}", copy.describe(index)));
         Some(format!(
             "{topic} was migrated by a deleted mirror and was not compared with the source, so this may be the only \
              copy of its records{}",
             String::from_iter(points)
         ))
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct WritableTopic {
+    origin: MigratedTopic,
+    /// The current number of partitions in the target.
+    partitions: usize,
+}
+
+impl WritableTopic {
+    fn entry(image: &MetadataImage, id: TopicId) -> Option<(String, Self)> {
+        let (topic, origin) = (image.topic_by_id(id)?, migration_of(image, id)?);
+        Some((topic.name.to_string(), Self { origin, partitions: topic.partitions.len() }))
+    }
+
+    /// Returns the number of partitions when the topic became writable, or zero if that was not recorded.
+    fn copied_partitions(&self) -> usize {
+        self.origin.ends.len().max(self.origin.failover_ends.len())
+    }
+
+    /// Returns where the copy of a partition ended, if known. Nothing was copied to a partition that was added later.
+    fn end(&self, index: usize) -> Option<Offset> {
+        match self.copied_partitions() {
+            0 => None,
+            count if index >= count => Some(Offset::ZERO),
+            _ => self.origin.ends.get(index).copied().or_else(|| *self.origin.failover_ends.get(index)?),
+        }
+    }
+
+    const fn verb(&self) -> &'static str {
+        if self.origin.failover_ends.is_empty() { "promoted" } else { "failed over" }
+    }
+
+    fn describe(&self, index: usize) -> String {
+        match self.end(index) {
+            None => "became writable at an unknown offset".to_owned(),
+            Some(_) if index >= self.copied_partitions() => {
+                "was added later: all its records were written only here".to_owned()
+            }
+            Some(end) => format!(
+                "was {} at offset {end}: any records from there on were written only here",
+                self.verb()
+            ),
+        }
+    }
+}
+
+/// Returns the origin of a topic that an existing or deleted mirror has made writable.
+pub(crate) fn migration_of(image: &MetadataImage, id: TopicId) -> Option<MigratedTopic> {
+    let mirrors = image.mirrors();
+    let Some(copy) = mirrors.topic(id) else { return mirrors.history().topic(id).cloned() };
+    let (ends, failover_ends) = match &copy.phase {
+        MirrorPhase::Promoted(ends) => (ends.clone(), Vec::new()),
+        MirrorPhase::FailedOver(ends) => (Vec::new(), ends.clone()),
+        MirrorPhase::Copying | MirrorPhase::Promoting | MirrorPhase::FailingOver => return None,
+    };
+    let cluster_id = mirrors.get(&copy.mirror)?.cluster_id.clone();
+    Some(MigratedTopic { cluster_id, source_id: copy.source_id, ends, failover_ends })
+}
+
+/// Explains how to copy a writable topic again. Every finding about its missing records ends with this text.
+pub fn recopy_advice(mirror: &str, topic: &str) -> String {
+    format!(
+        "If you have rolled the migration back and the source has every record that you need, run `highwater topic \
+         delete {topic}` here instead: it discards this copy and all records written to it, and the topic is copied \
+         again if `highwater mirror create {mirror} --topics` selects it. {ONLY_COPY_WARNING}"
+    )
 }

@@ -4,7 +4,7 @@
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::MirrorRejection;
 use crate::status::MirrorStatus;
-use highwater_core::metadata::{Mirror, MirrorOptions, is_internal, validate_topic_name};
+use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions, is_internal, validate_topic_name};
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::security::{Acl, PatternType, ResourceType, WILDCARD};
 
@@ -106,17 +106,26 @@ impl MirrorSelection {
         self.vendor_unless_named(name, has_mirror_maker).map_or(TopicDecision::Copied, TopicDecision::Vendor)
     }
 
-    /// Returns the findings that keep a topic that `--topics` names literally from being copied. An excluded topic,
-    /// such as one of another stage, does not count.
-    pub fn uncopied_named_topics(&self, status: &MirrorStatus) -> Vec<MirrorFinding> {
+    /// Returns the findings that keep the mirror from catching up: a topic that `--topics` names literally cannot be
+    /// copied, or a selected topic is already writable and lacks records.
+    pub fn uncopied_topics(&self, status: &MirrorStatus) -> Vec<MirrorFinding> {
         let findings = status.findings();
-        let with_verdict = |verdict: FindingVerdict| findings.iter().filter(move |it| it.verdict == verdict);
+        let is_selected = |name: &String| self.decide_topic(name, false) == TopicDecision::Copied;
+        let other_stages =
+            Vec::from_iter(findings.iter().filter(|it| it.is_in_other_mirror() || it.is_moved_earlier()));
         let is_missing = |name: &String| {
             self.named_topics.contains(name)
                 && status.topics.iter().all(|topic| topic.name != *name)
-                && !with_verdict(FindingVerdict::Excluded).any(|it| it.topics.contains(name))
+                && !other_stages.iter().any(|it| it.topics.contains(name))
         };
-        with_verdict(FindingVerdict::Differs).filter(|it| it.topics.iter().any(is_missing)).cloned().collect()
+        let is_obstacle = |it: &&MirrorFinding| {
+            it.verdict == FindingVerdict::Differs
+                && it
+                    .topics
+                    .iter()
+                    .any(|name| is_selected(name) && (it.is_missing_records() || is_missing(name)))
+        };
+        findings.iter().filter(is_obstacle).cloned().collect()
     }
 
     /// Whether `--exclude-topics` matches a topic. Returns `false` for a topic that merely does not match
@@ -179,6 +188,20 @@ impl MirrorSelection {
     pub fn is_acl_selected(&self, acl: &Acl) -> bool {
         !self.excluded_acls.as_ref().is_some_and(|pattern| matches_acl(pattern, acl))
     }
+}
+
+/// Explains why the missing topic `name` must not be created automatically, if a mirror selects it and it was migrated
+/// from that mirror's source. A client that still runs after a rollback would otherwise prevent the new copy.
+pub fn auto_creation_refusal(image: &MetadataImage, name: &str) -> Option<String> {
+    let mirrors = image.mirrors();
+    let (mirror, _) = mirrors.iter().find(|(mirror, definition)| {
+        mirrors.history().has_migrated_name(&definition.cluster_id, name)
+            && MirrorSelection::compile(definition, &mirrors.options(mirror))
+                .is_ok_and(|it| it.decide_topic(name, false) == TopicDecision::Copied)
+    })?;
+    Some(format!(
+        "The mirror {mirror} reserves this name to copy the topic again. `highwater topic create {name}` creates it anyway."
+    ))
 }
 
 /// Whether an `--exclude-acls` pattern matches the ACL's principal or resource name.

@@ -19,6 +19,8 @@ pub struct MigratedTopic {
     pub source_id: TopicId,
     /// Each partition's end offset at the promotion. Empty after a failover, or if unknown.
     pub ends: Vec<Offset>,
+    /// Each partition's end offset at the failover, if its leader reported it. Empty after a promotion.
+    pub failover_ends: Vec<Option<Offset>>,
 }
 
 /// The cluster in which a group committed offsets.
@@ -117,6 +119,11 @@ impl SourceHistory {
             CopiedRule::MigratedName(name) => Some(name.as_str()),
             _ => None,
         })
+    }
+
+    /// Whether `topic` is one of a cluster's [`Self::migrated_names`].
+    pub fn has_migrated_name(&self, cluster_id: &str, topic: &str) -> bool {
+        self.rules.contains_key(&(cluster_id.to_owned(), CopiedRule::MigratedName(topic.to_owned())))
     }
 
     /// Iterates over a cluster's [`CopiedRule::ExcludedAcls`] patterns.

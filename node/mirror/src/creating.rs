@@ -7,16 +7,14 @@ use crate::{MirrorService, not_controller_error, syncing};
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions};
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings, merge_findings};
+use highwater_mirror::finding::{
+    FindingVerdict, MirrorFinding, PREVIEW_NAME, format_findings, merge_findings,
+};
 use highwater_mirror::message::{MirrorControlReply, MirrorRejection, MirrorScope, decode_client_settings};
 use highwater_mirror::plan;
 use highwater_mirror::saved_offsets;
 use highwater_mirror::selection::{MirrorSelection, TopicDecision};
 use std::sync::Arc;
-
-/// The placeholder name of the mirror that `highwater mirror check` simulates without creating it. The name
-/// appears in the commands that the check suggests to the operator.
-const PREVIEW_NAME: &str = "NAME";
 
 impl MirrorService {
     /// Creates a mirror, or updates an existing one, after checking that its source is readable. Creates the

@@ -8,7 +8,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::plan;
-use highwater_mirror::promotion::{ONLY_COPY_WARNING, earlier_promotions, late_write_finding};
+use highwater_mirror::promotion_points::{PromotionPoints, recopy_advice};
 use highwater_mirror::selection::MirrorSelection;
 
 /// The records that a mirror's source received after their topics became writable on the target. These records
@@ -22,7 +22,7 @@ pub(crate) struct LateWrites {
     /// source, so that records written there after a promotion or failover may go unnoticed. Omits topics that
     /// are deleted at the source or that the mirror excludes.
     unreadable: Vec<MirrorFinding>,
-    /// The findings for the topics that deleted mirrors have promoted.
+    /// The findings for the topics that other mirrors have made writable.
     pub(crate) earlier_stages: Vec<MirrorFinding>,
 }
 
@@ -35,7 +35,8 @@ impl LateWrites {
         name: &str,
         previous: &Self,
     ) -> Result<Self, SourceError> {
-        let earlier_stages = check_earlier_stages(source, selection, image, name).await?;
+        let points = PromotionPoints::of_other_stages(image, name, selection);
+        let earlier_stages = source.late_write_findings(name, &points).await?;
         let mut writable = plan::mirrored_topics(image, name);
         writable.retain(|(_, copy)| copy.phase.is_writable());
         if writable.is_empty() {
@@ -98,7 +99,8 @@ impl LateWrites {
                 "{topic} has {offsets} {noun} at the source that came too late to be copied. Check that no producer still \
                  writes there. `highwater mirror status {name} --partitions` shows where the copy ended. If the source mirrors \
                  this cluster now, `highwater mirror delete {name} --force` ends this. Otherwise save the late records \
-                 with `highwater consume {topic}` at the source. {ONLY_COPY_WARNING}"
+                 with `highwater consume {topic}` at the source. {}",
+                recopy_advice(name, topic)
             );
             Some(MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics([topic]))
         };
@@ -110,23 +112,25 @@ impl LateWrites {
     }
 }
 
-async fn check_earlier_stages(
-    source: &SourceClient,
-    selection: &MirrorSelection,
-    image: &MetadataImage,
-    mirror: &str,
-) -> Result<Vec<MirrorFinding>, SourceError> {
-    let topics = earlier_promotions(image, mirror, selection);
-    if topics.is_empty() {
-        return Ok(Vec::new());
+impl SourceClient {
+    /// Reports the topics in which the source has records beyond `points`. The findings suggest commands for `mirror`.
+    pub async fn late_write_findings(
+        &self,
+        mirror: &str,
+        points: &PromotionPoints,
+    ) -> Result<Vec<MirrorFinding>, SourceError> {
+        let topics = points.topics();
+        if topics.is_empty() {
+            return Ok(Vec::new());
+        }
+        let source_ends = self.end_offsets(&topics).await?;
+        let findings = topics.iter().filter_map(|topic| match source_ends.get(topic)? {
+            Ok(ends) => points.late_write_finding(mirror, topic, ends),
+            Err(EndOffsetsError::Deleted) => None,
+            Err(error) => Some(unreadable_topic_finding(mirror, topic, *error)),
+        });
+        Ok(findings.collect())
     }
-    let source_ends = source.end_offsets(&topics).await?;
-    let findings = topics.iter().filter_map(|topic| match source_ends.get(topic)? {
-        Ok(ends) => late_write_finding(image, mirror, topic, ends),
-        Err(EndOffsetsError::Deleted) => None,
-        Err(error) => Some(unreadable_topic_finding(mirror, topic, *error)),
-    });
-    Ok(findings.collect())
 }
 
 fn unreadable_topic_finding(mirror: &str, topic: &str, error: EndOffsetsError) -> MirrorFinding {

@@ -7,12 +7,13 @@ use crate::catalog::SourceCatalog;
 use crate::finding::{FindingVerdict, MirrorFinding, SCHEMAS_MISSING};
 use crate::message::MirrorRejection;
 use crate::ownership::{TargetTopics, TopicOrigin};
+use crate::promotion_points::migration_of;
 use crate::saved_offsets;
 use crate::selection::MirrorSelection;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
-    CopiedRule, MetadataImage, MigratedTopic, Mirror, MirrorPhase, MirrorRecord, Record, SavedOffsetsState,
-    SourceRecord, ValueOwner,
+    CopiedRule, MetadataImage, MigratedTopic, Mirror, MirrorRecord, Record, SavedOffsetsState, SourceRecord,
+    ValueOwner,
 };
 use highwater_core::security::Permission;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -221,13 +222,15 @@ pub(super) fn preserve(image: &MetadataImage, name: &str, cluster_id: &str) -> V
 
 /// Returns the topics that a mirror has made writable, or has inherited at metadata format level 7.
 fn migrated_topics(image: &MetadataImage, name: &str, cluster_id: &str) -> Vec<(TopicId, MigratedTopic)> {
-    let origin = |source_id, ends| MigratedTopic { cluster_id: cluster_id.to_owned(), source_id, ends };
-    let own = image.mirrors().topics_of(name).filter_map(|(id, topic)| match &topic.phase {
-        MirrorPhase::Promoted(ends) => Some((id, origin(topic.source_id, ends.clone()))),
-        phase => phase.is_writable().then(|| (id, origin(topic.source_id, Vec::new()))),
-    });
+    let own = image.mirrors().topics_of(name).filter_map(|(id, _)| Some((id, migration_of(image, id)?)));
+    let unknown = MigratedTopic {
+        cluster_id: cluster_id.to_owned(),
+        source_id: TopicId::ZERO,
+        ends: Vec::new(),
+        failover_ends: Vec::new(),
+    };
     let inherited = image.mirrors().rules_of(name).filter_map(|rule| match rule {
-        CopiedRule::Promoted(id) => image.topic_by_id(*id).map(|_| (*id, origin(TopicId::ZERO, Vec::new()))),
+        CopiedRule::Promoted(id) => image.topic_by_id(*id).map(|_| (*id, unknown.clone())),
         _ => None,
     });
     own.chain(inherited).collect()

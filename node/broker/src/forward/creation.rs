@@ -16,11 +16,13 @@ use crate::forward::{Forwarder, InternalRequestError, RawRequest, Responder, Res
 use crate::partition::PartitionShell;
 use crate::requests::response_collector::{CollectedParts, ResponseCollector};
 use crate::security::HTTP_CLIENT_ID;
+use crate::view::NodeView;
 use highwater_core::coordinator::internal_topics::CoordinatorTopic;
 use highwater_core::security::NODE;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use highwater_mirror::selection::auto_creation_refusal;
 use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
 use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
@@ -52,6 +54,7 @@ pub(crate) type CreationRequester<'a> = (&'a ConnInfo, &'a str, Option<Arc<str>>
 #[derive(Debug)]
 pub struct AutoTopicCreator {
     shell: Arc<PartitionShell>,
+    view: Arc<NodeView>,
     controller: Arc<ControllerCell>,
     forwarder: Arc<Forwarder>,
     state: Mutex<InFlightCreations>,
@@ -75,10 +78,11 @@ impl AutoTopicCreator {
     /// Creates the automatic topic creator, with no creation in flight.
     pub fn new(
         shell: Arc<PartitionShell>,
+        view: Arc<NodeView>,
         controller: Arc<ControllerCell>,
         forwarder: Arc<Forwarder>,
     ) -> Arc<Self> {
-        Arc::new(Self { shell, controller, forwarder, state: Mutex::default() })
+        Arc::new(Self { shell, view, controller, forwarder, state: Mutex::default() })
     }
 
     /// Marks the creation of the topics `names` as in flight, and registers `waiter` to wait for them. Skips
@@ -193,9 +197,17 @@ impl AutoTopicCreator {
     fn request_topics(
         self: &Arc<Self>,
         client: &CreationRequester<'_>,
-        topics: Vec<CreatableTopic>,
+        mut topics: Vec<CreatableTopic>,
         response_sender: Option<CreateTopicsSender>,
     ) {
+        let rejected = self.reject_reserved(&mut topics);
+        if topics.is_empty() {
+            if let Some(response_sender) = response_sender {
+                // The caller may have stopped waiting.
+                let _ = response_sender.send(CreateTopicsResponse { topics: rejected, ..Default::default() });
+            }
+            return;
+        }
         let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
         let request = CreateTopicsRequest { topics, ..Default::default() };
         let creator = self.clone();
@@ -207,6 +219,25 @@ impl AutoTopicCreator {
             creator.log_failures(&names, response);
             creator.finish(&names);
         });
+    }
+
+    /// Removes the topics that a mirror is about to copy again, and ends their creation.
+    fn reject_reserved(&self, topics: &mut Vec<CreatableTopic>) -> Vec<CreatableTopicResult> {
+        let image = self.view.image();
+        let mut rejected = Vec::new();
+        topics.retain(|topic| {
+            let Some(reason) = auto_creation_refusal(&image, &topic.name) else { return true };
+            self.log_creation_failure(&topic.name, &reason);
+            self.finish(std::slice::from_ref(&topic.name));
+            rejected.push(CreatableTopicResult {
+                name: topic.name.clone(),
+                error_code: ErrorCode::PolicyViolation,
+                error_message: Some(reason),
+                ..Default::default()
+            });
+            false
+        });
+        rejected
     }
 
     /// Requests the creation of a topic that the node itself needs, with `configs` overriding the defaults.

@@ -184,7 +184,7 @@ impl Node {
                 seed,
             );
             let auto_topic_creator =
-                AutoTopicCreator::new(shell.clone(), controller.clone(), forwarder.clone());
+                AutoTopicCreator::new(shell.clone(), view.clone(), controller.clone(), forwarder.clone());
             let security = NodeSecurity::new(view.clone(), counters.clone());
             let schemas =
                 SchemaRegistryService::new(&shell, &view, &controller, &membership, &security, seed);

@@ -178,10 +178,10 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
 async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]) -> Result<(), CliError> {
     // Copying can take hours, so check before the wait, too.
     let status = controller::compared(client, "status", scope).await?;
-    check_named_topics(&status)?;
+    check_selected_topics(&status)?;
     check_schemas(client, &scope.mirror).await?;
     let status = wait::until_caught_up_with(client, scope, &status).await?;
-    check_named_topics(&status)?;
+    check_selected_topics(&status)?;
     check_schemas(client, &scope.mirror).await?;
     let found = status.findings();
     if status.topics.is_empty() {
@@ -208,16 +208,16 @@ async fn check_schemas(client: &Client, mirror: &str) -> Result<(), CliError> {
     )))
 }
 
-/// Fails if the mirror cannot copy a topic that `--topics` names.
-fn check_named_topics(status: &MirrorStatus) -> Result<(), CliError> {
+/// Fails if the mirror cannot copy a topic that `--topics` names, or if a selected, writable topic lacks records.
+fn check_selected_topics(status: &MirrorStatus) -> Result<(), CliError> {
     let selection =
         MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
-    let reasons = Vec::from_iter(selection.uncopied_named_topics(status).iter().map(ToString::to_string));
+    let reasons = Vec::from_iter(selection.uncopied_topics(status).iter().map(ToString::to_string));
     if reasons.is_empty() {
         return Ok(());
     }
     Err(CliError::new(format!(
-        "the mirror exists, but does not copy every topic that --topics names\n  {}",
+        "the mirror exists, but does not copy every topic that --topics selects\n  {}",
         reasons.join("\n  ")
     )))
 }

@@ -153,6 +153,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
             it.verdict == FindingVerdict::Differs && it.restricted_to(|name| name == topic).is_some()
         })
     };
+    let is_failed_retry = is_repeated && findings.iter().any(|it| it.verdict == FindingVerdict::Differs);
     let promoted = Promoted { mirror: scope.mirror.clone(), promoted, found: FindingsReport::of(&findings) };
     output.print(&promoted, |Promoted { mirror, promoted, found }| {
         let (with_differences, whole): (Vec<_>, Vec<_>) = promoted.iter().partition(|topic| differs(topic));
@@ -185,6 +186,8 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         }
         text += &if promoted.is_empty() {
             format!("mirror {mirror} has no topic to promote\n")
+        } else if is_failed_retry {
+            String::new()
         } else if findings.iter().any(MirrorFinding::is_write_denied) {
             "producers can write here now, except those that the ACLs below deny\n".to_owned()
         } else {
@@ -198,7 +201,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
             decisions::list(&undecided)
         )));
     }
-    if is_repeated && findings.iter().any(|finding| finding.verdict == FindingVerdict::Differs) {
+    if is_failed_retry {
         return Err(CliError::new("nothing new is promoted, and the clusters differ"));
     }
     Ok(())

@@ -5,7 +5,9 @@ use crate::cluster::harness::program_without_stdin;
 use crate::launcher::{Background, run_to_exit};
 use crate::retry::Retry;
 use bytes::Bytes;
-use highwater_client::messages::{FetchPartition, FetchRequest, FetchTopic};
+use highwater_client::messages::{
+    FetchPartition, FetchRequest, FetchTopic, MetadataRequest, MetadataRequestTopic,
+};
 use highwater_client::{
     Cluster, ErrorCode, LeaderEpoch, NewRecord, PartitionIndex, TcpDial, Timestamp, TransactionOptions,
     TransactionalProducer,
@@ -154,6 +156,15 @@ impl Operator {
 
     fn client(&self) -> Cluster<TcpDial> {
         Cluster::new(TcpDial::default(), &self.address, Default::default()).unwrap()
+    }
+
+    /// Requests the metadata of `topics` as a producer does, which creates the missing ones.
+    pub(super) fn request_auto_creation(&self, topics: &[&str]) {
+        let topic =
+            |name: &&str| MetadataRequestTopic { name: Some((*name).to_owned()), ..Default::default() };
+        let topics = Some(topics.iter().map(topic).collect());
+        let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
+        block_on(async { self.client().send(&request).await.unwrap() });
     }
 
     /// Writes one record to partition 0 in a transaction.

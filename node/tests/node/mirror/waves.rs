@@ -1,6 +1,6 @@
 //! A migration in waves: some applications already use the target, while the source changes or is decommissioned.
 
-use super::harness::{Operator, eventually, start_broker, start_with_acls, with_test_settings};
+use super::harness::{Operator, eventually, start_broker, start_with_acls, with_pair, with_test_settings};
 use crate::broker::harness::Serve;
 use serde_json::Value;
 
@@ -255,4 +255,51 @@ fn check_does_not_count_the_topics_of_another_mirror() {
         0,
         "to copy: 1 topic, the offsets of 0 groups",
     );
+}
+
+#[test]
+fn a_selected_topic_that_failed_over_and_lacks_records_is_a_difference() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        new.run_ok("mirror failover old");
+        new.run_ok("mirror create old --topics orders");
+        old.run_ok("topic create payments");
+        let create = format!("create later --from {} --wait", old.address);
+        new.run_ok(&format!("mirror {create}"));
+        old.produce("orders", 10..15);
+        new.assert_output("mirror verify later", 1, "from offset 10 on");
+        new.run_ok("mirror delete old");
+        let check = format!("check --from {}", old.address);
+        for command in [check.as_str(), create.as_str(), "verify later", "promote later"] {
+            new.assert_output(&format!("mirror {command}"), 1, "from offset 10 on");
+        }
+        new.run_ok("mirror create later --exclude-topics orders --wait");
+        new.run_ok("mirror verify later");
+
+        new.run_ok("topic alter orders --partitions 2");
+        let output = new.assert_output("topic delete orders --dry-run", 0, "0 was failed over at offset 10");
+        assert!(output.contains("partition 1 was added later"), "{output}");
+    });
+}
+
+#[test]
+fn a_retry_with_the_same_mirror_explains_the_rollback_and_reserves_the_name() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        old.produce("orders", 10..15);
+        for command in ["mirror create old --wait", "mirror promote old"] {
+            let output = new.assert_output(command, 1, "`highwater topic delete orders`");
+            assert!(!output.contains("caught up") && !output.contains("can write here now"), "{output}");
+        }
+        new.run_ok("mirror pause old");
+        new.run_ok("topic delete orders");
+        new.request_auto_creation(&["orders", "unrelated"]);
+        assert!(!new.until("topic list", "unrelated").contains("orders"));
+        new.run_ok("mirror create old --exclude-topics orders");
+        new.request_auto_creation(&["orders"]);
+        new.until("topic list", "orders");
+    });
 }

@@ -18,7 +18,9 @@ use highwater_core::config::ConfigMap;
 use highwater_core::metadata::MirrorOptions;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::SourceCatalog;
-use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings, merge_findings};
+use highwater_mirror::finding::{
+    FindingVerdict, MirrorFinding, PREVIEW_NAME, format_findings, merge_findings,
+};
 use highwater_mirror::offsets::SourceGroup;
 use highwater_mirror_link::source::{DefaultAccess, SourceClient};
 use highwater_operations::CliError;
@@ -135,6 +137,8 @@ async fn check(args: &CheckArgs) -> Result<CheckReport, CliError> {
                 options.is_tiered && catalog.topic(name).is_some_and(|topic| !topic.is_compacted())
             };
             findings.extend(target.preview(&mirror, &options, &catalog).await);
+            let points = target.promotion_points(&catalog).await;
+            findings.extend(source.late_write_findings(PREVIEW_NAME, &points).await.map_err(unreadable)?);
             let taken = of_other_mirrors(&target.reader, &findings).await;
             measured.topics.retain(|topic| !taken.contains(&topic.name));
             if measured.topics.is_empty()
@@ -187,13 +191,13 @@ async fn check_registry(url: &str, settings: &ConfigMap) -> Result<Option<Mirror
     Ok(Some(MirrorFinding::new(FindingVerdict::Unknown, sentence)))
 }
 
-/// Returns the excluded topics that exist in the target. For other topics, an `Excluded` finding may concern only a
-/// setting.
+/// Returns the topics that exist in the target and have a finding that does not block a promotion. For other topics,
+/// such a finding may concern only a setting.
 async fn of_other_mirrors(local: &SourceClient, findings: &[MirrorFinding]) -> SortedSet<String> {
-    let excluded = findings.iter().filter(|finding| finding.verdict == FindingVerdict::Excluded);
-    let excluded = SortedSet::from_iter(excluded.flat_map(|finding| finding.topics.iter().cloned()));
+    let notes = findings.iter().filter(|finding| !finding.verdict.blocks_promotion());
+    let noted = SortedSet::from_iter(notes.flat_map(|finding| finding.topics.iter().cloned()));
     let local_topics = local.metadata(None, false).await.map(|metadata| metadata.topics).unwrap_or_default();
-    local_topics.into_iter().filter_map(|topic| topic.name).filter(|name| excluded.contains(name)).collect()
+    local_topics.into_iter().filter_map(|topic| topic.name).filter(|name| noted.contains(name)).collect()
 }
 
 /// Returns the cluster's SCRAM users, or `None` if the request fails.

@@ -10,6 +10,7 @@ use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
+use highwater_mirror::promotion_points::PromotionPoints;
 use highwater_mirror::settings::TargetTopic;
 use highwater_mirror_link::source::{DefaultAccess, SourceClient};
 use highwater_operations::CliError;
@@ -88,6 +89,12 @@ impl Target {
             }
         }
         findings
+    }
+
+    /// Returns where the selected topics that were migrated from the source became writable.
+    pub(super) async fn promotion_points(&self, catalog: &SourceCatalog) -> PromotionPoints {
+        let existing = self.topics.iter().filter(|name| catalog.topic(name).is_some()).cloned().collect();
+        controller::promotion_points(&self.client, existing).await.of_source(&catalog.cluster_id)
     }
 
     /// Reports name conflicts without a preview, for users who may not create mirrors and for controllers of earlier
