@@ -18,7 +18,7 @@ pub struct BranchAhead {
     pub topics: Vec<String>,
 }
 
-/// Compares `plan`, which restores the backup `restored`, with each branch that another generation wrote last.
+/// Compares `plan`, which restores the backup `restored`, with the newest backup of each branch, including its own.
 pub(super) async fn find_branches_ahead(
     store: &dyn Store,
     history: &History,
@@ -28,10 +28,8 @@ pub(super) async fn find_branches_ahead(
     let ends: SortedMap<_, _> = plan.partitions.iter().map(|end| (end.partition, end.saved)).collect();
     let mut found = Vec::new();
     for branch in &history.branches {
-        if branch.backups.last().is_some_and(|last| last.generation == restored.generation) {
-            continue;
-        }
-        let Some(newest) = newest_backup(store, &branch.backups).await? else { continue };
+        let later = branch.backups.iter().position(|name| *name == restored).map_or(0, |index| index + 1);
+        let Some(newest) = newest_backup(store, &branch.backups[later..]).await? else { continue };
         let image = &newest.backup.image;
         let is_ahead = |partition: TopicPartition| {
             let Some(&own) = ends.get(&partition) else { return true };
