@@ -31,6 +31,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long the copy of a live topic waits for its open transactions.
 const TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(10);
 
+const AWAITING_CONTROLLER: &str = "the active controller has not answered yet. If there is none, start the missing \
+    voters: a new cluster needs all nodes of --initial-controllers for its first election, and later a majority";
+
 /// The interval between polls of a condition.
 pub(in crate::cli) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -168,7 +171,7 @@ pub(in crate::cli) async fn send_request(
             }
         }
     };
-    let response = with_progress(|| "the active controller has not answered yet".to_owned(), attempts).await;
+    let response = with_progress(|| AWAITING_CONTROLLER.to_owned(), attempts).await;
     let response = response.map_err(|error| CliError::call(failure, &error))?;
     if response.error_code.is_error() {
         // The controller's messages have their own advice.

@@ -47,7 +47,11 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         store: &RestoreStore,
         marker: &OwnershipMarker,
     ) -> Result<IdentifiedCluster, T::Error> {
-        self.host.perform(RestoreActivity::AwaitingMarker, self.poll_marker(target, store, marker)).await
+        // Until the controller responds, the command waits for the controller, and not for the marker.
+        let summary = target.summary().await?;
+        self.host
+            .perform(RestoreActivity::AwaitingMarker, self.poll_marker(target, store, marker, summary))
+            .await
     }
 
     async fn poll_marker<T: RestoreTarget>(
@@ -55,10 +59,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         target: &T,
         store: &RestoreStore,
         marker: &OwnershipMarker,
+        mut summary: RestoreTargetSummary,
     ) -> Result<IdentifiedCluster, T::Error> {
         let deadline = self.host.now().mono + MARKER_WAIT_MAX;
         loop {
-            let summary = target.summary().await?;
             let Some(cluster_url) = summary.store_url.clone() else {
                 return Err(RestoreError::NoStore { url: store.url.clone() }.into());
             };
@@ -81,6 +85,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 return Err(error.into());
             }
             self.host.sleep(POLL_INTERVAL).await;
+            summary = target.summary().await?;
         }
     }
 }
