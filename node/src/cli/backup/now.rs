@@ -176,7 +176,9 @@ async fn back_up(
     }
 }
 
-/// Runs one backup of `topic` without checking the store. Returns whether it has saved all committed records in time.
+/// Runs one backup of `topic` without checking the store. Returns whether it has saved all committed records in time,
+/// except those behind an open transaction. That transaction may be newer than the records that the caller needs, so
+/// the caller compares offsets.
 pub(in crate::cli) async fn try_back_up(client: &Client, topic: &str) -> bool {
     let Ok(id) = random() else { return false };
     let request = BackupRequest {
@@ -186,7 +188,8 @@ pub(in crate::cli) async fn try_back_up(client: &Client, topic: &str) -> bool {
     };
     let reason = RefCell::new(format!("the cluster uploads the latest records of {topic}"));
     let backup = with_progress(|| reason.borrow().clone(), run_backup(client, request, &reason));
-    matches!(tokio::time::timeout(SINGLE_BACKUP_TIMEOUT, backup).await, Ok(Ok(gaps)) if gaps.shortfalls.is_empty())
+    let Ok(Ok(gaps)) = tokio::time::timeout(SINGLE_BACKUP_TIMEOUT, backup).await else { return false };
+    partitions_with(&gaps, UploadShortfall::OpenTransaction).len() == gaps.shortfalls.len()
 }
 
 /// Describes what has blocked the uploads, if waiting can resolve it.

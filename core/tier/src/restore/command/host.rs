@@ -77,6 +77,7 @@ pub trait RestoreTarget {
     fn backup_status(&self) -> impl Future<Output = Option<BackupOverview>>;
 
     /// Has the cluster upload the committed records of `topic` and write a backup. Returns whether it has saved all.
+    /// The result may disregard records behind an open transaction if [`Self::log_ranges`] reveals them.
     fn back_up(&self, topic: &str) -> impl Future<Output = bool>;
 
     /// Queries the ACLs that apply to the topic name. Returns `None` for a cluster that does not provide its ACLs.
