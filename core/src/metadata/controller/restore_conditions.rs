@@ -3,10 +3,11 @@
 //! data.
 
 use super::{ApiError, Controller, PlanContext};
-use crate::config::agreed::AGREED_SETTINGS;
+use crate::config::agreed::{AGREED_SETTINGS, AgreedSetting};
 use crate::config::{ConfigLayers, ConfigMap, TopicConfig, validate_topic};
+use crate::ids::TopicId;
 use crate::metadata::restoration::{RestoreConditions, RestorePayload, RestoredTopic};
-use crate::metadata::topic_name;
+use crate::metadata::{ConfigResource, MetadataImage, topic_name};
 use crate::tier::ManifestPointer;
 use highwater_protocol::ErrorCode;
 
@@ -89,6 +90,35 @@ impl Controller {
         comparison.notes.extend(blocking);
         Ok(comparison)
     }
+}
+
+impl MetadataImage {
+    /// Returns the effective values of the settings that decide which records `topic` retains, in normalized form.
+    pub fn retention_settings(&self, topic: TopicId) -> ConfigMap {
+        let defaults = self.known_defaults();
+        let overrides = self.config(&ConfigResource::Topic(topic));
+        ConfigMap::from_iter(retention_rules().map(|(name, rule)| {
+            let value = overrides
+                .get(name)
+                .map_or_else(|| rule.static_value(&defaults), |value| rule.safer_value(value, value));
+            (name.to_owned(), value)
+        }))
+    }
+
+    /// Returns the overrides that `topic` needs to also retain every record that its settings in `other` retain.
+    pub fn safer_retention(&self, other: &Self, topic: TopicId) -> ConfigMap {
+        let [own, other] = [self, other].map(|image| image.retention_settings(topic));
+        let safer = retention_rules()
+            .map(|(name, rule)| (name.to_owned(), rule.safer_value(&own[name], &other[name])));
+        safer.filter(|(name, value)| own[name] != *value).collect()
+    }
+}
+
+/// Pairs the topic-level name of each of the [`RETENTION_SETTINGS`] with the rule that selects its safer value.
+fn retention_rules() -> impl Iterator<Item = (&'static str, &'static AgreedSetting)> {
+    RETENTION_SETTINGS.into_iter().filter_map(|(broker_name, topic_name)| {
+        Some((topic_name, AGREED_SETTINGS.iter().find(|setting| setting.name == broker_name)?))
+    })
 }
 
 /// The effect of a restored topic's retention settings on its restored records.

@@ -1,5 +1,6 @@
 //! Groups backups into branches, and determines which branches fit a request. These functions perform no I/O.
 
+use super::TopicReplication;
 use crate::backup::BackupName;
 use highwater_core::ids::LeaderEpoch;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -59,6 +60,8 @@ pub struct History {
     origins: SortedMap<u32, Origin>,
     /// For each generation that a restore has started, the first leader epoch of its schemas topic.
     pub(crate) schemas_epochs: SortedMap<u32, LeaderEpoch>,
+    /// For each generation that a restore has started, the replication that this restore requested.
+    pub(crate) replication: SortedMap<u32, Vec<TopicReplication>>,
 }
 
 impl History {
@@ -89,7 +92,7 @@ impl History {
             branch_indexes.insert(generation, index);
         }
         branches.retain(|branch| !branch.backups.is_empty());
-        Self { branches, origins, schemas_epochs: SortedMap::new() }
+        Self { branches, origins, ..Self::default() }
     }
 
     /// Returns the branches among which a request for the time `at` and the branch `id` must choose.

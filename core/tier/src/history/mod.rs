@@ -13,7 +13,7 @@ mod receipt;
 mod search;
 
 pub use branches::{Branch, History, Origin};
-pub use receipt::{CopiedPartition, ReceiptDetails, RequestedTime, RestoreReceipt};
+pub use receipt::{CopiedPartition, ReceiptDetails, RequestedTime, RestoreReceipt, TopicReplication};
 pub use search::{BackupSummary, SelectedBackup, newest_backup};
 pub(crate) use search::{NameUsage, find_name_usage, find_topics, load_backup};
 
@@ -45,6 +45,9 @@ pub async fn load(store: &dyn Store) -> Result<History, StoreError> {
             .iter()
             .filter_map(|(generation, receipt)| Some((*generation, receipt.details.schemas_epoch?))),
     );
+    history
+        .replication
+        .extend(receipts.into_iter().map(|(generation, receipt)| (generation, receipt.details.replication)));
     Ok(history)
 }
 

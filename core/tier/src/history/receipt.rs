@@ -61,6 +61,8 @@ pub struct ReceiptDetails {
     pub schemas_epoch: Option<LeaderEpoch>,
     /// The partitions of a restored topic, in index order. Empty until their objects are copied.
     pub partitions: Vec<CopiedPartition>,
+    /// The replication that a cluster restore has requested for each topic.
+    pub replication: Vec<TopicReplication>,
 }
 
 impl ReceiptDetails {
@@ -83,6 +85,15 @@ pub struct CopiedPartition {
     pub pointer: Option<ManifestPointer>,
     /// The offset up to which the original was copied. Markers that the restore has added may follow.
     pub original_end: Offset,
+}
+
+/// The replication factor of a topic, and the setting that depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicReplication {
+    pub topic_id: TopicId,
+    pub factor: i16,
+    /// The topic's own `min.insync.replicas`, if it has one.
+    pub insync_min: Option<i32>,
 }
 
 /// The time to which an operator has restored.

@@ -33,6 +33,7 @@ mod other_branches;
 mod partition;
 mod point_in_time;
 mod reader;
+mod replication;
 mod schemas;
 #[cfg(test)]
 mod tests;
@@ -45,9 +46,11 @@ pub use highwater_core::coordinator::group::LoweredOffset;
 pub use later_uploads::LaterUpload;
 pub use other_branches::BranchAhead;
 pub use point_in_time::cut::ChunkExcerpt;
+pub use point_in_time::settings::SettingChange;
 pub use point_in_time::{CutReason, PartitionCut, PointInTime, RestoreState};
 pub use reader::DamagedObject;
 pub(crate) use reader::READ_ATTEMPTS;
+pub use replication::LoweredReplication;
 pub use torn::TornTransaction;
 
 use crate::backup::BackupName;
@@ -247,6 +250,10 @@ pub struct RestorePlan {
     pub branches_ahead: Vec<BranchAhead>,
     /// The ACLs that may or may not have applied to the restored records.
     pub acl_changes: AclChanges,
+    /// The settings that may have changed before the requested time.
+    pub setting_changes: Vec<SettingChange>,
+    /// The topics whose replication in the backup is lower than an earlier restore requested.
+    pub lowered_replication: Vec<LoweredReplication>,
     /// The subjects of a restored topic's original that the backup has only as deleted ones.
     pub deleted_subjects: Vec<String>,
     /// The subjects of the schemas that a restored topic has in the registry.
@@ -319,7 +326,7 @@ pub async fn plan(
         RestoreScope::Topic(id, _) => image.topic_by_id(id).map(|topic| &**topic).into_iter().collect(),
     };
     let jobs: Vec<PartitionRestoreJob<'_>> =
-        topics.iter().flat_map(|topic| partition_jobs(image, topic, options, leaps)).collect();
+        topics.iter().flat_map(|topic| partition_jobs(state, topic, options, leaps)).collect();
     progress.partitions.store(jobs.len() as u64, Relaxed);
     progress.partitions_done.store(0, Relaxed);
     let mut examinations = Vec::new();
@@ -331,6 +338,7 @@ pub async fn plan(
     let mut plan = RestorePlan {
         repairs: state.objects.clone(),
         acl_changes: state.acl_changes.clone(),
+        setting_changes: state.setting_changes.clone(),
         ..RestorePlan::default()
     };
     let mut torn_detector = torn::TornTransactionDetector::default();
@@ -448,12 +456,17 @@ fn topic_pointers<'a>(
 }
 
 fn partition_jobs<'a>(
-    image: &'a MetadataImage,
+    state: &'a RestoreState,
     topic: &'a Topic,
     options: RestoreOptions,
     leaps: u32,
 ) -> Vec<PartitionRestoreJob<'a>> {
-    let kind = restored_pointer_kind(image, topic, options);
+    let image = &state.image;
+    let kind = if state.possibly_compacted.contains(&topic.id) {
+        PointerKind::Restoring
+    } else {
+        restored_pointer_kind(image, topic, options)
+    };
     let epoch_leap = LEADER_EPOCH_LEAP.saturating_mul(i32::try_from(leaps).unwrap_or(i32::MAX));
     let mut jobs = Vec::new();
     for (index, state) in topic.partitions.iter() {

@@ -10,6 +10,7 @@ mod leaders;
 mod omissions;
 mod position;
 mod report;
+mod settings;
 pub(super) mod source;
 pub(super) mod target;
 

@@ -162,9 +162,7 @@ pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<St
         notes.extend(notes_on_namesakes(plan, &selection.selected.backup.image));
     }
     notes.extend(warning_on_successor(selection, plan));
-    let settings = if is_cluster { "Settings and ACLs" } else { "The topic's settings" };
-    let mut moments =
-        format!("{settings} are from {}.", datetime::format(selection.selected.backup.name.time));
+    let mut moments = describe_settings_origin(selection);
     for (topic, label) in [(OFFSETS_TOPIC, "Group offsets"), (SCHEMAS_TOPIC, "Schemas")] {
         let times = cuts().filter(|(end, _)| end.topic == topic).filter_map(|(end, cut)| match cut.reason {
             CutReason::LaterRecord => Some(point.at),
@@ -177,6 +175,18 @@ pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<St
     }
     notes.push(moments);
     notes
+}
+
+fn describe_settings_origin(selection: &Selection) -> String {
+    let backup = &selection.selected.backup;
+    let time = datetime::format(backup.name.time);
+    match selection.topic_id {
+        None => format!("Settings and ACLs are from {time}."),
+        Some(id) if backup.image.topic_by_id(id).is_some() => {
+            format!("The topic's settings are from {time}.")
+        }
+        Some(_) => "The topic's settings are from its first backup, which follows that time.".to_owned(),
+    }
 }
 
 fn warnings_on_cuts(plan: &RestorePlan) -> Vec<String> {

@@ -3,6 +3,7 @@
 use super::now;
 use super::omissions::{LaterUploads, notes_on_omissions};
 use super::position::{Position, notes_on_time};
+use super::settings::notes_on_settings;
 use highwater_command_support::Output;
 use highwater_command_support::output::{align_right, bytes, count, table, text};
 use highwater_command_support::waiting::format_name_list;
@@ -16,7 +17,7 @@ use highwater_operations::CliError;
 use highwater_operations::groups::lag::duration;
 use highwater_tier::control::LostOffsetRange;
 use highwater_tier::restore::command::{RestoreStore, Selection};
-use highwater_tier::restore::{PartitionEnd, RestorePlan};
+use highwater_tier::restore::{CutReason, PartitionEnd, RestorePlan};
 use serde::Serialize;
 use std::fmt::Write;
 use std::sync::atomic::Ordering::Relaxed;
@@ -222,6 +223,7 @@ impl Report {
             position: Position::new(selection, plan),
             notes: [
                 notes_on_time(selection, plan),
+                notes_on_settings(plan),
                 notes_of(plan, outcome),
                 notes,
                 notes_on_omissions(selection, plan),
@@ -385,6 +387,20 @@ fn notes_on_empty_topics(plan: &RestorePlan) -> Vec<String> {
     let uploaded = SortedSet::from_iter(uploaded.map(|end| end.topic.clone()));
     let (trimmed, empty): (Vec<String>, Vec<String>) =
         empty.map(|topic| topic.name.clone()).partition(|name| uploaded.contains(name));
+    let continued = plan
+        .partitions
+        .iter()
+        .filter(|end| end.cut.as_ref().is_some_and(|cut| cut.reason == CutReason::LaterRecord));
+    let continued = SortedSet::from_iter(continued.map(|end| end.topic.clone()));
+    let (later, empty): (Vec<String>, Vec<String>) =
+        empty.into_iter().partition(|name| continued.contains(name));
+    if !later.is_empty() {
+        notes.push(format!(
+            "The first records of these topics are stamped after that time, so they come back EMPTY: {}. To restore the \
+             records, choose a later time with --at.",
+            format_name_list(&later)
+        ));
+    }
     if !trimmed.is_empty() {
         notes.push(format!(
             "The records of these topics were trimmed, have expired or were removed from the store, so they come back \

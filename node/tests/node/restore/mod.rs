@@ -3,6 +3,7 @@
 mod backups;
 mod omissions;
 mod second_attempts;
+mod settings;
 mod topics;
 mod warnings;
 

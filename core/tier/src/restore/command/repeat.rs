@@ -40,6 +40,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             has_skipped_schemas: self.params.skip_schemas,
             schemas_epoch: plan.schemas_epoch(),
             partitions: Vec::new(),
+            replication: plan.requested_replication(),
         };
         RestoreReceipt { backup: Some(selection.selected.backup.name), details, ..requested }
     }

@@ -127,6 +127,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.add_acls_of_other_backups(selection, &mut plan).await?;
         let mut registry = BackupSchemas::default();
         if matches!(scope, RestoreScope::Cluster) {
+            if let Some(earlier) = selection.history.replication.get(&backup.name.generation) {
+                plan.recover_replication(&backup.image, earlier);
+            }
             if !self.params.is_read_only {
                 let search = Box::pin(find_branches_ahead(store, &selection.history, backup.name, &plan));
                 plan.branches_ahead = self.read_source(search).await?;

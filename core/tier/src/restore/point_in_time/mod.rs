@@ -10,6 +10,7 @@
 
 pub(super) mod cut;
 mod log;
+pub(super) mod settings;
 
 use super::access::{revoked_credentials, users_with_revoked_credentials};
 use super::reader::PartitionObjectReader;
@@ -22,13 +23,14 @@ use crate::history::{RestoreReceipt, partitions_of};
 use crate::parallel;
 use crate::store::{Store, StoreError};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
-use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicPartition};
+use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::{ConfigResource, MetadataImage, Record, Topic};
 use highwater_core::security::{Acl, PatternType, Resource, SecurityRecord};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 use log::{ExtendedLog, LogExtension};
+use settings::SettingChange;
 
 /// A time after a backup, and the sources of the records in between.
 #[derive(Clone, Debug)]
@@ -81,6 +83,10 @@ pub struct RestoreState {
     pub(super) cuts: SortedMap<TopicPartition, PartitionCut>,
     pub(super) damage: Vec<DamagedObject>,
     pub(super) acl_changes: AclChanges,
+    pub(super) setting_changes: Vec<SettingChange>,
+    /// The topics that only one of the two backups compacts. They are downloaded, because a tiered topic cannot be
+    /// compacted later.
+    pub(super) possibly_compacted: SortedSet<TopicId>,
 }
 
 impl RestoreState {
@@ -101,6 +107,7 @@ impl RestoreState {
         let backup = self.image.clone();
         let next = point.next.as_ref().unwrap_or(&backup);
         self.add_later_denials(next, scope);
+        self.reconcile_settings(&backup, next, scope);
         if matches!(scope, RestoreScope::Cluster) {
             self.revoke_credentials(next);
         }

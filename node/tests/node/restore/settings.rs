@@ -1,0 +1,61 @@
+//! The settings and replicas of restored topics, where the restored backup alone would give the wrong ones.
+
+use super::omissions::{PRODUCE, SAVE_TEN_ORDERS, assert_line, at_now};
+use super::{Fixture, address};
+
+#[test]
+fn replication_survives_a_restore_onto_one_node() {
+    let fixture = Fixture::new();
+    let old = fixture.cluster();
+    fixture.run_all(
+        &old.bootstrap(),
+        &["topic create orders -r 3 -c min.insync.replicas=2", PRODUCE, "backup now"],
+    );
+    drop(old);
+    let small = fixture.broker("small").start();
+    fixture.run_all(&address(&small), &["restore URL --force", "backup now"]);
+    small.kill();
+
+    let new = fixture.cluster();
+    assert_line(&fixture.run_ok(&new.bootstrap(), "restore URL"), &["return to 3 replicas", "orders"]);
+    assert_line(&fixture.run_ok(&new.bootstrap(), "topic describe orders"), &["min.insync.replicas=2"]);
+}
+
+#[test]
+fn settings_that_changed_around_the_time_are_named_and_delete_nothing() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.run_ok(&bootstrap, "config set --topic orders cleanup.policy=compact retention.bytes=1000000");
+    fixture.run_ok(&bootstrap, "config set log.retention.ms=-1");
+    let at = at_now();
+
+    let copy = fixture.run_ok(&bootstrap, &format!("restore URL --topic orders --as copy {at}"));
+    let cluster = fixture.run_ok("", &format!("restore URL --dry-run {at}"));
+    assert_line(&cluster, &["log.retention.ms changed", "for the cluster"]);
+    for report in [copy, cluster] {
+        assert_line(&report, &["retention.ms changed from 604800000 to -1", "uses -1"]);
+        assert_line(&report, &["retention.bytes changed from -1 to 1000000", "uses the default"]);
+        assert_line(&report, &["cleanup.policy changed from delete to compact", "uses an empty value"]);
+    }
+    fixture.run_ok(&bootstrap, "config set --topic copy cleanup.policy=compact");
+}
+
+#[test]
+fn a_restore_to_a_time_explains_what_is_newer_than_its_backup() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(
+        &bootstrap,
+        &["topic create orders", "backup now", "topic create rides", "produce rides --file ten.txt"],
+    );
+    let dry_run = format!("restore URL --dry-run {}", at_now());
+    fixture.run_all(&bootstrap, &[PRODUCE, "backup now", "topic create trips", "backup now"]);
+
+    let report = fixture.run_ok("", &dry_run);
+    assert_line(&report, &["EMPTY: orders", "a later time"]);
+    assert_line(&report, &["newest backup of branch 0", "orders, trips"]);
+    assert_line(&fixture.run_ok("", &format!("{dry_run} --topic rides")), &["from its first backup"]);
+}
