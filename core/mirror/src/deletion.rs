@@ -52,6 +52,8 @@ impl SourceLogs {
     }
 }
 
+type TopicsByGroup = SortedMap<String, SortedSet<String>>;
+
 /// The effects of deleting a mirror together with its copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletionImpact {
@@ -65,6 +67,12 @@ pub struct DeletionImpact {
     moved_groups: SortedSet<String>,
     /// For each writable topic, the copied offsets that the source has confirmed.
     retained_at_source: SortedMap<String, SortedMap<PartitionIndex, Range<Offset>>>,
+    /// For each group, the deleted copies in which it has its own position.
+    #[serde(default)]
+    lost_positions: TopicsByGroup,
+    /// For each group, the topics that stay and in which it still follows the source.
+    #[serde(default)]
+    followed_topics: TopicsByGroup,
 }
 
 impl DeletionImpact {
@@ -89,6 +97,16 @@ impl DeletionImpact {
         let trimmed_at_source = copies.iter().map(|(topic, _)| topic.name.to_string()).collect();
         let mut impact = Self { only_copies, trimmed_at_source, retained_at_source, ..Self::default() };
         for group in groups.values().filter(|group| !group.topics.is_empty()) {
+            let lost = impact.lost_positions.entry(group.id.clone()).or_default();
+            let followed = impact.followed_topics.entry(group.id.clone()).or_default();
+            for (id, topic) in group.topics.iter() {
+                let name = image.topic_by_id(*id).map(|it| it.name.to_string());
+                match (deleted.contains(id), topic.is_active_locally) {
+                    (true, true) => lost.extend(name),
+                    (false, false) => followed.extend(name),
+                    _ => {}
+                }
+            }
             let kept = Vec::from_iter(group.topics.iter().filter(|(id, _)| !deleted.contains(*id)));
             if kept.is_empty() {
                 impact.unaffected_groups.insert(group.id.clone());
@@ -138,6 +156,16 @@ impl DeletionImpact {
         ranges
     }
 
+    /// Returns "GROUP in TOPIC" for each position that the moved `groups` have in a deleted copy.
+    pub fn lost_positions(&self, groups: &[String]) -> Vec<String> {
+        name_with_topics(groups, &self.lost_positions)
+    }
+
+    /// Returns "GROUP in TOPIC" for each topic that stays, and in which one of `groups` has not moved.
+    pub fn stranded_positions(&self, groups: &[String]) -> Vec<String> {
+        name_with_topics(groups, &self.followed_topics)
+    }
+
     /// Removes the groups that need the mirror only for the deleted copies from `details`.
     pub fn retain_affected_groups(&self, details: &mut MirrorDetails) {
         details.unsettled_groups.retain(|id| !self.unaffected_groups.contains(id));
@@ -145,6 +173,15 @@ impl DeletionImpact {
             .active_groups
             .retain(|id| !self.unaffected_groups.contains(id) && !self.moved_groups.contains(id));
     }
+}
+
+/// Names each group once for each of its topics, or alone if the controller has not reported its topics.
+fn name_with_topics(groups: &[String], topics: &TopicsByGroup) -> Vec<String> {
+    let names = groups.iter().flat_map(|id| match topics.get(id) {
+        Some(topics) => topics.iter().map(|topic| format!("{id} in {topic}")).collect(),
+        None => vec![id.clone()],
+    });
+    names.collect()
 }
 
 fn is_contained_in_source(

@@ -99,11 +99,14 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         }
         let mut found = FindingsReport::default();
         let mut compared = None;
+        let mut impact = DeletionImpact::default();
         if known.is_some_and(|status| !status.topics.is_empty()) && !is_refused {
             // This also copies the last offsets of groups.
             let mut status = controller::compared(&client, "delete", &scope).await?;
-            let impact = assess(&client, &status).await?;
-            impact.retain_affected_groups(&mut status.details);
+            impact = assess(&client, &status).await?;
+            if !deleted_topics.is_empty() {
+                impact.retain_affected_groups(&mut status.details);
+            }
             if !args.force {
                 check_losses(args, &status, &impact)?;
             }
@@ -111,8 +114,9 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
                 found = remaining_findings(&status, &deleted_topics);
             }
             found.notes.extend(only_copies_note(args, &impact));
-            if !deleted_topics.is_empty() && !status.moved_groups.is_empty() {
-                found.notes.push(format!("{LOST_OFFSETS_PREFIX}{}.", format_name_list(&status.moved_groups)));
+            let lost = impact.lost_positions(&status.moved_groups);
+            if !deleted_topics.is_empty() && !lost.is_empty() {
+                found.notes.push(format!("{LOST_OFFSETS_PREFIX}{}.", format_name_list(&lost)));
             }
             compared = Some(status);
         }
@@ -133,7 +137,8 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             found.notes.extend(blocked_client_notes(status, is_rolled_back, &found.notes));
         }
         if !kept_topics.is_empty() {
-            let stranded = compared.and_then(|status| stranded_groups_note(&status, &all, &found.notes));
+            let stranded =
+                compared.and_then(|status| stranded_groups_note(&status, &impact, &all, &found.notes));
             found.notes.extend(stranded);
         }
         drop_superseded_loss(&mut found.notes);
@@ -184,7 +189,12 @@ fn blocked_client_notes(
 
 /// Names the unmoved groups whose offsets no other mirror copies. Another mirror takes over only if the controller's
 /// `notes` confirm that the history is saved.
-fn stranded_groups_note(deleted: &MirrorStatus, all: &[MirrorStatus], notes: &[String]) -> Option<String> {
+fn stranded_groups_note(
+    deleted: &MirrorStatus,
+    impact: &DeletionImpact,
+    all: &[MirrorStatus],
+    notes: &[String],
+) -> Option<String> {
     let mut groups = deleted.copied_groups.clone();
     if notes.iter().any(|note| note.starts_with(HISTORY_SAVED_PREFIX)) {
         let successors = all.iter().filter(|it| {
@@ -198,8 +208,9 @@ fn stranded_groups_note(deleted: &MirrorStatus, all: &[MirrorStatus], notes: &[S
             groups.retain(|group| !selection.is_group_selected(group));
         }
     }
-    let names = format_name_list(&groups);
-    (!groups.is_empty())
+    let positions = impact.stranded_positions(&groups);
+    let names = format_name_list(&positions);
+    (!positions.is_empty())
         .then(|| format!("These groups have not moved, and their offsets no longer follow: {names}."))
 }
 
@@ -256,9 +267,10 @@ fn remaining_findings(status: &MirrorStatus, deleted: &[String]) -> FindingsRepo
     FindingsReport::of(&Vec::from_iter(findings.map(MirrorFinding::after_deletion)))
 }
 
-/// Asks the controller what the deletion of the copies in `status` affects.
+/// Asks the controller what the deletion of the mirror and its copies affects.
 async fn assess(client: &Client, status: &MirrorStatus) -> Result<DeletionImpact, CliError> {
-    if status.topics.iter().all(|topic| topic.phase.is_writable()) {
+    let is_copying_offsets = status.sync_failure.is_none() && !status.copied_groups.is_empty();
+    if !is_copying_offsets && status.topics.iter().all(|topic| topic.phase.is_writable()) {
         return Ok(DeletionImpact::default());
     }
     request_impact(client, status).await
