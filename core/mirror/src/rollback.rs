@@ -254,7 +254,11 @@ pub(crate) fn is_restored(image: &MetadataImage, group: &str, id: TopicId) -> bo
 }
 
 /// Returns the key of the group's source offsets in a topic of an earlier stage, if it has committed others since.
-fn outdated_source_entry(image: &MetadataImage, group: &SourceGroup, id: TopicId) -> Option<SavedOffsetsKey> {
+pub(crate) fn outdated_source_entry(
+    image: &MetadataImage,
+    group: &SourceGroup,
+    id: TopicId,
+) -> Option<SavedOffsetsKey> {
     image.mirrors().history().topic(id)?;
     let key = key_for(image, id, &group.id, CommitOrigin::Source)?;
     let left = offsets_left_at_source(image, &key)?;

@@ -380,7 +380,7 @@ impl MirrorService {
                 ));
             };
             attached.extend(saved_offsets::pending_replacements(&image, &run.name, group));
-            changes.push(target.offsets_to_attach(group)?);
+            changes.push(target.offsets_to_attach(group, &run.syncing.offset_tracker.lock())?);
         }
         changes.retain(|change| !change.offsets.is_empty());
         if let Some(lost) =

@@ -32,6 +32,8 @@ struct TrackedOffsets {
     /// members there.
     late_commits: u8,
     had_source_members: bool,
+    /// The result of [`Self::has_returned`] at the last comparison.
+    had_returned: bool,
     presence: SourcePresence,
 }
 
@@ -79,6 +81,8 @@ impl SourcePresence {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GroupActivity {
     pub(super) has_committed_at_source: bool,
+    /// See [`GroupOffsetTracker::has_returned`].
+    pub(super) has_returned: bool,
     /// Whether the group has committed at the source more than once without members there, as Flink does, since
     /// the topic became writable in the target. One commit is not enough, because it may be the last commit of
     /// a member that left.
@@ -111,6 +115,12 @@ impl GroupOffsetTracker {
     pub fn record_attach(&mut self, group: &str) {
         self.groups.remove(group);
         self.attached.insert(group.to_owned());
+    }
+
+    /// Whether the group is known to have committed at the source in this topic after its last commit in the target.
+    pub(super) fn has_returned(&self, pair: &GroupTopicOffsets<'_>) -> bool {
+        let tracked = self.groups.get(&pair.group.id).and_then(|topics| topics.get(&pair.topic_id));
+        tracked.is_some_and(|it| it.has_returned(pair))
     }
 
     /// Stores a group's current offsets, and returns for each of `pairs` how they changed since the last comparison.
@@ -166,6 +176,7 @@ impl TrackedOffsets {
             source: pair.committed.clone(),
             target: pair.target.is_active_locally.then(|| pair.target.offsets.clone()),
             late_commits: 0,
+            had_returned: false,
             had_source_members: pair.group.has_members,
             presence: SourcePresence::None,
         }
@@ -184,6 +195,7 @@ impl TrackedOffsets {
     fn observe(&mut self, pair: &GroupTopicOffsets<'_>, evidence: GroupEvidence) -> GroupActivity {
         let has_committed_at_source = pair.has_source_commit_since(&self.source);
         let target_change = self.target_change(&pair.target.offsets);
+        self.had_returned = self.has_returned(pair);
         // An offset that expires at the source, or is briefly hidden, must not count as a commit, so old
         // entries are kept.
         self.source.extend(pair.committed.clone());
@@ -197,10 +209,17 @@ impl TrackedOffsets {
         }
         GroupActivity {
             has_committed_at_source,
+            has_returned: self.had_returned,
             is_committing_without_members: self.late_commits > 1 && !pair.committed.is_empty(),
             target_change,
             presence: self.presence,
         }
+    }
+
+    fn has_returned(&self, pair: &GroupTopicOffsets<'_>) -> bool {
+        self.target_change(&pair.target.offsets) == TargetOffsetChange::Unchanged
+            && !pair.committed.is_empty()
+            && (self.had_returned || pair.has_source_commit_since(&self.source))
     }
 
     fn target_change(&self, current: &PartitionOffsets) -> TargetOffsetChange {

@@ -15,7 +15,8 @@ use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
 use crate::promotion::is_earlier_stage;
 use crate::rollback::{
-    conflict_from_history, had_source_offsets, is_idle_since_stage, is_restored, returned_groups,
+    conflict_from_history, had_source_offsets, is_idle_since_stage, is_restored, outdated_source_entry,
+    returned_groups,
 };
 use crate::saved_offsets::{list_offsets, pending_replacements, reset_advice};
 use crate::status::{CopyState, MirrorStop, PartitionReports};
@@ -201,39 +202,44 @@ impl<'a> TargetOffsets<'a> {
 
     /// Returns the offsets that `mirror attach` commits so that a group that has been active in the target has
     /// the source's offsets again. Skips promoted topics in which the group has its own position in the
-    /// target, because it may have moved there in an earlier stage. Rejects the request if that leaves nothing to do,
+    /// target, unless it has returned to the source in that topic. Rejects the request if that leaves nothing to do,
     /// unless the group already follows the source in a topic that is being copied.
     ///
     /// If there are offsets to commit, rejects the request when the group has members in the target, is a share
     /// group, or has a partition that is not being copied. Also rejects it if the group would lose its position in a
     /// topic only because its offsets have expired at the source.
-    pub fn offsets_to_attach(&self, group: &'a SourceGroup) -> Result<GroupOffsets, MirrorRejection> {
+    pub fn offsets_to_attach(
+        &self,
+        group: &'a SourceGroup,
+        tracker: &GroupOffsetTracker,
+    ) -> Result<GroupOffsets, MirrorRejection> {
         let id = &group.id;
         let conflicts = self.image.mirrors().offset_conflicts(self.mirror);
         let mut offsets = Vec::new();
-        let mut skipped = None;
+        let mut skipped = Vec::new();
         let pairs = self.topic_offsets(group);
         let is_following =
             pairs.iter().any(|it| !it.is_writable() && !it.target.is_active_locally && !it.source.is_empty());
         for pair in pairs.iter().filter(|pair| pair.target.is_active_locally) {
-            // A mere presence at the source says nothing about a topic in which the group has no offsets there.
+            // A mere presence at the source says nothing about a promoted topic, or one without offsets there.
+            let is_presence_relevant = !pair.is_writable() && !pair.source.is_empty();
             let has_conflict = conflicts
                 .get(&(id.clone(), pair.topic_name.to_owned()))
-                .is_some_and(|it| !pair.source.is_empty() || SourcePresence::from_conflict(*it).is_none());
-            if !has_conflict && self.has_moved_permanently(pair) {
-                skipped = Some(pair);
+                .is_some_and(|it| is_presence_relevant || SourcePresence::from_conflict(*it).is_none());
+            if !has_conflict && !tracker.has_returned(pair) && self.has_moved_permanently(pair) {
+                skipped.push(pair);
             } else if !has_conflict && self.has_expired_at_source(pair) {
                 return Err(expired_offsets_error(pair));
             } else {
                 offsets.extend(pair.replacement_offsets());
             }
         }
-        if let Some(pair) = skipped
+        if !skipped.is_empty()
             && !is_following
             && offsets.is_empty()
             && pending_replacements(self.image, self.mirror, group).is_empty()
         {
-            return Err(self.own_position_error(pair));
+            return Err(self.own_position_error(id, &skipped));
         }
         let reason = match (
             self.groups.get(id),
@@ -263,31 +269,47 @@ impl<'a> TargetOffsets<'a> {
             && had_source_offsets(self.image, &pair.group.id, pair.topic_id)
     }
 
-    /// Explains why `attach` keeps a group's position in a promoted topic.
-    fn own_position_error(&self, pair: &GroupTopicOffsets<'_>) -> MirrorRejection {
-        let (id, topic) = (&pair.group.id, pair.topic_name);
-        let passed = pair.target.offsets.iter().filter_map(|(&partition, (offset, _))| {
-            let end = self.common_end(TopicPartition { topic_id: pair.topic_id, partition })?;
-            (*offset > end).then_some((partition, (end, String::new())))
-        });
-        let limits = list_offsets(
-            "The group has read beyond the promotion point, so it skips records if you set its offset at the source above",
-            &passed.collect(),
-        );
+    /// Explains why `attach` keeps the positions of the group `id` in the promoted topics of `pairs`.
+    fn own_position_error(&self, id: &str, pairs: &[&GroupTopicOffsets<'_>]) -> MirrorRejection {
+        let mut lines = Vec::from_iter(pairs.iter().map(|pair| self.own_position_line(pair)));
+        lines.sort();
         MirrorRejection::invalid(format!(
-            "Nothing is attached, because the group {id} has its own position in the promoted topic {topic}. If it \
-             continues to read {topic} here, do nothing. Only if it returns to the source for {topic}, or that position is \
-             from a trial, discard it here with `highwater group delete-offsets {id} --topic {topic}`.{limits}"
+            "Nothing is attached, because the group {id} has its own position in each promoted topic below. Where it \
+             continues to read here, do nothing. Discard a position here only if the group returns to the source for \
+             that topic, or the position is from a trial.\n  {}",
+            lines.join("\n  ")
         ))
     }
 
-    /// Whether a group has its own position in a promoted topic, and shows no sign of a return to the source.
+    /// Names a promoted topic, the command that discards the group's position in it, and its promotion points.
+    fn own_position_line(&self, pair: &GroupTopicOffsets<'_>) -> String {
+        let points = pair.target.offsets.keys().filter_map(|&partition| {
+            let end = self.common_end(TopicPartition { topic_id: pair.topic_id, partition })?;
+            Some((partition, (end, String::new())))
+        });
+        let limits = list_offsets(
+            "The group skips records if you set its offset at the source beyond the promotion point, that is, above",
+            &points.collect(),
+        );
+        format!("{}: {}.{limits}", pair.topic_name, pair.discard_command())
+    }
+
+    /// Whether a group has its own position in a promoted topic, ahead of the source's or behind it, and neither its
+    /// members nor the history show a return to the source in that topic. Callers also check conflicts and the tracker.
     fn has_moved_permanently(&self, pair: &GroupTopicOffsets<'_>) -> bool {
-        let has_own_position = match pair.first_lagging_partition() {
-            Some(_) => is_idle_since_stage(self.image, pair.group, pair.topic_id),
-            None => pair.first_partition_ahead().is_some(),
-        };
-        pair.is_writable() && has_own_position && (pair.source.is_empty() || !pair.group.has_members)
+        let group = pair.group;
+        let has_own_position = pair
+            .target
+            .offsets
+            .iter()
+            .any(|(index, (offset, _))| pair.source.get(index).is_none_or(|it| it.0 != *offset));
+        // The members of a group with several topics may be reading those of another stage.
+        let is_read_at_source = group.has_members
+            && !pair.source.is_empty()
+            && group.offsets.iter().all(|it| it.topic == pair.topic_name);
+        let is_overtaken = pair.first_lagging_partition().is_some()
+            && outdated_source_entry(self.image, group, pair.topic_id).is_some();
+        pair.is_writable() && has_own_position && !is_read_at_source && !is_overtaken
     }
 
     /// Returns the source and target offsets for each mirror topic in which the group has offsets or activity
@@ -445,7 +467,11 @@ impl<'a> TargetOffsets<'a> {
         let risk = conflict.map(describe_conflict).or_else(|| {
             (group.has_members && !is_active).then_some("has worked here, and has members only at the source")
         });
-        let remedy = self.remedy_text(pair);
+        let remedy = if conflict.is_none() && !activity.has_returned && self.has_moved_permanently(pair) {
+            self.own_position_remedy(pair)
+        } else {
+            self.remedy_text(pair)
+        };
         let finding = if let Some((partition, risk)) = ahead.zip(risk) {
             pair.finding(
                 FindingVerdict::Differs,
@@ -506,13 +532,31 @@ impl<'a> TargetOffsets<'a> {
         Some(MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text))
     }
 
-    fn remedy_text(&self, pair: &GroupTopicOffsets<'_>) -> String {
+    fn exclusion_advice(&self, pair: &GroupTopicOffsets<'_>) -> String {
         let id = &pair.group.id;
         let mut keep =
             format!("`highwater mirror create {} --exclude-groups {id}` keeps these.", self.mirror);
-        if pair.mirror_topic.is_none() {
+        if pair.is_writable() {
             keep += " An exclusion applies to all its topics. To decide later, name this stage's topics in `promote`.";
         }
+        keep
+    }
+
+    /// Returns the remedy for a topic that `attach` skips.
+    fn own_position_remedy(&self, pair: &GroupTopicOffsets<'_>) -> String {
+        if pair.group.is_share {
+            return self.remedy_text(pair);
+        }
+        format!(
+            "If it has returned to the source for this topic, {} gives it the source's offsets. Otherwise {}",
+            pair.discard_command(),
+            self.exclusion_advice(pair)
+        )
+    }
+
+    fn remedy_text(&self, pair: &GroupTopicOffsets<'_>) -> String {
+        let id = &pair.group.id;
+        let keep = self.exclusion_advice(pair);
         if pair.group.is_share {
             return format!("{} {keep}", self.share_remedy(id, pair.topic_name));
         }
@@ -621,6 +665,10 @@ const fn describe_conflict(conflict: OffsetConflict) -> &'static str {
 impl GroupTopicOffsets<'_> {
     fn is_writable(&self) -> bool {
         self.mirror_topic.is_none_or(|topic| topic.phase.is_writable())
+    }
+
+    fn discard_command(&self) -> String {
+        format!("`highwater group delete-offsets {} --topic {}`", self.group.id, self.topic_name)
     }
 
     /// Whether the group has committed at the source since it had the offsets `previous` there.

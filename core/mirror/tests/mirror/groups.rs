@@ -126,7 +126,7 @@ impl GroupFixture {
             reports: &reports,
             groups: &target_groups,
         };
-        target.offsets_to_attach(&group).ok().map(|change| change.offsets[0].1.0)
+        target.offsets_to_attach(&group, &self.tracker).ok().map(|change| change.offsets[0].1.0)
     }
 
     fn promote(&mut self) {
@@ -175,6 +175,19 @@ fn a_migrated_group_differs_only_while_it_lags() {
     assert_eq!(fixture.attach(9, 12), Some(9));
     fixture.promote();
     assert_eq!(fixture.attach(9, 40), None, "the group has migrated permanently");
+}
+
+#[test]
+fn attach_replaces_a_lower_offset_in_a_promoted_topic_only_after_a_return() {
+    let mut fixture = GroupFixture::new(true);
+    fixture.promote();
+    fixture.compare(Some(9), Some(5));
+    assert_eq!(fixture.attach(9, 5), None);
+    for _ in 0..3 {
+        assert_eq!(fixture.attach(12, 5), Some(12));
+        fixture.compare(Some(12), Some(5));
+    }
+    assert_eq!(fixture.attach(12, 6), None, "the group has moved to the target again");
 }
 
 #[test]

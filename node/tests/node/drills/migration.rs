@@ -232,6 +232,12 @@ fn follow_advice(drill: &mut Drill, name: &str, message: &str) {
         drill.run(&highwater(&format!("mirror create {name} --exclude-groups {group}")));
     }
     for topic in drill.migration.topics.clone() {
+        for group in GROUPS {
+            let command = format!("group delete-offsets {group} --topic {topic}");
+            if message.contains(&format!("for this topic, `highwater {command}`")) {
+                drill.run(&highwater(&command));
+            }
+        }
         let command = format!("mirror create {name} --exclude-topics {topic}");
         if message.contains(&format!("{command}`")) {
             drill.run(&highwater(&command));

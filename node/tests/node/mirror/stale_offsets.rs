@@ -1,4 +1,4 @@
-//! Groups whose offsets a later selection omits, or the source has lost.
+//! Groups whose offsets a later selection omits, the source has lost, or that have moved in only some topics.
 
 use super::harness::{Operator, start_broker, with_pair};
 use super::leftovers::start_stage;
@@ -53,5 +53,61 @@ fn attach_refuses_to_remove_a_position_whose_source_offsets_have_expired() {
         old.run_ok(keep);
         new.run_ok("mirror attach old billing --execute");
         assert_eq!(committed(new), 6);
+    });
+}
+
+const TRY_REFUNDS: &str = "group reset-offsets billing --topic refunds --to-offset 3 --execute";
+
+fn promote_orders(old: &Operator, new: &Operator) {
+    create_topics(old);
+    old.produce("refunds", 0..5);
+    new.mirror(old);
+    new.run_ok("mirror promote old orders");
+}
+
+#[test]
+fn attach_for_a_later_stage_keeps_the_position_in_a_promoted_topic() {
+    with_pair(start_broker, |old, new| {
+        promote_orders(old, new);
+        old.run_ok("topic create quiet --partitions 1");
+        let _member = old.spawn("consume quiet --group billing --follow");
+        for (offset, finding) in [(6, "has members only at the source"), (1, "do not follow")] {
+            commit(new, offset);
+            new.until("mirror verify old", finding);
+            new.run_ok(TRY_REFUNDS);
+            assert!(new.run_ok("mirror attach old billing --execute").contains("refunds"));
+            assert_eq!(committed(new), offset);
+        }
+        let discard = "group delete-offsets billing --topic orders";
+        new.assert_output("mirror verify old", 1, discard);
+        new.run_ok(discard);
+        new.until("mirror verify old", "no difference");
+        assert_eq!(committed(new), 2);
+    });
+}
+
+#[test]
+fn a_refusal_of_attach_names_every_promoted_topic() {
+    with_pair(start_broker, |old, new| {
+        promote_orders(old, new);
+        new.run_ok("mirror promote old refunds");
+        commit(new, 6);
+        new.run_ok(TRY_REFUNDS);
+        let refusal = new.assert_output("mirror attach old billing", 1, "Nothing is attached");
+        for (command, point) in [("--topic orders`", "above 10 in"), ("--topic refunds`", "above 5 in")] {
+            assert!(refusal.lines().any(|it| it.contains(command) && it.contains(point)), "{refusal}");
+        }
+    });
+}
+
+#[test]
+fn delete_names_a_group_only_with_its_affected_topics() {
+    with_pair(start_broker, |old, new| {
+        promote_orders(old, new);
+        commit(new, 6);
+        let preview = new.run_ok("mirror delete old --delete-topics");
+        assert!(!preview.contains("These groups"), "{preview}");
+        new.run_ok("mirror promote old refunds");
+        new.assert_output("mirror delete old", 0, "no longer follow: billing in refunds.");
     });
 }
