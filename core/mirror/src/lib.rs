@@ -36,6 +36,7 @@ pub mod promotion;
 pub mod promotion_points;
 pub mod rollback;
 pub mod saved_offsets;
+pub mod schema_deletions;
 pub mod selection;
 pub mod settings;
 pub mod share_usage;

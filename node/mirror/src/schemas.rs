@@ -16,6 +16,7 @@ use highwater_mirror::message::decode_client_settings;
 pub use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan::{format_name_list, mirrored_topics};
 pub use highwater_mirror::promotion::{LeftoverLevel, NewerVersions};
+pub use highwater_mirror::schema_deletions::LeftoverDeletion;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +55,8 @@ pub struct SchemaReport {
     pub newer_versions: Vec<NewerVersions>,
     /// The shared levels that still differ from the source after a complete rollback.
     pub leftover_levels: Vec<LeftoverLevel>,
+    /// The versions of shared subjects that only one cluster has deleted after a complete rollback.
+    pub leftover_deletions: Vec<LeftoverDeletion>,
     /// The subjects for which the target retains versions, deletions or settings that differ from the source.
     pub deviations: Vec<String>,
 }
@@ -310,7 +313,7 @@ async fn run_round(
         return Ok(());
     }
     let topics = TargetTopics::new(&mirrors.host.image(), &run.mirror.cluster_id);
-    let SchemaReport { mut conflicts, newer_versions, leftover_levels, deviations } =
+    let SchemaReport { mut conflicts, newer_versions, leftover_levels, leftover_deletions, deviations } =
         copier.copy(topics).await?;
     if conflicts.len() > CONFLICTS_LISTED_MAX {
         let more = conflicts.split_off(CONFLICTS_LISTED_MAX).len();
@@ -326,6 +329,7 @@ async fn run_round(
     state.conflicts = conflicts;
     state.decisions = newer_versions.iter().map(NewerVersions::finding).collect();
     state.decisions.extend(leftover_levels.iter().map(LeftoverLevel::finding));
+    state.decisions.extend(leftover_deletions.iter().map(LeftoverDeletion::finding));
     state.deviations = deviations;
     state.last_copy = Some((started_at, started_at.elapsed()));
     Ok(())

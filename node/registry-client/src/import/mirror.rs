@@ -8,8 +8,8 @@ use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote, Version, subject};
 use highwater_core::config::ConfigMap;
 use highwater_mirror_link::schemas::{
-    LeftoverLevel, LocalRegistry, NewerVersions, RegistryFuture, SchemaConflict, SchemaCopier, SchemaReport,
-    TargetTopics,
+    LeftoverDeletion, LeftoverLevel, LocalRegistry, NewerVersions, RegistryFuture, SchemaConflict,
+    SchemaCopier, SchemaReport, TargetTopics,
 };
 use highwater_schema::frame::SchemaId;
 use std::collections::BTreeMap;
@@ -105,6 +105,7 @@ impl Copier {
             conflicts: blocking.map(conflict).collect(),
             newer_versions,
             leftover_levels: self.leftover_levels(),
+            leftover_deletions: self.leftover_deletions(),
             deviations: self.deviations(),
         })
     }
@@ -155,6 +156,24 @@ impl Copier {
             compare(Some(name), &desired.subjects.get(name)?.settings, &local.settings)
         }));
         levels
+    }
+
+    /// Returns the versions of shared subjects that only one cluster has deleted after a complete rollback.
+    fn leftover_deletions(&self) -> Vec<LeftoverDeletion> {
+        let mut found = Vec::new();
+        for (name, local) in
+            self.import.present.subjects.iter().filter(|(name, _)| self.is_left_by_rollback(name))
+        {
+            found.extend(local.versions.iter().filter_map(|it| {
+                let remote = self.contents.subjects.get(name)?.version(it.version)?;
+                (remote.id == it.id && remote.deleted != it.deleted).then(|| LeftoverDeletion {
+                    subject: name.clone(),
+                    version: it.version,
+                    is_deleted_here: it.deleted,
+                })
+            }));
+        }
+        found
     }
 
     /// Returns the live versions of a subject that only the target has, and that follow the source's latest version.

@@ -345,21 +345,33 @@ fn shared_versions_and_levels_need_a_decision_once_all_promoted_topics_are_delet
     let (source, target) = (broker(), broker());
     source.run("topic create orders other").ok();
     register(&source, "shared", &order(&[ITEM]));
+    for subject in ["kept", "retired"] {
+        register(&source, subject, &order(&[ITEM]));
+        register(&source, subject, &order(&[ITEM, TIP]));
+    }
     mirror(&source, &target, "1h");
     target.run("mirror promote old").ok();
     register(&target, "shared", &order(&[ITEM, TIP]));
     target.run("schema level --set NONE").ok();
     target.run("schema level shared --set NONE").ok();
+    target.run("schema delete kept 2").ok();
+    source.run("schema delete retired 2").ok();
     target.run("mirror delete old").ok();
     target.run("topic delete orders other").ok();
     let from = &source.address;
     let registry = url(&source);
     target.run(&format!("mirror create old --from {from} --schemas {registry} --topics orders")).ok();
-    let remedies =
-        ["schema delete shared 2", "schema level --set BACKWARD", "schema level shared --set BACKWARD"];
+    let remedies = [
+        "schema delete shared 2",
+        "schema level --set BACKWARD",
+        "schema level shared --set BACKWARD",
+        "schema delete kept 2 --permanent",
+        "schema delete retired 2",
+    ];
     target.run("mirror promote old").assert_exit(1, &remedies);
     for remedy in remedies {
         target.run(remedy).ok();
     }
     target.run("mirror promote old").ok();
+    assert_eq!(ids(&target, "kept"), ids(&source, "kept"));
 }
