@@ -172,12 +172,27 @@ impl TargetTopics {
     pub(crate) fn is_used_after_migration(&self, acl: &Acl) -> bool {
         match acl.resource_type {
             ResourceType::Topic => self.is_covered(acl, TopicOrigin::Promoted),
-            // A promoted topic may be missing only because an operator is recreating it. A new copy shows that the
-            // migration starts again, and it must start with the source's ACLs.
-            _ => {
-                self.has_migrated
-                    && !(self.is_rolled_back() && self.names(TopicOrigin::Planned).next().is_some())
-            }
+            _ => self.has_migrated && !self.is_restarting(),
+        }
+    }
+
+    /// Whether a copy is about to start after a complete rollback. Until then, a promoted topic may be missing only
+    /// because an operator is recreating it.
+    pub(crate) fn is_restarting(&self) -> bool {
+        self.is_rolled_back() && self.names(TopicOrigin::Planned).next().is_some()
+    }
+
+    /// Whether `acl` may affect a promoted topic that was deleted, and that the mirror is about to copy again.
+    pub(crate) fn affects_repeated_copy(&self, acl: &Acl) -> bool {
+        self.affected_by(acl, TopicOrigin::Planned).into_iter().any(|name| self.earlier_stages.contains(name))
+    }
+
+    /// Returns the topics of this origin whose clients may depend on `acl`.
+    pub(crate) fn affected_by(&self, acl: &Acl, origin: TopicOrigin) -> Vec<&str> {
+        if acl.resource_type == ResourceType::Topic {
+            self.covered_by(acl, origin)
+        } else {
+            self.names(origin).collect()
         }
     }
 

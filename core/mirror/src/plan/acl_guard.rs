@@ -213,7 +213,7 @@ impl<'a> AclGuard<'a> {
 
 impl SyncDraft<'_> {
     /// Whether an operator has deleted `acl`, which the target lacks, after a mirror of this source copied it.
-    fn was_deleted_here(&self, acl: &Acl) -> bool {
+    pub(super) fn was_deleted_here(&self, acl: &Acl) -> bool {
         self.was_copied(acl) || self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
     }
 }

@@ -58,6 +58,21 @@ impl SyncDraft<'_> {
         admitted
     }
 
+    /// Makes the denials that an operator deleted before a rollback count as new, as they do for a later mirror.
+    pub(super) fn forget_deleted_denials(&mut self, source_acls: &SortedSet<Acl>, topics: &TargetTopics) {
+        for acl in source_acls.iter().filter(|acl| acl.permission == Permission::Deny) {
+            if self.mirror.is_paused || self.is_full() {
+                break;
+            }
+            let is_deleted = self.was_copied(acl) && !self.image().security().acls.contains(acl);
+            if is_deleted && topics.affects_repeated_copy(acl) && !topics.is_used_after_migration(acl) {
+                let rule = CopiedRule::Acl(acl.clone());
+                self.copied_rules.remove(&rule);
+                self.records.push(self.rule_record(rule, false));
+            }
+        }
+    }
+
     fn exclusions_of_other_stages(&self) -> Vec<Pattern> {
         let mirrors = self.image().mirrors();
         let deleted = mirrors.history().acl_exclusions(&self.mirror.cluster_id).map(compile_exclusion);

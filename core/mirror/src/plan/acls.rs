@@ -131,6 +131,7 @@ impl SyncDraft<'_> {
         topics: &TargetTopics,
     ) {
         let image = self.image().clone();
+        self.forget_deleted_denials(source_acls, topics);
         let guard = AclGuard::new(self, source_acls, excluded, topics);
         let access = AccessComparison::new(self, source_acls, excluded, topics);
         let source_acls = &self.withhold_grants(source_acls, topics);

@@ -41,15 +41,6 @@ fn is_part_of(part: &Acl, acl: &Acl) -> bool {
         && *acl == Acl { pattern: acl.pattern, name: acl.name.clone(), ..part.clone() }
 }
 
-/// Returns the topics of this origin whose clients may depend on `acl`.
-fn affected_topics<'a>(acl: &Acl, topics: &'a TargetTopics, origin: TopicOrigin) -> Vec<&'a str> {
-    if acl.resource_type == ResourceType::Topic {
-        topics.covered_by(acl, origin)
-    } else {
-        topics.names(origin).collect()
-    }
-}
-
 impl SyncDraft<'_> {
     /// Plans the history's entries for blocks. The records must precede those for `changes`, the ACLs that the mirror
     /// is about to create (`true`) or remove (`false`).
@@ -66,7 +57,6 @@ impl SyncDraft<'_> {
         }
         let cluster_id = &self.mirror.cluster_id;
         let changing = SortedSet::from_iter(changes.iter().map(|(acl, _)| acl));
-        let migrated = SortedSet::from_iter(image.mirrors().history().migrated_names(cluster_id));
         let is_applied = |acl: &Acl| is_block(acl, image.security().acls.contains(acl));
         let is_only_at_source = |acl: &Acl| {
             is_block(acl, source_acls.contains(acl) || excluded.contains(acl)) && !is_applied(acl)
@@ -76,10 +66,15 @@ impl SyncDraft<'_> {
                 .iter()
                 .any(|rule| matches!(rule, CopiedRule::WithheldBlock(it) if is_part_of(acl, it)))
         };
+        let is_restored_denial = |acl: &Acl| {
+            let mut rules =
+                image.mirrors().rules_of(self.name).chain(image.mirrors().history().rules_of(cluster_id));
+            acl.permission == Permission::Deny
+                && rules.any(|rule| matches!(rule, CopiedRule::Acl(it) if it == acl))
+        };
         // The source may have blocked the producers of a promoted topic while no mirror existed.
         let was_promoted = |acl: &Acl| {
-            affects_producers(acl)
-                && affected_topics(acl, topics, TopicOrigin::Planned).iter().any(|it| migrated.contains(it))
+            affects_producers(acl) && topics.affects_repeated_copy(acl) && !is_restored_denial(acl)
         };
         let is_still_granted = |acl: &Acl| {
             acl.permission == Permission::Allow
@@ -98,6 +93,7 @@ impl SyncDraft<'_> {
             .chain(excluded)
             .chain(copied)
             .filter(|acl| is_only_at_source(acl) && !changing.contains(acl))
+            .filter(|acl| acl.permission == Permission::Allow || !self.was_deleted_here(acl))
             .map(|acl| CopiedRule::WithheldBlock(acl.clone()));
         let added = applied.chain(withheld).filter(|rule| !self.inherited_rules.contains(rule));
         // All mirrors of the source share the entries, so one mirror's exclusions must not end any.
@@ -126,7 +122,7 @@ impl SyncDraft<'_> {
         let acls = &image.security().acls;
         for rule in &self.inherited_rules {
             let CopiedRule::AppliedBlock(acl) = rule else { continue };
-            let mut blocked = affected_topics(acl, topics, TopicOrigin::Copied);
+            let mut blocked = topics.affected_by(acl, TopicOrigin::Copied);
             let (change, command) = if acl.permission == Permission::Deny {
                 ("added", "remove")
             } else {

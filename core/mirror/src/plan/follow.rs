@@ -83,7 +83,7 @@ pub fn follow(
     }
     draft.report_leftover_grants(catalog, &topics);
     draft.report_applied_blocks(&topics);
-    draft.follow_values(catalog);
+    draft.follow_values(catalog, &topics);
     for source in &catalog.topics {
         match image.topic(&source.name) {
             _ if draft.is_full() => break,

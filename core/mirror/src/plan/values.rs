@@ -3,7 +3,9 @@
 
 use super::follow::SyncDraft;
 use crate::catalog::SourceCatalog;
+use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::ownership::TargetTopics;
 use highwater_core::metadata::{ConfigResource, CopiedRule, QuotaEntity, Record, ValueOwner, resource_type};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages::{
@@ -23,7 +25,7 @@ struct CopiedValue {
 }
 
 impl SyncDraft<'_> {
-    pub(super) fn follow_values(&mut self, catalog: &SourceCatalog) {
+    pub(super) fn follow_values(&mut self, catalog: &SourceCatalog, topics: &TargetTopics) {
         let quotas = catalog.quotas.iter().flatten();
         let quotas = quotas.map(|((entity, key), value)| {
             ((ValueOwner::Clients(entity.clone()), key.clone()), value.to_string())
@@ -46,7 +48,7 @@ impl SyncDraft<'_> {
             if was_removed_here && !copied.contains_key(key) {
                 self.record_copied_value(key, source_values.get(key), None);
             } else {
-                self.follow_value(key, source_values.get(key), copied.get(key));
+                self.follow_value(key, source_values.get(key), copied.get(key), topics);
             }
         }
     }
@@ -109,7 +111,13 @@ impl SyncDraft<'_> {
         }
     }
 
-    fn follow_value(&mut self, key: &ValueKey, source_value: Option<&String>, copied: Option<&CopiedValue>) {
+    fn follow_value(
+        &mut self,
+        key: &ValueKey,
+        source_value: Option<&String>,
+        copied: Option<&CopiedValue>,
+        topics: &TargetTopics,
+    ) {
         let target_value = self.current_value(key);
         if target_value.as_ref() == source_value {
             return self.record_copied_value(key, source_value.filter(|_| copied.is_some()), copied);
@@ -123,11 +131,8 @@ impl SyncDraft<'_> {
         );
         let (verdict, sentence) = if target_value.as_ref() != copied.map(|copied| &copied.value) {
             (FindingVerdict::Excluded, format!("{difference}. What is set here wins."))
-        } else if self.is_add_only && target_value.is_some() {
-            (
-                FindingVerdict::Note,
-                format!("{difference}. From the first promotion on, the mirror only adds."),
-            )
+        } else if self.is_add_only && !topics.is_restarting() && target_value.is_some() {
+            return self.findings.push(withheld_change_finding(&difference, topics));
         } else if self.mirror.is_paused {
             (FindingVerdict::Differs, self.paused_text(&difference))
         } else {
@@ -213,6 +218,16 @@ impl SyncDraft<'_> {
         }
         Ok(plan.records)
     }
+}
+
+/// Reports a value that stays for migrated applications. After a complete rollback, there may be none.
+fn withheld_change_finding(difference: &str, topics: &TargetTopics) -> MirrorFinding {
+    let sentence = format!("{difference}. From the first promotion on, the mirror only adds.");
+    if !topics.is_rolled_back() {
+        return MirrorFinding::new(FindingVerdict::Note, sentence);
+    }
+    let sentence = format!("{sentence} No promoted topic remains, so make the same change here.");
+    MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
 }
 
 fn describe_key((owner, name): &ValueKey) -> String {

@@ -47,6 +47,46 @@ fn the_blocks_of_an_earlier_attempt_need_a_decision() {
 }
 
 #[test]
+fn a_second_attempt_restores_the_denials_that_a_trial_deleted() {
+    for command in ["mirror status old", "mirror delete old"] {
+        with_pair(start_with_acls, |old, new| {
+            old.run_ok("topic create orders");
+            old.run_ok("acl allow --user * --operation all --topic * --group *");
+            old.run_ok("acl deny --user eve --operation read --topic orders --group readers");
+            old.run_ok("acl deny --user eve --operation write --topic orders");
+            new.mirror(old);
+            for step in ["mirror promote old", "acl remove --user eve", command, "topic delete orders"] {
+                new.run_ok(step);
+            }
+            new.mirror(old);
+            new.run_ok("mirror promote old");
+            assert_eq!(new.run_ok("acl list").matches("User:eve").count(), 3, "{command}");
+        });
+    }
+}
+
+#[test]
+fn a_smaller_second_attempt_updates_group_settings_or_needs_a_decision() {
+    with_pair(start_with_acls, |old, new| {
+        let set = |ms: u32| format!("config set --group readers consumer.session.timeout.ms={ms}");
+        old.run_ok("topic create orders payments");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic * --group *");
+        old.run_ok(&set(50_000));
+        new.mirror(old);
+        for step in ["mirror promote old", "mirror delete old", "topic delete orders payments"] {
+            new.run_ok(step);
+        }
+        old.run_ok("topic delete payments");
+        old.run_ok(&set(51_000));
+        new.mirror(old);
+        old.run_ok(&set(52_000));
+        new.assert_output("mirror promote old", 1, "is 51000 here, and 52000 at the source");
+        new.run_ok(&set(52_000));
+        new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
 fn blocks_after_the_end_of_a_trial_are_policy() {
     with_pair(start_with_acls, |old, new| {
         copy_again(old, new, &[ROLL_BACK], &[]);
