@@ -181,7 +181,9 @@ fn a_late_fence_is_refused_and_late_records_get_safe_advice() {
         new.run_ok("mirror promote old first");
         new.assert_output("mirror promote old first --fence", 1, "--operation write --topic first`");
         old.produce("first", 0..1);
-        assert!(!new.assert_output("mirror verify old", 1, "the only copy").contains("topic delete"));
+        let report = new.assert_output("mirror verify old", 1, "the only copy");
+        let (unconditional, _) = report.split_once("If you have rolled the migration back").unwrap();
+        assert!(!unconditional.contains("topic delete"), "{report}");
     });
 }
 
@@ -193,7 +195,8 @@ fn late_records_after_a_rollback_name_the_way_to_copy_the_topic_again() {
         new.run_ok("mirror promote old first");
         new.run_ok("mirror delete old --delete-topics --execute");
         old.produce("first", 0..1);
-        new.mirror(old);
+        let create = format!("mirror create old --from {} --interval 100ms --wait", old.address);
+        new.assert_output(&create, 1, "`highwater topic delete first`");
         new.assert_output("mirror verify old", 1, "`highwater topic delete first`");
         new.run_ok("topic delete first");
         new.run_ok("mirror create old --topics first --wait");
