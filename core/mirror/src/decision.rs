@@ -4,6 +4,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Decision {
     /// Access differs between the clusters, or the target blocks a client that the source may have meant to move.
+    /// After a rollback, this also covers quotas and group settings.
     Acls,
     /// A group's offsets in the target are ahead of the source's, and may be those of a trial.
     Offsets,

@@ -152,9 +152,7 @@ impl MirrorFinding {
 
     /// Whether this finding names selected topics that belong to another mirror of the same source.
     pub fn is_in_other_mirror(&self) -> bool {
-        !self.verdict.blocks_promotion()
-            && self.text.ends_with(IN_OTHER_MIRROR)
-            && self.text != DELETED_AT_SOURCE
+        self.verdict == FindingVerdict::Excluded && self.text.ends_with(IN_OTHER_MIRROR)
     }
 
     /// Whether this finding names writable topics that lack records of the source.

@@ -84,7 +84,8 @@ impl PromotionPoints {
     pub fn attach_warning(&self, offset: &AttachedOffset) -> Option<String> {
         let AttachedOffset { group, topic, partition, from, .. } = offset;
         let copy = self.0.get(topic)?;
-        let (end, verb) = (copy.end(usize::try_from(*partition).ok()?)?.0, copy.verb());
+        let end = copy.end(usize::try_from(*partition).ok()?)?.0;
+        let verb = copy.verb();
         ((*from)? > end).then(|| format!(
             "{group} has read {topic} partition {partition} beyond offset {end}, where it was {verb}, so its offset \
              here would skip records at the source\n  if you have set that offset there, run `highwater group \
