@@ -182,6 +182,11 @@ impl TargetTopics {
         self.is_rolled_back() && self.names(TopicOrigin::Planned).next().is_some()
     }
 
+    /// Whether the mirror is about to copy a promoted topic again.
+    pub(crate) fn has_repeated_copy(&self) -> bool {
+        self.names(TopicOrigin::Planned).any(|name| self.earlier_stages.contains(name))
+    }
+
     /// Whether `acl` may affect a promoted topic that was deleted, and that the mirror is about to copy again.
     pub(crate) fn affects_repeated_copy(&self, acl: &Acl) -> bool {
         self.affected_by(acl, TopicOrigin::Planned).into_iter().any(|name| self.earlier_stages.contains(name))

@@ -194,6 +194,9 @@ pub enum CopiedRule {
     /// Marks a mirror whose selection of topics and groups is not the first for its source, so that `--groups` may
     /// have been chosen for other topics. Requires metadata format level 8.
     LaterSelection,
+    /// Marks a mirror that has copied a promoted topic again, so that changes to this cluster's ACLs may date from
+    /// the earlier attempt. Requires metadata format level 8.
+    RepeatedCopy,
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.

@@ -12,6 +12,7 @@ use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{TargetTopics, TopicOrigin};
 use crate::selection::matches_acl;
+use highwater_core::metadata::CopiedRule;
 use highwater_core::pattern::Pattern;
 use highwater_core::security::Permission::{Allow, Deny};
 use highwater_core::security::{
@@ -26,6 +27,9 @@ pub(super) struct AccessComparison<'a> {
     topics: &'a TargetTopics,
     authorizer: Option<Authorizer>,
     exclusion: Option<Pattern>,
+    /// Whether an operator's changes to the target's ACLs may date from a deleted mirror or copy. Otherwise, they are
+    /// meant for this migration, and need no decision.
+    pub(super) has_earlier_attempt: bool,
 }
 
 impl<'a> AccessComparison<'a> {
@@ -47,6 +51,11 @@ impl<'a> AccessComparison<'a> {
             topics,
             authorizer,
             exclusion: compile_exclusion(&draft.options.excluded_acls),
+            has_earlier_attempt: draft.copied_rules.contains(&CopiedRule::RepeatedCopy)
+                || draft
+                    .inherited_rules
+                    .iter()
+                    .any(|rule| matches!(rule, CopiedRule::Acl(_) | CopiedRule::ReleasedAcl(_))),
         }
     }
 
@@ -127,6 +136,15 @@ impl<'a> AccessComparison<'a> {
 
     fn is_open_by_default(&self) -> bool {
         self.authorizer.as_ref().is_some_and(Authorizer::allow_if_no_acl)
+    }
+}
+
+impl SyncDraft<'_> {
+    /// Whether another mirror or an earlier attempt may have left `acl`, which only the target has.
+    pub(super) fn may_be_leftover(&self, acl: &Acl, access: &AccessComparison<'_>) -> bool {
+        self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
+            || self.inherited_rules.contains(&CopiedRule::ReleasedAcl(acl.clone()))
+            || (acl.permission == Deny && access.has_earlier_attempt)
     }
 }
 

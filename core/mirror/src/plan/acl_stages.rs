@@ -215,10 +215,9 @@ impl SyncDraft<'_> {
             if is_tracked {
                 continue;
             }
-            let is_local_grant = acl.permission == Permission::Allow
-                && !self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
-                && !self.inherited_rules.contains(&CopiedRule::ReleasedAcl(acl.clone()));
-            if !is_local_grant && let Some(finding) = access.decision(acl, "Only this cluster has this ACL") {
+            if self.may_be_leftover(acl, access)
+                && let Some(finding) = access.decision(acl, "Only this cluster has this ACL")
+            {
                 self.findings.push(finding);
             } else if acl.permission == Permission::Allow {
                 by_type.entry(acl.resource_type).or_default().push(acl.to_string());

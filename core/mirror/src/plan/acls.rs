@@ -179,7 +179,7 @@ impl SyncDraft<'_> {
         let is_decided = acl.permission == Permission::Deny
             && self.inherited_rules.contains(&CopiedRule::AppliedBlock(acl.clone()));
         match access.decision(acl, CAUSE) {
-            Some(finding) if !is_decided => finding,
+            Some(finding) if access.has_earlier_attempt && !is_decided => finding,
             _ => MirrorFinding::new(FindingVerdict::Excluded, format!("{CAUSE}: {acl}.")),
         }
     }
@@ -206,7 +206,10 @@ impl SyncDraft<'_> {
                 };
             let is_protective = acl.permission == Permission::Deny && verdict == FindingVerdict::Note;
             let cause = format!("This ACL {effect}, and does not follow the source");
-            if is_protective && let Some(finding) = access.decision(acl, &cause) {
+            if is_protective
+                && self.may_be_leftover(acl, access)
+                && let Some(finding) = access.decision(acl, &cause)
+            {
                 self.findings.push(finding);
                 continue;
             }

@@ -76,6 +76,9 @@ pub fn follow(
         records: history::record_migrated_names(image, &mirror.cluster_id, &topics),
         findings: Vec::new(),
     };
+    if topics.has_repeated_copy() && draft.copied_rules.insert(CopiedRule::RepeatedCopy) {
+        draft.records.push(draft.rule_record(CopiedRule::RepeatedCopy, true));
+    }
     // ACLs are created before the topics that they protect, and their plan depends on the topics that existed
     // before this batch.
     if let Some(acls) = &catalog.acls {

@@ -88,6 +88,7 @@ impl SyncDraft<'_> {
                 | CopiedRule::WithheldBlock(_)
                 | CopiedRule::AppliedBlock(_)
                 | CopiedRule::LaterSelection
+                | CopiedRule::RepeatedCopy
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.

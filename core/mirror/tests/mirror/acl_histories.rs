@@ -4,7 +4,7 @@ use crate::copying::source_with_batches;
 use crate::fixture::{CONTEXT, MIRROR_NAME, MirrorFixture, mirror, time_at};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
-use highwater_core::metadata::{MetadataImage, PlanContext, Record};
+use highwater_core::metadata::{CopiedRule, MetadataImage, MirrorRecord, PlanContext, Record};
 use highwater_core::random::SplitMix64;
 use highwater_core::security::Operation::{All, Describe, Read, Write};
 use highwater_core::security::PatternType::{Literal, Prefixed};
@@ -227,7 +227,7 @@ fn a_new_grant_arrives_with_its_denial_for_a_promoted_topic() {
 }
 
 #[test]
-fn a_change_in_the_target_needs_a_decision_only_if_access_to_a_copy_differs() {
+fn a_change_in_the_target_needs_a_decision_only_if_access_to_a_repeated_copy_differs() {
     let acl = |permission, resource_type, name: &str, user: &str| Acl {
         permission,
         resource_type,
@@ -257,6 +257,9 @@ fn a_change_in_the_target_needs_a_decision_only_if_access_to_a_copy_differs() {
     for (acl, is_at_source, remedy) in cases {
         migration.image =
             copied.replayed(&[Record::Security(SecurityRecord::Acl(acl.clone(), !is_at_source))]);
+        assert!(migration.follow(MIRROR_NAME).iter().all(|it| it.decision().is_none()), "{acl}");
+        let repeated = MirrorRecord::Rule(MIRROR_NAME.to_owned(), CopiedRule::RepeatedCopy, true);
+        migration.image = migration.image.replayed(&[Record::Mirror(repeated)]);
         let decision =
             migration.follow(MIRROR_NAME).into_iter().find(|it| it.decision() == Some(Decision::Acls));
         assert_eq!(decision.is_some(), remedy.is_some(), "{acl}");

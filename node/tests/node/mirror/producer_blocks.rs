@@ -87,6 +87,23 @@ fn a_smaller_second_attempt_updates_group_settings_or_needs_a_decision() {
 }
 
 #[test]
+fn a_grant_removed_during_a_rollback_needs_a_decision() {
+    for command in ["mirror verify old", "mirror delete old"] {
+        with_pair(start_with_acls, |old, new| {
+            old.run_ok("topic create orders");
+            old.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
+            old.run_ok("acl allow --user shop --operation write --topic orders");
+            new.mirror(old);
+            for step in ["mirror promote old", "acl remove --user shop", command, "topic delete orders"] {
+                new.run_ok(step);
+            }
+            new.mirror(old);
+            new.assert_output("mirror promote old", 1, "`highwater acl allow` restores it");
+        });
+    }
+}
+
+#[test]
 fn blocks_after_the_end_of_a_trial_are_policy() {
     with_pair(start_with_acls, |old, new| {
         copy_again(old, new, &[ROLL_BACK], &[]);
