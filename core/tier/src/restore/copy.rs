@@ -5,7 +5,7 @@
 
 use super::partition::{BLOCK_BYTES, PAGE_ENTRIES};
 use super::reader::PartitionObjectReader;
-use super::schemas::find_used_schemas;
+use super::schemas::{UsedSchemas, find_used_schemas};
 use super::{DamagedObject, RestoreOptions, RestorePlan, RestoreProgress};
 use crate::chunk::{Chunk, ChunkFooter};
 use crate::history::CopiedPartition;
@@ -43,7 +43,7 @@ pub struct CopyParams<'a> {
 struct CopiedChunk {
     entry: ManifestEntry,
     damage: Vec<DamagedObject>,
-    used_schemas: SortedSet<SchemaId>,
+    used_schemas: UsedSchemas,
 }
 
 /// The task of copying the objects of one partition that has records.
@@ -90,11 +90,12 @@ impl RestorePlan {
             entries.zip(0..).map(move |(entry, number)| Box::pin(job.copy_chunk(*entry, number)))
         });
         let mut copies = Vec::new();
-        let mut used_schemas = SortedSet::new();
+        let mut used_schemas = UsedSchemas::default();
         for copied in parallel::try_join_all(parallel::LARGE_OBJECTS, chunks).await? {
             copies.push(copied.entry);
             damage.extend(copied.damage);
-            used_schemas.extend(copied.used_schemas);
+            used_schemas.all.extend(copied.used_schemas.all);
+            used_schemas.by_guid.extend(copied.used_schemas.by_guid);
         }
 
         let mut copies = copies.into_iter();
@@ -111,7 +112,8 @@ impl RestorePlan {
         }
         self.add_damage(damage);
         self.repairs.clear();
-        Ok(used_schemas)
+        self.schemas_used_by_guid = used_schemas.by_guid;
+        Ok(used_schemas.all)
     }
 
     /// Returns whether a partition of the plan's topic has more readable data in `store` than its earlier copy received.
@@ -207,7 +209,7 @@ impl PartitionCopyJob<'_> {
         let copy = ManifestEntry { id: self.id(number), ..entry };
         if self.copy_within_store(&entry, &copy).await {
             self.params.progress.bytes_copied.fetch_add(entry.bytes, Relaxed);
-            return Ok(CopiedChunk { entry: copy, damage: Vec::new(), used_schemas: SortedSet::new() });
+            return Ok(CopiedChunk { entry: copy, damage: Vec::new(), used_schemas: UsedSchemas::default() });
         }
         let mut reader = self.reader();
         let read = if entry.is_chunk() { reader.chunk(&entry).await? } else { None };

@@ -62,7 +62,7 @@ use crate::store::{Store, StoreError};
 use bytes::Bytes;
 use highwater_core::config::{ConfigMap, REMOTE_STORAGE, split_list};
 use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
-use highwater_core::coordinator::schemas::Compatibility;
+use highwater_core::coordinator::schemas::{Compatibility, ExportedVersion, SchemaId};
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::restoration::{
     OriginalTopic, PRODUCER_ID_JUMP, RestorePayload, RestoredPartition, RestoredTopic, is_restorable,
@@ -70,7 +70,7 @@ use highwater_core::metadata::restoration::{
 use highwater_core::metadata::{ConfigResource, MetadataImage, Topic};
 use highwater_core::replica::{PROMOTED_EPOCH_MIN, is_promoted};
 use highwater_core::security::Resource;
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::{ManifestPointer, ObjectId, PointerKind};
 use highwater_core::time::Timestamp;
 use partition::{ExaminationResult, PartitionRestoreJob};
@@ -258,6 +258,10 @@ pub struct RestorePlan {
     pub deleted_subjects: Vec<String>,
     /// The subjects of the schemas that a restored topic has in the registry.
     pub subjects: Vec<String>,
+    /// The versions of shared subjects that the registry has under helper subjects, because they conflict with its own.
+    pub relocated_versions: Vec<ExportedVersion>,
+    /// The schemas that the copied records name by GUID instead of by id.
+    schemas_used_by_guid: SortedSet<SchemaId>,
     /// For each subject of a restored topic, the versions that are not deleted in the backup, in ascending order.
     pub live_versions: SortedMap<String, Vec<i32>>,
     /// For each of a restored topic's own live subjects, its compatibility level in the backup, unless it inherits one.

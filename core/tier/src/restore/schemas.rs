@@ -60,8 +60,16 @@ pub(super) async fn read_schemas(
     Ok((schemas, reader.damage))
 }
 
+/// The schemas that records refer to.
+#[derive(Default)]
+pub(super) struct UsedSchemas {
+    pub(super) all: SortedSet<SchemaId>,
+    /// Those that a record names by GUID.
+    pub(super) by_guid: SortedSet<SchemaId>,
+}
+
 /// Returns the schemas of `catalog` that the keys, values and headers of `batches` refer to.
-pub(super) fn find_used_schemas(catalog: &Catalog, batches: &Bytes) -> SortedSet<SchemaId> {
+pub(super) fn find_used_schemas(catalog: &Catalog, batches: &Bytes) -> UsedSchemas {
     let mut references = SortedSet::new();
     for (_, batch) in complete_batches(batches.clone()).filter(|(header, _)| !header.attributes.is_control())
     {
@@ -77,7 +85,11 @@ pub(super) fn find_used_schemas(catalog: &Catalog, batches: &Bytes) -> SortedSet
         frame::SchemaId::Id(number) => Some(SchemaId { context: Subject::DEFAULT_CONTEXT.into(), number }),
         frame::SchemaId::Guid(guid) => catalog.ids_of_guid(guid).next().cloned(),
     };
-    references.iter().filter_map(resolve).filter(|id| catalog.is_assigned(id)).collect()
+    let guids = references.iter().filter(|reference| matches!(reference, frame::SchemaId::Guid(_)));
+    UsedSchemas {
+        all: references.iter().filter_map(resolve).filter(|id| catalog.is_assigned(id)).collect(),
+        by_guid: guids.filter_map(resolve).collect(),
+    }
 }
 
 pub(super) fn is_own_subject(subject: &Subject, topic: &str) -> bool {

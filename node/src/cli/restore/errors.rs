@@ -12,6 +12,11 @@ use highwater_tier::restore::command::{
 use std::fmt::Display;
 
 const USE_NEW_NAME: &str = "--as NEW brings the topic back under another name";
+const USE_OTHER_REGISTRY: &str = "if an id or a GUID conflicts, restore with --read-only into a cluster whose registry \
+    is empty";
+const USE_OTHER_SUBJECTS: &str = "choose unused subjects with --as NEW, or remove a subject of an earlier attempt with \
+    `highwater schema delete SUBJECT --permanent`\n  \
+    delete a subject only if no other topic uses its schema ids, or that topic's records can no longer be decoded";
 const STOP_CLIENTS: &str = "if you have just deleted it, a client has created it again: stop its producers and \
     consumers, save any new records, and delete it again";
 pub(super) const REPLACE_TOPIC: &str = "restore under another name with --as NEW, and delete the earlier copy only \
@@ -39,15 +44,8 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         Ambiguous { topic, candidates, current_branch } => {
             describe_choice(topic.as_deref(), &candidates, current_branch)
         }
-        SchemaConflicts(conflicts) => refusal(format!(
-            "the topic's schemas cannot be added to this cluster's registry:{}\n  \
-             if a version is taken, choose other subjects with --as NEW, or remove a subject of an earlier attempt with \
-             `highwater schema delete SUBJECT --permanent`\n  \
-             delete a subject only if no other topic uses its schema ids, or that topic's records can no longer be decoded\n  \
-             if an id is taken, restore into a cluster whose registry does not use it\n  \
-             --skip-schemas restores only the records; those with a taken id then need the original's registry",
-            indented(conflicts.iter())
-        )),
+        SchemaConflicts(conflicts) => schema_refusal(&conflicts, USE_OTHER_REGISTRY),
+        SubjectsTaken(conflicts) => schema_refusal(&conflicts, USE_OTHER_SUBJECTS),
         ProtectionUnchecked => refusal(
             "the active controller's release cannot give the topic the ACLs of its original\n  \
              upgrade the nodes, or create the ACLs for the new name and add --allow-weaker-settings",
@@ -168,6 +166,14 @@ pub(super) fn describe(error: RestoreError) -> CliError {
 
 fn refusal(reason: impl Display) -> CliError {
     CliError::new(format!("nothing is restored, because {reason}"))
+}
+
+fn schema_refusal(conflicts: &[String], advice: &str) -> CliError {
+    refusal(format!(
+        "the topic's schemas cannot be added to this cluster's registry:{}\n  {advice}\n  \
+         --skip-schemas restores only the records; decoding them correctly then needs the original's registry",
+        indented(conflicts.iter())
+    ))
 }
 
 /// Puts each item on an indented line of its own.

@@ -8,7 +8,9 @@ use highwater_core::time::Timestamp;
 use highwater_input::datetime;
 use highwater_operations::client::Client;
 use highwater_registry_client::{Deleted, Registry};
-use highwater_tier::restore::command::{PartitionRange, RestoreParams, Selection, TopicPresence};
+use highwater_tier::restore::command::{
+    HELPER_SUBJECT_PREFIX, PartitionRange, RestoreParams, Selection, TopicPresence,
+};
 use highwater_tier::restore::{AclChanges, BranchAhead, ReplacedTopic, RestorePlan};
 use serde::Serialize;
 
@@ -122,6 +124,7 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
             format_name_list(&plan.deleted_subjects)
         ));
     }
+    notes.extend(note_on_relocated_versions(plan));
     notes.extend(note_on_replaced_topic(plan));
     notes.extend(plan.branches_ahead.iter().map(note_on_branch_ahead));
     let requirement = retry_requirement(selection);
@@ -137,6 +140,23 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
         notes.push(format!("Warning: {} It needs {requirement}.", later.describe()));
     }
     notes
+}
+
+/// Names the versions of shared subjects whose ids resolve through helper subjects.
+fn note_on_relocated_versions(plan: &RestorePlan) -> Option<String> {
+    let versions = Vec::from_iter(
+        plan.relocated_versions
+            .iter()
+            .map(|version| format!("version {} of {} (id {})", version.number, version.subject, version.id)),
+    );
+    (!versions.is_empty()).then(|| {
+        format!(
+            "These schemas conflict with the cluster's versions of their subjects, which stay unchanged: {}. Their ids, \
+             and the restored references to them, resolve through the subjects {HELPER_SUBJECT_PREFIX}ID. Do not delete \
+             those permanently. With ACLs, consumers need `describe` on topics of those names.",
+            format_name_list(&versions)
+        )
+    })
 }
 
 /// Says how to copy the last topic of the restored name, and which of its records are new.

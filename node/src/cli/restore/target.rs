@@ -5,7 +5,7 @@ use super::source::StoreArgs;
 use super::{RestoreArgs, consumers, with_progress};
 use crate::cli::backup;
 use bytes::Bytes;
-use highwater_core::coordinator::schemas::ExportedVersion;
+use highwater_core::coordinator::schemas::{ExportedVersion, Subject};
 use highwater_core::ids::Offset;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_core::replica::Isolation;
@@ -17,12 +17,13 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
 use highwater_record_commands::consume::open_transactions;
 use highwater_records::reader::{ReaderOptions, RecordReader, partitions_of};
-use highwater_registry_client::Registry;
 use highwater_registry_client::import::{self, Import};
+use highwater_registry_client::{Deleted, Registry};
 use highwater_tier::control::BackupOverview;
 use highwater_tier::restore::command::{
     ImportMode, PartitionRange, RestoreError, RestoreStore, RestoreTarget,
 };
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// How long the command retries a request. A node with thousands of new partitions responds once it has opened them.
@@ -125,6 +126,12 @@ impl RestoreTarget for ConnectedCluster<'_> {
         import::has_schemas(&Registry::of_cluster(self.client.clone()), versions).await.unwrap_or(false)
     }
 
+    async fn schema_guid(&self, subject: &Subject, number: i32) -> Option<[u8; 16]> {
+        let registry = Registry::of_cluster(self.client.clone());
+        let version = registry.version(&subject.to_string(), Some(number), Deleted::Included).await.ok()?;
+        highwater_schema::parse_guid(&version.guid?)
+    }
+
     async fn import_schemas(&self, versions: &[ExportedVersion], mode: ImportMode) -> Vec<String> {
         let mut import = Import::new(Registry::of_cluster(self.client.clone()));
         let importing = async {
@@ -135,9 +142,7 @@ impl RestoreTarget for ConnectedCluster<'_> {
             }
         };
         match importing.await {
-            Ok(changes) => {
-                changes.failed.iter().map(|(subject, reason)| format!("{subject}: {reason}")).collect()
-            }
+            Ok(changes) => describe_root_failures(versions, &changes.failed),
             Err(error) => vec![error.to_string()],
         }
     }
@@ -145,6 +150,21 @@ impl RestoreTarget for ConnectedCluster<'_> {
     fn open_store(&self, url: &str) -> Result<RestoreStore, CommandError> {
         StoreArgs::for_own_store(self.args, url).open().map_err(CommandError)
     }
+}
+
+/// Describes the `failed` subjects, without those that the import skips because they reference another failed subject.
+fn describe_root_failures(versions: &[ExportedVersion], failed: &BTreeMap<String, String>) -> Vec<String> {
+    let mut roots = failed.clone();
+    for ExportedVersion { subject, schema, .. } in versions {
+        let mut referenced =
+            schema.references.iter().map(|used| Subject::parse_in(&subject.context, &used.subject));
+        if referenced.any(|used| used != *subject && failed.contains_key(&used.to_string())) {
+            roots.remove(&subject.to_string());
+        }
+    }
+    // Subjects that reference each other have no root.
+    let listed = if roots.is_empty() { failed } else { &roots };
+    listed.iter().map(|(subject, reason)| format!("{subject}: {reason}")).collect()
 }
 
 /// Fetches a summary of the target cluster's state.

@@ -99,3 +99,44 @@ fn a_copy_has_the_records_that_awaited_their_upload_or_were_uploaded_again() {
     fixture.run_ok(&bootstrap, &format!("restore URL --topic orders --as third --at @{timestamp}"));
     assert_eq!(fixture.run_ok(&bootstrap, "consume third"), numbers(0..10).repeat(2));
 }
+
+#[test]
+fn records_keep_their_schemas_if_a_shared_subject_has_diverged() {
+    let fixtures = [Fixture::new(), Fixture::new()];
+    let brokers = fixtures.each_ref().map(|fixture| fixture.idle_broker("data"));
+    let [source, target] = brokers.each_ref().map(address);
+    let fixture = &fixtures[0];
+    let write = |name: &str, text: &str| std::fs::write(fixture.dir.path().join(name), text).unwrap();
+    // The source skips the two ids that the target assigns.
+    for kind in ["float", "double"] {
+        write("unused.avsc", &format!(r#""{kind}""#));
+        fixture.run_ok(&source, &format!("schema register {kind} unused.avsc"));
+    }
+    write("outer.avsc", r#"{"type":"record","name":"R","fields":[{"name":"c","type":"C"}]}"#);
+    for (bootstrap, field) in [(&source, "cents"), (&target, "seats")] {
+        write(
+            "inner.avsc",
+            &format!(r#"{{"type":"record","name":"C","fields":[{{"name":"{field}","type":"int"}}]}}"#),
+        );
+        write("plain.json", &format!(r#"{{"{field}":7}}"#));
+        write("nested.json", &format!(r#"{{"c":{{"{field}":7}}}}"#));
+        fixture.run_all(
+            bootstrap,
+            &[
+                "schema register common inner.avsc",
+                "schema register nested-value outer.avsc --reference C=common:1",
+                "topic create plain --partitions 1",
+                "topic create nested --partitions 1",
+                "produce plain --schema common --file plain.json",
+                "produce nested --schema nested-value --file nested.json",
+                "backup now",
+            ],
+        );
+    }
+    for (topic, copy) in [("plain", "a"), ("nested", "b"), ("plain", "c"), ("nested", "d")] {
+        let report = fixture.run_ok(&target, &format!("restore URL --read-only --topic {topic} --as {copy}"));
+        assert!(report.contains("version 1 of common (id 3)"), "{report}");
+        assert!(fixture.run_ok(&target, &format!("consume {copy} --decode")).contains("cents"));
+        assert!(fixture.run_ok(&target, &format!("consume {topic} --decode")).contains("seats"));
+    }
+}

@@ -26,6 +26,8 @@ pub enum RestoreError {
     Ambiguous { topic: Option<String>, candidates: Vec<Candidate>, current_branch: Option<u32> },
     /// The topic's schemas cannot be added to the cluster's registry, for these reasons.
     SchemaConflicts(Vec<String>),
+    /// The subjects of the topic's name conflict with its schemas, for these reasons. Another name would succeed.
+    SubjectsTaken(Vec<String>),
     /// The original is protected by ACLs, and the controller's release cannot give them to a restored topic.
     ProtectionUnchecked,
     /// These denials of a deleted topic were removed, and restoring them would change who has access.

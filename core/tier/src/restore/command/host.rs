@@ -4,7 +4,7 @@
 use super::{PartitionRange, RestoreError, RestoreStore, Selection};
 use crate::control::BackupOverview;
 use crate::restore::RestorePlan;
-use highwater_core::coordinator::schemas::ExportedVersion;
+use highwater_core::coordinator::schemas::{ExportedVersion, Subject};
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_core::security::Acl;
 use highwater_core::time::{Instant, Now};
@@ -97,6 +97,12 @@ pub trait RestoreTarget {
 
     /// Returns whether the cluster's registry is known to have each of these schemas under the same id.
     fn has_schemas(&self, versions: &[ExportedVersion]) -> impl Future<Output = bool>;
+
+    /// Queries the GUID of a live or soft-deleted version. Also returns `None` if the query fails, which is safe because
+    /// [`Self::import_schemas`] checks for conflicts again.
+    fn schema_guid(&self, _subject: &Subject, _number: i32) -> impl Future<Output = Option<[u8; 16]>> {
+        async { None }
+    }
 
     /// Adds `versions` to the cluster's registry with their ids, and changes nothing that it has. Returns a description
     /// of each subject that cannot be added.

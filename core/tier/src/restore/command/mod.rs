@@ -12,6 +12,7 @@ mod host;
 mod lineage;
 mod namesakes;
 mod ranges;
+mod registry;
 mod repeat;
 mod select;
 mod source;
@@ -22,6 +23,7 @@ mod watch;
 pub use error::{BackupSearch, Candidate, CopyOrigin, ReceiptDifference, RestoreError, TopicPresence};
 pub use host::{ImportMode, RestoreActivity, RestoreHost, RestoreTarget};
 pub use ranges::PartitionRange;
+pub use registry::HELPER_SUBJECT_PREFIX;
 pub use select::Selection;
 
 use super::{RemovedDenials, RestoreOptions, RestorePlan, RestoreProgress};

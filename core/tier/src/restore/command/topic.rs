@@ -6,8 +6,8 @@
 
 use super::target::IdentifiedCluster;
 use super::{
-    ImportMode, POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome,
-    RestoreStore, RestoreTarget, Selection, TopicPresence, Verification, ranges,
+    POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreStore,
+    RestoreTarget, Selection, TopicPresence, Verification, ranges,
 };
 use crate::backup::BackupName;
 use crate::garbage::RestoreHold;
@@ -16,7 +16,6 @@ use crate::restore::access::{may_change_access, removed_denials};
 use crate::restore::schemas::{BackupSchemas, is_own_subject};
 use crate::restore::{AclChanges, RemovedDenials, RestoreOptions, RestorePlan};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
-use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::restoration::{DefaultAccess, RestoreTargetSummary};
 use highwater_core::security::Permission;
@@ -88,12 +87,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         plan.rename_topic_id(self.copy_id);
         target.validate(&plan.restoration).await?;
         // Copying may take long, so the schemas that are known without it are checked first.
-        import_schemas(
-            target,
-            &schemas.versions_of_topic(name, new_name, &SortedSet::new()),
-            ImportMode::Preview,
-        )
-        .await?;
+        Box::pin(self.plan_schema_import(target, &schemas, name, &SortedSet::new())).await?;
 
         let original_id = if self.params.is_read_only { None } else { selection.topic_id };
         let mut hold = HoldParams {
@@ -235,7 +229,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let may_lack_schemas = schemas.current.has_retired_ids()
             || !(all_versions.is_empty() || target.has_schemas(&all_versions).await);
         let used = self.copy(plan, home, options, may_lack_schemas.then_some(&schemas.current)).await?;
-        let versions = schemas.versions_of_topic(name, self.restored_name(name), &used);
+        let import = Box::pin(self.plan_schema_import(target, schemas, name, &used)).await?;
+        let versions = &import.versions;
+        plan.relocated_versions.clone_from(&import.relocated);
         plan.missing_schemas
             .extend(used.iter().filter(|id| schemas.version_with(id).is_none()).map(|id| id.number));
         plan.subjects.extend(
@@ -251,10 +247,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 plan.subject_levels.insert(version.subject.to_string(), version.level);
             }
         }
-        if !used.is_empty() {
-            import_schemas(target, &versions, ImportMode::Preview).await?;
-        }
-        import_schemas(target, &versions, ImportMode::Write).await
+        import.write(target, &plan.schemas_used_by_guid).await
     }
 
     /// Fails if the topic needs the ACLs of its original, and the controller would ignore them. Under its own name and in
@@ -360,16 +353,4 @@ fn copied_partitions(plan: &RestorePlan) -> Vec<CopiedPartition> {
         pointer: copy.pointer,
         original_end: end.saved.map_or(Offset::ZERO, |pointer| pointer.end),
     }))
-}
-
-async fn import_schemas(
-    target: &impl RestoreTarget,
-    versions: &[ExportedVersion],
-    mode: ImportMode,
-) -> Result<(), RestoreError> {
-    if versions.is_empty() {
-        return Ok(());
-    }
-    let conflicts = target.import_schemas(versions, mode).await;
-    if conflicts.is_empty() { Ok(()) } else { Err(RestoreError::SchemaConflicts(conflicts)) }
 }
