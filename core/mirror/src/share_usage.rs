@@ -13,12 +13,15 @@ pub struct ShareGroupUsage {
     pub has_members: bool,
     /// The topics to which a member subscribes, or in which the group has progress that no mirror has copied.
     pub topics: SortedSet<TopicId>,
+    /// The topics in which the group has its own position even if it has never had a member, as after a reset.
+    pub positioned_topics: SortedSet<TopicId>,
 }
 
 impl ShareGroupUsage {
     /// Whether the group keeps its own offsets in `topic`. Below metadata format level 8, copied offsets look like
     /// the group's own, so the first member makes the group active in all topics.
     pub fn is_active_in(&self, image: &MetadataImage, topic: TopicId) -> bool {
-        self.has_had_member && (self.topics.contains(&topic) || !image.supports_redundancy())
+        self.positioned_topics.contains(&topic)
+            || (self.has_had_member && (self.topics.contains(&topic) || !image.supports_redundancy()))
     }
 }

@@ -87,6 +87,12 @@ impl PersistedShareState {
         ![StateRevision::default(), MIRRORED_REVISION].contains(&self.revision())
     }
 
+    /// Whether an operator or a consumer has certainly changed the state. Unlike [`Self::has_local_progress`], this
+    /// is false for a start offset that a mirror copied below metadata format level 8.
+    pub fn has_own_position(&self) -> bool {
+        self.revision().0 > MIRRORED_REVISION.0
+    }
+
     fn revision(&self) -> StateRevision {
         self.revision_and_start.map_or(StateRevision::default(), |(revision, _)| revision)
     }
@@ -198,7 +204,8 @@ pub enum ShareStateRequest {
         /// that exist when a group starts to consume the topic from those added later.
         partitions: i32,
     },
-    /// Like `Reset`, for a start offset that a mirror copies. Requires metadata format level 8.
+    /// Like `Reset`, for a start offset that a mirror copies. Fails with `FencedStateEpoch` if the group has its own
+    /// position. Requires metadata format level 8.
     Follow {
         /// The share partition to reset.
         key: ShareKey,
@@ -210,6 +217,10 @@ pub enum ShareStateRequest {
     /// never sent between brokers.
     #[serde(skip)]
     ReadGroupResolved(String, Arc<MetadataImage>),
+    /// A `Reset` at metadata format level 8 or higher, where mirrors copy with `Follow`, so that the start offset is
+    /// the group's own. [`ShareStateRequest::resolve`] creates it, and it is never sent between brokers.
+    #[serde(skip)]
+    ResetResolved(ShareKey, Offset),
 }
 
 impl ShareStateRequest {
@@ -221,6 +232,7 @@ impl ShareStateRequest {
             | Self::ClaimResolved { key, .. }
             | Self::Write { key, .. }
             | Self::Follow { key, .. }
+            | Self::ResetResolved(key, _)
             | Self::Reset { key, .. } => Some(&key.group_id),
             Self::Read(keys) => keys.first().map(|key| key.group_id.as_str()),
             Self::Delete { group_id, .. }
@@ -232,7 +244,7 @@ impl ShareStateRequest {
 
     /// Converts a `Claim` into a `ClaimResolved` and a `ReadGroup` into a `ReadGroupResolved`, by adding topic
     /// metadata from `image`, the metadata of the coordinator's broker. Leaders of older releases do not send
-    /// this information. Other requests are returned unchanged.
+    /// this information. From level 8, a `Reset` becomes a `ResetResolved`. Other requests are returned unchanged.
     ///
     /// # Errors
     /// Returns an `UnknownTopicOrPartition` reply for a claim of a partition that the image does not contain,
@@ -243,6 +255,9 @@ impl ShareStateRequest {
                 (key, leader_epoch)
             }
             Self::ReadGroup(group_id) => return Ok(Self::ReadGroupResolved(group_id, image.clone())),
+            Self::Reset { key, start } if image.supports_redundancy() => {
+                return Ok(Self::ResetResolved(key, start));
+            }
             other => return Ok(other),
         };
         let topic = image.topic_by_id(key.partition.topic_id);
@@ -454,7 +469,16 @@ impl Coordinator for ShareStateCoordinator {
                 return plan.reply_after_commit(token, ShareStateReply::Read(Ok(group_progress)));
             }
             ShareStateRequest::Reset { key, start } => Self::reset(durable, (key, start), None, plan),
+            ShareStateRequest::ResetResolved(key, start) => {
+                let own = durable.get(&key).filter(|state| state.has_own_position());
+                let revision = own.map_or(MIRRORED_REVISION, PersistedShareState::revision).next();
+                Self::reset(durable, (key, start), Some(revision), plan);
+            }
             ShareStateRequest::Follow { key, start } => {
+                // A reset may have arrived since the mirror read the state.
+                if durable.get(&key).is_some_and(PersistedShareState::has_own_position) {
+                    return plan.reply_now(token, ShareStateReply::Done(Err(ErrorCode::FencedStateEpoch)));
+                }
                 Self::reset(durable, (key, start), Some(MIRRORED_REVISION), plan);
             }
             ShareStateRequest::Delete { group_id, topics } => {
@@ -501,6 +525,7 @@ impl Coordinator for ShareStateCoordinator {
             | ShareStateRequest::ReadGroup(_)
             | ShareStateRequest::ReadGroupResolved(..) => ShareStateReply::Read(Err(error)),
             ShareStateRequest::Reset { .. }
+            | ShareStateRequest::ResetResolved(..)
             | ShareStateRequest::Follow { .. }
             | ShareStateRequest::Delete { .. }
             | ShareStateRequest::TopicsDeleted(_) => ShareStateReply::Done(Err(error)),

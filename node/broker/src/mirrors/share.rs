@@ -1,5 +1,5 @@
 //! Copies the start offsets of a share group from a mirror's source. The offsets follow the source until the
-//! group consumes their topic in the target cluster.
+//! group consumes their topic in the target cluster, or an operator resets them there.
 //!
 //! The copy runs on the broker that hosts the group's coordinator and follows the steps of
 //! AlterShareGroupOffsets. It never retries a request: the controller resends the offsets anyway, and a late
@@ -171,10 +171,12 @@ impl ShareOffsetCopier {
         let mut topics = SortedSet::from_iter(subscribed.filter_map(|name| Some(self.image.topic(name)?.id)));
         let consumed = states.iter().filter(|(_, state)| state.has_local_progress());
         topics.extend(consumed.map(|(key, _)| key.partition.topic_id));
+        let positioned = states.iter().filter(|(_, state)| state.has_own_position());
         Ok(ShareGroupUsage {
             has_had_member: group.group_epoch > FIRST_EPOCH || has_members,
             has_members,
             topics,
+            positioned_topics: positioned.map(|(key, _)| key.partition.topic_id).collect(),
         })
     }
 
