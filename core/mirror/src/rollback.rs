@@ -231,12 +231,23 @@ fn discard_unused_source_entries(target: TargetOffsets<'_>) -> Vec<Record> {
     records
 }
 
-/// Whether `id` is a topic of an earlier stage, and the group's recorded offsets at the source are unchanged.
-pub(crate) fn is_idle_since_stage(image: &MetadataImage, group: &SourceGroup, id: TopicId) -> bool {
-    let key = key_for(image, id, &group.id, CommitOrigin::Source);
-    image.mirrors().history().topic(id).is_some()
-        && key.is_some_and(|key| offsets_left_at_source(image, &key).is_some())
-        && outdated_source_entry(image, group, id).is_none()
+/// Whether the group's offsets at the source are recorded, and it has committed no others there since.
+pub(crate) fn is_idle_at_source(image: &MetadataImage, pair: &GroupTopicOffsets<'_>) -> bool {
+    key_for(image, pair.topic_id, &pair.group.id, CommitOrigin::Source)
+        .and_then(|key| offsets_left_at_source(image, &key))
+        .is_some_and(|left| !pair.has_source_commit_since(&left.offsets))
+}
+
+/// Plans to record the source's offsets of groups that were rewound in promoted topics, so that a later controller
+/// or mirror can tell the reset from a return to the source.
+pub(crate) fn save_rewinds(image: &MetadataImage, pairs: &[GroupTopicOffsets<'_>]) -> Vec<Record> {
+    let entries = pairs.iter().filter(|pair| !is_idle_at_source(image, pair)).filter_map(|pair| {
+        let key = key_for(image, pair.topic_id, &pair.group.id, CommitOrigin::Source)?;
+        let entry = empty_entry(image.topic_by_id(pair.topic_id)?, BEFORE_MOVE);
+        let offsets = pair.committed.iter().map(|(index, it)| (*index, (it.0, String::new()))).collect();
+        Some((key, SavedOffsets { is_share: pair.group.is_share, offsets, ..entry }))
+    });
+    save_within_limit(image, &Vec::from_iter(entries))
 }
 
 /// Whether the group is known to have left offsets at the source when it moved to the topic `id`.
@@ -496,7 +507,7 @@ pub fn plan_restore<'a>(
 }
 
 /// Returns the pending entries from all deleted copies of a mirror's source, whichever topics the mirror selects.
-fn pending_of_source<'a>(
+pub(crate) fn pending_of_source<'a>(
     image: &'a MetadataImage,
     mirror: &str,
 ) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets)> {

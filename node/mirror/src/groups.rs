@@ -7,7 +7,7 @@ use highwater_core::coordinator::internal_topics::{
     CoordinatorTopic, InternalTopicSettings, OFFSETS, SHARE_STATE,
 };
 use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
-use highwater_core::metadata::{Controller, MirrorRecord, OffsetConflicts, Record};
+use highwater_core::metadata::{Controller, MirrorRecord, Record};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
@@ -167,7 +167,7 @@ pub(crate) async fn sync_offsets(
             .for_each(|it| it.verdict = FindingVerdict::Unknown);
         compared.findings.extend((!compared.copied_groups.is_empty()).then(|| error.finding()));
     } else {
-        persist_conflicts(mirrors, &run.name, &compared.conflicts).await?;
+        persist_comparison(mirrors, &run.name, &compared).await?;
         // If the conflicts were not persisted, the next round must detect the same changes again.
         *run.syncing.offset_tracker.lock() = tracker;
     }
@@ -196,17 +196,21 @@ pub(crate) async fn sync_offsets(
     Ok(compared)
 }
 
-async fn persist_conflicts(
+async fn persist_comparison(
     mirrors: &MirrorService,
     name: &str,
-    conflicts: &OffsetConflicts,
+    compared: &OffsetComparison,
 ) -> Result<(), SourceError> {
-    if *conflicts == *mirrors.host.image().mirrors().offset_conflicts(name) {
+    let mut records = compared.history_records.clone();
+    if compared.conflicts != *mirrors.host.image().mirrors().offset_conflicts(name) {
+        records
+            .push(Record::Mirror(MirrorRecord::OffsetConflicts(name.to_owned(), compared.conflicts.clone())));
+    }
+    if records.is_empty() {
         return Ok(());
     }
-    let record = Record::Mirror(MirrorRecord::OffsetConflicts(name.to_owned(), conflicts.clone()));
-    let committed =
-        mirrors.commit(|image| Ok((Vec::from_iter(image.mirrors().get(name).map(|_| record)), ())));
+    let committed = mirrors
+        .commit(|image| Ok((if image.mirrors().get(name).is_some() { records } else { Vec::new() }, ())));
     committed.await.map_err(commit_error)
 }
 

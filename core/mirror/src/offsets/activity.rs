@@ -34,6 +34,8 @@ struct TrackedOffsets {
     had_source_members: bool,
     /// The result of [`Self::has_returned`] at the last comparison.
     had_returned: bool,
+    /// See [`GroupActivity::has_reached_source`].
+    has_reached_source: bool,
     presence: SourcePresence,
 }
 
@@ -83,6 +85,9 @@ pub(super) struct GroupActivity {
     pub(super) has_committed_at_source: bool,
     /// See [`GroupOffsetTracker::has_returned`].
     pub(super) has_returned: bool,
+    /// Whether the group's offsets in the target have reached those at the source since its last commit there. A
+    /// lower offset in the target then results from a reset.
+    pub(super) has_reached_source: bool,
     /// Whether the group has committed at the source more than once without members there, as Flink does, since
     /// the topic became writable in the target. One commit is not enough, because it may be the last commit of
     /// a member that left.
@@ -177,6 +182,7 @@ impl TrackedOffsets {
             target: pair.target.is_active_locally.then(|| pair.target.offsets.clone()),
             late_commits: 0,
             had_returned: false,
+            has_reached_source: false,
             had_source_members: pair.group.has_members,
             presence: SourcePresence::None,
         }
@@ -196,6 +202,8 @@ impl TrackedOffsets {
         let has_committed_at_source = pair.has_source_commit_since(&self.source);
         let target_change = self.target_change(&pair.target.offsets);
         self.had_returned = self.has_returned(pair);
+        self.has_reached_source = (!pair.committed.is_empty() && pair.first_lagging_partition().is_none())
+            || (self.has_reached_source && !has_committed_at_source);
         // An offset that expires at the source, or is briefly hidden, must not count as a commit, so old
         // entries are kept.
         self.source.extend(pair.committed.clone());
@@ -210,6 +218,7 @@ impl TrackedOffsets {
         GroupActivity {
             has_committed_at_source,
             has_returned: self.had_returned,
+            has_reached_source: self.has_reached_source,
             is_committing_without_members: self.late_commits > 1 && !pair.committed.is_empty(),
             target_change,
             presence: self.presence,

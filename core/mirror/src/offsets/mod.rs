@@ -15,8 +15,8 @@ use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
 use crate::promotion::is_earlier_stage;
 use crate::rollback::{
-    conflict_from_history, had_source_offsets, is_idle_since_stage, is_restored, outdated_source_entry,
-    returned_groups,
+    conflict_from_history, had_source_offsets, is_idle_at_source, is_restored, outdated_source_entry,
+    returned_groups, save_rewinds,
 };
 use crate::saved_offsets::{list_offsets, pending_replacements, reset_advice};
 use crate::status::{CopyState, MirrorStop, PartitionReports};
@@ -24,7 +24,9 @@ use activity::{GroupActivity, SourcePresence, TargetOffsetChange};
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic, REMOVED_OFFSET};
 use highwater_core::guard;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_core::metadata::{MetadataImage, MirrorPhase, MirrorTopic, OffsetConflict, OffsetConflicts};
+use highwater_core::metadata::{
+    MetadataImage, MirrorPhase, MirrorTopic, OffsetConflict, OffsetConflicts, Record,
+};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The committed offsets of a group at the source.
@@ -101,6 +103,8 @@ pub struct OffsetComparison {
     /// The (group, topic) pairs whose offsets in the target may make the group skip records, each with the
     /// reason. Covers the entire mirror after this comparison. The caller persists the map in the metadata.
     pub conflicts: OffsetConflicts,
+    /// The changes to the source's history, which the caller persists together with `conflicts`.
+    pub history_records: Vec<Record>,
 }
 
 /// The target cluster's inputs to a comparison of group offsets.
@@ -147,6 +151,7 @@ impl<'a> TargetOffsets<'a> {
             ..OffsetComparison::default()
         };
         let returned = returned_groups(self.image, self.mirror, groups);
+        let mut rewound = Vec::new();
         for group in groups {
             let pairs = self.topic_offsets(group);
             // The tracker decides again about the conflicts that only persist a `SourcePresence`.
@@ -171,7 +176,7 @@ impl<'a> TargetOffsets<'a> {
                 continue;
             }
             let mut changed = Vec::new();
-            for (pair, activity) in pairs.iter().zip(tracker.observe(*self, &group.id, &pairs)) {
+            for (activity, pair) in tracker.observe(*self, &group.id, &pairs).into_iter().zip(pairs) {
                 if pair.target.is_active_locally {
                     if let Some(conflict) = conflict_from_history(*self, group, pair.topic_id, &returned) {
                         comparison
@@ -179,9 +184,10 @@ impl<'a> TargetOffsets<'a> {
                             .entry((group.id.clone(), pair.topic_name.to_owned()))
                             .or_insert(conflict);
                     }
-                    self.check_moved_group(pair, activity, &mut comparison);
+                    self.check_moved_group(&pair, activity, &mut comparison);
+                    rewound.extend(self.is_rewound(&pair, activity).then_some(pair));
                 } else {
-                    changed.extend(self.follow_source(pair, &mut comparison));
+                    changed.extend(self.follow_source(&pair, &mut comparison));
                     let has_read_late_records =
                         pair.mirror_topic.is_some() && pair.is_writable() && pair.committed != pair.source;
                     if activity.is_committing_without_members || has_read_late_records {
@@ -197,7 +203,21 @@ impl<'a> TargetOffsets<'a> {
                 });
             }
         }
+        comparison.history_records = save_rewinds(self.image, &rewound);
         comparison
+    }
+
+    /// Whether a moved group lags in a promoted topic because of a reset, and not because it runs at the source.
+    fn is_rewound(&self, pair: &GroupTopicOffsets<'_>, activity: GroupActivity) -> bool {
+        let has_lost_offset =
+            pair.find_partition(|target, source| target.is_none() && source > Offset::ZERO).is_some();
+        // After a stage has ended, members at the source are expected: they read the topics of later stages.
+        let has_moved = pair.mirror_topic.is_none() || !(pair.group.has_members || has_lost_offset);
+        pair.is_writable()
+            && has_moved
+            && pair.first_lagging_partition().is_some()
+            && ((activity.has_reached_source && pair.first_partition_ahead().is_none())
+                || is_idle_at_source(self.image, pair))
     }
 
     /// Returns the offsets that `mirror attach` commits so that a group that has been active in the target has
@@ -484,7 +504,7 @@ impl<'a> TargetOffsets<'a> {
             } else {
                 (FindingVerdict::Differs, "has worked")
             };
-            if is_idle_since_stage(self.image, group, pair.topic_id) {
+            if self.is_rewound(pair, activity) {
                 pair.finding(
                     FindingVerdict::Note,
                     partition,
