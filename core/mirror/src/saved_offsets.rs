@@ -7,9 +7,9 @@ use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection};
 use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets, select_advice};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
 use crate::rollback::{
-    entries_of, is_awaiting_restore, offsets_left_at_source, removal_record, source_topic,
+    entries_of, is_awaiting_restore, offsets_left_at_source, pending_of_source, removal_record, source_topic,
 };
-use crate::selection::MirrorSelection;
+use crate::selection::{MirrorSelection, TopicDecision};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{
@@ -67,7 +67,28 @@ pub fn findings_for_groups(
         );
         findings.push(MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text));
     }
+    findings.extend(unselected_findings(image, mirror));
     findings
+}
+
+/// Reports the saved offsets in topics that the mirror does not select, which await a later copy.
+fn unselected_findings(image: &MetadataImage, mirror: &str) -> Vec<MirrorFinding> {
+    let mut pending = pending_of_source(image, mirror);
+    pending.retain(|(_, saved)| !saved.offsets.is_empty() && image.topic(&saved.topic).is_none());
+    if pending.is_empty() {
+        return Vec::new();
+    }
+    let Some(selection) = selection_of(image, mirror) else { return Vec::new() };
+    pending.retain(|(key, saved)| {
+        selection.is_group_selected(&key.group)
+            && selection.decide_topic(&saved.topic, false) != TopicDecision::Copied
+    });
+    let notes = pending.into_iter().map(|(key, saved)| {
+        let remedy = forget_remedy(&key.cluster_id, &key.group);
+        let text = format!("the group {} has saved offsets for the next copy. {remedy}", key.group);
+        MirrorFinding::for_topic(FindingVerdict::Note, &saved.topic, text)
+    });
+    notes.collect()
 }
 
 /// Returns the saved offsets that lie beyond the group's position at the source.
@@ -177,9 +198,16 @@ fn restored_remedy(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOf
     match image.mirrors().topic(saved.copy_id) {
         Some(copy) if is_group_unmatched(image, &copy.mirror, group) => select_advice(&copy.mirror),
         Some(copy)
+            if saved.is_share
+                && is_group_selected(image, &copy.mirror, group)
+                && copy.phase == MirrorPhase::Copying =>
+        {
+            let command = format!("highwater group delete-offsets {group} --topic {}", saved.topic);
+            format!("After a trial, `{command}` gives it the source's offsets.")
+        }
+        Some(copy)
             if is_group_selected(image, &copy.mirror, group)
                 && copy.phase == MirrorPhase::Copying
-                && !saved.is_share
                 && !left.is_empty() =>
         {
             format!(

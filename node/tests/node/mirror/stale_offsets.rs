@@ -56,6 +56,54 @@ fn attach_refuses_to_remove_a_position_whose_source_offsets_have_expired() {
     });
 }
 
+fn reset_workers(cluster: &Operator, offset: i64) {
+    cluster.run_ok(&format!(
+        "group reset-offsets workers --share --topic orders --to-offset {offset} --execute"
+    ));
+}
+
+#[test]
+fn a_rewind_in_a_promoted_topic_stays_under_this_mirror_and_the_next() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        reset_workers(old, 2);
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        commit(new, 1);
+        reset_workers(new, 1);
+        let assert_both_stay = || {
+            let report = new.run_ok("mirror verify old");
+            assert_eq!(report.matches("and 1 here. The topic has moved").count(), 2, "{report}");
+        };
+        assert_both_stay();
+        new.run_ok("mirror delete old");
+        start_stage(old, new, "refunds");
+        assert_both_stay();
+        commit(old, 5);
+        new.assert_output("mirror verify old", 1, "do not follow");
+    });
+}
+
+#[test]
+fn the_reset_of_a_share_group_is_saved_listed_and_restored() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        reset_workers(old, 2);
+        start_stage(old, new, "orders");
+        new.run_ok("mirror promote old");
+        reset_workers(new, 6);
+        start_stage(old, new, "refunds");
+        new.run_ok("topic delete orders");
+        new.assert_output("mirror verify old", 0, "workers has saved offsets");
+        start_stage(old, new, "orders");
+        new.until("mirror verify old", "got its offsets");
+        let discard = "group delete-offsets workers --topic orders";
+        new.assert_output("mirror promote old", 1, discard);
+        new.run_ok(discard);
+        new.run_ok("mirror promote old");
+    });
+}
+
 const TRY_REFUNDS: &str = "group reset-offsets billing --topic refunds --to-offset 3 --execute";
 
 fn promote_orders(old: &Operator, new: &Operator) {

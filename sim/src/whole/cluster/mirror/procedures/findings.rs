@@ -7,11 +7,12 @@ use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 const ELLIPSIS: &str = " ... ";
 
 /// Findings that depend on the clusters' random defaults, or on what earlier phases have left in the clusters.
-const ALWAYS_TOLERATED: [&str; 4] = [
+const ALWAYS_TOLERATED: [&str; 5] = [
     "by the default of this cluster",
     "left out by --topics",
     "leaves these groups out",
     "--no-acls leaves out",
+    "has saved offsets for the next copy",
 ];
 
 /// Whether `text` contains the parts of `pattern` in order.
