@@ -16,6 +16,8 @@ pub enum Origin {
     Forked(BackupName),
     /// The cluster that wrote this backup has started a generation, for example by reclaiming the store.
     SameCluster(BackupName),
+    /// The cluster that wrote `own` has reclaimed the store, and has all records of another cluster's later backup.
+    Rejoined { own: BackupName, other: BackupName },
     /// The generation is the store's first, or its parent cannot be determined.
     Unknown,
 }
@@ -24,7 +26,17 @@ impl Origin {
     const fn parent(self) -> Option<BackupName> {
         match self {
             Self::Restored(parent) | Self::Forked(parent) | Self::SameCluster(parent) => Some(parent),
+            Self::Rejoined { own, .. } => Some(own),
             Self::Unknown => None,
+        }
+    }
+
+    /// Returns the backups whose branch the generation may continue, in order of preference.
+    fn continued_backups(self) -> Vec<BackupName> {
+        match self {
+            Self::Restored(parent) | Self::SameCluster(parent) => vec![parent],
+            Self::Rejoined { own, other } => vec![own, other],
+            Self::Forked(_) | Self::Unknown => Vec::new(),
         }
     }
 }
@@ -58,6 +70,8 @@ pub struct History {
     /// The branches that have backups, ordered by id.
     pub branches: Vec<Branch>,
     origins: SortedMap<u32, Origin>,
+    /// For each generation that a restore has started, the branch and the time that this restore selected.
+    pub(super) restore_points: SortedMap<u32, (u32, Timestamp)>,
     /// For each generation that a restore has started, the first leader epoch of its schemas topic.
     pub(crate) schemas_epochs: SortedMap<u32, LeaderEpoch>,
     /// For each generation that a restore has started, the replication that this restore requested.
@@ -77,13 +91,10 @@ impl History {
         let mut branches: Vec<Branch> = Vec::new();
         let mut branch_indexes: SortedMap<u32, usize> = SortedMap::new();
         for (&generation, &origin) in &origins {
-            let continued = match origin {
-                Origin::Restored(parent) | Origin::SameCluster(parent) => {
-                    let index = branch_indexes.get(&parent.generation).copied();
-                    index.filter(|index| branches[*index].backups.last() <= Some(&parent))
-                }
-                Origin::Forked(_) | Origin::Unknown => None,
-            };
+            let continued = origin.continued_backups().into_iter().find_map(|parent| {
+                let index = branch_indexes.get(&parent.generation).copied();
+                index.filter(|index| branches[*index].backups.last() <= Some(&parent))
+            });
             let index = continued.unwrap_or_else(|| {
                 branches.push(Branch { id: generation, parent: origin.parent(), backups: Vec::new() });
                 branches.len() - 1
@@ -97,17 +108,93 @@ impl History {
 
     /// Returns the branches among which a request for the time `at` and the branch `id` must choose.
     ///
-    /// A branch fits any time from its first backup on, even if it had ended by then: the operator may be undoing the
-    /// restore that ended it. The exact time of a backup selects that backup's branch.
+    /// A branch fits if it has [base backups](Self::base_backups), even if it had ended by then: the operator may be
+    /// undoing the restore that ended it. The exact time of a backup selects that backup's branch. If the branch `id`
+    /// has inherited the time from an ancestor, the result is that ancestor.
     pub fn fitting_branches(&self, at: Option<Timestamp>, id: Option<u32>) -> Vec<&Branch> {
+        if let Some(id) = id {
+            return Vec::from_iter(self.resolve_branch(id, at));
+        }
         let mut fitting = Vec::from_iter(&self.branches);
-        fitting.retain(|branch| id.is_none_or(|id| branch.id == id) && !branch.backups_until(at).is_empty());
+        fitting.retain(|branch| !self.base_backups(branch, at).is_empty());
         if let Some(at) = at
             && fitting.iter().any(|branch| branch.has_backup_at(at))
         {
             fitting.retain(|branch| branch.has_backup_at(at));
         }
         fitting
+    }
+
+    /// Returns the branch `id`, or the ancestor from which it has inherited its state at the time `at`.
+    fn resolve_branch(&self, id: u32, at: Option<Timestamp>) -> Option<&Branch> {
+        let branch = self.branches.iter().find(|branch| branch.id == id)?;
+        if !self.base_backups(branch, at).is_empty() {
+            return Some(branch);
+        }
+        let time = at?;
+        let ancestry = self.ancestry(branch);
+        let index = ancestry.iter().rposition(|name| name.time <= time)?;
+        let (base, next) = (ancestry[index], *ancestry.get(index + 1)?);
+        if base.time == time {
+            return self.branch_of(base);
+        }
+        if self.is_same_cluster(base, next) {
+            return self.branch_of(next);
+        }
+        // A restore follows the base. If it started a branch, it left out everything after the time that it selected.
+        match self.restore_points.get(&next.generation) {
+            Some(&(source, forked_at)) if source < id && time <= forked_at => self.resolve_branch(source, at),
+            _ => self.branch_of(next).filter(|ancestor| ancestor.backups.contains(&base)),
+        }
+    }
+
+    /// Returns the backups from which a restore of `branch` to `at` may start, oldest first.
+    ///
+    /// A cluster accepts records even while another one owns the store, and uploads them after its reclaim. A restore to
+    /// a time in that period starts from the cluster's own last backup, which may be on another branch.
+    pub fn base_backups(&self, branch: &Branch, at: Option<Timestamp>) -> Vec<BackupName> {
+        let Some(at) = at.filter(|at| !branch.has_backup_at(*at)) else { return branch.backups_until(at) };
+        let is_on_branch = |name: &BackupName| branch.backups.binary_search(name).is_ok();
+        let mut backups = self.ancestry(branch);
+        let Some(index) = backups.iter().rposition(|name| name.time <= at) else { return Vec::new() };
+        let base = backups[index];
+        let is_inherited = |next: &BackupName| {
+            self.branch_of(*next)
+                .is_some_and(|other| other.id != branch.id && self.ancestry(other).contains(next))
+        };
+        let is_continued = base.time < at
+            && backups
+                .get(index + 1)
+                .is_some_and(|next| self.is_same_cluster(base, *next) && !is_inherited(next));
+        if !is_on_branch(&base) && !is_continued {
+            return Vec::new();
+        }
+        backups.retain(|name| name.time <= at && (is_on_branch(name) || name.generation == base.generation));
+        backups
+    }
+
+    /// Returns the newest backup of `branch` and its ancestors on all branches, oldest first.
+    fn ancestry(&self, branch: &Branch) -> Vec<BackupName> {
+        let ends = std::iter::successors(branch.backups.last().copied(), |child| {
+            self.origins
+                .get(&child.generation)?
+                .parent()
+                .filter(|parent| parent.generation < child.generation)
+        });
+        let ends: SortedMap<u32, BackupName> = ends.map(|end| (end.generation, end)).collect();
+        let mut backups = Vec::from_iter(self.branches.iter().flat_map(|branch| &branch.backups).copied());
+        backups.retain(|name| ends.get(&name.generation).is_some_and(|end| name <= end));
+        backups.sort_unstable();
+        backups
+    }
+
+    /// Whether the cluster that wrote `backup` also wrote `next`, in the same generation or in its following one.
+    fn is_same_cluster(&self, backup: BackupName, next: BackupName) -> bool {
+        backup.generation == next.generation
+            || matches!(
+                self.origins.get(&next.generation),
+                Some(Origin::SameCluster(own) | Origin::Rejoined { own, .. }) if *own == backup
+            )
     }
 
     /// Returns the id of the branch that was written last, which is normally that of the store's owner.
@@ -122,11 +209,11 @@ impl History {
             .branches
             .iter()
             .find(|branch| branch.backups.iter().any(|name| name.generation == generation));
-        let branch = written.or_else(|| match self.origins.get(&generation)? {
-            Origin::Restored(parent) | Origin::SameCluster(parent) => {
-                self.branches.iter().find(|branch| branch.backups.last() == Some(parent))
-            }
-            Origin::Forked(_) | Origin::Unknown => None,
+        let branch = written.or_else(|| {
+            let parents = self.origins.get(&generation)?.continued_backups();
+            parents
+                .iter()
+                .find_map(|parent| self.branches.iter().find(|branch| branch.backups.last() == Some(parent)))
         });
         branch.map(|branch| branch.id)
     }
@@ -137,21 +224,26 @@ impl History {
     }
 
     /// Returns the generations of `backup` and its [successors](Self::successors).
-    pub(crate) fn generations_from(&self, backup: BackupName) -> SortedSet<u32> {
-        self.successors(backup).iter().chain([&backup]).map(|name| name.generation).collect()
+    pub(crate) fn generations_from(&self, id: u32, backup: BackupName) -> SortedSet<u32> {
+        self.successors(id, backup).iter().chain([&backup]).map(|name| name.generation).collect()
     }
 
-    /// Returns the backups that the cluster which wrote `backup` has written afterwards on the same branch, oldest first.
-    pub fn successors(&self, backup: BackupName) -> Vec<BackupName> {
-        let later = self
-            .branch_of(backup)
-            .into_iter()
-            .flat_map(|branch| &branch.backups)
-            .filter(|name| **name > backup);
-        let is_same_cluster = |name: &&BackupName| {
-            name.generation == backup.generation
-                || matches!(self.origins.get(&name.generation), Some(Origin::SameCluster(_)))
-        };
-        later.take_while(is_same_cluster).copied().collect()
+    /// Returns the backups that the cluster which wrote `backup` has written afterwards in the history of the branch
+    /// `id`, oldest first.
+    pub fn successors(&self, id: u32, backup: BackupName) -> Vec<BackupName> {
+        let later = self.backups_after(id, backup);
+        let pairs = std::iter::once(&backup).chain(&later).zip(&later);
+        pairs
+            .take_while(|(previous, next)| self.is_same_cluster(**previous, **next))
+            .map(|(_, next)| *next)
+            .collect()
+    }
+
+    /// Returns the backups that follow `backup` in the history of the branch `id`, oldest first.
+    pub(crate) fn backups_after(&self, id: u32, backup: BackupName) -> Vec<BackupName> {
+        let Some(branch) = self.branches.iter().find(|branch| branch.id == id) else { return Vec::new() };
+        let ancestry = self.ancestry(branch);
+        let backups = if ancestry.contains(&backup) { &ancestry } else { &branch.backups };
+        backups.iter().copied().filter(|name| *name > backup).collect()
     }
 }

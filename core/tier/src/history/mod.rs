@@ -40,6 +40,9 @@ pub async fn load(store: &dyn Store) -> Result<History, StoreError> {
         last_backups.extend(generation.last());
     }
     let mut history = History::new(&backups, origins);
+    history.restore_points.extend(receipts.iter().filter_map(|(generation, receipt)| {
+        Some((*generation, receipt.details.branch.zip(receipt.state_time())?))
+    }));
     history.schemas_epochs.extend(
         receipts
             .iter()
@@ -58,16 +61,23 @@ async fn infer_origin(
     last_backups: &[BackupName],
 ) -> Result<Origin, StoreError> {
     let Ok(child) = load_backup(store, first).await? else { return Ok(Origin::Unknown) };
+    let mut contained = None;
     for &name in last_backups.iter().rev() {
         let Ok(parent) = load_backup(store, name).await? else { continue };
         if is_own_history(&child.image, &parent.image) && name.offset <= first.offset {
-            return Ok(Origin::SameCluster(name));
+            return Ok(
+                contained.map_or(Origin::SameCluster(name), |other| Origin::Rejoined { own: name, other })
+            );
         }
-        if has_same_uploads(&child.image, &parent.image) {
-            return Ok(Origin::Restored(name));
+        if contained.is_none() && has_same_uploads(&child.image, &parent.image) {
+            contained = Some(name);
+        }
+        if contained.is_some() && parent.image.store_mark() == child.image.store_mark() {
+            // The cluster was rolled back, so an earlier generation would skip a part of its own history.
+            break;
         }
     }
-    Ok(Origin::Unknown)
+    Ok(contained.map_or(Origin::Unknown, Origin::Restored))
 }
 
 /// Whether the `current` metadata descends from the `saved` metadata of a backup: both have the same store mark

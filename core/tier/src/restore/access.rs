@@ -168,15 +168,12 @@ pub(super) async fn find_earlier_acls(
     Ok(removed.into_iter().collect())
 }
 
-/// Returns the ACLs of `topic` in the last backup that has it, which is `backup` or a later one.
+/// Returns the ACLs of `topic` in the last of the `later` backups that has it, or its own ACLs if none has.
 pub(super) async fn find_last_acls(
     store: &dyn Store,
-    history: &History,
-    backup: BackupName,
+    mut later: Vec<BackupName>,
     topic: &OriginalTopic,
 ) -> Result<Vec<Acl>, StoreError> {
-    let mut later = history.branch_of(backup).map(|branch| branch.backups.clone()).unwrap_or_default();
-    later.retain(|name| *name > backup);
     let mut acls = topic.acls.clone();
     while !later.is_empty() {
         let middle = later.len() / 2;

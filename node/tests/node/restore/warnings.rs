@@ -174,6 +174,25 @@ fn status_names_a_new_owner_and_reclaim_names_the_records_that_it_abandons() {
 }
 
 #[test]
+fn a_time_before_a_reclaim_restores_the_records_of_the_reclaiming_cluster() {
+    let fixture = Fixture::new();
+    start_with_orders(&fixture).kill();
+    let rival = fixture.idle_broker("rival");
+    fixture.run_all(&address(&rival), &["restore URL --force", "backup now"]);
+    rival.kill();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_ok(&bootstrap, PRODUCE);
+    let at = super::omissions::at_now();
+    fixture.run_all(&bootstrap, &[PRODUCE, "backup reclaim --execute --force", "backup now"]);
+    // The reclaim starts a branch if an upload precedes its first backup.
+    let list = fixture.run_ok("", "backup list URL");
+    let (branch, _) = list.lines().find_map(|line| line.split_once(" (current)")).unwrap();
+    fixture.run_ok(&bootstrap, &format!("restore URL --topic orders --as copy --branch {branch} {at}"));
+    assert_eq!(fixture.run(&bootstrap, "consume copy").1, numbers(0..10).repeat(2));
+}
+
+#[test]
 fn a_partial_reupload_names_the_offsets_that_keep_their_objects() {
     let fixture = Fixture::new();
     let broker = start_with_orders(&fixture);

@@ -12,7 +12,7 @@ use highwater_core::time::Timestamp;
 #[derive(Debug)]
 pub struct Selection {
     pub selected: SelectedBackup,
-    /// The id of the backup's branch.
+    /// The id of the selected branch, which may have inherited the backup from another one.
     pub branch: u32,
     /// Whether the backup is the newest of its branch.
     pub is_newest: bool,
@@ -51,9 +51,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             self.request(self.source, "listing the backups", history::load(&*self.source.store)).await?;
         let mut candidates = Vec::new();
         let mut newest = Vec::new();
+        let mut branches = Vec::new();
         for branch in history.fitting_branches(self.params.at, self.params.branch) {
             let Some(selection) =
-                self.read_newest(&history, branch, &branch.backups_until(self.params.at)).await?
+                self.read_newest(&history, branch, &history.base_backups(branch, self.params.at)).await?
             else {
                 continue;
             };
@@ -62,20 +63,21 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                     candidates.extend(self.topic_candidates(branch, &selection, name, options).await?);
                 }
                 None => candidates.push(Candidate {
-                    branch: branch.id,
+                    branch: selection.branch,
                     summary: BackupSummary::of_cluster(&selection.selected.backup),
                     presence: TopicPresence::Unknown,
                     origin: None,
                 }),
             }
             newest.push(selection);
+            branches.push(branch);
         }
         candidates
             .retain(|candidate| self.params.topic_id.is_none_or(|id| candidate.summary.topic_id == Some(id)));
         if let Some(existing) = existing {
             resolve_presence(&mut candidates, existing, history.branch_of_generation(options.generation));
         }
-        let Candidate { summary, presence, .. } = match &candidates[..] {
+        let Candidate { branch: id, summary, presence, .. } = match &candidates[..] {
             [] => return Err(self.failed_search(&history, &newest)),
             [only] => *only,
             _ => {
@@ -87,11 +89,12 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 });
             }
         };
-        let selection =
-            match newest.into_iter().find(|selection| selection.selected.backup.name == summary.backup) {
-                Some(selection) => selection,
-                None => self.read_last_with_topic(&history, summary.backup).await?,
-            };
+        let index =
+            newest.iter().position(|selection| selection.branch == id).expect("a candidate is in a branch");
+        let mut selection = newest.swap_remove(index);
+        if selection.selected.backup.name != summary.backup {
+            selection = self.read_last_with_topic(&history, branches[index], summary.backup).await?;
+        }
         selection.selected.unreadable.iter().for_each(|reason| self.host.warn_skipped_backup(reason));
         Ok(Selection { topic_id: summary.topic_id, presence, ..selection })
     }
@@ -105,7 +108,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         Ok(())
     }
 
-    /// Reads the newest readable one of `backups`, which belong to `branch`.
+    /// Reads the newest readable one of `backups`, which are in the history of `branch`.
     async fn read_newest(
         &self,
         history: &History,
@@ -118,18 +121,19 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         };
         let name = selected.backup.name;
         let point = match self.params.at {
-            Some(at) if !branch.has_backup_at(at) => Some(self.point_after(history, name, at).await?),
+            Some(at) if !branch.has_backup_at(at) => Some(self.point_after(history, branch, name, at).await?),
             _ => None,
         };
+        let id = self.params.branch.unwrap_or(branch.id);
         Ok(Some(Selection {
             selected,
-            branch: branch.id,
-            is_newest: branch.backups.last() == Some(&name),
+            branch: id,
+            is_newest: id == branch.id && branch.backups.last() == Some(&name),
             other_branches: history
                 .branches
                 .iter()
                 .map(|other| other.id)
-                .filter(|id| *id != branch.id)
+                .filter(|other| *other != id)
                 .collect(),
             point,
             topic_id: None,
@@ -142,14 +146,14 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     async fn read_last_with_topic(
         &self,
         history: &History,
+        branch: &Branch,
         name: BackupName,
     ) -> Result<Selection, RestoreError> {
-        let branch = history.branch_of(name).expect("a candidate is in a branch");
         let mut selection = self
             .read_newest(history, branch, &[name])
             .await?
             .ok_or_else(|| self.failed_search(history, &[]))?;
-        if let Some(next) = history.successors(name).first() {
+        if let Some(next) = history.successors(branch.id, name).first() {
             let reading = history::load_backup(&*self.source.store, *next);
             selection
                 .selected
@@ -162,11 +166,12 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     async fn point_after(
         &self,
         history: &History,
+        branch: &Branch,
         backup: BackupName,
         at: Timestamp,
     ) -> Result<PointInTime, RestoreError> {
-        let generations = history.generations_from(backup);
-        for name in history.successors(backup) {
+        let generations = history.generations_from(branch.id, backup);
+        for name in history.successors(branch.id, backup) {
             let reading = history::load_backup(&*self.source.store, name);
             if let Ok(next) = self.request(self.source, "reading the next backup", reading).await? {
                 return Ok(PointInTime { at, generations, next: Some(next.image) });
@@ -194,7 +199,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             None => self.params.at.is_some() && !found.is_empty(),
         };
         if !is_decided {
-            let backups = branch.backups_until(self.params.at);
+            let mut backups = newest.history.base_backups(branch, self.params.at);
+            backups.extend(branch.backups_until(self.params.at));
+            backups.sort_unstable();
+            backups.dedup();
             let action = format!("searching {} backups for the topic {name}", backups.len());
             found = self
                 .request(self.source, &action, history::find_topics(&*self.source.store, &backups, name))
@@ -206,7 +214,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         Ok(found
             .iter()
             .map(|summary| Candidate {
-                branch: branch.id,
+                branch: newest.branch,
                 summary: *summary,
                 presence: if is_deleted(summary) { TopicPresence::Deleted } else { TopicPresence::Unknown },
                 origin: None,

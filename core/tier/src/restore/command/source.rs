@@ -112,7 +112,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let state = self.read_state(backup, selection.point.as_ref(), scope, options).await?;
         let mut plan = self.read_source(restore::plan(store, &state, scope, options, progress)).await?;
         if self.params.at.is_none() {
-            let generations = selection.history.generations_from(backup.name);
+            let generations = selection.history.generations_from(selection.branch, backup.name);
             plan.later_uploads =
                 self.read_source(find_later_uploads(store, backup, &generations, &plan.partitions)).await?;
         }
@@ -184,7 +184,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             self.read_source(find_earlier_acls(store, &selection.history, backup, original)).await?;
         denials.retain(|acl| acl.permission == Permission::Deny);
         if selection.presence == TopicPresence::Deleted {
-            let last = self.read_source(find_last_acls(store, &selection.history, backup, original)).await?;
+            let later = selection.history.backups_after(selection.branch, backup);
+            let last = self.read_source(find_last_acls(store, later, original)).await?;
             // Only the original's own cluster can check that those grants still apply.
             if !self.params.is_read_only {
                 original.acls.extend_from_slice(&last);
@@ -205,10 +206,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         plan: &mut RestorePlan,
     ) -> Result<(), RestoreError> {
         let Some(original) = &mut plan.restoration.protection.topic else { return Ok(()) };
-        let backup = selection.selected.backup.name;
-        let mut last = self
-            .read_source(find_last_acls(&*self.source.store, &selection.history, backup, original))
-            .await?;
+        let later = selection.history.backups_after(selection.branch, selection.selected.backup.name);
+        let mut last = self.read_source(find_last_acls(&*self.source.store, later, original)).await?;
         last.retain(|acl| acl.permission == Permission::Deny && !original.acls.contains(acl));
         original.acls.extend(last);
         Ok(())
