@@ -361,8 +361,7 @@ impl MirrorService {
         let target_groups = read_groups_of_all_stages(self, &run.name)
             .await
             .map_err(|_| MirrorRejection::retriable("A coordinator of groups does not answer."))?;
-        let named = Vec::from_iter(ids.iter().map(|id| (id.clone(), false)));
-        let read = source.groups(selection, &named, false).await.map_err(unreadable_error)?;
+        let read = source.named_groups(selection, ids).await.map_err(unreadable_error)?;
         let image = self.host.image();
         let target =
             TargetOffsets { image: &image, mirror: &run.name, reports: &reports, groups: &target_groups };

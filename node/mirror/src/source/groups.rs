@@ -74,6 +74,30 @@ impl SourceClient {
         Ok(self.filtered_groups(&is_selected, known_groups, require_stable).await?.into_groups())
     }
 
+    /// Like [`Self::groups`], for the consumer groups that an operator has named. They have no offsets if the source
+    /// reports that its offsets topic does not exist, and every broker confirms that it has no groups.
+    ///
+    /// Periodic rounds must not conclude this: they would remove the copied offsets if the source lost that topic.
+    pub(crate) async fn named_groups(
+        &self,
+        selection: &MirrorSelection,
+        ids: &[String],
+    ) -> Result<SourceGroups, SourceError> {
+        let metadata = self.metadata(Some(&[OFFSETS.name.to_owned()]), false).await?;
+        if metadata.topics.iter().any(|topic| topic.error_code == ErrorCode::UnknownTopicOrPartition) {
+            let mut listed = self.groups(selection, &[], false).await?;
+            if listed.groups.is_empty() && listed.findings.is_empty() {
+                let selected = SortedSet::from_iter(ids.iter().filter(|id| selection.is_group_selected(id)));
+                listed.groups.extend(
+                    selected.into_iter().map(|id| SourceGroup { id: id.clone(), ..SourceGroup::default() }),
+                );
+                return Ok(listed);
+            }
+        }
+        let named = Vec::from_iter(ids.iter().map(|id| (id.clone(), false)));
+        self.groups(selection, &named, false).await
+    }
+
     /// Reads the offsets of the source's groups that `selection` neither includes nor excludes explicitly. Also returns
     /// the ids of those that the mirror's user may not describe.
     pub(crate) async fn unmatched_groups(
