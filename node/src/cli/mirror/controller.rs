@@ -176,6 +176,19 @@ pub(super) async fn compared(
     if status.details.findings.is_none() { Ok(status) } else { Err(error) }
 }
 
+/// Like [`status`], but if the mirror lacks a topic of `scope`, a comparison first gets the chance to create its copy.
+pub(super) async fn status_with_new_copies(
+    client: &Client,
+    verb: &str,
+    scope: &MirrorScope,
+) -> Result<MirrorStatus, CliError> {
+    let command = MirrorControlRequest::Status { name: Some(scope.mirror.clone()) };
+    match of_scope(send_scoped(client, verb, scope, &command).await?, scope) {
+        Ok(status) => Ok(status),
+        Err(_) => compared(client, verb, scope).await,
+    }
+}
+
 fn of_scope(reply: MirrorControlReply, scope: &MirrorScope) -> Result<MirrorStatus, CliError> {
     let MirrorControlReply::Status(mut found) = reply else { return Err(unexpected()) };
     let deleted = || CliError::new(format!("the mirror {} was deleted a moment ago", scope.mirror));

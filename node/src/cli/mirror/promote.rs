@@ -113,7 +113,7 @@ fn registry_notes(mirror: &Mirror) -> Vec<MirrorFinding> {
 
 fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<(), CliError> {
     let (promoted, is_repeated, with_gaps, findings, undecided) = args.connect.run(|client| async move {
-        let mut before = controller::status(&client, "promote", scope).await?;
+        let mut before = controller::status_with_new_copies(&client, "promote", scope).await?;
         if scope.topics.is_empty() && before.topics.iter().all(|topic| topic.phase.is_writable()) {
             // A comparison may create copies, which must be promoted too. The one below reports a failure.
             before = controller::compared(&client, "promote", scope).await.unwrap_or(before);
