@@ -267,7 +267,8 @@ impl SyncDraft<'_> {
             return self.add_topic_finding(FindingVerdict::Excluded, name, MOVED_EARLIER);
         }
         let advice = if topic.partitions.values().any(|state| is_promoted(state.leader_epoch)) {
-            "It was promoted, so it may have records that exist nowhere else. Leave"
+            "It was promoted, so it may have records that exist nowhere else. If you have rolled the migration \
+             back and saved those records, delete the topic here, and it is copied again. Otherwise, leave"
         } else if mirror_topic.is_some() {
             "It is a copy from another source. Leave"
         } else {

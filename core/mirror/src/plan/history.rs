@@ -38,6 +38,10 @@ pub(super) fn check_capacity(image: &MetadataImage, cluster_id: &str) -> Result<
     )))
 }
 
+const FORGOTTEN_TOPICS: &str = "Finish any rollback before you forget the source. Afterwards, `topic delete` neither \
+    warns that a migrated topic may be the only copy of its records, nor saves its groups' offsets. \
+    Topics that no longer count as migrated";
+
 /// Plans `mirror forget`, which removes the history of a source that has no mirror. The notes list the effects.
 ///
 /// An ACL that exists and still follows the source keeps its entry, because no mirror could revoke it otherwise.
@@ -76,7 +80,7 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
             CopiedRule::WithheldBlock(acl) | CopiedRule::AppliedBlock(acl) => {
                 report("Denials and revoked grants that then count as the source's policy", acl.to_string());
             }
-            CopiedRule::MigratedName(name) => report("Topics that no longer count as migrated", name.clone()),
+            CopiedRule::MigratedName(name) => report(FORGOTTEN_TOPICS, name.clone()),
             CopiedRule::ExcludedAcls(pattern) => report("Exclusions of ACLs that end", pattern.clone()),
             _ => {}
         }
