@@ -156,6 +156,45 @@ fn a_writer_that_lost_access_between_stages_needs_a_decision() {
 }
 
 #[test]
+fn attach_finds_no_offsets_at_a_source_that_never_had_a_group() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders");
+        old.produce("orders", 0..10);
+        new.mirror(old);
+        commit(new, 6);
+        new.assert_output("mirror attach old billing --execute", 1, "group delete-offsets billing");
+        new.run_ok("group delete-offsets billing --topic orders");
+        new.run_ok("mirror promote old");
+    });
+}
+
+#[test]
+fn promote_starts_the_new_copy_of_a_named_topic() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.run_ok(&format!("mirror create old --from {} --interval 1m --wait", old.address));
+        new.run_ok("mirror promote old orders");
+        new.run_ok("topic delete orders");
+        new.assert_output("mirror promote old orders", 0, "nothing missing: orders");
+        new.assert_output("mirror promote old order", 1, "did you mean orders?");
+    });
+}
+
+#[test]
+fn forget_explains_its_effects_on_a_rollback() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        let source = new.json(&format!("mirror check --from {}", old.address));
+        complete_stage(old, new, "orders");
+        let forget = format!("mirror forget {}", source["source_cluster_id"].as_str().unwrap());
+        new.assert_output(&forget, 0, "Finish any rollback");
+        new.run_ok(&format!("{forget} --execute"));
+        new.mirror(old);
+        new.assert_output("mirror promote old", 1, "delete the topic here");
+    });
+}
+
+#[test]
 fn a_revoked_grant_needs_a_decision_after_forget() {
     with_pair(start_with_acls, |old, new| {
         create_with_grant(old, "read --topic a1");
