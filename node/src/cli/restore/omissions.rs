@@ -164,8 +164,8 @@ fn note_on_replaced_topic(plan: &RestorePlan) -> Option<String> {
     let ReplacedTopic { id, last_backup, restored_ends } = plan.replaced_topic.as_ref()?;
     let note = format!(
         "Warning: this restore omits the records that were written to the last topic of this name, such as an \
-         earlier restore's. Until that topic's backup expires, a restore with `--at {} --topic-id {id} --as NEW` \
-         copies it.",
+         earlier restore's. Until that topic's backup expires, a restore of that name with \
+         `--at {} --topic-id {id} --as NEW` copies it.",
         datetime::format(last_backup.time)
     );
     if restored_ends.is_empty() {

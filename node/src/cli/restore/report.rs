@@ -410,7 +410,8 @@ fn notes_on_empty_topics(plan: &RestorePlan) -> Vec<String> {
     }
     if !empty.is_empty() {
         notes.push(format!(
-            "The store has no records of these topics, so they come back EMPTY: {}. It gets a topic's records with \
+            "The store has no records of these topics, so they come back EMPTY: {}. That is correct for a topic that was \
+             never written to. The store gets a topic's records with \
              remote.storage.enable=true, or those of all topics with highwater.tiering.backup=true. If records were \
              trimmed or have expired, choose an earlier time with --at.",
             format_name_list(&empty)

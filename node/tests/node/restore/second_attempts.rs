@@ -376,6 +376,20 @@ fn a_second_attempt_names_the_backup_with_the_writes_after_the_first() {
     assert_eq!(fixture.run_ok(&bootstrap, "consume NEW --from earliest").lines().count(), 20);
 }
 
+#[test]
+fn a_returning_copy_names_the_writes_to_the_topic_that_it_replaces() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture
+        .run_all(&bootstrap, &["restore URL --topic orders --as check", "backup now", "topic delete orders"]);
+    let rename = || fixture.run_ok(&bootstrap, "restore URL --topic check --as orders");
+    assert!(!rename().contains("last topic of this name"));
+    fixture.run_all(&bootstrap, &[PRODUCE, "topic delete orders"]);
+    assert_line(&rename(), &["last topic of this name", "`--partition 0 --from 10`"]);
+}
+
 #[tokio::test]
 async fn the_rebalance_of_an_unrelated_group_does_not_block_a_restore() {
     let fixture = Fixture::new();

@@ -20,6 +20,11 @@ impl Lineage {
         self.0.iter().any(|restore| restore.receipt.topic.as_deref() == Some(name))
     }
 
+    /// Whether the topic was copied from the topic `id`, directly or through other copies.
+    pub(super) fn has_ancestor(&self, id: TopicId) -> bool {
+        self.0.iter().any(|restore| restore.receipt.details.topic_id == Some(id))
+    }
+
     /// Returns when the topic was restored, and to which time. The copy of an unchanged copy has that copy's state.
     pub(super) fn origin(&self) -> Option<CopyOrigin> {
         let last = self.0.first()?;

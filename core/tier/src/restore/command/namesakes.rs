@@ -90,6 +90,15 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         selection: &Selection,
     ) -> Result<Option<ReplacedTopic>, RestoreError> {
         let Some(last) = usage.topics.last() else { return Ok(None) };
+        if self.params.topic.as_ref() != Some(&last.topic.name)
+            && let Some(id) = selection.topic_id
+        {
+            // Only a copy that returns to its original's name replaces a topic, and it continues its own ancestors.
+            let lineage = self.read_lineage(home, id).await?;
+            if !lineage.is_copy_of(&last.topic.name) || lineage.has_ancestor(last.topic.id) {
+                return Ok(None);
+            }
+        }
         let details = if Some(last.topic.id) != selection.topic_id {
             let restore = self.read_topic_restore(home, last.topic.id).await?;
             restore.map(|restore| restore.receipt.details).unwrap_or_default()

@@ -73,7 +73,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if was_name_used && !self.params.allow_running_consumers {
             check_no_consumers(target, new_name).await?;
         }
-        if new_name == name && !self.params.is_read_only {
+        if !self.params.is_read_only {
             plan.replaced_topic = Box::pin(self.find_replaced_topic(home, &usage, &selection)).await?;
         }
         self.check_losses(&plan)?;
