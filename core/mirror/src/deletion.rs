@@ -68,10 +68,8 @@ pub struct DeletionImpact {
     /// For each writable topic, the copied offsets that the source has confirmed.
     retained_at_source: SortedMap<String, SortedMap<PartitionIndex, Range<Offset>>>,
     /// For each group, the deleted copies in which it has its own position.
-    #[serde(default)]
     lost_positions: TopicsByGroup,
     /// For each group, the topics that stay and in which it still follows the source.
-    #[serde(default)]
     followed_topics: TopicsByGroup,
 }
 
@@ -129,7 +127,17 @@ impl DeletionImpact {
             !topic.phase.is_writable()
                 && !topic.partitions.iter().all(|it| it.report.as_ref().is_some_and(is_contained))
         });
-        Self { only_copies: topics.map(|topic| topic.name.clone()).collect(), ..Self::default() }
+        let is_trimmed = |report: &PartitionReport| {
+            report.source.is_some_and(|it| report.start < it.start.min(report.end))
+        };
+        let trimmed = topics
+            .clone()
+            .filter(|topic| topic.partitions.iter().any(|it| it.report.as_ref().is_some_and(is_trimmed)));
+        Self {
+            trimmed_at_source: trimmed.map(|topic| topic.name.clone()).collect(),
+            only_copies: topics.map(|topic| topic.name.clone()).collect(),
+            ..Self::default()
+        }
     }
 
     /// Returns the copies in `status` that `topic delete` deletes only with `--force`, because the source has trimmed
