@@ -2,6 +2,7 @@
 
 use super::gap::GAP_SUBJECT;
 use super::ids::try_import_id;
+use super::pass::is_identical;
 use super::plan::IMPORT;
 use super::settings::Settings;
 use super::{Contents, Import};
@@ -166,7 +167,13 @@ impl Copier {
         {
             found.extend(local.versions.iter().filter_map(|it| {
                 let remote = self.contents.subjects.get(name)?.version(it.version)?;
-                (remote.id == it.id && remote.deleted != it.deleted).then(|| LeftoverDeletion {
+                let is_same = remote.id == it.id
+                    || is_identical(
+                        name,
+                        (&self.contents, &remote.definition),
+                        (&self.import.present, &it.definition),
+                    );
+                (is_same && remote.deleted != it.deleted).then(|| LeftoverDeletion {
                     subject: name.clone(),
                     version: it.version,
                     is_deleted_here: it.deleted,
