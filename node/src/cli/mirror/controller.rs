@@ -23,6 +23,25 @@ pub(super) async fn send(
     client: &Client,
     command: &MirrorControlRequest,
 ) -> Result<MirrorControlReply, CliError> {
+    send_with_retries(client, command).await.map_err(|error| failure(&error))
+}
+
+/// Like [`send`], for a query that a controller of an earlier release rejects as invalid. Returns `None` in that case.
+pub(super) async fn send_if_supported(
+    client: &Client,
+    query: &MirrorControlRequest,
+) -> Result<Option<MirrorControlReply>, CliError> {
+    match send_with_retries(client, query).await {
+        Ok(reply) => Ok(Some(reply)),
+        Err(ClientError::Kafka(ErrorCode::InvalidRequest, _)) => Ok(None),
+        Err(error) => Err(failure(&error)),
+    }
+}
+
+async fn send_with_retries(
+    client: &Client,
+    command: &MirrorControlRequest,
+) -> Result<MirrorControlReply, ClientError> {
     let started = Instant::now();
     let (mut last_reply_at, mut rarely) = (started, ReportBackoff::new());
     loop {
@@ -43,7 +62,7 @@ pub(super) async fn send(
                 }
                 sleep(RETRY_BACKOFF).await;
             }
-            Err(error) => return Err(failure(&error)),
+            Err(error) => return Err(error),
         }
     }
 }

@@ -198,7 +198,8 @@ async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]
 async fn check_schemas(client: &Client, mirror: &str) -> Result<(), CliError> {
     let command = MirrorControlRequest::SchemaConflicts(mirror.to_owned());
     // A controller of an earlier release rejects this request. Its conflicts appear among the differences.
-    let conflicts = controller::send(client, &command).await.and_then(controller::notes).unwrap_or_default();
+    let Some(reply) = controller::send_if_supported(client, &command).await? else { return Ok(()) };
+    let conflicts = controller::notes(reply)?;
     if conflicts.is_empty() {
         return Ok(());
     }
