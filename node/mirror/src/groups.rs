@@ -171,11 +171,7 @@ pub(crate) async fn sync_offsets(
         // If the conflicts were not persisted, the next round must detect the same changes again.
         *run.syncing.offset_tracker.lock() = tracker;
     }
-    if read.has_unselected_groups() && target.should_check_unmatched(selection) {
-        let (unmatched, denied) = source.unmatched_groups(selection).await?;
-        compared.findings.extend(target.unmatched_findings(&unmatched.groups, &denied));
-        compared.findings.extend(unmatched.findings);
-    }
+    let should_check_unmatched = read.has_unselected_groups() && target.should_check_unmatched(selection);
     compared.findings.extend(read.findings);
     compared.unsettled_groups.extend(
         following_groups(readable_groups, selection)
@@ -187,6 +183,11 @@ pub(crate) async fn sync_offsets(
     commit_changes(mirrors, run, &mut compared, target_groups.is_ok()).await?;
     let source_groups = (is_all_read && target_groups.is_ok()).then_some(read.groups.as_slice());
     rollback::sync_saved_offsets(mirrors, target, source_groups).await?;
+    if should_check_unmatched {
+        let (unmatched, denied) = source.unmatched_groups(selection).await?;
+        compared.findings.extend(target.unmatched_findings(&unmatched.groups, &denied));
+        compared.findings.extend(unmatched.findings);
+    }
     compared.findings.extend(saved_offsets::findings_for_groups(
         &mirrors.host.image(),
         &run.name,
