@@ -196,8 +196,11 @@ async fn setting_a_start_offset_creates_the_group() {
     let find = FindCoordinatorRequest { coordinator_keys: vec!["new".to_owned()], ..Default::default() };
     client.connection.send(&find).await.expect("a response");
     let is_loading = async |client: &Client| {
+        // ListGroups alone succeeds before the broker has started any coordinator.
+        let describe = DescribeGroupsRequest { groups: vec!["new".to_owned()], ..Default::default() };
+        let described = client.connection.send(&describe).await.expect("a response");
         let response = client.connection.send(&ListGroupsRequest::default()).await.expect("a response");
-        response.error_code.is_error()
+        described.groups[0].error_code == ErrorCode::NotCoordinator || response.error_code.is_error()
     };
     while is_loading(&client).await {
         tokio::time::sleep(Duration::from_millis(20)).await;
