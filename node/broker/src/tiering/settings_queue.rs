@@ -39,3 +39,25 @@ impl SettingsTicket {
         submit();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    #[test]
+    fn a_correction_waits_for_the_change_before_it() {
+        let queue = SettingsQueue::default();
+        let mut context = Context::from_waker(Waker::noop());
+        let reduction = queue.enqueue();
+        let correction = queue.enqueue();
+        assert!(reduction.is_first() && !correction.is_first());
+
+        let mut submission = pin!(correction.submit_in_order(|| ()));
+        assert!(submission.as_mut().poll(&mut context).is_pending());
+        drop(reduction);
+        assert!(submission.poll(&mut context).is_ready());
+        assert!(queue.enqueue().is_first());
+    }
+}

@@ -19,7 +19,7 @@ fn a_denial_for_all_topics_protects_a_later_stage_from_the_start() {
         let explain = "acl explain --user mal --operation read --topic";
         new.assert_output(&format!("{explain} secret"), 0, "lacks the read");
         new.assert_output(&format!("{explain} first"), 0, "has the read");
-        new.run_ok("acl deny --user eve --operation read --topic secret");
+        new.run_ok("acl deny --user mal --operation read --topic secret");
         assert!(!new.run_ok("mirror verify old").contains("acl remove"));
         new.assert_output("mirror promote old", 1, "--accept acls");
         new.run_ok("mirror promote old --accept acls");

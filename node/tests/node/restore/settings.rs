@@ -19,6 +19,9 @@ fn replication_survives_a_restore_onto_one_node() {
     let new = fixture.cluster();
     assert_line(&fixture.run_ok(&new.bootstrap(), "restore URL"), &["return to 3 replicas", "orders"]);
     assert_line(&fixture.run_ok(&new.bootstrap(), "topic describe orders"), &["min.insync.replicas=2"]);
+    let described: serde_json::Value =
+        serde_json::from_str(&fixture.run_ok(&new.bootstrap(), "topic describe orders --json")).unwrap();
+    assert_eq!(described["topics"][0]["partitions"][0]["replicas"].as_array().map(Vec::len), Some(3));
 }
 
 #[test]
