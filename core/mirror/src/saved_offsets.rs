@@ -9,7 +9,7 @@ use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
 use crate::rollback::{
     entries_of, is_awaiting_restore, offsets_left_at_source, pending_of_source, removal_record, source_topic,
 };
-use crate::selection::{MirrorSelection, TopicDecision};
+use crate::selection::{TopicDecision, selection_of};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{
@@ -156,10 +156,6 @@ fn is_group_selected(image: &MetadataImage, name: &str, group: &str) -> bool {
 /// Whether the mirror `name` ignores the group without an exclusion. Its recorded source offsets may be outdated.
 fn is_group_unmatched(image: &MetadataImage, name: &str, group: &str) -> bool {
     selection_of(image, name).is_some_and(|it| it.is_group_unmatched(group))
-}
-
-fn selection_of(image: &MetadataImage, name: &str) -> Option<MirrorSelection> {
-    MirrorSelection::compile(image.mirrors().get(name)?, &image.mirrors().options(name)).ok()
 }
 
 /// The restore may happen before the operator reads this, and `forget` then fails.

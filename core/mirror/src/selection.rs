@@ -190,14 +190,19 @@ impl MirrorSelection {
     }
 }
 
+/// Compiles the selection of the mirror `name`, if that mirror exists.
+pub(crate) fn selection_of(image: &MetadataImage, name: &str) -> Option<MirrorSelection> {
+    MirrorSelection::compile(image.mirrors().get(name)?, &image.mirrors().options(name)).ok()
+}
+
 /// Explains why the missing topic `name` must not be created automatically, if a mirror selects it and it was migrated
 /// from that mirror's source. A client that still runs after a rollback would otherwise prevent the new copy.
 pub fn auto_creation_refusal(image: &MetadataImage, name: &str) -> Option<String> {
     let mirrors = image.mirrors();
     let (mirror, _) = mirrors.iter().find(|(mirror, definition)| {
         mirrors.history().has_migrated_name(&definition.cluster_id, name)
-            && MirrorSelection::compile(definition, &mirrors.options(mirror))
-                .is_ok_and(|it| it.decide_topic(name, false) == TopicDecision::Copied)
+            && selection_of(image, mirror)
+                .is_some_and(|it| it.decide_topic(name, false) == TopicDecision::Copied)
     })?;
     Some(format!(
         "The mirror {mirror} reserves this name to copy the topic again. `highwater topic create {name}` creates it anyway."

@@ -4,7 +4,9 @@
 use crate::catalog::SourceTopic;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use highwater_core::batch::HEADER_BYTES;
-use highwater_core::config::{ConfigLayers, ConfigMap, TOPIC, split_list, validate_topic};
+use highwater_core::config::{
+    ConfigLayers, ConfigMap, MIN_INSYNC_REPLICAS, TOPIC, split_list, validate_topic,
+};
 use highwater_core::metadata::{MirrorOptions, SettingRule, is_lower_limit};
 use highwater_core::sorted::SortedSet;
 
@@ -26,7 +28,6 @@ const COPIED_DEFAULTS: [&str; 11] = [
 ];
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// The properties of a mirror topic in the target that determine how the source topic's settings are

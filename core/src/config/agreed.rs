@@ -41,7 +41,7 @@ pub(crate) struct AgreedSetting {
 }
 
 /// The name of the setting for the minimum ISR size, which both partition leaders and the controller use.
-pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// The name of the setting that allows an out-of-sync replica to become leader.
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";

@@ -31,6 +31,7 @@ mod topic;
 mod topic_tiering;
 mod value;
 
+pub use agreed::MIN_INSYNC_REPLICAS;
 pub use assigned::AssignedGroupConfig;
 pub use broker::{
     BrokerConfig, GroupLimits, LISTENER_LIMITS, ListenerLimits, MaintenanceConfig, OffsetsConfig,

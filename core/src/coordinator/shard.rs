@@ -659,7 +659,7 @@ impl<C: Coordinator> ActiveState<C> {
 
 impl<C: Coordinator> CoordinatorShard<C> {
     /// Processes expired deadlines: retries a failed load, fires the coordinator's timers, and fails replies
-    /// whose commit timed out. Timers that delete old data use `ageing_time`, a wall-clock time that is
+    /// whose commit timed out. Timers that expire old data use `ageing_time`, a wall-clock time that is
     /// protected against clock jumps ([`crate::ageing`]).
     pub(super) fn handle_timeout_with_ageing(
         &mut self,

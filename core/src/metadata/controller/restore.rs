@@ -9,7 +9,9 @@
 
 use super::restore_conditions::{RetentionOutcome, SettingsComparison, retention_outcome};
 use super::{ApiError, Controller, Plan, PlanContext, configs, resource_type};
-use crate::config::{BrokerConfig, ConfigMap, TopicConfig, fit_local_limits, validate_topic};
+use crate::config::{
+    BrokerConfig, ConfigMap, MIN_INSYNC_REPLICAS, TopicConfig, fit_local_limits, validate_topic,
+};
 use crate::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use crate::ids::{PartitionIndex, TopicId};
 use crate::metadata::placement::{ReplicaPlacer, placement_brokers};
@@ -29,8 +31,6 @@ use highwater_protocol::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterableConfig,
     IncrementalAlterConfigsRequestResource, OpData, RestoreResponse,
 };
-
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 const ALL_RECORDS_EXPIRED: &str = "All records of the topic are older than its retention, and would be deleted at once. Keep \
     them with --set retention.ms=-1, or accept that with --allow-weaker-settings.";

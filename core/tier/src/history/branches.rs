@@ -134,7 +134,8 @@ impl History {
         let time = at?;
         let ancestry = self.ancestry(branch);
         let index = ancestry.iter().rposition(|name| name.time <= time)?;
-        let (base, next) = (ancestry[index], *ancestry.get(index + 1)?);
+        let base = ancestry[index];
+        let next = *ancestry.get(index + 1)?;
         if base.time == time {
             return self.branch_of(base);
         }

@@ -4,12 +4,11 @@
 
 use super::RestorePlan;
 use crate::history::TopicReplication;
+use highwater_core::config::MIN_INSYNC_REPLICAS;
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::metadata::restoration::RestoredTopic;
 use highwater_core::metadata::{MetadataImage, cap_replication_factor};
 use highwater_core::sorted::SortedMap;
-
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// A topic whose replication in the backup is lower than the restore of the backup's cluster requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
