@@ -72,6 +72,8 @@ pub struct History {
     origins: SortedMap<u32, Origin>,
     /// For each generation that a restore has started, the branch and the time that this restore selected.
     pub(super) restore_points: SortedMap<u32, (u32, Timestamp)>,
+    /// For each generation that a restore has started, when that restore ran.
+    pub(super) restore_times: SortedMap<u32, Timestamp>,
     /// For each generation that a restore has started, the first leader epoch of its schemas topic.
     pub(crate) schemas_epochs: SortedMap<u32, LeaderEpoch>,
     /// For each generation that a restore has started, the replication that this restore requested.
@@ -123,6 +125,24 @@ impl History {
             fitting.retain(|branch| branch.has_backup_at(at));
         }
         fitting
+    }
+
+    /// Returns the branch that had started at the time `at`, but had no backup yet. A request for that time may mean
+    /// this branch, although only others fit it. The exact time of a backup is never ambiguous.
+    pub(crate) fn unsaved_branch(&self, at: Timestamp) -> Option<&Branch> {
+        if self.branches.iter().any(|branch| branch.has_backup_at(at)) {
+            return None;
+        }
+        self.branches.iter().find(|branch| {
+            self.restore_times
+                .get(&branch.id)
+                .is_some_and(|started| (*started..branch.backups[0].time).contains(&at))
+        })
+    }
+
+    /// Whether the cluster that writes `generation` is known to have been restored after the time `at`.
+    pub(crate) fn was_restored_after(&self, generation: u32, at: Timestamp) -> bool {
+        self.restore_times.get(&generation).is_some_and(|restored_at| *restored_at > at)
     }
 
     /// Returns the branch `id`, or the ancestor from which it has inherited its state at the time `at`.

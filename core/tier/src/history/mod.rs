@@ -43,6 +43,9 @@ pub async fn load(store: &dyn Store) -> Result<History, StoreError> {
     history.restore_points.extend(receipts.iter().filter_map(|(generation, receipt)| {
         Some((*generation, receipt.details.branch.zip(receipt.state_time())?))
     }));
+    history.restore_times.extend(
+        receipts.iter().filter_map(|(generation, receipt)| Some((*generation, receipt.details.restored_at?))),
+    );
     history.schemas_epochs.extend(
         receipts
             .iter()

@@ -63,6 +63,8 @@ pub struct ReceiptDetails {
     pub partitions: Vec<CopiedPartition>,
     /// The replication that a cluster restore has requested for each topic.
     pub replication: Vec<TopicReplication>,
+    /// When the restore ran, by the command's clock.
+    pub restored_at: Option<Timestamp>,
 }
 
 impl ReceiptDetails {

@@ -24,7 +24,8 @@ pub(super) const REPLACE_TOPIC: &str = "restore under another name with --as NEW
 const REPAIR_OBJECTS: &str = "if the cluster's disks still have the records, `highwater backup now TOPIC --anew` uploads \
     them again; if --at still fails then, choose a time after that repair";
 const START_EMPTY: &str = "to restore once more, start the nodes with empty data directories; before you empty them, \
-    stop the clients and save their writes with `highwater backup now`";
+    stop the clients and save their writes with `highwater backup now`; a clone made with --read-only also needs a new, \
+    empty store";
 
 /// Returns the error that the command prints for `error`.
 pub(super) fn describe(error: RestoreError) -> CliError {
@@ -41,6 +42,11 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             "no cluster has ever written to {url}, or its backups (metadata/) are missing\n  the URL has to be the old cluster's highwater.tiering.url, with its prefix"
         )),
         NoBackup(search) => describe_search(&search),
+        BeforeFirstBackup { branch, first } => refusal(format!(
+            "at that time, a restore had just started branch {branch}, which had no backup yet\n  \
+             use `--branch {branch} --at {}` for its first backup, or name an older branch with --branch",
+            datetime::format(first)
+        )),
         Ambiguous { topic, candidates, current_branch } => {
             describe_choice(topic.as_deref(), &candidates, current_branch)
         }
@@ -107,8 +113,8 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         )),
         DifferentStore { cluster_url, url } => CliError::new(format!(
             "this cluster's store {cluster_url} has a different ownership marker than {url}\n  \
-             the nodes need the old cluster's store: start them with empty data directories and \
-             highwater.tiering.url={url}; or copy from it with --read-only"
+             to copy from that store into this cluster, add --read-only\n  \
+             to replace the cluster that wrote it, start new, empty nodes with highwater.tiering.url={url}"
         )),
         OfflineNodes(ids) => refusal(format!(
             "these nodes of the cluster do not run: {}\n  \

@@ -8,6 +8,7 @@ use highwater_protocol::messages::{
     ConsumerGroupHeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol, SyncGroupRequest,
     SyncGroupRequestAssignment,
 };
+use highwater_tier::backup::BackupName;
 
 const COPY: &str = "restore URL --topic orders --as copy";
 
@@ -374,6 +375,40 @@ fn a_second_attempt_names_the_backup_with_the_writes_after_the_first() {
     let flags = report.split('`').find(|part| part.ends_with("--as NEW")).expect(&report);
     fixture.run_ok(&bootstrap, &format!("{RESTORE} {flags}"));
     assert_eq!(fixture.run_ok(&bootstrap, "consume NEW --from earliest").lines().count(), 20);
+}
+
+#[test]
+fn a_time_before_a_new_branch_has_a_backup_needs_a_choice() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let early = at_now();
+    fixture.run_all(&address(&old), &[PRODUCE, "backup now"]);
+    old.kill();
+    let new = fixture.idle_broker("new");
+    fixture.run_all(&address(&new), &[&format!("restore URL --force {early}"), "backup now"]);
+
+    let root = fixture.dir.path().join("store");
+    let objects = fixture.objects();
+    let backups =
+        objects.iter().filter_map(|path| BackupName::parse(path.strip_prefix(&root).ok()?.to_str()?));
+    let first = backups.filter(|name| name.generation == 1).min().unwrap();
+    let preview = format!("restore URL --dry-run --at @{}", first.time.0 - 1);
+    fixture.assert_fails("", &preview, "had no backup yet");
+    fixture.run_ok("", &format!("{preview} --branch 0"));
+}
+
+#[test]
+fn a_copy_from_before_a_cluster_restore_reports_no_failed_upload() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    old.kill();
+    let outage = at_now();
+    let new = fixture.idle_broker("new");
+    fixture.run_all(&address(&new), &["restore URL --force", PRODUCE, "backup now"]);
+    let report = fixture.run_ok(&address(&new), &format!("restore URL --topic orders --as copy {outage}"));
+    assert!(!report.contains("could not be uploaded"), "{report}");
 }
 
 #[test]

@@ -22,6 +22,8 @@ pub enum RestoreError {
     UnusedStore { url: String },
     /// No readable backup matches the request.
     NoBackup(Box<BackupSearch>),
+    /// The requested time lies between the restore that started `branch` and the time of its `first` backup.
+    BeforeFirstBackup { branch: u32, first: Timestamp },
     /// More than one branch, or more than one topic with this name, fits the request.
     Ambiguous { topic: Option<String>, candidates: Vec<Candidate>, current_branch: Option<u32> },
     /// The topic's schemas cannot be added to the cluster's registry, for these reasons.

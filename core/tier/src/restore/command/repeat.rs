@@ -41,6 +41,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             schemas_epoch: plan.schemas_epoch(),
             partitions: Vec::new(),
             replication: plan.requested_replication(),
+            restored_at: Some(self.host.now().wall),
         };
         RestoreReceipt { backup: Some(selection.selected.backup.name), details, ..requested }
     }

@@ -49,6 +49,11 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     ) -> Result<Selection, RestoreError> {
         let history =
             self.request(self.source, "listing the backups", history::load(&*self.source.store)).await?;
+        if self.params.branch.is_none()
+            && let Some(branch) = self.params.at.and_then(|at| history.unsaved_branch(at))
+        {
+            return Err(RestoreError::BeforeFirstBackup { branch: branch.id, first: branch.backups[0].time });
+        }
         let mut candidates = Vec::new();
         let mut newest = Vec::new();
         let mut branches = Vec::new();

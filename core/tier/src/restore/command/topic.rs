@@ -147,7 +147,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let is_own_branch = selection.is_on_branch_of(options.generation);
         let is_live = selection.topic_id == live.map(|topic| topic.id);
         let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
-        if is_live && is_own_branch && !is_exact_backup && !plan.is_cut_everywhere() {
+        // This cluster cannot have written records before it was restored.
+        let precedes_cluster =
+            self.params.at.is_some_and(|at| selection.history.was_restored_after(options.generation, at));
+        if is_live && is_own_branch && !is_exact_backup && !precedes_cluster && !plan.is_cut_everywhere() {
             plan.may_lack_latest_records = !is_saved || live_logs.is_none();
             plan.uncopied = ranges::uncopied(&plan, &live_logs.unwrap_or_default());
         }
