@@ -252,6 +252,10 @@ fn describe_search(BackupSearch { url, params, branches, other_topics }: &Backup
     if available.is_empty() {
         available.push("the cluster that owns it has not written one".to_owned());
     }
+    if params.topic.is_some() && params.at.is_some() {
+        available
+            .push("if the topic or its first record is newer than that time, choose a later one".to_owned());
+    }
     let error = CliError::new(format!("{url} has {}{}", missing.join(" "), indented(available.iter())));
     match &params.topic {
         Some(name) if params.topic_id.is_none() => {

@@ -116,6 +116,7 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
     let mut notes = notes_on_acls(plan, selection.presence);
     notes.extend(notes_on_users(&plan.acl_changes));
     notes.extend(note_on_ends(selection, plan));
+    notes.extend(note_on_gaps(selection, plan));
     if !plan.deleted_subjects.is_empty() {
         notes.push(format!(
             "Warning: these subjects of the original were deleted, and the restore does not undelete them: {}. If \
@@ -140,6 +141,21 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
         notes.push(format!("Warning: {} It needs {requirement}.", later.describe()));
     }
     notes
+}
+
+/// Warns that tiered partitions keep the marks of lost records, which consumers do not pass.
+fn note_on_gaps(selection: &Selection, plan: &RestorePlan) -> Option<String> {
+    let has_tiered_gap = plan
+        .partitions
+        .iter()
+        .any(|end| !end.gaps.is_empty() && end.restored.is_some_and(|it| it.is_tiered()));
+    has_tiered_gap.then(|| {
+        format!(
+            "Warning: consumers of a tiered topic stop at lost records until you reset their offsets beyond them. A \
+             restore with `--download --skip-damaged` lets them read across the gaps. It needs {}.",
+            retry_requirement(selection)
+        )
+    })
 }
 
 /// Names the versions of shared subjects whose ids resolve through helper subjects.

@@ -162,6 +162,7 @@ pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<St
         notes.extend(notes_on_namesakes(plan, &selection.selected.backup.image));
     }
     notes.extend(warning_on_successor(selection, plan));
+    notes.extend(warning_on_partitions(selection, plan));
     let mut moments = describe_settings_origin(selection);
     for (topic, label) in [(OFFSETS_TOPIC, "Group offsets"), (SCHEMAS_TOPIC, "Schemas")] {
         let times = cuts().filter(|(end, _)| end.topic == topic).filter_map(|(end, cut)| match cut.reason {
@@ -224,6 +225,23 @@ fn warning_on_topics(plan: &RestorePlan, next: &MetadataImage) -> Option<String>
         format!(
             "Warning: these topics changed before the next backup, perhaps before that time: {}.",
             format_name_list(&changes)
+        )
+    })
+}
+
+/// Names the topics that have more partitions in the next backup. No object records when those were added.
+fn warning_on_partitions(selection: &Selection, plan: &RestorePlan) -> Option<String> {
+    let next = selection.point.as_ref()?.next.as_ref()?;
+    let grown = Vec::from_iter(plan.restoration.topics.iter().filter_map(|topic| {
+        let restored = topic.partitions.len();
+        let later = next.topic_by_id(selection.topic_id.unwrap_or(topic.id))?.partitions.len();
+        (restored < later).then(|| format!("{} ({restored} of {later})", topic.name))
+    }));
+    (!grown.is_empty()).then(|| {
+        format!(
+            "Warning: these topics come back without partitions that may have been added before that time, but had no \
+             records yet: {}. `highwater topic alter TOPIC --partitions N` adds them.",
+            grown.join(", ")
         )
     })
 }

@@ -412,6 +412,31 @@ fn a_copy_from_before_a_cluster_restore_reports_no_failed_upload() {
 }
 
 #[test]
+fn a_gap_from_an_earlier_restore_comes_with_a_way_to_read_across_it() {
+    let fixture = Fixture::new();
+    let old = fixture.idle_broker("old");
+    fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
+    let earlier = fixture.objects();
+    fixture.run_all(&address(&old), &[PRODUCE, "backup now"]);
+    let mut middle = fixture.objects();
+    middle.retain(|path| !earlier.contains(path) && path.extension().is_some_and(|it| it == "piece"));
+    fixture.run_all(&address(&old), &[PRODUCE, "backup now"]);
+    old.kill();
+    for chunk in middle {
+        std::fs::remove_file(chunk).unwrap();
+    }
+    let new = fixture.idle_broker("new");
+    let bootstrap = address(&new);
+    fixture.run_all(&bootstrap, &["restore URL --force --download --skip-damaged", "backup now --skip-lost"]);
+
+    let copy =
+        |flags: &str| fixture.run_ok(&bootstrap, &format!("restore URL --branch 1 --topic orders {flags}"));
+    assert_line(&copy("--as tiered"), &["stop at lost records", "--download --skip-damaged"]);
+    copy("--as local --download --skip-damaged");
+    assert_eq!(fixture.run_ok(&bootstrap, "consume local").lines().count(), 20);
+}
+
+#[test]
 fn a_returning_copy_names_the_writes_to_the_topic_that_it_replaces() {
     let fixture = Fixture::new();
     let broker = fixture.idle_broker("data");

@@ -25,6 +25,21 @@ fn replication_survives_a_restore_onto_one_node() {
 }
 
 #[test]
+fn partitions_that_were_added_around_the_time_are_named() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    fixture.run_ok(&bootstrap, "topic alter orders --partitions 3");
+    let at = at_now();
+    assert_line(
+        &fixture.run_ok(&bootstrap, &format!("restore URL --topic orders --as copy {at}")),
+        &["copy (1 of 3)"],
+    );
+    assert_line(&fixture.run_ok("", &format!("restore URL --dry-run {at}")), &["orders (1 of 3)"]);
+}
+
+#[test]
 fn settings_that_changed_around_the_time_are_named_and_delete_nothing() {
     let fixture = Fixture::new();
     let broker = fixture.idle_broker("data");
