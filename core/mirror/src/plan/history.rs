@@ -196,6 +196,22 @@ pub(super) fn record_migrated_names(
     added.chain(removed).take(RECORDS_MAX).map(record).collect()
 }
 
+/// Plans to remember the names of the promoted `topics`, which are about to be deleted. No round may have run since
+/// their promotion.
+pub fn record_names_before_deletion(image: &MetadataImage, topics: &[TopicId]) -> Vec<Record> {
+    if !image.supports_redundancy() {
+        return Vec::new();
+    }
+    let records = topics.iter().filter_map(|&id| {
+        let cluster_id = migration_of(image, id)?.cluster_id;
+        let name = image.topic_by_id(id)?.name.to_string();
+        let is_known = image.mirrors().history().has_migrated_name(&cluster_id, &name);
+        (!is_known)
+            .then(|| source_record(SourceRecord::Rule(cluster_id, CopiedRule::MigratedName(name), true)))
+    });
+    records.collect()
+}
+
 /// Plans the records that preserve what a mirror has copied, for the batch that deletes the mirror.
 pub(super) fn preserve(image: &MetadataImage, name: &str, cluster_id: &str) -> Vec<Record> {
     let topics = migrated_topics(image, name, cluster_id);

@@ -55,6 +55,8 @@ fn a_second_attempt_restores_the_denials_that_a_trial_deleted() {
             old.run_ok("acl deny --user eve --operation read --topic orders --group readers");
             old.run_ok("acl deny --user eve --operation write --topic orders");
             new.mirror(old);
+            // No periodic round runs between the promotion and the deletion.
+            new.run_ok("mirror create old --interval 60s");
             for step in ["mirror promote old", "acl remove --user eve", command, "topic delete orders"] {
                 new.run_ok(step);
             }
