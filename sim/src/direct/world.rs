@@ -37,6 +37,8 @@ pub(crate) struct SimWorld {
     pub(crate) mirror: Option<MirrorSimulation>,
     /// For each endpoint, the events that are deferred until that paused node or client resumes.
     deferred_events: Vec<Vec<SimEvent>>,
+    /// The nodes that never start again.
+    lost_nodes: Vec<usize>,
     paused_clients: Vec<bool>,
     is_healed: bool,
 }
@@ -46,7 +48,17 @@ impl SimWorld {
         let endpoints = nodes.len() + clients.len();
         let paused_clients = vec![false; clients.len()];
         let deferred_events = (0..endpoints).map(|_| Vec::new()).collect();
-        Self { env, nodes, clients, plan, mirror: None, deferred_events, paused_clients, is_healed: false }
+        Self {
+            env,
+            nodes,
+            clients,
+            plan,
+            mirror: None,
+            lost_nodes: Vec::new(),
+            deferred_events,
+            paused_clients,
+            is_healed: false,
+        }
     }
 
     /// Starts all nodes, and schedules the clients' first timers, all planned faults, and the first backup
@@ -185,8 +197,14 @@ impl SimWorld {
         }
     }
 
+    /// Kills `node` for the rest of the run, even if an earlier exit has scheduled its restart.
+    pub(crate) fn lose_node(&mut self, node: usize) {
+        self.lost_nodes.push(node);
+        self.kill_node(node, false);
+    }
+
     pub(crate) fn start_node(&mut self, node: usize) {
-        if self.nodes[node].run_state == NodeRunState::Down {
+        if self.nodes[node].run_state == NodeRunState::Down && !self.lost_nodes.contains(&node) {
             self.env.trace.record_key_event(self.env.now, format_args!("node {}", node + 1), "starts");
             self.nodes[node].start(&mut self.env);
             self.notify_link_state(node, true);

@@ -38,7 +38,7 @@ pub(crate) fn run(world: &mut SimWorld, rng: &mut Rng) {
         let Some(prediction) = SurvivalPrediction::new(&assessment, broker_of(victim)) else { return };
         survivors.retain(|index| *index != victim);
         killed.push(broker_of(victim));
-        world.kill_node(victim, false);
+        world.lose_node(victim);
         if let Some(violation) = await_prediction(world, &prediction, &killed) {
             world.env.oracle_state.report_violation("O112", violation);
         }
