@@ -13,6 +13,7 @@
 //! | [`upload`] | decides what a replica uploads, downloads and deletes from its disk |
 //! | [`probe`] | checks a store before a cluster relies on it |
 //! | [`ownership`], [`lease`] | which cluster owns the store, and which running cluster may write to it |
+//! | [`relocation`] | the notice in a store from which its cluster has moved |
 //! | [`backup`], [`garbage`], [`control`] | metadata backups, garbage collection, and the messages of `highwater backup` |
 //! | [`cold`] | reads of records that exist only in the store |
 //! | [`history`] | groups the backups into branches |
@@ -37,6 +38,7 @@ pub mod names;
 pub mod ownership;
 mod parallel;
 pub mod probe;
+pub mod relocation;
 pub mod restore;
 pub mod sealed;
 pub mod store;

@@ -1,6 +1,8 @@
 //! The task with which the active controller acquires, renews and releases the cluster's
 //! [lease](highwater_tier::lease) on the object store.
 
+use super::bucket::DetachedStore;
+use super::relocation::FormerStore;
 use super::store_maintenance::StoreMaintenance;
 use highwater_core::ids::LeaderEpoch;
 use highwater_core::random::SplitMix64;
@@ -10,6 +12,7 @@ use highwater_tier::ownership::OwnershipStatus;
 use highwater_tier::store::{Store, StoreError};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 /// How often a controller that waits for the lease reads it from the store, unless the renewal interval is
 /// shorter.
@@ -69,12 +72,19 @@ struct LeaseTask {
     /// The token (the random id of one acquisition) with which this process last held the object store's lease.
     /// A lease with this token can be superseded without waiting for its expiry.
     previous_token: Option<u64>,
+    /// The last lease that this process held, and its store, until the settings name another store.
+    last_held: Option<(Lease, DetachedStore)>,
+    former_stores: mpsc::UnboundedSender<FormerStore>,
 }
 
 /// Runs forever, and acquires and renews the object store's lease whenever this node is the active controller
 /// of the cluster that owns the store. The lease keeps a copy of the cluster from writing to the same store.
 /// `seed` determines the random tokens that identify each acquisition.
-pub(super) async fn hold_lease(maintenance: StoreMaintenance, seed: u64) {
+pub(super) async fn hold_lease(
+    maintenance: StoreMaintenance,
+    seed: u64,
+    former_stores: mpsc::UnboundedSender<FormerStore>,
+) {
     let clock = maintenance.clock().steady();
     let (random, bucket) = (SplitMix64::new(seed), maintenance.bucket.clone());
     let mut task = LeaseTask {
@@ -84,6 +94,8 @@ pub(super) async fn hold_lease(maintenance: StoreMaintenance, seed: u64) {
         token: 0,
         state: LeaseState::Acquiring,
         previous_token: None,
+        last_held: None,
+        former_stores,
     };
     loop {
         // A failed request raises the object store alarm, and the next step retries.
@@ -120,19 +132,35 @@ impl LeaseTask {
         Some(LeaseScope { epoch, generation: marker.generation, location_hash: bucket.location_hash()? })
     }
 
+    /// Hands the last lease to the task that writes move notices, if the settings no longer name its store.
+    fn report_move(&mut self) {
+        let location_hash = self.maintenance.bucket.location_hash();
+        if let Some((lease, handle)) =
+            self.last_held.take_if(|(_, old)| Some(old.location_hash) != location_hash)
+        {
+            let moved_at = self.maintenance.clock().timestamp();
+            let offset = self.maintenance.view.image().offset();
+            // The receiver ends only when the node stops.
+            let _ = self.former_stores.send(FormerStore { handle, lease, moved_at, offset });
+        }
+    }
+
     async fn step(&mut self) -> Result<(), StoreError> {
         let scope = self.current_scope();
+        self.report_move();
         if scope != self.scope {
             (self.scope, self.token) = (scope, self.random.next_u64());
             self.maintenance.bucket.set_lease(None, None);
             if let LeaseState::Holding(lease, store) = std::mem::take(&mut self.state) {
                 self.previous_token = Some(lease.token);
-                // Do not write to an empty mount point or an emptied bucket.
-                if self
-                    .maintenance
-                    .bucket
-                    .ownership()
-                    .is_some_and(|status| status != OwnershipStatus::Unowned)
+                // Do not write to an empty mount point or an emptied bucket. After a move, the task that writes the
+                // notice releases the lease.
+                if self.last_held.is_some()
+                    && self
+                        .maintenance
+                        .bucket
+                        .ownership()
+                        .is_some_and(|status| status != OwnershipStatus::Unowned)
                 {
                     Lease { is_released: true, ..lease }.write(&*store).await?;
                 }
@@ -141,11 +169,19 @@ impl LeaseTask {
         let Some((scope, store)) = scope.zip(self.maintenance.bucket.unguarded_store()) else {
             return Ok(());
         };
-        match self.state {
+        let detached = self.maintenance.bucket.detached_store();
+        let Some(detached) = detached.filter(|current| current.location_hash == scope.location_hash) else {
+            return Ok(());
+        };
+        let result = match self.state {
             LeaseState::Holding(lease, _) => self.renew(lease, store).await,
             LeaseState::Acquiring | LeaseState::Waiting(_) => self.acquire(scope, store).await,
             LeaseState::Lost => self.contest(scope, &*store).await,
+        };
+        if let LeaseState::Holding(lease, _) = self.state {
+            self.last_held = Some((lease, detached));
         }
+        result
     }
 
     async fn renew(&mut self, current: Lease, store: Arc<dyn Store>) -> Result<(), StoreError> {

@@ -10,6 +10,7 @@ mod cold;
 mod commands;
 mod garbage;
 mod leasing;
+mod relocation;
 mod settings_queue;
 mod store_maintenance;
 mod tasks;

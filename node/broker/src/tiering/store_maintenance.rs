@@ -6,6 +6,7 @@ use super::backups::write_backups;
 use super::bucket::{Bucket, monitor_ownership};
 use super::garbage::{run_audits, run_garbage_collection};
 use super::leasing::hold_lease;
+use super::relocation::publish_move_notices;
 use crate::controller::ControllerCell;
 use crate::partition::PartitionShell;
 use crate::runtime::clock::Clock;
@@ -14,7 +15,7 @@ use crate::storage::log::DataDir;
 use crate::view::NodeView;
 use highwater_core::metadata::{Controller, Plan};
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 /// The handles that a node's object store maintenance tasks share.
@@ -48,15 +49,17 @@ impl StoreMaintenance {
         }
     }
 
-    /// Spawns the object store tasks for ownership, the lease, audits, metadata backups and garbage collection.
+    /// Spawns the object store tasks for ownership, the lease, moves, audits, backups and garbage collection.
     /// They sleep without a timer while no store is configured.
     ///
     /// `seeds` must be different in each process. The first becomes the cluster's random identity in the store
     /// if it has none yet. The second determines the random tokens of this node's leases.
-    pub(super) fn start(self, requests: Arc<BackupRequests>, seeds: [u64; 2]) -> [JoinHandle<()>; 5] {
+    pub(super) fn start(self, requests: Arc<BackupRequests>, seeds: [u64; 2]) -> [JoinHandle<()>; 6] {
+        let (sender, former_stores) = mpsc::unbounded_channel();
         [
             tokio::spawn(monitor_ownership(self.clone(), seeds[0])),
-            tokio::spawn(hold_lease(self.clone(), seeds[1])),
+            tokio::spawn(hold_lease(self.clone(), seeds[1], sender)),
+            tokio::spawn(publish_move_notices(self.clone(), former_stores)),
             tokio::spawn(run_audits(requests)),
             tokio::spawn(write_backups(self.clone())),
             tokio::spawn(run_garbage_collection(self)),

@@ -1,15 +1,16 @@
 //! `highwater backup list`: shows the branches of the backups in a store.
 
-use crate::cli::restore::source::StoreArgs;
+use crate::cli::restore::source::{StoreArgs, describe_move};
 use crate::cli::restore::with_progress;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::{ConnectArgs, block_on};
-use highwater_command_support::output::{align_right, table, text};
+use highwater_command_support::output::{align_right, note, table, text};
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_tier::history::{self, BackupSummary};
+use highwater_tier::relocation::StoreMove;
 use highwater_tier::restore::command::RestoreStore;
 use highwater_tier::store::{Store, StoreError};
 use serde::Serialize;
@@ -86,6 +87,13 @@ async fn print_branches(
 
 async fn read_branches(store: &dyn Store) -> Result<Vec<BranchRow>, StoreError> {
     let history = history::load(store).await?;
+    match StoreMove::find(store, &history).await {
+        Ok(Some(moved)) => {
+            note(format!("warning: {}; its later backups are there", describe_move(&moved.notice)))
+        }
+        Ok(None) => {}
+        Err(error) => note(format!("warning: checking for a move has failed: {error}")),
+    }
     let mut rows = Vec::new();
     for branch in &history.branches {
         let newest = history::newest_backup(store, &branch.backups).await?;

@@ -21,6 +21,8 @@ const STOP_CLIENTS: &str = "if you have just deleted it, a client has created it
     consumers, save any new records, and delete it again";
 pub(super) const REPLACE_TOPIC: &str = "restore under another name with --as NEW, and delete the earlier copy only \
     after that has succeeded";
+const RETRY_LOOKUP: &str =
+    "run the command again when the registry is available and you may read that subject";
 const REPAIR_OBJECTS: &str = "if the cluster's disks still have the records, `highwater backup now TOPIC --anew` uploads \
     them again; if --at still fails then, choose a time after that repair";
 const START_EMPTY: &str = "to restore once more, start the nodes with empty data directories; before you empty them, \
@@ -41,6 +43,13 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         UnusedStore { url } => CliError::new(format!(
             "no cluster has ever written to {url}, or its backups (metadata/) are missing\n  the URL has to be the old cluster's highwater.tiering.url, with its prefix"
         )),
+        StoreMoved { url, moved } => refusal(format!(
+            "{}, and {url} lacks everything written since\n  \
+             restore from the new store; nodes that replace the cluster need its URL in highwater.tiering.url\n  \
+             if the new store is lost, `--at {}` restores the last backup before the move",
+            super::source::describe_move(&moved.notice),
+            datetime::format(moved.last_backup.time)
+        )),
         NoBackup(search) => describe_search(&search),
         BeforeFirstBackup { branch, first } => refusal(format!(
             "at that time, a restore had just started branch {branch}, which had no backup yet\n  \
@@ -51,6 +60,9 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             describe_choice(topic.as_deref(), &candidates, current_branch)
         }
         SchemaConflicts(conflicts) => schema_refusal(&conflicts, USE_OTHER_REGISTRY),
+        SchemaLookupFailed { subject, reason } => {
+            schema_refusal(&[format!("{subject} cannot be read: {reason}")], RETRY_LOOKUP)
+        }
         SubjectsTaken(conflicts) => schema_refusal(&conflicts, USE_OTHER_SUBJECTS),
         ProtectionUnchecked => refusal(
             "the active controller's release cannot give the topic the ACLs of its original\n  \
@@ -78,6 +90,12 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         DownloadedGaps(gaps) => refusal(format!(
             "the backup lacks records of partitions that the brokers download, and their \
              consumers would skip the gaps without an error:{}\n  --skip-damaged accepts that",
+            indented(gaps.iter())
+        )),
+        TieredGaps(gaps) => refusal(format!(
+            "the backup lacks records of partitions that an earlier restore downloaded. They would now become tiered, \
+             and their consumers would stop at these gaps:{}\n  --download --skip-damaged lets consumers read across \
+             the gaps; --skip-damaged alone accepts that they stop",
             indented(gaps.iter())
         )),
         LossDuringCopy(loss) => CliError::new(format!(

@@ -4,7 +4,9 @@ use super::RestoreArgs;
 use crate::cli::settings;
 use clap::Args;
 use highwater_broker::config::ConfigLoader;
+use highwater_input::datetime;
 use highwater_operations::CliError;
+use highwater_tier::relocation::MoveNotice;
 use highwater_tier::restore::command::RestoreStore;
 use std::path::PathBuf;
 
@@ -73,4 +75,11 @@ impl StoreArgs {
             None => args.store.with_url(url),
         }
     }
+}
+
+/// Returns a clause that states where and when a cluster moved.
+pub(in crate::cli) fn describe_move(notice: &MoveNotice) -> String {
+    let MoveNotice { cluster_id, url, endpoint, moved_at, .. } = notice;
+    let endpoint = endpoint.as_ref().map(|endpoint| format!(" (endpoint {endpoint})")).unwrap_or_default();
+    format!("the cluster {cluster_id} moved to {url}{endpoint} at {}", datetime::format(*moved_at))
 }

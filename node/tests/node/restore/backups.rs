@@ -67,6 +67,33 @@ fn a_backup_is_current_on_request_before_a_deletion_and_after_a_clean_stop() {
 }
 
 #[test]
+fn a_restore_from_a_former_store_names_the_new_one() {
+    let fixture = Fixture::new();
+    let old = fixture.slow_broker("old");
+    let bootstrap = address(&old);
+    fixture.fill(&bootstrap, "orders");
+    fixture.run_ok(&bootstrap, "backup now");
+    let second = format!("file://{}", fixture.dir.path().join("second").display());
+    std::fs::create_dir(fixture.dir.path().join("second")).unwrap();
+    fixture.run_ok(&bootstrap, &format!("config set highwater.tiering.url={second}"));
+    let moved = format!("moved to {second} at");
+    fixture.until(&bootstrap, "backup list URL", &moved);
+    fixture.run_ok(&bootstrap, "produce orders --file ten.txt");
+    fixture.assert_fails(&bootstrap, "restore URL --dry-run", &moved);
+    fixture.assert_fails(&bootstrap, "restore URL --dry-run --topic orders", &moved);
+    old.kill();
+
+    let new = fixture.slow_broker("new");
+    let bootstrap = address(&new);
+    let (code, _, stderr) = fixture.run(&bootstrap, "restore URL");
+    assert!(code == 1 && stderr.contains(&moved), "{stderr}");
+    fixture.run_ok(&bootstrap, &format!("restore URL {}", stderr.split('`').nth(1).unwrap()));
+    assert_eq!(fixture.run_ok(&bootstrap, "consume orders"), numbers(0..10));
+    fixture.run_ok(&bootstrap, "backup now");
+    fixture.run_ok(&bootstrap, "restore URL --dry-run");
+}
+
+#[test]
 fn a_copy_of_the_disks_gets_no_lease_and_the_owner_reclaims_its_store() {
     let fixture = Fixture::new();
     let first = fixture.broker("real").start();

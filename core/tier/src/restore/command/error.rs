@@ -3,6 +3,7 @@
 use crate::backup::BackupName;
 use crate::control::LostOffsetRange;
 use crate::history::{BackupSummary, Branch};
+use crate::relocation::StoreMove;
 use crate::restore::DamagedObject;
 use crate::store::StoreError;
 use highwater_core::ids::{BrokerId, TopicId};
@@ -20,6 +21,8 @@ pub enum RestoreError {
     CopyFailed { url: String, error: StoreError },
     /// The store at `url` has neither an ownership marker nor a backup.
     UnusedStore { url: String },
+    /// The cluster left the store at `url` before the requested time.
+    StoreMoved { url: String, moved: Box<StoreMove> },
     /// No readable backup matches the request.
     NoBackup(Box<BackupSearch>),
     /// The requested time lies between the restore that started `branch` and the time of its `first` backup.
@@ -30,6 +33,8 @@ pub enum RestoreError {
     SchemaConflicts(Vec<String>),
     /// The subjects of the topic's name conflict with its schemas, for these reasons. Another name would succeed.
     SubjectsTaken(Vec<String>),
+    /// The cluster's registry has failed to return a version of `subject`.
+    SchemaLookupFailed { subject: String, reason: String },
     /// The original is protected by ACLs, and the controller's release cannot give them to a restored topic.
     ProtectionUnchecked,
     /// These denials of a deleted topic were removed, and restoring them would change who has access.
@@ -40,6 +45,8 @@ pub enum RestoreError {
     DamagedObjects(Vec<DamagedObject>),
     /// Partitions that the brokers would download lack these records.
     DownloadedGaps(Vec<LostOffsetRange>),
+    /// Partitions that an earlier restore downloaded lack these records, and would now become tiered.
+    TieredGaps(Vec<LostOffsetRange>),
     /// Copying found the loss that the inner error describes.
     LossDuringCopy(Box<Self>),
     /// A dry run found this number of damaged or missing objects, including newer backups.

@@ -3,6 +3,7 @@
 use super::{BackupSearch, Candidate, RestoreCommand, RestoreError, RestoreHost, TopicPresence};
 use crate::backup::BackupName;
 use crate::history::{self, BackupSummary, Branch, History, SelectedBackup};
+use crate::relocation::StoreMove;
 use crate::restore::{PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::ExistingTopic;
@@ -49,6 +50,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     ) -> Result<Selection, RestoreError> {
         let history =
             self.request(self.source, "listing the backups", history::load(&*self.source.store)).await?;
+        self.check_not_moved(&history).await?;
         if self.params.branch.is_none()
             && let Some(branch) = self.params.at.and_then(|at| history.unsaved_branch(at))
         {
@@ -102,6 +104,17 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         selection.selected.unreadable.iter().for_each(|reason| self.host.warn_skipped_backup(reason));
         Ok(Selection { topic_id: summary.topic_id, presence, ..selection })
+    }
+
+    /// Rejects a request for a state that the cluster reached after it had moved to another store.
+    async fn check_not_moved(&self, history: &History) -> Result<(), RestoreError> {
+        let reading = StoreMove::find(&*self.source.store, history);
+        match self.request(self.source, "checking for a move", reading).await? {
+            Some(moved) if moved.needs_new_store(self.params.at, self.params.branch) => {
+                Err(RestoreError::StoreMoved { url: self.source.url.clone(), moved: Box::new(moved) })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Sets the origin of each candidate topic that a restore has created.

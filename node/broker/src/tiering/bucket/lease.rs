@@ -4,12 +4,26 @@
 use super::{Bucket, MeteredStore, store_location};
 use crate::controller::ControllerCell;
 use highwater_core::batch::crc32c;
+use highwater_core::config::StoreSettings;
 use highwater_core::metadata::MetadataImage;
 use highwater_tier::lease::Lease;
 use highwater_tier::ownership::OwnershipStatus;
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// A handle to a store that stays writable after a change of settings, and whose failures raise no alarm.
+pub(in crate::tiering) struct DetachedStore {
+    pub(in crate::tiering) store: Arc<dyn Store>,
+    pub(in crate::tiering) url: String,
+    pub(in crate::tiering) endpoint: Option<String>,
+    pub(in crate::tiering) location_hash: u32,
+}
+
+fn hash_location(settings: &StoreSettings) -> u32 {
+    let (url, endpoint, account) = store_location(settings);
+    crc32c([url, endpoint.unwrap_or_default(), account.unwrap_or_default()].join(" ").as_bytes())
+}
 
 impl Bucket {
     /// Allows writes to the store only while the metadata shows that the current controller holds the lease, or
@@ -75,9 +89,23 @@ impl Bucket {
 
     /// Returns a checksum of the store's URL, endpoint and account, or `None` if no store is configured.
     pub(in crate::tiering) fn location_hash(&self) -> Option<u32> {
+        self.state.lock().settings.as_ref().map(hash_location)
+    }
+
+    /// Returns a detached handle to the current store, or `None` if none is open.
+    pub(in crate::tiering) fn detached_store(&self) -> Option<DetachedStore> {
         let state = self.state.lock();
-        let (url, endpoint, account) = store_location(state.settings.as_ref()?);
-        Some(crc32c([url, endpoint.unwrap_or_default(), account.unwrap_or_default()].join(" ").as_bytes()))
+        let settings = state.settings.as_ref()?;
+        Some(DetachedStore {
+            store: Arc::new(MeteredStore {
+                meter: Arc::new(self.meter.muted()),
+                may_write: Arc::new(AtomicBool::new(true)),
+                ..state.store.as_deref()?.clone()
+            }),
+            url: settings.url.clone(),
+            endpoint: settings.endpoint.clone(),
+            location_hash: hash_location(settings),
+        })
     }
 
     /// Whether the store is a local directory that the cluster may have used before. If such a directory is

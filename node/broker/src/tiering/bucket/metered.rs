@@ -86,6 +86,7 @@ pub(super) struct StoreMeter {
     clock: Clock,
     pub(super) counters: StoreCounters,
     alarm: Mutex<Option<StoreAlarm>>,
+    is_muted: bool,
 }
 
 /// The alarm that is raised while requests to the object store fail, with the most recent error.
@@ -102,7 +103,12 @@ struct StoreAlarm {
 
 impl StoreMeter {
     pub(super) fn new(clock: Clock) -> Self {
-        Self { clock, counters: StoreCounters::default(), alarm: Mutex::default() }
+        Self { clock, counters: StoreCounters::default(), alarm: Mutex::default(), is_muted: false }
+    }
+
+    /// Returns a meter with the same clock, but its own counters, which neither raises an alarm nor logs.
+    pub(super) fn muted(&self) -> Self {
+        Self { is_muted: true, ..Self::new(self.clock.clone()) }
     }
 
     /// Returns a message with the duration and the last error of the store's current failure, or `None` if no
@@ -133,6 +139,9 @@ impl StoreMeter {
     }
 
     pub(super) fn raise_alarm(&self, operation: StoreOperation, error: &StoreError) {
+        if self.is_muted {
+            return;
+        }
         let now = self.clock.mono();
         let mut alarm = self.alarm.lock();
         if alarm.is_none() {

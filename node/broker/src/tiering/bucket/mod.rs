@@ -9,6 +9,7 @@ mod lease;
 mod metered;
 mod ownership;
 
+pub(super) use lease::DetachedStore;
 pub use metered::{StoreCounters, StoreOperation};
 pub(crate) use ownership::monitor_ownership;
 

@@ -12,6 +12,7 @@ use highwater_core::metadata::Record;
 use highwater_core::metadata::resource_type::{BROKER, TOPIC};
 use highwater_tier::ownership::marker_name;
 use highwater_tier::probe::PROBE_OBJECT;
+use highwater_tier::relocation::NOTICE_OBJECT;
 
 /// A resource, and settings for it.
 type Change = ((i8, &'static str), &'static [(&'static str, &'static str)]);
@@ -121,7 +122,13 @@ impl StoreRun<'_> {
         new.model.lock().overwrite(PROBE_OBJECT, bytes::Bytes::new());
         self.configure(ALL_BROKERS, &[(STORE_URL, &new.url)]).await?;
         self.check("O88", !new.contains(PROBE_OBJECT), "the check of a store leaves its object there")?;
-        self.cluster.run_for(500).await;
+        // The move notice is the cluster's last write to the old store.
+        for _ in 0..60 {
+            self.cluster.run_for(500).await;
+            if old.contains(NOTICE_OBJECT) {
+                break;
+            }
+        }
         old.objects().keys().for_each(|name| old.destroy(name));
         self.write(ledger, 20).await?;
         self.expect_backup_in(&new, ledger, audited_backup(ledger)).await?;
