@@ -29,6 +29,9 @@
 //! deleted, or the collector finds the hold. A hold protects the entire topic until the basis contains the
 //! restored topic or shows that the restore failed.
 //!
+//! The holds of a copy contain its [receipt](crate::history::RestoreReceipt). They remain as long as a backup has the
+//! copy, even when they no longer protect its objects.
+//!
 //! A stale listing can omit a hold. The collector therefore also retains every object that the current metadata
 //! references, and every topic that is in the current metadata but not in the basis.
 //!
@@ -240,7 +243,7 @@ impl CollectionRun<'_> {
             let Some(last) = page.last() else { return self.delete_batch().await };
             after = Some(last.name.clone());
             for listed in page {
-                if self.is_garbage(&listed.name).await? {
+                if self.is_garbage(&listed).await? {
                     self.batch.push(listed);
                 }
                 if self.batch.len() >= DELETE_BATCH_MAX {
@@ -250,11 +253,12 @@ impl CollectionRun<'_> {
         }
     }
 
-    async fn is_garbage(&mut self, name: &str) -> Result<bool, StoreError> {
-        if let Some((topic_id, hold)) = RestoreHold::parse(name) {
-            return Ok(self.is_hold_obsolete(topic_id, &hold));
+    async fn is_garbage(&mut self, listed: &ListedObject) -> Result<bool, StoreError> {
+        if let Some((topic_id, hold)) = RestoreHold::parse(&listed.name) {
+            let is_needed_receipt = listed.bytes > 0 && self.basis.image.topic_by_id(topic_id).is_some();
+            return Ok(!is_needed_receipt && self.is_hold_obsolete(topic_id, &hold));
         }
-        let Some(object) = ObjectName::parse(name) else { return Ok(false) };
+        let Some(object) = ObjectName::parse(&listed.name) else { return Ok(false) };
         if !planted!(SweepSparesUploads, true, self.is_decided_by_basis(&object)) {
             return Ok(false);
         }

@@ -1,8 +1,7 @@
 //! Groups backups into branches, and determines which branches fit a request. These functions perform no I/O.
 
-use super::TopicReplication;
+use super::RestoreReceipt;
 use crate::backup::BackupName;
-use highwater_core::ids::LeaderEpoch;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
 
@@ -70,14 +69,8 @@ pub struct History {
     /// The branches that have backups, ordered by id.
     pub branches: Vec<Branch>,
     origins: SortedMap<u32, Origin>,
-    /// For each generation that a restore has started, the branch and the time that this restore selected.
-    pub(super) restore_points: SortedMap<u32, (u32, Timestamp)>,
-    /// For each generation that a restore has started, when that restore ran.
-    pub(super) restore_times: SortedMap<u32, Timestamp>,
-    /// For each generation that a restore has started, the first leader epoch of its schemas topic.
-    pub(crate) schemas_epochs: SortedMap<u32, LeaderEpoch>,
-    /// For each generation that a restore has started, the replication that this restore requested.
-    pub(crate) replication: SortedMap<u32, Vec<TopicReplication>>,
+    /// The receipt of the restore or reclaim that started each generation.
+    pub(crate) receipts: SortedMap<u32, RestoreReceipt>,
 }
 
 impl History {
@@ -134,15 +127,17 @@ impl History {
             return None;
         }
         self.branches.iter().find(|branch| {
-            self.restore_times
-                .get(&branch.id)
-                .is_some_and(|started| (*started..branch.backups[0].time).contains(&at))
+            self.restored_at(branch.id).is_some_and(|started| (started..branch.backups[0].time).contains(&at))
         })
     }
 
     /// Whether the cluster that writes `generation` is known to have been restored after the time `at`.
     pub(crate) fn was_restored_after(&self, generation: u32, at: Timestamp) -> bool {
-        self.restore_times.get(&generation).is_some_and(|restored_at| *restored_at > at)
+        self.restored_at(generation).is_some_and(|restored_at| restored_at > at)
+    }
+
+    fn restored_at(&self, generation: u32) -> Option<Timestamp> {
+        self.receipts.get(&generation)?.details.restored_at
     }
 
     /// Returns the branch `id`, or the ancestor from which it has inherited its state at the time `at`.
@@ -163,8 +158,9 @@ impl History {
             return self.branch_of(next);
         }
         // A restore follows the base. If it started a branch, it left out everything after the time that it selected.
-        match self.restore_points.get(&next.generation) {
-            Some(&(source, forked_at)) if source < id && time <= forked_at => self.resolve_branch(source, at),
+        let receipt = self.receipts.get(&next.generation);
+        match receipt.and_then(|receipt| receipt.details.branch.zip(receipt.state_time())) {
+            Some((source, forked_at)) if source < id && time <= forked_at => self.resolve_branch(source, at),
             _ => self.branch_of(next).filter(|ancestor| ancestor.backups.contains(&base)),
         }
     }

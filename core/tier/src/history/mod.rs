@@ -13,7 +13,9 @@ mod receipt;
 mod search;
 
 pub use branches::{Branch, History, Origin};
-pub use receipt::{CopiedPartition, ReceiptDetails, RequestedTime, RestoreReceipt, TopicReplication};
+pub use receipt::{
+    Ancestor, CopiedPartition, ReceiptDetails, RequestedTime, RestoreReceipt, TopicReplication,
+};
 pub use search::{BackupSummary, SelectedBackup, newest_backup};
 pub(crate) use search::{NameUsage, find_name_usage, find_topics, load_backup};
 
@@ -40,20 +42,7 @@ pub async fn load(store: &dyn Store) -> Result<History, StoreError> {
         last_backups.extend(generation.last());
     }
     let mut history = History::new(&backups, origins);
-    history.restore_points.extend(receipts.iter().filter_map(|(generation, receipt)| {
-        Some((*generation, receipt.details.branch.zip(receipt.state_time())?))
-    }));
-    history.restore_times.extend(
-        receipts.iter().filter_map(|(generation, receipt)| Some((*generation, receipt.details.restored_at?))),
-    );
-    history.schemas_epochs.extend(
-        receipts
-            .iter()
-            .filter_map(|(generation, receipt)| Some((*generation, receipt.details.schemas_epoch?))),
-    );
-    history
-        .replication
-        .extend(receipts.into_iter().map(|(generation, receipt)| (generation, receipt.details.replication)));
+    history.receipts = receipts;
     Ok(history)
 }
 

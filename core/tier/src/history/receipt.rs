@@ -11,6 +11,7 @@ use crate::store::{Store, StoreError, StoreErrorKind, list_parsed};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId};
+use highwater_core::security::Acl;
 use highwater_core::sorted::SortedMap;
 use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
@@ -65,6 +66,18 @@ pub struct ReceiptDetails {
     pub replication: Vec<TopicReplication>,
     /// When the restore ran, by the command's clock.
     pub restored_at: Option<Timestamp>,
+    /// The original of a restored topic, then that original's own ancestors. Empty until the objects are copied.
+    pub ancestors: Vec<Ancestor>,
+}
+
+/// A topic from which a restored topic was copied, directly or through other copies. The copy may outlive its
+/// ancestors' receipts and backups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ancestor {
+    pub id: TopicId,
+    pub name: String,
+    /// The Allow ACLs that applied to `name` in the restoring cluster when the topic was copied.
+    pub grants: Vec<Acl>,
 }
 
 impl ReceiptDetails {

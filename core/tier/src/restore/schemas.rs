@@ -186,7 +186,8 @@ pub(super) async fn highest_schemas_epoch(
     generation: u32,
 ) -> Result<Option<LeaderEpoch>, StoreError> {
     let objects = list_parsed(store, &partition_prefix(SCHEMAS_PARTITION), ObjectName::parse).await?;
-    let restored = history.schemas_epochs.range(..generation).map(|(_, epoch)| *epoch);
+    let restored =
+        history.receipts.range(..generation).filter_map(|(_, receipt)| receipt.details.schemas_epoch);
     Ok(objects.iter().map(|object| object.id.leader_epoch).chain(restored).max())
 }
 

@@ -173,6 +173,26 @@ fn a_hold_protects_a_deleted_topic_until_its_restore_times_out() {
 }
 
 #[test]
+fn a_receipt_remains_as_long_as_a_backup_has_its_topic() {
+    let mut cluster = cluster_with_uploads(1);
+    let hold = RestoreHold {
+        generation: cluster.generation,
+        metadata_offset: cluster.image.offset(),
+        time: cluster.now,
+    };
+    let receipt = hold.name(partition(1).topic_id);
+    cluster.store.write(&receipt, Bytes::from_static(b"receipt"));
+    cluster.upload(1, false);
+    cluster.collect_garbage_after_delay();
+    cluster.delete_topic(1);
+    cluster.collect_garbage().unwrap();
+    assert!(cluster.store.names(TOPICS_PREFIX).contains(&receipt));
+
+    cluster.collect_garbage_after_delay();
+    assert!(cluster.store.names(TOPICS_PREFIX).is_empty());
+}
+
+#[test]
 fn a_restored_topic_survives_a_listing_that_misses_its_hold() {
     let mut cluster = cluster_with_uploads(4);
     let chosen = cluster.load(cluster.back_up());

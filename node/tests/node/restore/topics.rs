@@ -1,6 +1,9 @@
 //! A restored topic has its schemas, and all of its records up to the requested time.
 
+use super::omissions::SAVE_TEN_ORDERS;
 use super::{Fixture, address, numbers};
+use crate::broker::harness::TEST_TIMEOUT;
+use crate::retry::Retry;
 
 #[test]
 fn a_topic_is_restored_with_its_schemas_unless_their_ids_conflict() {
@@ -139,4 +142,32 @@ fn records_keep_their_schemas_if_a_shared_subject_has_diverged() {
         assert!(fixture.run_ok(&target, &format!("consume {copy} --decode")).contains("cents"));
         assert!(fixture.run_ok(&target, &format!("consume {topic} --decode")).contains("seats"));
     }
+}
+
+#[test]
+fn a_grant_stays_revoked_after_the_ancestors_of_a_copy_have_expired() {
+    const RESTORE: &str = "restore URL --topic second --as orders";
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    let run = |commands: &[&str]| fixture.run_all(&bootstrap, commands);
+    run(&["acl allow -u bob -o write -t orders", "acl allow -u * -o read -t orders"]);
+    run(SAVE_TEN_ORDERS);
+    run(&["restore URL --topic orders --as copy"]);
+    let mut expiring = fixture.objects();
+    expiring.retain(|path| path.to_string_lossy().contains("/restored-"));
+    assert!(!expiring.is_empty());
+    run(&["restore URL --topic copy --as second", "acl allow -u ann -o write -t second"]);
+    run(&["acl remove -u bob -t orders", "topic delete orders", "topic delete copy"]);
+    run(&["config set highwater.tiering.delete.delay.ms=0", "backup now"]);
+    Retry::within(TEST_TIMEOUT).interval_ms(100).run(|| {
+        expiring
+            .iter()
+            .find(|path| path.exists())
+            .map_or(Ok(()), |path| Err(format!("{} remains", path.display())))
+    });
+    run(&["config set highwater.tiering.delete.delay.ms=86400000"]);
+    fixture.assert_fails(&bootstrap, RESTORE, "User:bob");
+    // The name never had ann's grant, so that grant needs no decision.
+    run(&["acl remove -u bob -t second", RESTORE]);
 }

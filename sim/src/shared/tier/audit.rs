@@ -7,6 +7,7 @@ use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::ManifestPointer;
+use highwater_tier::garbage::RestoreHold;
 use highwater_tier::names::{ObjectName, TOPICS_PREFIX};
 
 /// A failed check: the code of the violated invariant, such as `O72`, and a description of the violation.
@@ -97,7 +98,8 @@ fn check_pointer_order(previous: &ManifestPointer, pointer: &ManifestPointer) ->
 /// bucket whose PUT was sent before fault injection ended.
 ///
 /// An object may remain if the metadata in `image` reference it, or if the partition's current leader uploaded
-/// it and can still add it to the metadata. One metadata backup may also remain.
+/// it and can still add it to the metadata. One metadata backup may also remain, and so may the receipts of
+/// restored topics that still exist.
 pub fn check_no_garbage<'a>(
     objects: &BucketObjects,
     image: &MetadataImage,
@@ -118,7 +120,9 @@ pub fn check_no_garbage<'a>(
             backups.push(name);
         }
         let is_needed = |object| referenced.contains(&object) || can_be_proposed(object);
-        if name.starts_with(TOPICS_PREFIX) && !ObjectName::parse(name).is_some_and(is_needed) {
+        let is_receipt = RestoreHold::parse(name).is_some_and(|(id, _)| image.topic_by_id(id).is_some())
+            && objects.get(name).is_some_and(|body| !body.is_empty());
+        if name.starts_with(TOPICS_PREFIX) && !is_receipt && !ObjectName::parse(name).is_some_and(is_needed) {
             return Err(format!("{name} is unreferenced but still in the store"));
         }
     }

@@ -1,8 +1,9 @@
 //! Traces a restored topic back through the receipts of the restores that copied it.
 
-use super::{CopyOrigin, RestoreCommand, RestoreError, RestoreHost, RestoreStore};
-use crate::history::RestoreReceipt;
+use super::{CopyOrigin, RestoreCommand, RestoreError, RestoreHost, RestoreStore, RestoreTarget};
+use crate::history::{Ancestor, RestoreReceipt};
 use highwater_core::ids::TopicId;
+use highwater_core::security::{Acl, Permission};
 use highwater_core::time::Timestamp;
 
 /// The restore that created a topic.
@@ -15,14 +16,40 @@ pub(super) struct TopicRestore {
 pub(super) struct Lineage(Vec<TopicRestore>);
 
 impl Lineage {
+    /// Returns all ancestors, including those whose own receipts have expired.
+    fn ancestors(&self) -> impl Iterator<Item = &Ancestor> {
+        self.0.first().into_iter().flat_map(|restore| &restore.receipt.details.ancestors)
+    }
+
+    /// Returns the ancestors of a copy that is now made of this topic, which has this `id` and `name`.
+    pub(super) async fn ancestors_of_copy<T: RestoreTarget>(
+        &self,
+        target: &T,
+        id: TopicId,
+        name: &str,
+    ) -> Result<Vec<Ancestor>, T::Error> {
+        let mut grants = target.topic_acls(name).await?.unwrap_or_default();
+        grants.retain(|acl| acl.permission == Permission::Allow);
+        let original = Ancestor { id, name: name.to_owned(), grants };
+        Ok(std::iter::once(original).chain(self.ancestors().cloned()).collect())
+    }
+
+    /// Returns the grants that the ancestors with this `name` had when they were copied.
+    pub(super) fn grants_of(&self, name: &str) -> Vec<Acl> {
+        let namesakes = self.ancestors().filter(|ancestor| ancestor.name == name);
+        namesakes.flat_map(|ancestor| &ancestor.grants).cloned().collect()
+    }
+
     /// Whether the topic was copied from one with this `name`, directly or through other copies.
     pub(super) fn is_copy_of(&self, name: &str) -> bool {
-        self.0.iter().any(|restore| restore.receipt.topic.as_deref() == Some(name))
+        // The receipt of an earlier release has only the original's name.
+        self.ancestors().any(|ancestor| ancestor.name == name)
+            || self.0.iter().any(|restore| restore.receipt.topic.as_deref() == Some(name))
     }
 
     /// Whether the topic was copied from the topic `id`, directly or through other copies.
     pub(super) fn has_ancestor(&self, id: TopicId) -> bool {
-        self.0.iter().any(|restore| restore.receipt.details.topic_id == Some(id))
+        self.ancestors().any(|ancestor| ancestor.id == id)
     }
 
     /// Returns when the topic was restored, and to which time. The copy of an unchanged copy has that copy's state.

@@ -3,6 +3,7 @@
 //! ACLs belong to a name, while each restore creates a topic with a new id. The original's own backups therefore miss
 //! what the operator changed during an earlier attempt, or after making the copy that is now restored.
 
+use super::lineage::Lineage;
 use super::{
     RestoreCommand, RestoreError, RestoreHost, RestoreStore, RestoreTarget, Selection, TopicPresence,
 };
@@ -13,7 +14,6 @@ use highwater_core::metadata::restoration::DefaultAccess;
 use highwater_core::security::{Acl, Permission};
 
 /// The ACLs that the restored name had while it belonged to topics related to the original.
-#[derive(Default)]
 pub(super) struct FormerAcls {
     acls: Vec<Acl>,
     /// Whether the original is a copy of a topic with the restored name. Its ACLs are then an old copy of that name's.
@@ -28,17 +28,20 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         home: &RestoreStore,
         usage: &NameUsage,
         selection: &Selection,
+        lineage: &Lineage,
         generation: u32,
     ) -> Result<FormerAcls, RestoreError> {
         let name = self.params.topic.as_deref().expect("a topic is being restored");
         let new_name = self.restored_name(name);
-        let mut former = self.find_acls_of_name(home, new_name, usage, selection, generation).await?;
+        let mut acls = self.find_acls_of_name(home, new_name, usage, selection, lineage, generation).await?;
+        // The backups that had these grants may have expired.
+        acls.extend(lineage.grants_of(new_name));
         if name != new_name && selection.presence == TopicPresence::Deleted && !self.params.is_read_only {
             let usage = self.recent_name_usage(home, name).await?;
-            let later = self.find_acls_of_name(home, name, &usage, selection, generation).await?;
-            former.acls.extend(later.acls.into_iter().filter(|acl| acl.permission == Permission::Deny));
+            let later = self.find_acls_of_name(home, name, &usage, selection, lineage, generation).await?;
+            acls.extend(later.into_iter().filter(|acl| acl.permission == Permission::Deny));
         }
-        Ok(former)
+        Ok(FormerAcls { acls, is_returning_copy: lineage.is_copy_of(new_name) })
     }
 
     /// Collects the ACLs of the related topics in the `usage` of `used_name`: the original's successors, its earlier
@@ -49,8 +52,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         used_name: &str,
         usage: &NameUsage,
         selection: &Selection,
+        lineage: &Lineage,
         generation: u32,
-    ) -> Result<FormerAcls, RestoreError> {
+    ) -> Result<Vec<Acl>, RestoreError> {
         let (name, id) =
             self.params.topic.as_deref().zip(selection.topic_id).expect("a topic is being restored");
         let mut namesakes = &usage.topics[..];
@@ -60,16 +64,15 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             namesakes = &namesakes[index + 1..];
         }
         if namesakes.is_empty() {
-            return Ok(FormerAcls::default());
+            return Ok(Vec::new());
         }
-        let is_returning_copy = self.read_lineage(home, id).await?.is_copy_of(used_name);
         let history = self.request(home, "listing the backups", history::load(&*home.store)).await?;
         let mut acls = Vec::new();
         for namesake in namesakes {
             let branch = history.branch_of(namesake.backup).map(|branch| branch.id);
             if branch == history.branch_of_generation(generation)
                 && (name == used_name
-                    || is_returning_copy
+                    || lineage.is_copy_of(used_name)
                     || self.read_lineage(home, namesake.topic.id).await?.is_copy_of(name))
             {
                 let search = find_earlier_acls(&*home.store, &history, namesake.backup, &namesake.topic);
@@ -79,7 +82,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         acls.sort();
         acls.dedup();
-        Ok(FormerAcls { acls, is_returning_copy })
+        Ok(acls)
     }
 
     /// Returns the last other topic in the `usage` of the restored name, if clients have written to it.
@@ -88,16 +91,14 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         home: &RestoreStore,
         usage: &NameUsage,
         selection: &Selection,
+        lineage: &Lineage,
     ) -> Result<Option<ReplacedTopic>, RestoreError> {
         let Some(last) = usage.topics.last() else { return Ok(None) };
+        // Only a copy that returns to its original's name replaces a topic, and it continues its own ancestors.
         if self.params.topic.as_ref() != Some(&last.topic.name)
-            && let Some(id) = selection.topic_id
+            && (!lineage.is_copy_of(&last.topic.name) || lineage.has_ancestor(last.topic.id))
         {
-            // Only a copy that returns to its original's name replaces a topic, and it continues its own ancestors.
-            let lineage = self.read_lineage(home, id).await?;
-            if !lineage.is_copy_of(&last.topic.name) || lineage.has_ancestor(last.topic.id) {
-                return Ok(None);
-            }
+            return Ok(None);
         }
         let details = if Some(last.topic.id) != selection.topic_id {
             let restore = self.read_topic_restore(home, last.topic.id).await?;

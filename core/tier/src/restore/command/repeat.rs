@@ -42,6 +42,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             partitions: Vec::new(),
             replication: plan.requested_replication(),
             restored_at: Some(self.host.now().wall),
+            ancestors: Vec::new(),
         };
         RestoreReceipt { backup: Some(selection.selected.backup.name), details, ..requested }
     }

@@ -127,8 +127,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.add_acls_of_other_backups(selection, &mut plan).await?;
         let mut registry = BackupSchemas::default();
         if matches!(scope, RestoreScope::Cluster) {
-            if let Some(earlier) = selection.history.replication.get(&backup.name.generation) {
-                plan.recover_replication(&backup.image, earlier);
+            if let Some(earlier) = selection.history.receipts.get(&backup.name.generation) {
+                plan.recover_replication(&backup.image, &earlier.details.replication);
             }
             if !self.params.is_read_only {
                 let search = Box::pin(find_branches_ahead(store, &selection.history, backup.name, &plan));

@@ -73,12 +73,15 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if was_name_used && !self.params.allow_running_consumers {
             check_no_consumers(target, new_name).await?;
         }
+        let id = selection.topic_id.expect("a topic is being restored");
+        let lineage = Box::pin(self.read_lineage(home, id)).await?;
         if !self.params.is_read_only {
-            plan.replaced_topic = Box::pin(self.find_replaced_topic(home, &usage, &selection)).await?;
+            plan.replaced_topic =
+                Box::pin(self.find_replaced_topic(home, &usage, &selection, &lineage)).await?;
         }
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
-        let former = Box::pin(self.find_former_acls(home, &usage, &selection, generation)).await?;
+        let former = Box::pin(self.find_former_acls(home, &usage, &selection, &lineage, generation)).await?;
         let has_former_denials =
             Box::pin(self.apply_former_acls(target, &former, &selection, generation, &mut plan)).await?;
         if has_former_denials || selection.presence == TopicPresence::Deleted {
@@ -89,24 +92,21 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         // Copying may take long, so the schemas that are known without it are checked first.
         Box::pin(self.plan_schema_import(target, &schemas, name, &SortedSet::new())).await?;
 
-        let original_id = if self.params.is_read_only { None } else { selection.topic_id };
-        let mut hold = HoldParams {
-            home,
-            summary: &summary,
-            generation,
-            original_id,
-            receipt: self.receipt(&selection, &plan),
-        };
+        let original_id = (!self.params.is_read_only).then_some(id);
+        let receipt = self.receipt(&selection, &plan);
+        let mut hold = HoldParams { home, summary: &summary, generation, original_id, receipt };
         let writing = async {
             if original_id.is_some() {
                 self.check_backup_exists(selection.selected.backup.name).await?;
             }
-            self.copy_with_schemas(target, home, &mut plan, &schemas, options).await
+            self.copy_with_schemas(target, home, &mut plan, &schemas, options).await?;
+            Box::pin(lineage.ancestors_of_copy(target, id, name)).await
         };
-        self.run_under_hold(&hold, writing).await?;
+        let ancestors = self.run_under_hold(&hold, writing).await?;
         // The last receipt dates the topic's creation, and records the result of the copy, including any damage.
         hold.receipt = self.receipt(&selection, &plan);
         hold.receipt.details.partitions = copied_partitions(&plan);
+        hold.receipt.details.ancestors = ancestors;
         self.write_hold(&hold).await?;
         self.commit(target, home, selection, plan).await
     }
@@ -295,11 +295,11 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     }
 
     /// Runs `work` under a hold that is renewed without a gap.
-    async fn run_under_hold(
+    async fn run_under_hold<T, E: From<RestoreError>>(
         &self,
         hold: &HoldParams<'_>,
-        work: impl Future<Output = Result<(), RestoreError>>,
-    ) -> Result<(), RestoreError> {
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
         let timeout = RestoreHold::restore_timeout(Duration::from_millis(hold.summary.delete_delay_ms));
         let age = |written_at| self.host.now().mono.since(written_at);
         let check_unexpired =
@@ -313,7 +313,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 Poll::Pending => work.as_mut().poll(context).map(Some),
             });
             if let Some(result) = finished.await {
-                return result.and_then(|()| check_unexpired(written_at));
+                let output = result?;
+                check_unexpired(written_at)?;
+                return Ok(output);
             }
             let renewed_at = self.write_hold(hold).await?;
             check_unexpired(written_at)?;
