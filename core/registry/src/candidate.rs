@@ -6,8 +6,8 @@ use crate::request::VersionSelector;
 use crate::task::RequestContext;
 use crate::{RegistryApiError, contracts};
 use highwater_core::coordinator::schemas::{SchemaReference, StoredSchema, Subject};
-use highwater_schema::json::Json;
-use highwater_schema::{Schema, SchemaType, guid};
+use highwater_schema::json::{self, Json};
+use highwater_schema::{GuidReference, Schema, SchemaType, guid};
 
 /// The names of the registry settings whose default and override values are merged into the metadata and rule
 /// set of each new schema version.
@@ -48,21 +48,31 @@ impl DataContract {
         text: &str,
         references: &[SchemaReference],
     ) -> StoredSchema {
-        let guid_references =
-            Vec::from_iter(references.iter().map(|reference| highwater_schema::GuidReference {
-                name: &reference.name,
-                subject: &reference.subject,
-                version: reference.version,
-            }));
         StoredSchema {
             kind: kind.name().to_owned(),
             text: text.to_owned(),
             references: references.to_vec(),
             metadata: self.metadata.as_ref().map(Json::to_string),
             rule_set: self.rule_set.as_ref().map(Json::to_string),
-            guid: guid(text, &guid_references, self.metadata.as_ref(), self.rule_set.as_ref()),
+            guid: self.guid(text, references),
         }
     }
+
+    fn guid(&self, text: &str, references: &[SchemaReference]) -> [u8; 16] {
+        let references = Vec::from_iter(references.iter().map(|reference| GuidReference {
+            name: &reference.name,
+            subject: &reference.subject,
+            version: reference.version,
+        }));
+        guid(text, &references, self.metadata.as_ref(), self.rule_set.as_ref())
+    }
+}
+
+/// Computes the GUID that the registry assigns to the content of `schema`. Ignores `schema.guid`.
+pub fn compute_guid(schema: &StoredSchema) -> [u8; 16] {
+    let [metadata, rule_set] =
+        [&schema.metadata, &schema.rule_set].map(|text| json::parse(text.as_deref()?).ok());
+    DataContract { metadata, rule_set }.guid(&schema.text, &schema.references)
 }
 
 impl RequestContext {

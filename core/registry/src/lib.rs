@@ -34,6 +34,7 @@ mod tags;
 mod task;
 mod validation;
 
+pub use candidate::compute_guid;
 pub use error::{RegistryApiError, RegistryErrorCode};
 pub use output::{RESPONSE_BYTES_MAX, RegistryResponse};
 pub use proposal::ChangeProposal;

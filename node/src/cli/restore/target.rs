@@ -18,10 +18,10 @@ use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
 use highwater_record_commands::consume::open_transactions;
 use highwater_records::reader::{ReaderOptions, RecordReader, partitions_of};
 use highwater_registry_client::import::{self, Import};
-use highwater_registry_client::{Deleted, Registry};
+use highwater_registry_client::{Deleted, Registry, RegistryError};
 use highwater_tier::control::BackupOverview;
 use highwater_tier::restore::command::{
-    ImportMode, PartitionRange, RestoreError, RestoreStore, RestoreTarget,
+    ImportMode, PartitionRange, RestoreError, RestoreStore, RestoreTarget, references_of,
 };
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -55,7 +55,8 @@ impl ConnectedCluster<'_> {
         let options = ReaderOptions { isolation: Isolation::ReadCommitted, ..ReaderOptions::default() };
         let reader = RecordReader::new(self.client.clone(), &[topic], options);
         let resolve = async || reader.resolve(&partitions, LogPosition::Earliest, EndPosition::Latest).await;
-        open_transactions::wait(resolve, TRANSACTIONS_TIMEOUT).await.map(drop)
+        // The caller's timeout also covers the requests.
+        open_transactions::wait(resolve, Duration::MAX).await.map(drop)
     }
 }
 
@@ -126,10 +127,12 @@ impl RestoreTarget for ConnectedCluster<'_> {
         import::has_schemas(&Registry::of_cluster(self.client.clone()), versions).await.unwrap_or(false)
     }
 
-    async fn schema_guid(&self, subject: &Subject, number: i32) -> Option<[u8; 16]> {
+    async fn schema_guid(&self, subject: &Subject, number: i32) -> Result<Option<[u8; 16]>, RestoreError> {
         let registry = Registry::of_cluster(self.client.clone());
-        let version = registry.version(&subject.to_string(), Some(number), Deleted::Included).await.ok()?;
-        highwater_schema::parse_guid(&version.guid?)
+        let subject = subject.to_string();
+        let response = registry.version(&subject, Some(number), Deleted::Included).await;
+        parse_guid_response(response.map(|version| version.guid))
+            .map_err(|error| RestoreError::SchemaLookupFailed { subject, reason: error.to_string() })
     }
 
     async fn import_schemas(&self, versions: &[ExportedVersion], mode: ImportMode) -> Vec<String> {
@@ -152,13 +155,29 @@ impl RestoreTarget for ConnectedCluster<'_> {
     }
 }
 
+/// Returns a version's GUID, or `None` if the registry reports that the version does not exist.
+fn parse_guid_response(
+    response: Result<Option<String>, RegistryError>,
+) -> Result<Option<[u8; 16]>, RegistryError> {
+    match response {
+        Ok(text) => {
+            let guid = text.as_deref().and_then(highwater_schema::parse_guid);
+            guid.map(Some).ok_or_else(|| RegistryError::MalformedResponse("it has no valid GUID".to_owned()))
+        }
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 /// Describes the `failed` subjects, without those that the import skips because they reference another failed subject.
 fn describe_root_failures(versions: &[ExportedVersion], failed: &BTreeMap<String, String>) -> Vec<String> {
     let mut roots = failed.clone();
-    for ExportedVersion { subject, schema, .. } in versions {
-        let mut referenced =
-            schema.references.iter().map(|used| Subject::parse_in(&subject.context, &used.subject));
-        if referenced.any(|used| used != *subject && failed.contains_key(&used.to_string())) {
+    for version in versions {
+        let subject = &version.subject;
+        if references_of(version)
+            .iter()
+            .any(|(used, _)| used != subject && failed.contains_key(&used.to_string()))
+        {
             roots.remove(&subject.to_string());
         }
     }
@@ -199,4 +218,18 @@ pub(in crate::cli) async fn send_request(
         return Err(CliError::new(format!("{failure}: {reason} ({})", response.error_code.name())));
     }
     Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_lookup_does_not_count_as_an_absent_version() {
+        let refused = |status| Err(RegistryError::Refused { status, code: 0, message: String::new() });
+        assert_eq!(parse_guid_response(refused(404)).unwrap(), None);
+        for response in [refused(403), refused(500), Ok(None)] {
+            assert!(parse_guid_response(response).is_err());
+        }
+    }
 }

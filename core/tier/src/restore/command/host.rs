@@ -98,10 +98,13 @@ pub trait RestoreTarget {
     /// Returns whether the cluster's registry is known to have each of these schemas under the same id.
     fn has_schemas(&self, versions: &[ExportedVersion]) -> impl Future<Output = bool>;
 
-    /// Queries the GUID of a live or soft-deleted version. Also returns `None` if the query fails, which is safe because
-    /// [`Self::import_schemas`] checks for conflicts again.
-    fn schema_guid(&self, _subject: &Subject, _number: i32) -> impl Future<Output = Option<[u8; 16]>> {
-        async { None }
+    /// Queries the GUID of a live or soft-deleted version. Returns `None` if the registry lacks that version.
+    fn schema_guid(
+        &self,
+        _subject: &Subject,
+        _number: i32,
+    ) -> impl Future<Output = Result<Option<[u8; 16]>, RestoreError>> {
+        async { Ok(None) }
     }
 
     /// Adds `versions` to the cluster's registry with their ids, and changes nothing that it has. Returns a description

@@ -23,7 +23,7 @@ mod watch;
 pub use error::{BackupSearch, Candidate, CopyOrigin, ReceiptDifference, RestoreError, TopicPresence};
 pub use host::{ImportMode, RestoreActivity, RestoreHost, RestoreTarget};
 pub use ranges::PartitionRange;
-pub use registry::HELPER_SUBJECT_PREFIX;
+pub use registry::{HELPER_SUBJECT_PREFIX, references_of};
 pub use select::Selection;
 
 use super::{RemovedDenials, RestoreOptions, RestorePlan, RestoreProgress};

@@ -5,11 +5,9 @@
 
 use super::{ImportMode, RestoreCommand, RestoreError, RestoreHost, RestoreTarget};
 use crate::restore::schemas::{BackupSchemas, is_own_subject};
-use highwater_core::coordinator::schemas::{
-    ExportedVersion, SchemaId, SchemaReference, StoredSchema, Subject,
-};
+use highwater_core::coordinator::schemas::{ExportedVersion, SchemaId, SchemaReference, Subject};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_schema::{GuidReference, guid, json};
+use highwater_registry::compute_guid;
 use std::sync::Arc;
 
 /// The prefix of the helper subjects, whose names end with the id of their only schema.
@@ -41,14 +39,14 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         used: &SortedSet<SchemaId>,
     ) -> Result<SchemaImport, RestoreError> {
         let new_name = self.restored_name(name);
-        let import = preview(target, schemas.versions_of_topic(name, new_name, used), new_name).await;
+        let import = preview(target, schemas.versions_of_topic(name, new_name, used), new_name).await?;
         if import.conflicts.is_empty() {
             return Ok(import);
         }
         // A preview under an unused name shows whether `--as` would help.
         let unused_name = format!("{new_name}.{}", self.copy_id);
         let renamed =
-            preview(target, schemas.versions_of_topic(name, &unused_name, used), &unused_name).await;
+            preview(target, schemas.versions_of_topic(name, &unused_name, used), &unused_name).await?;
         Err(if renamed.conflicts.is_empty() {
             RestoreError::SubjectsTaken(import.conflicts)
         } else {
@@ -81,14 +79,18 @@ impl SchemaImport {
 }
 
 /// Previews the import of `versions` for `topic`. Uses helper subjects only if the registry rejects them unchanged.
-async fn preview(target: &impl RestoreTarget, versions: Vec<ExportedVersion>, topic: &str) -> SchemaImport {
+async fn preview(
+    target: &impl RestoreTarget,
+    versions: Vec<ExportedVersion>,
+    topic: &str,
+) -> Result<SchemaImport, RestoreError> {
     if versions.is_empty() || target.import_schemas(&versions, ImportMode::Preview).await.is_empty() {
-        return SchemaImport { versions, ..SchemaImport::default() };
+        return Ok(SchemaImport { versions, ..SchemaImport::default() });
     }
-    let helpers = choose_helpers(target, &versions, topic).await;
+    let helpers = choose_helpers(target, &versions, topic).await?;
     let mut import = relocate(versions, &helpers);
     import.conflicts = target.import_schemas(&import.versions, ImportMode::Preview).await;
-    import
+    Ok(import)
 }
 
 /// Returns the helper subject of each version that cannot stay in its shared subject.
@@ -96,18 +98,18 @@ async fn choose_helpers(
     target: &impl RestoreTarget,
     versions: &[ExportedVersion],
     topic: &str,
-) -> SortedMap<VersionKey, Subject> {
+) -> Result<SortedMap<VersionKey, Subject>, RestoreError> {
     let shared = Vec::from_iter(versions.iter().filter(|version| !is_own_subject(&version.subject, topic)));
     let mut helpers = SortedMap::new();
     let mut absent = SortedSet::new();
     for version in &shared {
         let helper = helper_of(version);
-        let should_move = if let Some(guid) = target.schema_guid(&version.subject, version.number).await {
+        let should_move = if let Some(guid) = target.schema_guid(&version.subject, version.number).await? {
             guid != version.schema.guid
         } else {
             absent.insert(key_of(version));
             // The schemas of an earlier restore may already reference the helper.
-            target.schema_guid(&helper, HELPER_VERSION).await.is_some()
+            target.schema_guid(&helper, HELPER_VERSION).await?.is_some()
         };
         if should_move {
             helpers.insert(key_of(version), helper);
@@ -122,7 +124,7 @@ async fn choose_helpers(
     }) {
         helpers.insert(key_of(version), helper_of(version));
     }
-    helpers
+    Ok(helpers)
 }
 
 /// Moves versions to their `helpers`, and redirects the references to them.
@@ -173,19 +175,9 @@ fn helper_of(version: &ExportedVersion) -> Subject {
     Subject::new(&version.subject.context, &format!("{HELPER_SUBJECT_PREFIX}{}", version.id))
 }
 
-fn references_of(version: &ExportedVersion) -> Vec<VersionKey> {
+/// Returns the subject and number of each version that `version` references.
+pub fn references_of(version: &ExportedVersion) -> Vec<VersionKey> {
     let resolve =
         |used: &SchemaReference| (Subject::parse_in(&version.subject.context, &used.subject), used.version);
     version.schema.references.iter().map(resolve).collect()
-}
-
-fn compute_guid(schema: &StoredSchema) -> [u8; 16] {
-    let references = Vec::from_iter(schema.references.iter().map(|used| GuidReference {
-        name: &used.name,
-        subject: &used.subject,
-        version: used.version,
-    }));
-    let [metadata, rule_set] =
-        [&schema.metadata, &schema.rule_set].map(|text| json::parse(text.as_deref()?).ok());
-    guid(&schema.text, &references, metadata.as_ref(), rule_set.as_ref())
 }
