@@ -229,6 +229,15 @@ pub const fn is_restore_pending(image: &MetadataImage, generation: u32) -> bool 
     image.restored_generation() < generation
 }
 
+/// Whether a topic of the `saved` metadata has gained partitions. The next backup then ignores the backup interval,
+/// because only a backup tells a restore to a point in time that empty partitions existed, and their number decides
+/// where keys belong.
+pub fn has_added_partitions(saved: &MetadataImage, current: &MetadataImage) -> bool {
+    saved.topics().any(|old| {
+        current.topic_by_id(old.id).is_some_and(|topic| topic.partition_count() > old.partition_count())
+    })
+}
+
 /// Decides when the active controller writes a metadata backup. A new controller starts with an empty schedule,
 /// so its first backup is due immediately.
 #[derive(Clone, Copy, Debug, Default)]

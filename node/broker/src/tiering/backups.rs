@@ -31,6 +31,8 @@ pub struct BackupStatus {
 #[derive(Debug, Default)]
 pub(super) struct BackupWriterState {
     schedule: BackupSchedule,
+    /// The metadata in the last backup.
+    saved: Arc<MetadataImage>,
     /// The time at which the controller wrote the last backup, or last tried to verify it by reading it back.
     checked_at: Instant,
 }
@@ -83,7 +85,7 @@ impl BackupWriter<'_> {
     async fn back_up_if_due(&mut self, is_urgent: bool) -> bool {
         let bucket = self.maintenance.bucket.clone();
         if !self.maintenance.controller.is_active() {
-            self.state.schedule = BackupSchedule::default();
+            *self.state = BackupWriterState::default();
             *bucket.backups.lock() = BackupStatus::default();
             return false;
         }
@@ -106,14 +108,16 @@ impl BackupWriter<'_> {
             }
         }
         bucket.backups.lock().stale_since.get_or_insert(now.mono);
-        let interval = if is_urgent { Duration::ZERO } else { config.tiering.backup_interval };
+        let skips_interval = is_urgent || backup::has_added_partitions(&self.state.saved, &image);
+        let interval = if skips_interval { Duration::ZERO } else { config.tiering.backup_interval };
         if !self.state.schedule.is_due(now, interval, generation, &image) {
             return false;
         }
         // A failed request raises the object store alarm, and the next tick retries.
-        if let Ok(Some(name)) = self.write(&*store, generation, image, now.wall).await {
+        if let Ok(Some(name)) = self.write(&*store, generation, image.clone(), now.wall).await {
             tracing::debug!(%name, "wrote a metadata backup");
             self.state.schedule.record_written(now.mono, name);
+            self.state.saved = image;
             self.state.checked_at = now.mono;
             *bucket.backups.lock() = BackupStatus { written_at: Some(name.time), stale_since: None };
             return true;

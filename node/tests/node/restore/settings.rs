@@ -2,6 +2,9 @@
 
 use super::omissions::{PRODUCE, SAVE_TEN_ORDERS, assert_line, at_now};
 use super::{Fixture, address};
+use crate::broker::harness::TEST_TIMEOUT;
+use crate::retry::Retry;
+use serde_json::Value;
 
 #[test]
 fn replication_survives_a_restore_onto_one_node() {
@@ -19,24 +22,34 @@ fn replication_survives_a_restore_onto_one_node() {
     let new = fixture.cluster();
     assert_line(&fixture.run_ok(&new.bootstrap(), "restore URL"), &["return to 3 replicas", "orders"]);
     assert_line(&fixture.run_ok(&new.bootstrap(), "topic describe orders"), &["min.insync.replicas=2"]);
-    let described: serde_json::Value =
+    let described: Value =
         serde_json::from_str(&fixture.run_ok(&new.bootstrap(), "topic describe orders --json")).unwrap();
     assert_eq!(described["topics"][0]["partitions"][0]["replicas"].as_array().map(Vec::len), Some(3));
 }
 
 #[test]
-fn partitions_that_were_added_around_the_time_are_named() {
+fn added_partitions_are_backed_up_before_the_interval_ends() {
     let fixture = Fixture::new();
     let broker = fixture.idle_broker("data");
     let bootstrap = address(&broker);
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    let before = at_now();
     fixture.run_ok(&bootstrap, "topic alter orders --partitions 3");
-    let at = at_now();
-    assert_line(
-        &fixture.run_ok(&bootstrap, &format!("restore URL --topic orders --as copy {at}")),
-        &["copy (1 of 3)"],
-    );
-    assert_line(&fixture.run_ok("", &format!("restore URL --dry-run {at}")), &["orders (1 of 3)"]);
+    let json = |args: &str| serde_json::from_str::<Value>(&fixture.run_ok(&bootstrap, args)).unwrap();
+    Retry::within(TEST_TIMEOUT).interval_ms(100).run(|| {
+        let report = json("restore URL --topic orders --dry-run --json");
+        if report["partitions"][2].is_object() { Ok(()) } else { Err(format!("the backup has {report}")) }
+    });
+    let after = at_now();
+    fixture.run_ok(&bootstrap, &format!("{PRODUCE} --partition 2"));
+
+    for (name, at, partitions) in [("before", &before, 1), ("after", &after, 3)] {
+        let report = fixture.run_ok(&bootstrap, &format!("restore URL --topic orders --as {name} {at}"));
+        assert!(!report.contains("could not be uploaded"), "{report}");
+        let described = json(&format!("topic describe {name} --json"));
+        assert_eq!(described["topics"][0]["partitions"].as_array().map(Vec::len), Some(partitions));
+    }
+    assert_line(&fixture.run_ok("", &format!("restore URL --dry-run {before}")), &["orders (1 of 3)"]);
 }
 
 #[test]

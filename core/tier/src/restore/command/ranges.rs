@@ -26,9 +26,15 @@ impl PartitionRange {
 
 /// Returns the offsets of the `original` that follow the ends of `plan`, except where the requested time ends a log.
 pub(super) fn uncopied(plan: &RestorePlan, original: &[PartitionRange]) -> Vec<PartitionRange> {
+    let has_time = plan.partitions.iter().any(|end| end.cut.is_some());
     Vec::from_iter(original.iter().filter_map(|log| {
         let end = plan.partitions.get(log.index);
-        if end.and_then(|end| end.cut.as_ref()).is_some_and(|cut| cut.reason != CutReason::EndOfStore) {
+        let is_later_than_time = match end {
+            Some(end) => end.cut.as_ref().is_some_and(|cut| cut.reason != CutReason::EndOfStore),
+            // After a complete upload, the plan omits only partitions without a record from before the time.
+            None => has_time && !plan.may_lack_latest_records,
+        };
+        if is_later_than_time {
             return None;
         }
         log.tail(end.and_then(|end| end.saved).map_or(Offset::ZERO, |pointer| pointer.end))
