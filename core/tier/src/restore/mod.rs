@@ -170,6 +170,11 @@ pub struct PartitionEnd {
 }
 
 impl PartitionEnd {
+    /// Whether an earlier restore has put the partition on the brokers' disks.
+    fn was_downloaded(&self) -> bool {
+        self.saved.is_some_and(|pointer| pointer.version >= VERSION_LEAP && !pointer.is_tiered())
+    }
+
     /// Describes [`PartitionEnd::gaps`] for the operator.
     pub fn lost_ranges(&self) -> impl Iterator<Item = LostOffsetRange> {
         self.gaps.iter().map(|gap| LostOffsetRange::new(&self.topic, self.partition.partition, gap))

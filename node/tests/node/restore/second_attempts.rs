@@ -412,7 +412,7 @@ fn a_copy_from_before_a_cluster_restore_reports_no_failed_upload() {
 }
 
 #[test]
-fn a_gap_from_an_earlier_restore_comes_with_a_way_to_read_across_it() {
+fn a_gap_from_an_earlier_download_stops_consumers_only_by_choice() {
     let fixture = Fixture::new();
     let old = fixture.idle_broker("old");
     fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
@@ -431,7 +431,11 @@ fn a_gap_from_an_earlier_restore_comes_with_a_way_to_read_across_it() {
 
     let copy =
         |flags: &str| fixture.run_ok(&bootstrap, &format!("restore URL --branch 1 --topic orders {flags}"));
-    assert_line(&copy("--as tiered"), &["stop at lost records", "--download --skip-damaged"]);
+    for undecided in ["--dry-run", "--topic orders --as tiered"] {
+        let command = format!("restore URL --branch 1 {undecided}");
+        fixture.assert_fails(&bootstrap, &command, "consumers would stop at these gaps");
+    }
+    assert_line(&copy("--as tiered --skip-damaged"), &["stop at lost records", "--download --skip-damaged"]);
     copy("--as local --download --skip-damaged");
     assert_eq!(fixture.run_ok(&bootstrap, "consume local").lines().count(), 20);
 }

@@ -198,8 +198,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
 
     /// Rejects a plan that loses records, unless the operator has allowed that.
     ///
-    /// Records that the old cluster had already lost count only in partitions that the brokers download. A log on
-    /// disk cannot mark offsets as lost, so its consumers would pass the gap without an error.
+    /// Records that the old cluster had already lost count only if consumers may treat the gap differently after the
+    /// restore. They pass it without an error in a downloaded partition, and stop at it in a tiered one.
     fn check_losses(&self, plan: &RestorePlan) -> Result<(), RestoreError> {
         if self.params.skip_damaged {
             return Ok(());
@@ -210,7 +210,12 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let downloaded =
             plan.partitions.iter().filter(|end| end.restored.is_some_and(|pointer| !pointer.is_tiered()));
         let gaps = Vec::from_iter(downloaded.flat_map(|end| end.lost_ranges()));
-        if gaps.is_empty() { Ok(()) } else { Err(RestoreError::DownloadedGaps(gaps)) }
+        if !gaps.is_empty() {
+            return Err(RestoreError::DownloadedGaps(gaps));
+        }
+        let newly_tiered = plan.partitions.iter().filter(|end| end.was_downloaded());
+        let gaps = Vec::from_iter(newly_tiered.flat_map(|end| end.lost_ranges()));
+        if gaps.is_empty() { Ok(()) } else { Err(RestoreError::TieredGaps(gaps)) }
     }
 
     fn restored_name<'a>(&'a self, name: &'a str) -> &'a str {
