@@ -2,7 +2,9 @@
 
 use crate::plan::{MirroredTopic, mirrored_topics};
 use crate::promotion::SourceEnds;
-use crate::status::{CopyState, MirrorDetails, MirrorStatus, MirrorStop, PartitionReport, PartitionReports};
+use crate::status::{
+    CopyState, MirrorDetails, MirrorStatus, MirrorStop, PartitionReport, PartitionReports, TopicStatus,
+};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, MirrorPhase};
@@ -39,17 +41,33 @@ impl SourceLogs {
     /// Returns the offsets of a writable topic that were copied, and that the source still has.
     fn retained_ranges(&self, (topic, copy): MirroredTopic<'_>) -> SortedMap<PartitionIndex, Range<Offset>> {
         let ranges = topic.partitions.iter().enumerate().filter_map(|(index, (&partition, _))| {
-            let copied_end = match &copy.phase {
-                MirrorPhase::Promoted(ends) => *ends.get(index)?,
-                MirrorPhase::FailedOver(ends) => (*ends.get(index)?)?,
-                MirrorPhase::Copying | MirrorPhase::Promoting | MirrorPhase::FailingOver => return None,
-            };
+            let copied_end = copied_end(&copy.phase, partition)?;
             let start = *self.starts.get(&(topic.name.to_string(), partition))?;
             let end = self.original((topic, copy))?.partitions.get(index)?.high_watermark.min(copied_end);
             (start < end).then_some((partition, start..end))
         });
         ranges.collect()
     }
+}
+
+/// Returns where the copy of a writable partition ended, if known. Nothing was copied to a partition added later.
+fn copied_end(phase: &MirrorPhase, partition: PartitionIndex) -> Option<Offset> {
+    let index = usize::try_from(partition.0).ok()?;
+    match phase {
+        MirrorPhase::Promoted(ends) => Some(ends.get(index).copied().unwrap_or(Offset::ZERO)),
+        MirrorPhase::FailedOver(ends) => ends.get(index).copied().unwrap_or(Some(Offset::ZERO)),
+        MirrorPhase::Copying | MirrorPhase::Promoting | MirrorPhase::FailingOver => None,
+    }
+}
+
+/// The offsets of a writable partition that a new copy may not bring back. No range is empty.
+#[derive(Debug)]
+pub struct TargetOnlyOffsets {
+    /// The copied offsets that the source lacks or has not confirmed. If the copy ended at an unknown offset, the
+    /// entire log counts as copied.
+    pub copied: Vec<Range<Offset>>,
+    /// The offsets that producers have written to the target.
+    pub produced: Option<Range<Offset>>,
 }
 
 type TopicsByGroup = SortedMap<String, SortedSet<String>>;
@@ -140,6 +158,13 @@ impl DeletionImpact {
         }
     }
 
+    /// Like [`Self::from_status`], for a comparison that has timed out and thus confirms no writable topic's records.
+    pub fn unconfirmed(status: &MirrorStatus) -> Self {
+        let writable = status.topics.iter().filter(|topic| topic.phase.is_writable());
+        let retained_at_source = writable.map(|topic| (topic.name.clone(), SortedMap::new())).collect();
+        Self { retained_at_source, ..Self::from_status(status) }
+    }
+
     /// Returns the copies in `status` that `topic delete` deletes only with `--force`, because the source has trimmed
     /// them or cannot be read. If the source has deleted or rewritten a topic, deleting the copy is the usual remedy.
     pub fn protected_copies(&self, status: &MirrorStatus) -> Vec<String> {
@@ -147,21 +172,29 @@ impl DeletionImpact {
         status.topics.iter().map(|topic| &topic.name).filter(|name| at_risk.contains(name)).cloned().collect()
     }
 
-    /// Returns the parts of `log`, the offsets of a writable partition, that the source lacks or has not confirmed.
-    pub fn target_only_ranges(
+    /// Whether `topic delete` needs `--force` to lose the [`TargetOnlyOffsets::copied`] of a writable topic. A controller
+    /// of an earlier release cannot confirm any offsets, which must not block a rollback to a readable source.
+    pub fn should_protect_writable(&self, status: &MirrorStatus, topic: &str) -> bool {
+        status.sync_failure.is_some() || self.retained_at_source.contains_key(topic)
+    }
+
+    /// Compares `log`, the offsets of a writable partition, with the source. If they are unknown, assumes that the
+    /// partition still has all copied records.
+    pub fn target_only_offsets(
         &self,
-        topic: &str,
+        topic: &TopicStatus,
         partition: PartitionIndex,
-        log: Range<Offset>,
-    ) -> Vec<Range<Offset>> {
-        let mut ranges = match self.retained_at_source.get(topic).and_then(|it| it.get(&partition)) {
-            Some(retained) => {
-                vec![log.start..retained.start.min(log.end), retained.end.max(log.start)..log.end]
-            }
-            None => vec![log],
-        };
-        ranges.retain(|range| !range.is_empty());
-        ranges
+        log: Option<Range<Offset>>,
+    ) -> TargetOnlyOffsets {
+        let copied_end = copied_end(&topic.phase, partition).unwrap_or(Offset(i64::MAX));
+        let log = log.unwrap_or(Offset::ZERO..copied_end);
+        let end = copied_end.min(log.end);
+        let retained = self.retained_at_source.get(&topic.name).and_then(|it| it.get(&partition));
+        let retained = retained.cloned().unwrap_or(end..end);
+        let mut copied = vec![log.start..retained.start.min(end), retained.end.max(log.start)..end];
+        copied.retain(|range| !range.is_empty());
+        let produced = end.max(log.start)..log.end;
+        TargetOnlyOffsets { copied, produced: (!produced.is_empty()).then_some(produced) }
     }
 
     /// Returns "GROUP in TOPIC" for each position that the moved `groups` have in a deleted copy.

@@ -304,16 +304,16 @@ fn only_copies_note(args: &DeleteArgs, impact: &DeletionImpact) -> Option<String
     Some(format!("{loss} {}, and --force deletes them anyway.", failover_advice(&args.name)))
 }
 
-/// Explains a refusal to delete `topics`, which may hold the only copy of records.
+/// Returns the [`loss_reason`] for read-only copies.
 pub(super) fn only_copies_reason(status: &MirrorStatus, topics: &[String]) -> String {
+    loss_reason(status, topics, &failover_advice(&status.name))
+}
+
+/// Explains a refusal to delete `topics`, which may hold the only copy of records.
+pub(super) fn loss_reason(status: &MirrorStatus, topics: &[String], advice: &str) -> String {
     let failure =
         status.sync_failure.as_ref().map(|it| format!("\n    The source cannot be read: {}", it.reason));
-    format!(
-        "{}{}\n    {}",
-        only_copies_text(topics),
-        failure.unwrap_or_default(),
-        failover_advice(&status.name)
-    )
+    format!("{}{}\n    {advice}", only_copies_text(topics), failure.unwrap_or_default())
 }
 
 fn failover_advice(mirror: &str) -> String {

@@ -1,10 +1,10 @@
 //! The checks and warnings of `highwater topic delete` about the topics of mirrors.
 
 use super::controller::promotion_points;
-use super::delete::{only_copies_reason, only_copies_text, request_impact};
+use super::delete::{loss_reason, only_copies_reason, only_copies_text, request_impact};
 use highwater_core::ids::Offset;
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_REDUNDANCY};
-use highwater_mirror::deletion::DeletionImpact;
+use highwater_mirror::deletion::{DeletionImpact, TargetOnlyOffsets};
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::promotion_points::PromotionPoints;
@@ -13,6 +13,7 @@ use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::offsets::{self, EARLIEST, LATEST, PartitionName};
 use highwater_protocol::messages::ApiVersionsRequest;
+use std::ops::Range;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -26,10 +27,10 @@ pub(in crate::cli) struct MirrorLosses {
     unsaved_offsets: Vec<String>,
     /// The copies that may have records that the source no longer has.
     only_copies: Vec<String>,
-    /// Why the deletion needs `--force`, with one entry for each affected mirror.
+    /// Why the deletion needs `--force`.
     refusals: Vec<String>,
-    /// The writable partitions with records that the source may lack, each with a description of their offsets.
-    target_only: Vec<(PartitionName, String)>,
+    /// The writable partitions that may have records that were produced here.
+    produced: Vec<WritablePartition>,
     /// The topics that deleted mirrors have made writable.
     migrated: PromotionPoints,
 }
@@ -55,14 +56,38 @@ impl MirrorLosses {
             }
             let impact = match timeout(QUERY_TIMEOUT, request_impact(client, &status)).await {
                 Ok(Ok(impact)) => impact,
-                _ => DeletionImpact::from_status(&status),
+                _ => DeletionImpact::unconfirmed(&status),
             };
-            losses.target_only.extend(target_only_offsets(client, &status, &impact).await);
+            losses.add_writable(&status, &impact, writable_partitions(client, &status, &impact).await);
             let protected = impact.protected_copies(&status);
             losses.refusals.extend((!protected.is_empty()).then(|| only_copies_reason(&status, &protected)));
             losses.only_copies.extend(impact.only_copies);
         }
         losses
+    }
+
+    fn add_writable(
+        &mut self,
+        status: &MirrorStatus,
+        impact: &DeletionImpact,
+        partitions: Vec<WritablePartition>,
+    ) {
+        let at_risk = partitions.iter().filter(|it| !it.target_only.copied.is_empty());
+        let mut topics = Vec::from_iter(at_risk.map(|it| it.name.topic.clone()));
+        topics.dedup();
+        self.only_copies.extend_from_slice(&topics);
+        if topics.iter().any(|topic| impact.should_protect_writable(status, topic)) {
+            // `--force` also deletes the records that were produced here, so the refusal lists them too.
+            let lines = partitions
+                .iter()
+                .filter_map(|it| it.describe(it.target_only.copied.iter().chain(&it.target_only.produced)));
+            let advice = format!(
+                "The source lacks these records or has not confirmed them; `highwater consume` saves them:\n      {}",
+                Vec::from_iter(lines).join("\n      ")
+            );
+            self.refusals.push(loss_reason(status, &topics, &advice));
+        }
+        self.produced.extend(partitions);
     }
 
     /// Refuses a deletion that needs `--force`.
@@ -80,22 +105,42 @@ impl MirrorLosses {
     pub(in crate::cli) fn warnings(mut self, deleted: &[String]) -> Vec<String> {
         self.only_copies.retain(|topic| deleted.contains(topic));
         let records = (!self.only_copies.is_empty()).then(|| only_copies_text(&self.only_copies));
-        self.target_only.retain(|(name, _)| deleted.contains(&name.topic));
+        self.produced.retain(|it| deleted.contains(&it.name.topic));
         records
             .into_iter()
-            .chain(target_only_warning(&self.target_only))
+            .chain(produced_warning(&self.produced))
             .chain(deleted.iter().filter_map(|topic| self.migrated.deletion_warning(topic)))
             .chain(offsets_warning(&self.unsaved_offsets, deleted))
             .collect()
     }
 }
 
-/// Describes the offsets of the writable topics in `status` that the source lacks or has not confirmed.
-async fn target_only_offsets(
+/// A partition of a promoted or failed-over topic.
+struct WritablePartition {
+    name: PartitionName,
+    /// Whether its leader has reported its offsets.
+    is_readable: bool,
+    target_only: TargetOnlyOffsets,
+}
+
+impl WritablePartition {
+    /// Returns a line that lists `ranges`, or `None` if there is nothing to report.
+    fn describe<'a>(&self, ranges: impl Iterator<Item = &'a Range<Offset>>) -> Option<String> {
+        let name = format!("{} partition {}", self.name.topic, self.name.partition.0);
+        if !self.is_readable {
+            return Some(format!("{name}: its offsets could not be read"));
+        }
+        let ranges = Vec::from_iter(ranges.map(|it| format!("{} to {}", it.start, it.end.plus(-1))));
+        (!ranges.is_empty()).then(|| format!("{name}: offsets {}", ranges.join(" and ")))
+    }
+}
+
+/// Reads the offsets of the writable topics in `status`, and compares them with those of the source.
+async fn writable_partitions(
     client: &Client,
     status: &MirrorStatus,
     impact: &DeletionImpact,
-) -> Vec<(PartitionName, String)> {
+) -> Vec<WritablePartition> {
     let writable = status.topics.iter().filter(|topic| topic.phase.is_writable());
     let partitions = Vec::from_iter(writable.flat_map(|topic| {
         topic.partitions.iter().map(|it| PartitionName { topic: topic.name.clone(), partition: it.index })
@@ -103,26 +148,25 @@ async fn target_only_offsets(
     let list = |position| timeout(QUERY_TIMEOUT, offsets::list(client, &partitions, position));
     let starts = list(EARLIEST).await.ok().and_then(Result::ok).unwrap_or_default();
     let ends = list(LATEST).await.ok().and_then(Result::ok).unwrap_or_default();
-    let described = partitions.iter().filter_map(|name| {
-        let Some((&start, &end)) = starts.get(name).zip(ends.get(name)) else {
-            return Some((name.clone(), "its offsets could not be read".to_owned()));
-        };
-        let ranges = impact.target_only_ranges(&name.topic, name.partition, Offset(start)..Offset(end));
-        let ranges = Vec::from_iter(ranges.iter().map(|it| format!("{} to {}", it.start, it.end.plus(-1))));
-        (!ranges.is_empty()).then(|| (name.clone(), format!("offsets {}", ranges.join(" and "))))
+    let compared = partitions.iter().filter_map(|name| {
+        let topic = status.topics.iter().find(|topic| topic.name == name.topic)?;
+        let log = starts.get(name).zip(ends.get(name)).map(|(&start, &end)| Offset(start)..Offset(end));
+        let is_readable = log.is_some();
+        let target_only = impact.target_only_offsets(topic, name.partition, log);
+        Some(WritablePartition { name: name.clone(), is_readable, target_only })
     });
-    described.collect()
+    compared.collect()
 }
 
-fn target_only_warning(partitions: &[(PartitionName, String)]) -> Option<String> {
-    let lines = Vec::from_iter(
-        partitions
-            .iter()
-            .map(|(name, offsets)| format!("  {} partition {}: {offsets}", name.topic, name.partition.0)),
-    );
-    (!lines.is_empty()).then(|| format!(
-        "the mirror's source lacks these records or has not confirmed them, so a new copy may not bring them back:\n{}",
-        lines.join("\n")))
+fn produced_warning(partitions: &[WritablePartition]) -> Option<String> {
+    let lines =
+        Vec::from_iter(partitions.iter().filter_map(|it| it.describe(it.target_only.produced.iter())));
+    (!lines.is_empty()).then(|| {
+        format!(
+            "a new copy does not bring back the records that were produced here:\n  {}",
+            lines.join("\n  ")
+        )
+    })
 }
 
 /// Returns the cluster's metadata format level and its mirrors.

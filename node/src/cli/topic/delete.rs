@@ -24,7 +24,7 @@ pub(in crate::cli) struct DeleteArgs {
     /// Do not report an error for a topic that does not exist
     #[arg(long)]
     if_exists: bool,
-    /// Delete a mirror's read-only copy even if the source has deleted its oldest records, or cannot be read
+    /// Delete a mirror's copy or promoted topic even if the source has deleted copied records, or cannot be read
     #[arg(long)]
     force: bool,
     #[command(flatten)]

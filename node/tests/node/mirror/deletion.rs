@@ -55,15 +55,20 @@ fn deleting_the_copy_of_an_unreachable_source_needs_force() {
     let old = Operator::at(source.address());
     let new = Operator::at(target.address());
     create_orders(&old, 2);
+    old.run_ok("topic create clicks --partitions 1");
+    old.produce("clicks", 0..3);
     new.mirror(&old);
     source.kill();
     new.until("mirror status", "cannot be read since");
     new.assert_output("topic delete orders", 1, "--force");
+    new.run_ok("mirror failover old clicks");
+    new.assert_output("topic delete clicks", 1, "clicks partition 0: offsets 0 to 2");
+    new.run_ok("topic delete clicks --force");
     assert_needs_force(&new);
 }
 
 #[test]
-fn deleting_a_promoted_topic_names_the_offsets_that_the_source_lacks() {
+fn deleting_a_promoted_topic_needs_force_if_the_source_lacks_copied_records() {
     with_pair(start_broker, |old, new| {
         old.run_ok("topic create orders --partitions 1");
         old.produce("orders", 0..10);
@@ -75,9 +80,15 @@ fn deleting_a_promoted_topic_names_the_offsets_that_the_source_lacks() {
         old.produce("orders", 20..25);
         new.assert_output(preview, 0, "orders partition 0: offsets 10 to 12");
         old.run_ok("topic trim orders --before-offset 4 --execute");
-        new.assert_output(preview, 0, "offsets 0 to 3 and 10 to 12");
+        new.assert_output(preview, 1, "offsets 0 to 3 and 10 to 12");
         old.run_ok("topic delete orders");
-        new.assert_output("topic delete orders", 0, "offsets 0 to 12");
+        new.assert_output("topic delete orders", 1, "offsets 0 to 9 and 10 to 12");
+        create_orders(old, 2);
+        new.assert_output("topic delete orders", 1, "--force");
+        assert_eq!(new.run_ok("consume orders"), numbers(0..13));
+        new.assert_output(&format!("{preview} --force"), 0, "no longer has: orders.");
+        new.run_ok("topic trim orders --before-offset 11 --execute");
+        new.assert_output("topic delete orders", 0, "offsets 11 to 12");
     });
 }
 
