@@ -130,12 +130,10 @@ impl MirrorService {
         groups: Option<&TargetGroups>,
     ) -> Vec<Record> {
         let now = self.host.now().wall;
-        let mut records = match groups {
+        match groups {
             Some(groups) => rollback::save_target_offsets(image, topics, groups, now),
             None => rollback::record_unsaved_offsets(image, topics, now),
-        };
-        records.extend(plan::record_names_before_deletion(image, topics));
-        records
+        }
     }
 
     /// Retries until all coordinators have reported their groups' offsets in `topics`.

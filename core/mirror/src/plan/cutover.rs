@@ -4,6 +4,7 @@
 //! `FailingOver` to `FailedOver`. If the command is abandoned between its two steps, the topic returns to
 //! `Copying`.
 
+use super::history::record_migrated_name;
 use super::{
     MirrorPlanResult, MirroredTopic, find_mirror, topic_record, topics_in_scope, with_bumped_epochs,
 };
@@ -158,4 +159,5 @@ fn make_writable(image: &MetadataImage, id: TopicId, phase: MirrorPhase, records
         id,
         MirrorTopic { phase, is_paused: false, truncations: Vec::new(), ..(**mirror_topic).clone() },
     ));
+    records.extend(record_migrated_name(image, &mirror_topic.mirror, &topic.name));
 }

@@ -177,7 +177,8 @@ pub(super) fn schema_conflict_findings(image: &MetadataImage, mirror: &Mirror) -
     image.mirrors().history().rules_of(&mirror.cluster_id).filter_map(finding).collect()
 }
 
-/// Plans to remember the names of promoted topics, and to drop those of topics that are being copied again.
+/// Plans to remember the names of topics that were promoted before metadata format level 8, and to drop those of
+/// topics that are being copied again.
 pub(super) fn record_migrated_names(
     image: &MetadataImage,
     cluster_id: &str,
@@ -196,20 +197,11 @@ pub(super) fn record_migrated_names(
     added.chain(removed).take(RECORDS_MAX).map(record).collect()
 }
 
-/// Plans to remember the names of the promoted `topics`, which are about to be deleted. No round may have run since
-/// their promotion.
-pub fn record_names_before_deletion(image: &MetadataImage, topics: &[TopicId]) -> Vec<Record> {
-    if !image.supports_redundancy() {
-        return Vec::new();
-    }
-    let records = topics.iter().filter_map(|&id| {
-        let cluster_id = migration_of(image, id)?.cluster_id;
-        let name = image.topic_by_id(id)?.name.to_string();
-        let is_known = image.mirrors().history().has_migrated_name(&cluster_id, &name);
-        (!is_known)
-            .then(|| source_record(SourceRecord::Rule(cluster_id, CopiedRule::MigratedName(name), true)))
-    });
-    records.collect()
+/// Plans to remember the name of a topic of `mirror`, for the batch that makes the topic writable.
+pub(super) fn record_migrated_name(image: &MetadataImage, mirror: &str, topic: &str) -> Option<Record> {
+    let cluster_id = image.mirrors().get(mirror)?.cluster_id.clone();
+    let rule = CopiedRule::MigratedName(topic.to_owned());
+    image.supports_redundancy().then(|| source_record(SourceRecord::Rule(cluster_id, rule, true)))
 }
 
 /// Plans the records that preserve what a mirror has copied, for the batch that deletes the mirror.

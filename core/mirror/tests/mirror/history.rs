@@ -44,8 +44,10 @@ fn a_migrated_topic_restricts_later_mirrors_of_its_source_until_it_is_copied_aga
 #[test]
 fn a_history_needs_level_8_and_can_be_forgotten() {
     for (level, count) in [(FORMAT_REDUNDANCY - 1, 0), (FORMAT_REDUNDANCY, 1)] {
-        let mut fixture = failed_over_mirror();
+        let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
         commit_records(&mut fixture, vec![Record::Feature { name: FORMAT_FEATURE.to_owned(), level }]);
+        fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
+        assert_eq!(fixture.image.mirrors().history().migrated_names(CLUSTER).count(), count);
         assert!(plan::forget(&fixture.image, CLUSTER).is_err());
         let notes = fixture.commit(plan::delete(&fixture.image, MIRROR_NAME, false));
         assert_eq!(notes[0].contains("saves no history"), count == 0);

@@ -52,7 +52,7 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     preview_cutovers(session).await?;
     preview_pause_and_loss(session, count).await?;
     session.promote(&[TOPIC]).await?;
-    // The dry run of a promotion includes an ordinary comparison, and the first one adds the topic to the history.
+    // The dry run of a promotion includes an ordinary comparison, and the first one may update the history.
     session.verify().await?;
     session.preview(DryRun(Promote(session.scope(&[]))), "would promote mirror dry: no copied topic").await?;
     session.expect_refusal(DryRun(FenceAndPromote(session.scope(&[]))), "already promoted").await?;
