@@ -88,6 +88,8 @@ fn preview(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
     let request = if args.fence { DryRunRequest::FenceAndPromote } else { DryRunRequest::Promote };
     let command = &MirrorControlRequest::DryRun(request(scope.clone()));
     let (effects, status) = args.connect.run(|client| async move {
+        // As in a promotion, a comparison first creates missing copies, so that the dry run includes them.
+        controller::compared(&client, "promote", scope).await?;
         let reply = controller::send_scoped(&client, "promote", scope, command).await?;
         // The dry run has just compared both clusters.
         Ok((controller::notes(reply)?, controller::status(&client, "promote", scope).await?))

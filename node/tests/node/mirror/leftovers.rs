@@ -177,6 +177,10 @@ fn promote_starts_the_new_copy_of_a_named_topic() {
         new.run_ok("topic delete orders");
         new.assert_output("mirror promote old orders", 0, "nothing missing: orders");
         new.assert_output("mirror promote old order", 1, "did you mean orders?");
+        for preview in ["mirror promote old orders --dry-run", "mirror promote old --dry-run"] {
+            new.run_ok("topic delete orders");
+            new.assert_output(preview, 0, "would promote mirror old: orders");
+        }
     });
 }
 
