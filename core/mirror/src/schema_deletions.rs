@@ -18,13 +18,13 @@ impl LeftoverDeletion {
     /// Returns the finding that asks the operator to resolve or accept the difference.
     pub fn finding(&self) -> MirrorFinding {
         let Self { subject, version, is_deleted_here } = self;
-        let (place, purpose, flag) = if *is_deleted_here {
+        let (location, purpose, flag) = if *is_deleted_here {
             ("here", "make the mirror copy it again", " --permanent")
         } else {
             ("at the source", "match the source", "")
         };
         let text = format!(
-            "Version {version} of the subject {subject} is deleted only {place}, and no promoted topic remains. To \
+            "Version {version} of the subject {subject} is deleted only {location}, and no promoted topic remains. To \
              {purpose}, run `highwater schema delete {subject} {version}{flag}` here."
         );
         MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)
