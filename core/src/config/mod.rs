@@ -47,7 +47,7 @@ pub use synonyms::{BrokerSynonym, UnitConversion, broker_synonyms, group_synonym
 pub use throttled::ThrottledReplicas;
 pub use tiering::{StoreSettings, TieringConfig};
 pub use topic::{CleanupPolicy, InvalidTopicConfig, TopicConfig, validate_topic};
-pub use topic_tiering::{REMOTE_STORAGE, TopicTieringConfig};
+pub use topic_tiering::{REMOTE_COPY_DISABLE, REMOTE_STORAGE, TopicTieringConfig};
 pub(crate) use topic_tiering::{fit_local_limits, validate_topic_tiering};
 pub(crate) use value::parse_boolean;
 pub use value::{InvalidSettingValue, parse_long, split_list};

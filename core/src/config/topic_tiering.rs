@@ -10,6 +10,9 @@ use crate::retention::RetentionLimits;
 /// The topic setting that turns tiering on.
 pub const REMOTE_STORAGE: &str = "remote.storage.enable";
 
+/// The topic setting that pauses uploads.
+pub const REMOTE_COPY_DISABLE: &str = "remote.log.copy.disable";
+
 /// The sentinel value of `local.retention.*` that means "use the value of `retention.*`".
 const INHERIT_RETENTION: i64 = -2;
 /// The sentinel value of `remote.copy.lag.*` that means "use the value of `local.retention.*`".
@@ -57,7 +60,7 @@ impl LimitSettingNames {
     fn local_retention_limit(&self, reader: &TopicSettingsReader<'_>) -> Option<i64> {
         // While uploads are disabled, only `retention.*` deletes records.
         let follows_retention =
-            reader.long(self.local) == INHERIT_RETENTION || reader.boolean("remote.log.copy.disable");
+            reader.long(self.local) == INHERIT_RETENTION || reader.boolean(REMOTE_COPY_DISABLE);
         reader.limit(if follows_retention { self.retention } else { self.local })
     }
 
@@ -80,7 +83,7 @@ impl LimitSettingNames {
                      and the object store together"
                 ));
             }
-            if reader.boolean("remote.log.copy.disable") && reader.limit(local) != reader.limit(retention) {
+            if reader.boolean(REMOTE_COPY_DISABLE) && reader.limit(local) != reader.limit(retention) {
                 return Err(format!(
                     "With remote.log.copy.disable=true new records stay on the disk for as long as \
                      {retention}={retention_value} says: set {local} to -2 or to the same value"
@@ -129,7 +132,7 @@ impl TopicTieringConfig {
     pub(super) fn resolve(reader: &TopicSettingsReader<'_>) -> Self {
         let mut tiering = Self {
             is_enabled: reader.boolean(REMOTE_STORAGE),
-            is_copy_disabled: reader.boolean("remote.log.copy.disable"),
+            is_copy_disabled: reader.boolean(REMOTE_COPY_DISABLE),
             delete_on_disable: reader.boolean("remote.log.delete.on.disable"),
             ..Self::default()
         };

@@ -60,7 +60,7 @@ use crate::names::ObjectName;
 use crate::parallel;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
-use highwater_core::config::{ConfigMap, REMOTE_STORAGE, split_list};
+use highwater_core::config::{ConfigMap, REMOTE_COPY_DISABLE, REMOTE_STORAGE, split_list};
 use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use highwater_core::coordinator::schemas::{Compatibility, ExportedVersion, SchemaId};
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
@@ -232,6 +232,8 @@ pub struct RestorePlan {
     /// The names of the topics that were backed up without being tiered, and are restored with
     /// `remote.storage.enable=true`.
     pub newly_tiered: Vec<String>,
+    /// The names of the tiered topics whose uploads were paused before a move to another store, and now resume.
+    pub resumed_uploads: Vec<String>,
     /// The group offsets that the restore lowers to the end of their partitions.
     pub lowered: Vec<LoweredOffset>,
     /// The torn transactions: those that, according to the backup, may be restored in only some of their
@@ -303,6 +305,29 @@ impl RestorePlan {
         for partition in self.restoration.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             partition.leader_epoch = partition.leader_epoch.max(lowest);
         }
+    }
+
+    /// Lifts the pause that a move to another store requires of tiered topics, unless the operator's `overrides` decide.
+    /// Only the new store's backups record the end of that pause.
+    fn resume_tiered_uploads(&mut self, overrides: &[(String, String)]) {
+        if overrides.iter().any(|(name, _)| name == REMOTE_COPY_DISABLE) {
+            return;
+        }
+        for topic in &mut self.restoration.topics {
+            let was_tiered =
+                is_enabled(&topic.settings, REMOTE_STORAGE) && !self.newly_tiered.contains(&topic.name);
+            if was_tiered && is_enabled(&topic.settings, REMOTE_COPY_DISABLE) {
+                topic.settings.remove(REMOTE_COPY_DISABLE);
+                self.resumed_uploads.push(topic.name.clone());
+            }
+        }
+    }
+
+    /// Returns the names of the topics that come back with their uploads paused.
+    pub fn paused_uploads(&self) -> Vec<String> {
+        let paused =
+            self.restoration.topics.iter().filter(|topic| is_enabled(&topic.settings, REMOTE_COPY_DISABLE));
+        paused.map(|topic| topic.name.clone()).collect()
     }
 
     /// Whether every log is cut before a record of the store, so that further uploads would add nothing.
@@ -427,8 +452,8 @@ impl RestorePlan {
         let mut settings: ConfigMap = image.config(&ConfigResource::Topic(topic.id)).clone();
         settings.retain(|name, _| !THROTTLED_REPLICAS.contains(&name.as_str()));
         if partitions.iter().filter_map(|partition| partition.pointer).any(|pointer| pointer.is_tiered()) {
-            let previous = settings.insert(REMOTE_STORAGE.to_owned(), "true".to_owned());
-            let was_set = previous.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+            let was_set = is_enabled(&settings, REMOTE_STORAGE);
+            settings.insert(REMOTE_STORAGE.to_owned(), "true".to_owned());
             if !was_set && !topic_pointers(image, topic).any(ManifestPointer::is_tiered) {
                 self.newly_tiered.push(name.clone());
             }
@@ -448,6 +473,10 @@ impl RestorePlan {
             partitions,
         });
     }
+}
+
+fn is_enabled(settings: &ConfigMap, name: &str) -> bool {
+    settings.get(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 fn restored_name(topic: &Topic, scope: RestoreScope<'_>) -> String {

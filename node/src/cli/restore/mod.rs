@@ -277,6 +277,11 @@ async fn finish(
                 ));
             } else if topic.is_some() {
                 text.push_str(&format!(" For a newer state, {}.", errors::REPLACE_TOPIC));
+            } else if args.skip_damaged {
+                text.push_str(
+                    " This run has not read the skipped objects again. If you have repaired them, preview the original \
+                     branch with --dry-run, and restore the affected topics from it with `--topic TOPIC --as NEW`.",
+                );
             }
             if args.removed_denials().is_some() {
                 text.push_str(" This run has changed no denials; `highwater acl list` shows them.");

@@ -117,6 +117,7 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
     notes.extend(notes_on_users(&plan.acl_changes));
     notes.extend(note_on_ends(selection, plan));
     notes.extend(note_on_gaps(selection, plan));
+    notes.extend(notes_on_uploads(plan));
     if !plan.deleted_subjects.is_empty() {
         notes.push(format!(
             "Warning: these subjects of the original were deleted, and the restore does not undelete them: {}. If \
@@ -139,6 +140,26 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
     }
     if let Some(later) = LaterUploads::new(selection, plan) {
         notes.push(format!("Warning: {} It needs {requirement}.", later.describe()));
+    }
+    notes
+}
+
+/// Names the topics whose uploads were paused in the backup.
+fn notes_on_uploads(plan: &RestorePlan) -> Vec<String> {
+    let mut notes = Vec::new();
+    if !plan.resumed_uploads.is_empty() {
+        notes.push(format!(
+            "Uploads of these tiered topics were paused before the move to another store, and now resume: {}.",
+            format_name_list(&plan.resumed_uploads)
+        ));
+    }
+    let paused = plan.paused_uploads();
+    if !paused.is_empty() {
+        notes.push(format!(
+            "Warning: uploads of these topics stay paused, so their new records are not backed up: {}. \
+             `highwater topic alter TOPIC -c remote.log.copy.disable=false` resumes them.",
+            format_name_list(&paused)
+        ));
     }
     notes
 }

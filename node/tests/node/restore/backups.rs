@@ -72,6 +72,9 @@ fn a_restore_from_a_former_store_names_the_new_one() {
     let old = fixture.slow_broker("old");
     let bootstrap = address(&old);
     fixture.fill(&bootstrap, "orders");
+    let paused = "-c remote.log.copy.disable=true";
+    fixture.run_ok(&bootstrap, &format!("topic create private {paused}"));
+    fixture.run_ok(&bootstrap, &format!("topic create tiered -c remote.storage.enable=true {paused}"));
     fixture.run_ok(&bootstrap, "backup now");
     let second = format!("file://{}", fixture.dir.path().join("second").display());
     std::fs::create_dir(fixture.dir.path().join("second")).unwrap();
@@ -87,7 +90,9 @@ fn a_restore_from_a_former_store_names_the_new_one() {
     let bootstrap = address(&new);
     let (code, _, stderr) = fixture.run(&bootstrap, "restore URL");
     assert!(code == 1 && stderr.contains(&moved), "{stderr}");
-    fixture.run_ok(&bootstrap, &format!("restore URL {}", stderr.split('`').nth(1).unwrap()));
+    let report = fixture.run_ok(&bootstrap, &format!("restore URL {}", stderr.split('`').nth(1).unwrap()));
+    assert!(report.contains("now resume: tiered.") && report.contains("not backed up: private."), "{report}");
+    fixture.run_ok(&bootstrap, "produce tiered --file ten.txt");
     assert_eq!(fixture.run_ok(&bootstrap, "consume orders"), numbers(0..10));
     fixture.run_ok(&bootstrap, "backup now");
     fixture.run_ok(&bootstrap, "restore URL --dry-run");

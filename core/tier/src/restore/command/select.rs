@@ -26,12 +26,22 @@ pub struct Selection {
     /// Whether that original still exists.
     pub presence: TopicPresence,
     pub(super) history: History,
+    /// Whether the cluster has since moved to another store.
+    pub(super) has_moved: bool,
+    /// Whether the source is neither the target cluster's store nor a copy of it.
+    pub(super) is_foreign: bool,
 }
 
 impl Selection {
     /// Whether a cluster that is restored by `plan` lacks something that the branch has, and so starts a new branch.
     pub const fn starts_branch(&self, plan: &RestorePlan) -> bool {
         !self.is_newest || !plan.damage.is_empty()
+    }
+
+    /// Whether this is the branch of the target cluster's `generation`. Branches and clones share topic ids, so an id
+    /// identifies a log only there.
+    pub(super) fn is_own_history(&self, generation: u32) -> bool {
+        !self.is_foreign && self.is_on_branch_of(generation)
     }
 
     /// Whether the cluster of `generation` continues the selected branch.
@@ -50,7 +60,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     ) -> Result<Selection, RestoreError> {
         let history =
             self.request(self.source, "listing the backups", history::load(&*self.source.store)).await?;
-        self.check_not_moved(&history).await?;
+        let has_moved = self.check_move(&history).await?.is_some();
         if self.params.branch.is_none()
             && let Some(branch) = self.params.at.and_then(|at| history.unsaved_branch(at))
         {
@@ -103,17 +113,19 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             selection = self.read_last_with_topic(&history, branches[index], summary.backup).await?;
         }
         selection.selected.unreadable.iter().for_each(|reason| self.host.warn_skipped_backup(reason));
-        Ok(Selection { topic_id: summary.topic_id, presence, ..selection })
+        let is_foreign = self.params.is_read_only && existing.is_none();
+        Ok(Selection { topic_id: summary.topic_id, presence, has_moved, is_foreign, ..selection })
     }
 
-    /// Rejects a request for a state that the cluster reached after it had moved to another store.
-    async fn check_not_moved(&self, history: &History) -> Result<(), RestoreError> {
+    /// Rejects a request for a state that the cluster reached after it had moved to another store. Otherwise,
+    /// returns the move, if there was one.
+    async fn check_move(&self, history: &History) -> Result<Option<StoreMove>, RestoreError> {
         let reading = StoreMove::find(&*self.source.store, history);
         match self.request(self.source, "checking for a move", reading).await? {
             Some(moved) if moved.needs_new_store(self.params.at, self.params.branch) => {
                 Err(RestoreError::StoreMoved { url: self.source.url.clone(), moved: Box::new(moved) })
             }
-            _ => Ok(()),
+            moved => Ok(moved),
         }
     }
 
@@ -144,6 +156,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         };
         let id = self.params.branch.unwrap_or(branch.id);
         Ok(Some(Selection {
+            has_moved: false,
+            is_foreign: false,
             selected,
             branch: id,
             is_newest: id == branch.id && branch.backups.last() == Some(&name),

@@ -154,10 +154,13 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             plan.add_damage(damage);
         }
         if let Some(original) = &mut plan.restoration.protection.topic {
-            original.is_foreign = self.params.is_read_only;
+            original.is_foreign = selection.is_foreign;
             plan.deleted_subjects = registry.deleted_subjects(&original.name);
         }
         plan.restoration.conditions.allow_weaker_settings = self.params.allow_weaker_settings;
+        if selection.has_moved {
+            plan.resume_tiered_uploads(&self.params.settings);
+        }
         for topic in plan.restoration.topics.iter_mut().filter(|topic| !is_internal(&topic.name)) {
             topic.settings.extend(self.params.settings.iter().cloned());
         }
@@ -187,7 +190,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             let later = selection.history.backups_after(selection.branch, backup);
             let last = self.read_source(find_last_acls(store, later, original)).await?;
             // Only the original's own cluster can check that those grants still apply.
-            if !self.params.is_read_only {
+            if !selection.is_foreign {
                 original.acls.extend_from_slice(&last);
             }
             original.acls.extend_from_slice(&denials);
