@@ -237,6 +237,20 @@ pub async fn is_superseded(store: &dyn Store, generation: u32) -> Result<bool, S
     }
 }
 
+/// Whether a readable ownership marker of any generation names `owner`.
+pub(crate) async fn has_owned(store: &dyn Store, owner: &StoreOwner) -> Result<bool, StoreError> {
+    for generation in listed_generations(store).await? {
+        match store.get(&marker_name(generation), None).await {
+            Ok(bytes) if decode(generation, &bytes).is_ok_and(|marker| marker.owner == *owner) => {
+                return Ok(true);
+            }
+            Err(error) if error.kind != StoreErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(false)
+}
+
 /// Tries to make `owner` the owner of the store, by writing the ownership marker for `generation` unless it
 /// exists. Returns the resulting status, which is `Foreign` if another cluster wrote the newest marker. Safe to
 /// retry after an error.

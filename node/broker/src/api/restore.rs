@@ -15,6 +15,9 @@ use highwater_net_tcp::ApiRange;
 use highwater_protocol::messages::{ApiVersion, RestoreRequest, RestoreResponse};
 use highwater_protocol::{ErrorCode, Message};
 use highwater_tier::control::{BackupControlReply, BackupControlRequest};
+use highwater_tier::restore::command::{ProbeLookup, StoreProbe};
+use highwater_tier::store::Store;
+use std::sync::Arc;
 use std::time::Duration;
 
 const KEY: i16 = RestoreRequest::KEY;
@@ -40,8 +43,8 @@ pub(super) const ADVERTISED: ApiVersion =
 const VOTER_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Handles Restore, Highwater's own request, on the active controller. Depending on the payload, runs a backup
-/// command, restores metadata from a backup, or, if the payload is empty, responds with a summary of this
-/// cluster.
+/// command, looks for a probe object, restores metadata from a backup, or, if the payload is empty, responds with
+/// a summary of this cluster.
 pub(super) fn handle(call: RequestCall<'_>) {
     let Some(call) = call.forward_unless_active_controller() else { return };
     let authorize = |operation| {
@@ -81,6 +84,9 @@ pub(super) fn handle(call: RequestCall<'_>) {
             send_response(responder, &response);
         });
     }
+    if let Some(probe) = StoreProbe::decode(&request.restoration) {
+        return call.broker.spawn(send_probe_lookup(probe, cluster.bucket().store(), call.responder));
+    }
     if request.restoration.is_empty() {
         return send_target_summary(cluster, call.responder);
     }
@@ -102,6 +108,15 @@ pub(super) fn handle(call: RequestCall<'_>) {
             Err(_) => responder.not_controller(),
         },
     );
+}
+
+/// Responds with whether this node's store has `probe`.
+async fn send_probe_lookup(probe: StoreProbe, store: Option<Arc<dyn Store>>, responder: Responder) {
+    let lookup = match store {
+        Some(store) => probe.look_up(&*store).await,
+        None => ProbeLookup::Failed { reason: "the store is not open".to_owned() },
+    };
+    send_response(responder, &RestoreResponse { survey: lookup.encode(), ..RestoreResponse::default() });
 }
 
 /// Decodes the metadata to restore. Returns an error response if the payload is too large or malformed, or if

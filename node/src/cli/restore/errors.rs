@@ -134,6 +134,14 @@ pub(super) fn describe(error: RestoreError) -> CliError {
              to copy from that store into this cluster, add --read-only\n  \
              to replace the cluster that wrote it, start new, empty nodes with highwater.tiering.url={url}"
         )),
+        CopyOfStore { cluster_url, url, is_topic } => describe_copy(&cluster_url, &url, is_topic),
+        SourceIsOwnStore { url } => refusal(format!(
+            "--read-only copies into a second store, and {url} is this cluster's own store\n  omit --read-only"
+        )),
+        OwnStoreUnreached { url } => refusal(format!(
+            "{url} leads this command to a copy of the cluster's store, and not to the store that the nodes use\n  \
+             run the command on a node's machine, or pass the nodes' store settings with --to-node-config"
+        )),
         OfflineNodes(ids) => refusal(format!(
             "these nodes of the cluster do not run: {}\n  \
              start them, so that they get their share of the partitions; --force goes on without them",
@@ -190,6 +198,21 @@ pub(super) fn describe(error: RestoreError) -> CliError {
 
 fn refusal(reason: impl Display) -> CliError {
     CliError::new(format!("nothing is restored, because {reason}"))
+}
+
+fn describe_copy(cluster_url: &str, url: &str, is_topic: bool) -> CliError {
+    let advice = if is_topic {
+        "to copy the topic from there into this cluster's store, add --read-only".to_owned()
+    } else {
+        format!(
+            "to take that copy over, start new, empty nodes with highwater.tiering.url={url}\n  \
+             to leave it unchanged, start them with an unused store, and add --read-only"
+        )
+    };
+    refusal(format!(
+        "this cluster uses the store {cluster_url}, and {url} is a separate copy of it\n  {advice}\n  \
+         if both should be the same store, check this machine's mount or endpoint"
+    ))
 }
 
 fn schema_refusal(conflicts: &[String], advice: &str) -> CliError {

@@ -21,7 +21,8 @@ use highwater_registry_client::import::{self, Import};
 use highwater_registry_client::{Deleted, Registry, RegistryError};
 use highwater_tier::control::BackupOverview;
 use highwater_tier::restore::command::{
-    ImportMode, PartitionRange, RestoreError, RestoreStore, RestoreTarget, references_of,
+    ImportMode, PartitionRange, ProbeLookup, RestoreError, RestoreStore, RestoreTarget, StoreProbe,
+    references_of,
 };
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -74,6 +75,17 @@ impl RestoreTarget for ConnectedCluster<'_> {
 
     async fn summary(&self) -> Result<RestoreTargetSummary, CommandError> {
         fetch_summary(self.client).await.map_err(CommandError)
+    }
+
+    async fn look_up_probe(&self, probe: StoreProbe) -> Result<Option<ProbeLookup>, CommandError> {
+        let failure = "nothing is restored";
+        let response =
+            await_response(self.client, &probe.to_restore_request(), failure).await.map_err(CommandError)?;
+        // An earlier release cannot decode the request.
+        if response.error_code == ErrorCode::InvalidRequest {
+            return Ok(None);
+        }
+        Ok(Some(ProbeLookup::decode(&check_response(response, failure).map_err(CommandError)?.survey)))
     }
 
     async fn validate(&self, payload: &RestorePayload) -> Result<(), CommandError> {
@@ -201,6 +213,14 @@ pub(in crate::cli) async fn send_request(
     request: &RestoreRequest,
     failure: &str,
 ) -> Result<RestoreResponse, CliError> {
+    check_response(await_response(client, request, failure).await?, failure)
+}
+
+async fn await_response(
+    client: &Client,
+    request: &RestoreRequest,
+    failure: &str,
+) -> Result<RestoreResponse, CliError> {
     let started_at = Instant::now();
     let attempts = async {
         loop {
@@ -211,7 +231,10 @@ pub(in crate::cli) async fn send_request(
         }
     };
     let response = with_progress(|| AWAITING_CONTROLLER.to_owned(), attempts).await;
-    let response = response.map_err(|error| CliError::call(failure, &error))?;
+    response.map_err(|error| CliError::call(failure, &error))
+}
+
+fn check_response(response: RestoreResponse, failure: &str) -> Result<RestoreResponse, CliError> {
     if response.error_code.is_error() {
         // The controller's messages have their own advice.
         let reason = response.error_message.unwrap_or_default();

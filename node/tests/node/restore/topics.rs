@@ -171,3 +171,42 @@ fn a_grant_stays_revoked_after_the_ancestors_of_a_copy_have_expired() {
     // The name never had ann's grant, so that grant needs no decision.
     run(&["acl remove -u bob -t second", RESTORE]);
 }
+
+#[test]
+fn a_copy_of_the_store_is_only_read_and_returns_no_revoked_grant() {
+    let (fixture, copy) = (Fixture::new(), Fixture::new());
+    let authorizer =
+        ["--set", "authorizer.class.name=StandardAuthorizer", "--set", "super.users=User:ANONYMOUS"];
+    let broker = fixture.broker("data").args(authorizer).start();
+    let bootstrap = address(&broker);
+    let run = |args: &str| fixture.run_ok(&bootstrap, args);
+    run("topic create orders --partitions 1");
+    run("produce orders --file ten.txt");
+    run("acl allow --user bob --operation read --topic orders");
+    run("backup now");
+    for object in fixture.objects() {
+        // Temporary files and old leases may vanish meanwhile.
+        let Ok(body) = std::fs::read(&object) else { continue };
+        let path = copy.dir.path().join(object.strip_prefix(fixture.dir.path()).unwrap());
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, body).unwrap();
+    }
+    let objects = copy.objects().len();
+    run("acl remove --user bob --operation read --topic orders");
+    run("acl deny --user mallory --operation read --topic orders");
+
+    copy.assert_fails(&bootstrap, "restore URL --topic orders --as live", "add --read-only");
+    fixture.assert_fails(&bootstrap, "restore URL --topic orders --as live --read-only", "omit --read-only");
+    copy.run_ok(&bootstrap, "restore URL --topic orders --as live --read-only");
+    run("topic delete orders");
+    copy.run_ok(&bootstrap, "restore URL --topic orders --as deleted --read-only");
+    for topic in ["live", "deleted"] {
+        assert_eq!(run(&format!("consume {topic}")), numbers(0..10));
+        let acls = run(&format!("acl list --topic {topic}"));
+        assert!(acls.contains("mallory") && !acls.contains("bob"), "{acls}");
+    }
+
+    let empty = fixture.broker("empty").args(authorizer).start();
+    copy.assert_fails(&address(&empty), "restore URL --force", "is a separate copy");
+    assert_eq!(copy.objects().len(), objects);
+}

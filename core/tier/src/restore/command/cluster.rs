@@ -1,7 +1,7 @@
 //! The restore of an entire cluster.
 //!
 //! ```text
-//!  summary ─▶ plan ─▶ validate ─▶ watch the old cluster ─▶ take ownership ─▶ write the repairs ─▶ commit
+//!  summary ─▶ plan ─▶ validate ─▶ watch the old cluster ─▶ probe ─▶ take ownership ─▶ write the repairs ─▶ commit
 //!  '───────────────── changes nothing ────────────────'
 //! ```
 //!
@@ -65,12 +65,13 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         target.validate(&plan.restoration).await?;
         self.host.announce_plan(&selection, &plan);
 
+        if !is_owner && !self.params.force {
+            self.await_owner_silence(home, &marker, &summary, &owner_activity).await?;
+        }
+        self.confirm_store(target, home).await?;
         if self.params.is_read_only {
             // Garbage collection spares the objects of a generation that has no marker yet.
             self.copy(&mut plan, home, options, None).await?;
-        }
-        if !is_owner && !self.params.force {
-            self.await_owner_silence(home, &marker, &summary, &owner_activity).await?;
         }
         if !is_resuming {
             let acquired = self.take_ownership(home, generation, &identity).await?;

@@ -62,12 +62,18 @@ pub enum RestoreError {
     /// A read-only restore needs a store to copy into, and the cluster has none.
     NoOwnStore,
     /// A read-only restore cannot copy into the cluster's store at `url`, because another cluster owns that
-    /// store, or this cluster owns the source.
+    /// store, or this cluster owns the source of a cluster restore.
     NoSeparateStore { url: String },
     /// The cluster cannot read an ownership marker in its store at `url`.
     MarkerUnread { url: String },
     /// The cluster's store at `cluster_url` has another ownership marker than the store at `url`.
     DifferentStore { cluster_url: String, url: String },
+    /// The store at `url` and the cluster's store at `cluster_url` are separate copies of one store.
+    CopyOfStore { cluster_url: String, url: String, is_topic: bool },
+    /// The source of a read-only restore is the store into which it would copy.
+    SourceIsOwnStore { url: String },
+    /// The cluster's `url` leads the command to a copy of the cluster's store.
+    OwnStoreUnreached { url: String },
     /// These nodes of the cluster are offline.
     OfflineNodes(Vec<BrokerId>),
     /// The cluster that owns the store at `url` still writes to it.

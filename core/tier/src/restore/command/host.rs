@@ -1,7 +1,7 @@
 //! The interfaces through which a [`RestoreCommand`](super::RestoreCommand) reaches the clock, the operator and
 //! the cluster.
 
-use super::{PartitionRange, RestoreError, RestoreStore, Selection};
+use super::{PartitionRange, ProbeLookup, RestoreError, RestoreStore, Selection, StoreProbe};
 use crate::control::BackupOverview;
 use crate::restore::RestorePlan;
 use highwater_core::coordinator::schemas::{ExportedVersion, Subject};
@@ -66,6 +66,12 @@ pub trait RestoreTarget {
 
     /// Queries the cluster's state.
     fn summary(&self) -> impl Future<Output = Result<RestoreTargetSummary, Self::Error>>;
+
+    /// Has the active controller look for `probe` in its store. Returns `None` if its release cannot do that.
+    fn look_up_probe(
+        &self,
+        probe: StoreProbe,
+    ) -> impl Future<Output = Result<Option<ProbeLookup>, Self::Error>>;
 
     /// Checks that the controller would accept `payload`.
     fn validate(&self, payload: &RestorePayload) -> impl Future<Output = Result<(), Self::Error>>;

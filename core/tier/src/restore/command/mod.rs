@@ -11,6 +11,7 @@ mod error;
 mod host;
 mod lineage;
 mod namesakes;
+mod probe;
 mod ranges;
 mod registry;
 mod repeat;
@@ -22,6 +23,7 @@ mod watch;
 
 pub use error::{BackupSearch, Candidate, CopyOrigin, ReceiptDifference, RestoreError, TopicPresence};
 pub use host::{ImportMode, RestoreActivity, RestoreHost, RestoreTarget};
+pub use probe::{ProbeLookup, StoreProbe};
 pub use ranges::PartitionRange;
 pub use registry::{HELPER_SUBJECT_PREFIX, references_of};
 pub use select::Selection;

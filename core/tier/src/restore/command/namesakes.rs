@@ -36,7 +36,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let mut acls = self.find_acls_of_name(home, new_name, usage, selection, lineage, generation).await?;
         // The backups that had these grants may have expired.
         acls.extend(lineage.grants_of(new_name));
-        if name != new_name && selection.presence == TopicPresence::Deleted && !self.params.is_read_only {
+        if name != new_name && selection.presence == TopicPresence::Deleted && !selection.is_foreign {
             let usage = self.recent_name_usage(home, name).await?;
             let later = self.find_acls_of_name(home, name, &usage, selection, lineage, generation).await?;
             acls.extend(later.into_iter().filter(|acl| acl.permission == Permission::Deny));
@@ -58,10 +58,12 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let (name, id) =
             self.params.topic.as_deref().zip(selection.topic_id).expect("a topic is being restored");
         let mut namesakes = &usage.topics[..];
-        if self.is_own_history(selection, generation)
+        if selection.is_own_history(generation)
             && let Some(index) = namesakes.iter().rposition(|namesake| namesake.topic.id == id)
         {
-            namesakes = &namesakes[index + 1..];
+            // A copy of the store may lack the original's last backups.
+            let is_incomplete = self.params.is_read_only && selection.presence == TopicPresence::Deleted;
+            namesakes = &namesakes[if is_incomplete { index } else { index + 1 }..];
         }
         if namesakes.is_empty() {
             return Ok(Vec::new());
@@ -83,6 +85,23 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         acls.sort();
         acls.dedup();
         Ok(acls)
+    }
+
+    /// Adds the ACLs that a deleted original last had in `home`. A copy of that store may predate them.
+    pub(super) async fn add_acls_at_deletion(
+        &self,
+        home: &RestoreStore,
+        plan: &mut RestorePlan,
+    ) -> Result<(), RestoreError> {
+        let Some(original) = &mut plan.restoration.protection.topic else { return Ok(()) };
+        let usage = self.recent_name_usage(home, &original.name).await?;
+        if let Some(last) = usage.topics.iter().rfind(|namesake| namesake.topic.id == original.id) {
+            original.acls.extend_from_slice(&last.topic.acls);
+            original.acls.sort();
+            original.acls.dedup();
+            plan.acl_changes.at_deletion.clone_from(&last.topic.acls);
+        }
+        Ok(())
     }
 
     /// Returns the last other topic in the `usage` of the restored name, if clients have written to it.
@@ -147,7 +166,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if denials.is_empty() {
             return Ok(false);
         }
-        if selection.presence == TopicPresence::Exists && self.is_own_history(selection, generation) {
+        if selection.presence == TopicPresence::Exists && selection.is_own_history(generation) {
             // The controller ignores the submitted ACLs if it has a topic with this id.
             original.id = self.copy_id;
             original.acls = inherited;

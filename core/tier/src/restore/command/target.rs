@@ -1,12 +1,13 @@
 //! Determines which store a cluster uses, and under which identity.
 //!
 //! URLs cannot show that the cluster and the command use the same store, because a directory may be mounted
-//! elsewhere and an endpoint has many names. The command therefore compares ownership markers.
+//! elsewhere and an endpoint has many names. The command therefore compares ownership markers. Copies of a store
+//! share those, so a [probe](super::StoreProbe) confirms the result before the command writes.
 
 use super::{
     POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreStore, RestoreTarget,
 };
-use crate::ownership::{OwnershipMarker, StoreOwner};
+use crate::ownership::{self, OwnershipMarker, StoreOwner};
 use highwater_core::metadata::restoration::RestoreTargetSummary;
 use std::time::Duration;
 
@@ -21,8 +22,8 @@ pub(super) struct IdentifiedCluster {
 }
 
 impl<H: RestoreHost> RestoreCommand<'_, H> {
-    /// Opens the cluster's own store if the restore is read-only. The cluster must own that store, and must not
-    /// own the source.
+    /// Opens the cluster's own store if the restore is read-only. The cluster must own that store. It may own
+    /// the source only in a topic restore.
     pub(super) async fn open_own_store<T: RestoreTarget>(
         &self,
         target: &T,
@@ -34,10 +35,23 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let home = target.open_store(&url)?;
         let marker = self.newest_marker(&home).await?;
         let identity = self.await_marker(target, &home, &marker).await?.identity;
-        if marker.owner != identity || self.identify_owner(self.source).await?.marker.owner == identity {
+        if marker.owner != identity
+            || (self.params.topic.is_none()
+                && self.identify_owner(self.source).await?.marker.owner == identity)
+        {
             return Err(RestoreError::NoSeparateStore { url: home.url }.into());
         }
         Ok(Some(home))
+    }
+
+    /// Returns whether the source is `home` or a copy of it, which may predate a restore of the cluster.
+    pub(super) async fn is_own_source(&self, home: &RestoreStore) -> Result<bool, RestoreError> {
+        if !self.params.is_read_only {
+            return Ok(true);
+        }
+        let source = self.identify_owner(self.source).await?.marker;
+        let reading = ownership::has_owned(&*home.store, &source.owner);
+        self.request(home, "reading the ownership markers", reading).await
     }
 
     /// Waits until the cluster has read `marker`, the newest ownership marker of `store`, in its own store.

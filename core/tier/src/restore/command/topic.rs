@@ -67,7 +67,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             );
         }
         let usage = self.recent_name_usage(home, new_name).await?;
-        let (selection, mut plan, schemas) = self.plan_topic(target, &summary, name, options).await?;
+        let (selection, mut plan, schemas) = self.plan_topic(target, home, &summary, name, options).await?;
         plan.leap_over_epoch(usage.highest_epoch);
         let was_name_used = new_name == name || !usage.topics.is_empty();
         if was_name_used && !self.params.allow_running_consumers {
@@ -91,6 +91,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         target.validate(&plan.restoration).await?;
         // Copying may take long, so the schemas that are known without it are checked first.
         Box::pin(self.plan_schema_import(target, &schemas, name, &SortedSet::new())).await?;
+        self.confirm_store(target, home).await?;
 
         let original_id = (!self.params.is_read_only).then_some(id);
         let receipt = self.receipt(&selection, &plan);
@@ -111,12 +112,6 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.commit(target, home, selection, plan).await
     }
 
-    /// Whether `selection` is on the branch of the cluster's `generation`. Branches and clones share topic ids, so an id
-    /// identifies a log only there.
-    pub(super) fn is_own_history(&self, selection: &Selection, generation: u32) -> bool {
-        !self.params.is_read_only && selection.is_on_branch_of(generation)
-    }
-
     /// Returns what the recent backups in `home` record for topics with this `name`.
     pub(super) async fn recent_name_usage(
         &self,
@@ -133,15 +128,17 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     async fn plan_topic(
         &self,
         target: &impl RestoreTarget,
+        home: &RestoreStore,
         summary: &RestoreTargetSummary,
         name: &str,
         options: RestoreOptions,
     ) -> Result<(Selection, RestorePlan, BackupSchemas), RestoreError> {
-        let existing = (!self.params.is_read_only).then_some(&summary.topics[..]);
+        let existing = self.is_own_source(home).await?.then_some(&summary.topics[..]);
         let live = existing.into_iter().flatten().find(|topic| topic.name == name);
+        let needs_upload = live.is_some() && !self.params.is_read_only;
         // The query precedes the upload, so that records written during the restore do not count as missing.
-        let live_logs = if live.is_some() { target.log_ranges(name).await } else { None };
-        let is_saved = live.is_none() || target.back_up(name).await;
+        let live_logs = if needs_upload { target.log_ranges(name).await } else { None };
+        let is_saved = !needs_upload || target.back_up(name).await;
         let selection = self.select(options, existing).await?;
         let (mut plan, schemas) = self.plan(&selection, options).await?;
         let is_own_branch = selection.is_on_branch_of(options.generation);
@@ -150,11 +147,20 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         // This cluster cannot have written records before it was restored.
         let precedes_cluster =
             self.params.at.is_some_and(|at| selection.history.was_restored_after(options.generation, at));
-        if is_live && is_own_branch && !is_exact_backup && !precedes_cluster && !plan.is_cut_everywhere() {
+        if needs_upload
+            && is_live
+            && is_own_branch
+            && !is_exact_backup
+            && !precedes_cluster
+            && !plan.is_cut_everywhere()
+        {
             plan.may_lack_latest_records = !is_saved || live_logs.is_none();
             plan.uncopied = ranges::uncopied(&plan, &live_logs.unwrap_or_default());
         }
-        if !is_own_branch && !self.params.is_read_only {
+        if self.params.is_read_only && !is_live && selection.is_own_history(options.generation) {
+            self.add_acls_at_deletion(home, &mut plan).await?;
+        }
+        if !is_own_branch && !selection.is_foreign {
             self.add_denials_of_branch(&selection, &mut plan).await?;
         }
         if !is_own_branch && let Some(original) = &mut plan.restoration.protection.topic {

@@ -87,14 +87,14 @@ impl StoreRun<'_> {
         self.expect_no_copy("expired", &result, |error| matches!(error, RestoreError::BackupExpired(_)))
     }
 
-    /// Runs `job`, but delays its first write, which is the hold, until `delay_ms` after a call of `meanwhile`.
+    /// Runs `job`, but delays the write of its first hold until `delay_ms` after a call of `meanwhile`.
     async fn delay_hold(
         &mut self,
         job: &RestoreJob,
         delay_ms: u64,
         meanwhile: impl FnOnce(),
     ) -> Option<RestoreResult> {
-        job.source_monitor.hold_next(StoreVerb::Put, "");
+        job.source_monitor.hold_next(StoreVerb::Put, TOPICS_PREFIX);
         let command = self.spawn_restore(job);
         let is_delayed = self.run_until(10_000, &|_| job.source_monitor.is_holding()).await;
         self.check("O87", is_delayed, "a restore writes no hold")?;

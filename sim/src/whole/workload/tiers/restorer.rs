@@ -16,8 +16,8 @@ use highwater_protocol::Uuid;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
 use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupOverview, BackupRequest};
 use highwater_tier::restore::command::{
-    DryRun, ImportMode, PartitionRange, RestoreActivity, RestoreCommand, RestoreError, RestoreHost,
-    RestoreOutcome, RestoreParams, RestoreStore, RestoreTarget,
+    DryRun, ImportMode, PartitionRange, ProbeLookup, RestoreActivity, RestoreCommand, RestoreError,
+    RestoreHost, RestoreOutcome, RestoreParams, RestoreStore, RestoreTarget, StoreProbe,
 };
 use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
@@ -211,6 +211,10 @@ impl RestoreTarget for RestoreOperator {
     async fn summary(&self) -> Result<RestoreTargetSummary, RestoreFailure> {
         let response = self.send(RestoreRequest { restoration: Bytes::new(), validate_only: true }).await?;
         Ok(RestoreTargetSummary::decode(&response.survey).expect("the controller's summary can be decoded"))
+    }
+
+    async fn look_up_probe(&self, probe: StoreProbe) -> Result<Option<ProbeLookup>, RestoreFailure> {
+        Ok(Some(ProbeLookup::decode(&self.send(probe.to_restore_request()).await?.survey)))
     }
 
     async fn validate(&self, payload: &RestorePayload) -> Result<(), RestoreFailure> {
