@@ -11,7 +11,7 @@
 //! | [`names`], [`sealed`] | object names, and the checksummed envelope for everything except record batches |
 //! | [`chunk`], [`manifest`] | chunks of record batches, and the manifest of a partition's chunks |
 //! | [`upload`] | decides what a replica uploads, downloads and deletes from its disk |
-//! | [`probe`] | checks a store before a cluster relies on it |
+//! | [`probe`], [`completeness`] | check a store before a cluster relies on it or moves to it |
 //! | [`ownership`], [`lease`] | which cluster owns the store, and which running cluster may write to it |
 //! | [`relocation`] | the notice in a store from which its cluster has moved |
 //! | [`backup`], [`garbage`], [`control`] | metadata backups, garbage collection, and the messages of `highwater backup` |
@@ -28,6 +28,7 @@
 pub mod backup;
 pub mod chunk;
 pub mod cold;
+pub mod completeness;
 pub mod control;
 pub mod garbage;
 pub mod history;

@@ -1,12 +1,11 @@
 //! Checks that an object store is usable before a cluster relies on it: when a node starts, and when the store
 //! settings change.
 
-use crate::names::ObjectName;
+use crate::backup::BackupName;
 use crate::ownership::{self, MARKERS_PREFIX, OwnershipError, OwnershipStatus, StoreOwner};
 use crate::store::{Store, StoreError, StoreErrorKind};
 use bytes::Bytes;
 use highwater_core::metadata::MetadataImage;
-use std::cmp::Reverse;
 use std::time::Duration;
 
 /// The timeout that callers apply to a check that an object store is usable. A forwarded request that waits for
@@ -16,10 +15,6 @@ pub const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The name of the empty object that tests write permission. All nodes use the same name, so crashes leave at
 /// most one such object behind.
 pub const PROBE_OBJECT: &str = "probe";
-
-/// The number of partition manifests, most recently uploaded first, that are checked for existence before the
-/// cluster switches to another object store. An outdated copy of the store lacks the newest ones.
-const MANIFESTS_CHECKED: usize = 32;
 
 /// The number of conditional PUTs of the probe object that must all succeed before the store counts as ignoring the
 /// condition. Two would suffice, but nodes that start together delete each other's probe object.
@@ -44,9 +39,22 @@ pub enum StoreChangeError {
     /// The store lacks the object with this name, which the cluster needs.
     #[error(
         "it lacks objects that this cluster has uploaded, such as {0}. Copy all objects of the present \
-         store there first"
+         store there first, or copy again"
     )]
     MissingObject(String),
+    /// The store lacks this object of a tiered partition, and the present store cannot be read.
+    #[error(
+        "it lacks objects that this cluster has uploaded, such as {0}, and the present store is empty or \
+         unreachable. Copy again when that store is back. If it is lost for good, put the remaining objects at its \
+         URL, or change the URL in the settings files and restart the nodes"
+    )]
+    MissingWithoutSource(String),
+    /// The store is a copy that lacks a backup with records that the cluster has deleted since.
+    #[error(
+        "it lacks the backup {backup}, which has deleted records of the topic {topic} that the cluster cannot \
+         upload again. Copy the objects of the present store again, and repeat the command"
+    )]
+    MissingBackup { backup: BackupName, topic: String },
 }
 
 impl From<StoreError> for StoreChangeError {
@@ -92,24 +100,19 @@ pub async fn check_access(store: &dyn Store) -> Result<(), StoreError> {
 
 /// Checks that the cluster with this metadata image can switch to `store`.
 ///
-/// The store must permit all required operations, and contain the cluster's most recently uploaded manifests.
+/// The store must permit all required operations; [`crate::completeness`] checks its contents.
 /// It may belong to another cluster only if this cluster has no user topics and no uploaded records, so that it
 /// can be restored from there.
 pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<(), StoreChangeError> {
-    let owner = ownership::identify_owner(store).await.map_err(StoreChangeError::Ownership)?;
-    let newest = owner.map(|owner| owner.marker);
-    let status = match StoreOwner::from_image(image) {
-        Some(owner) => OwnershipStatus::from_newest(newest, &owner),
-        None => newest.map_or(OwnershipStatus::Unowned, OwnershipStatus::Foreign),
-    };
-    let manifests = newest_manifests(image);
+    let status = ownership_status(store, image).await?;
+    let needs_objects = image.pointers().any(|(_, pointer)| ownership::is_required_in_store(image, pointer));
     let can_be_restored_into = image.pointers().all(|(_, pointer)| !pointer.has_records())
         && image.topics().all(|topic| topic.is_internal());
     match status {
         OwnershipStatus::Foreign(marker) if !can_be_restored_into => {
             return Err(StoreChangeError::Foreign(marker.owner.cluster_id));
         }
-        OwnershipStatus::Unowned if !manifests.is_empty() => {
+        OwnershipStatus::Unowned if needs_objects => {
             return Err(StoreChangeError::MissingObject(ownership::marker_name(image.restored_generation())));
         }
         OwnershipStatus::Unowned => {
@@ -119,29 +122,18 @@ pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<()
         }
         OwnershipStatus::Foreign(_) | OwnershipStatus::Owned(_) => {}
     }
-    // Issue all requests before awaiting the first, so that a real store serves them concurrently.
-    let reads: Vec<_> = manifests.iter().map(|name| store.get(name, Some(0..1))).collect();
-    for (name, read) in manifests.into_iter().zip(reads) {
-        match read.await {
-            Err(error) if error.kind == StoreErrorKind::NotFound => {
-                return Err(StoreChangeError::MissingObject(name));
-            }
-            read => drop(read?),
-        }
-    }
     Ok(check_access(store).await?)
 }
 
-/// Returns the object names of up to `MANIFESTS_CHECKED` partition manifests, newest first, among those that a
-/// store must contain before the cluster can switch to it.
-fn newest_manifests(image: &MetadataImage) -> Vec<String> {
-    let mut manifests: Vec<_> = image
-        .pointers()
-        .filter(|(_, pointer)| ownership::is_required_in_store(image, pointer))
-        .filter_map(|(partition, pointer)| {
-            Some((pointer.uploaded_at, ObjectName::manifest(partition, pointer.manifest?)))
-        })
-        .collect();
-    manifests.sort_by_key(|(uploaded_at, _)| Reverse(*uploaded_at));
-    manifests.iter().take(MANIFESTS_CHECKED).map(|(_, name)| name.to_string()).collect()
+/// Returns whether `store` belongs to the cluster with this metadata image.
+pub(crate) async fn ownership_status(
+    store: &dyn Store,
+    image: &MetadataImage,
+) -> Result<OwnershipStatus, StoreChangeError> {
+    let owner = ownership::identify_owner(store).await.map_err(StoreChangeError::Ownership)?;
+    let newest = owner.map(|owner| owner.marker);
+    Ok(match StoreOwner::from_image(image) {
+        Some(owner) => OwnershipStatus::from_newest(newest, &owner),
+        None => newest.map_or(OwnershipStatus::Unowned, OwnershipStatus::Foreign),
+    })
 }

@@ -124,7 +124,9 @@ impl ChunkListing {
             let name = chunk.name(partition);
             let is_listed = self.0.contains(&(partition.partition, chunk.id.random));
             // A listing may be stale, so only a GET request proves that an object is missing.
-            if !is_listed && (missing.len() >= CONFIRMED_LOSSES_MAX || !exists(store, name).await?) {
+            if !is_listed
+                && (missing.len() >= CONFIRMED_LOSSES_MAX || !exists(store, &name.to_string()).await?)
+            {
                 missing.push(LostObject { name, offsets: chunk.start..chunk.end });
             }
         }
@@ -132,8 +134,8 @@ impl ChunkListing {
     }
 }
 
-async fn exists(store: &dyn Store, name: ObjectName) -> Result<bool, StoreError> {
-    match store.get(&name.to_string(), Some(0..1)).await {
+pub(crate) async fn exists(store: &dyn Store, name: &str) -> Result<bool, StoreError> {
+    match store.get(name, Some(0..1)).await {
         Err(error) if error.kind == StoreErrorKind::NotFound => Ok(false),
         Err(error) if error.kind != StoreErrorKind::Archived => Err(error),
         _ => Ok(true),

@@ -44,7 +44,7 @@ mod audit;
 mod hold;
 mod referenced;
 
-pub(crate) use audit::ChunkListing;
+pub(crate) use audit::{ChunkListing, exists};
 pub use audit::{LostObject, PartitionAudit, audit};
 pub use hold::RestoreHold;
 

@@ -9,6 +9,9 @@ use highwater_tier::probe;
 
 const CANNOT_OPEN_MESSAGE: &str = "only `highwater serve` and `highwater dev` can use an object store";
 
+const STILL_CHECKING_MESSAGE: &str = "The controller is still checking the objects in \
+    the new store. The check continues; repeat the command in a minute.";
+
 impl Bucket {
     /// Returns the reason why no topic may enable `remote.storage.enable` now, or `None` if topics may. A
     /// temporarily unavailable store is not a reason.
@@ -50,7 +53,14 @@ impl Bucket {
                 Some(Err(error)) => error.to_string(),
                 Some(Ok(store)) => {
                     match clock.before(Some(deadline), probe::check_change(&*store, image)).await {
-                        Some(Ok(())) => continue,
+                        Some(Ok(())) => {
+                            let check = self.check_completeness(settings, store.clone(), image, clock);
+                            match clock.before(Some(deadline), check).await {
+                                Some(Ok(())) => continue,
+                                Some(Err(error)) => error.to_string(),
+                                None => return Some(STILL_CHECKING_MESSAGE.to_owned()),
+                            }
+                        }
                         Some(Err(probe_error)) => probe_error.to_string(),
                         None => format!("it did not answer within {} s", probe::PROBE_TIMEOUT.as_secs()),
                     }

@@ -5,6 +5,7 @@
 //! ([`highwater_tier::ownership`]).
 
 mod checks;
+mod completeness;
 mod lease;
 mod metered;
 mod ownership;
@@ -54,6 +55,8 @@ pub struct Bucket {
     pub(super) backups: Mutex<BackupStatus>,
     /// The state of the metadata backup writer. The lock is held while a backup is written.
     pub(super) backup_writer: tokio::sync::Mutex<BackupWriterState>,
+    /// The check of the store to which the cluster is about to move.
+    pending_check: tokio::sync::Mutex<Option<completeness::PendingCheck>>,
 }
 
 #[derive(Default)]
@@ -125,6 +128,7 @@ impl Bucket {
             is_audit_requested: AtomicBool::new(false),
             backups: Mutex::default(),
             backup_writer: tokio::sync::Mutex::default(),
+            pending_check: tokio::sync::Mutex::default(),
         };
         bucket.configure(config);
         Arc::new(bucket)

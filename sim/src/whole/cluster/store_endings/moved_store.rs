@@ -60,7 +60,13 @@ impl StoreRun<'_> {
         foreign.model.lock().overwrite(&marker_name(0), foreign_marker);
         let locked = run.add_bucket("sim://locked", bucket.objects());
         locked.model.lock().set_outage(None, Some(StoreOutage::KeysExpired));
-        for unfit in [outdated, empty, foreign, locked] {
+        let unfinished = run.add_bucket("sim://unfinished", bucket.objects());
+        bucket
+            .objects()
+            .keys()
+            .filter(|name| name.contains(".piece"))
+            .for_each(|name| unfinished.destroy(name));
+        for unfit in [outdated, unfinished, empty, foreign, locked] {
             let before = unfit.objects();
             run.expect_change_rejected(ALL_BROKERS, &[(STORE_URL, &unfit.url)]).await?;
             run.check(
