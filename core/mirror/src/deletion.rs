@@ -1,13 +1,15 @@
 //! Decides which records and groups `mirror delete --delete-topics` and `topic delete` affect.
 
+use crate::confirmation::ContentMismatch;
 use crate::plan::{MirroredTopic, mirrored_topics};
 use crate::promotion::SourceEnds;
+use crate::promotion_points::copied_ends;
 use crate::status::{
     CopyState, MirrorDetails, MirrorStatus, MirrorStop, PartitionReport, PartitionReports, TopicStatus,
 };
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
-use highwater_core::metadata::{MetadataImage, MirrorPhase};
+use highwater_core::metadata::{MetadataImage, MirrorPhase, Topic};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -19,34 +21,46 @@ pub struct SourceLogs {
     pub starts: SortedMap<(String, PartitionIndex), Offset>,
     /// The id and the end offsets of each topic.
     pub ends: SortedMap<String, SourceEnds>,
+    /// The target's partitions whose content the source has not confirmed, although it has their offsets.
+    pub mismatches: SortedMap<TopicPartition, ContentMismatch>,
+    /// Why the source could not be read.
+    pub failure: Option<String>,
 }
 
 impl SourceLogs {
     /// Returns the ends of the topic that was copied, unless the source has deleted or recreated it.
-    fn original(&self, (topic, copy): MirroredTopic<'_>) -> Option<&SourceEnds> {
-        let name = topic.name.to_string();
-        self.ends.get(&name).filter(|it| it.id == copy.source_id || copy.source_id == TopicId::ZERO)
+    fn original(&self, topic: &Topic, source_id: TopicId) -> Option<&SourceEnds> {
+        self.ends.get(&*topic.name).filter(|it| it.id == source_id || source_id == TopicId::ZERO)
     }
 
-    /// Whether the source still has the topic, but has deleted old records that the copy holds.
-    fn has_trimmed(&self, (topic, copy): MirroredTopic<'_>, reports: &PartitionReports) -> bool {
-        self.original((topic, copy)).is_some()
-            && topic.partitions.iter().any(|(&partition, _)| {
-                let report = reports.get(&TopicPartition { topic_id: topic.id, partition });
-                let start = self.starts.get(&(topic.name.to_string(), partition));
-                report.zip(start).is_some_and(|(report, &start)| report.start < start.min(report.end))
-            })
-    }
-
-    /// Returns the offsets of a writable topic that were copied, and that the source still has.
-    fn retained_ranges(&self, (topic, copy): MirroredTopic<'_>) -> SortedMap<PartitionIndex, Range<Offset>> {
+    /// Returns the offsets before `ends` that the source has, except in the partitions with a mismatch.
+    pub(crate) fn covered_ranges(
+        &self,
+        topic: &Topic,
+        source_id: TopicId,
+        ends: &[Option<Offset>],
+    ) -> SortedMap<PartitionIndex, Range<Offset>> {
         let ranges = topic.partitions.iter().enumerate().filter_map(|(index, (&partition, _))| {
-            let copied_end = copied_end(&copy.phase, partition)?;
+            let copied_end = (*ends.get(index)?)?;
             let start = *self.starts.get(&(topic.name.to_string(), partition))?;
-            let end = self.original((topic, copy))?.partitions.get(index)?.high_watermark.min(copied_end);
-            (start < end).then_some((partition, start..end))
+            let end = self.original(topic, source_id)?.partitions.get(index)?.high_watermark.min(copied_end);
+            (start < end && !self.has_mismatch(topic, partition)).then_some((partition, start..end))
         });
         ranges.collect()
+    }
+
+    fn has_mismatch(&self, topic: &Topic, partition: PartitionIndex) -> bool {
+        self.mismatches.contains_key(&TopicPartition { topic_id: topic.id, partition })
+    }
+
+    /// Removes the offsets of `groups` in diverged topics, where they would skip records of a new copy. Clears entire
+    /// topics, so that the new copy reports the loss.
+    pub fn discard_diverged_offsets(&self, groups: &mut SortedMap<String, MirroredGroupStatus>) {
+        for (id, _) in self.mismatches.iter().filter(|(_, it)| **it == ContentMismatch::Diverged) {
+            for topic in groups.values_mut().filter_map(|group| group.topics.get_mut(&id.topic_id)) {
+                topic.offsets = SortedMap::new();
+            }
+        }
     }
 }
 
@@ -77,8 +91,8 @@ type TopicsByGroup = SortedMap<String, SortedSet<String>>;
 pub struct DeletionImpact {
     /// The copies with records that the source lacks, or has not confirmed.
     pub only_copies: Vec<String>,
-    /// Those of `only_copies` that the mirror would copy again without their oldest records.
-    trimmed_at_source: Vec<String>,
+    /// Why the source could not be read.
+    pub source_failure: Option<String>,
     /// The groups that use none of the topics that stay.
     unaffected_groups: SortedSet<String>,
     /// The groups that have moved to the target in all of their topics that stay.
@@ -92,26 +106,32 @@ pub struct DeletionImpact {
 }
 
 impl DeletionImpact {
-    /// Compares the copies of the mirror `name` with `source`, which must be newer than `reports`.
+    /// Compares `topics` with the `source` of the mirror `name`, which must be newer than `reports`.
     pub fn new(
         image: &MetadataImage,
         name: &str,
+        topics: &[String],
         reports: &PartitionReports,
         source: &SourceLogs,
         groups: &SortedMap<String, MirroredGroupStatus>,
     ) -> Self {
-        let (writable, mut copies): (Vec<_>, Vec<_>) =
-            mirrored_topics(image, name).into_iter().partition(|(_, copy)| copy.phase.is_writable());
-        let retained_at_source = writable
-            .into_iter()
-            .map(|(topic, copy)| (topic.name.to_string(), source.retained_ranges((topic, copy))))
-            .collect();
+        let retained = topics.iter().filter_map(|name| {
+            let topic = image.topic(name)?;
+            let (source_id, ends) = copied_ends(image, topic.id)?;
+            Some((name.clone(), source.covered_ranges(topic, source_id, &ends)))
+        });
+        let retained_at_source = retained.collect();
+        let mut copies = mirrored_topics(image, name);
+        copies.retain(|(topic, copy)| !copy.phase.is_writable() && topics.contains(&topic.name.to_string()));
         let deleted = SortedSet::from_iter(copies.iter().map(|(topic, _)| topic.id));
         copies.retain(|copy| !is_contained_in_source(image, *copy, reports, source));
         let only_copies = copies.iter().map(|(topic, _)| topic.name.to_string()).collect();
-        copies.retain(|copy| source.has_trimmed(*copy, reports));
-        let trimmed_at_source = copies.iter().map(|(topic, _)| topic.name.to_string()).collect();
-        let mut impact = Self { only_copies, trimmed_at_source, retained_at_source, ..Self::default() };
+        let mut impact = Self {
+            only_copies,
+            source_failure: source.failure.clone(),
+            retained_at_source,
+            ..Self::default()
+        };
         for group in groups.values().filter(|group| !group.topics.is_empty()) {
             let lost = impact.lost_positions.entry(group.id.clone()).or_default();
             let followed = impact.followed_topics.entry(group.id.clone()).or_default();
@@ -145,31 +165,22 @@ impl DeletionImpact {
             !topic.phase.is_writable()
                 && !topic.partitions.iter().all(|it| it.report.as_ref().is_some_and(is_contained))
         });
-        let is_trimmed = |report: &PartitionReport| {
-            report.source.is_some_and(|it| report.start < it.start.min(report.end))
-        };
-        let trimmed = topics
-            .clone()
-            .filter(|topic| topic.partitions.iter().any(|it| it.report.as_ref().is_some_and(is_trimmed)));
+        Self { only_copies: topics.map(|topic| topic.name.clone()).collect(), ..Self::default() }
+    }
+
+    /// Returns the impact after a comparison that has failed for `reason`, and thus confirms no records.
+    pub fn unconfirmed(status: &MirrorStatus, reason: String) -> Self {
+        let (writable, mut copies): (Vec<_>, Vec<_>) =
+            status.topics.iter().partition(|topic| topic.phase.is_writable());
+        copies.retain(|topic| {
+            topic.partitions.iter().any(|it| it.report.as_ref().is_none_or(|it| it.start < it.end))
+        });
         Self {
-            trimmed_at_source: trimmed.map(|topic| topic.name.clone()).collect(),
-            only_copies: topics.map(|topic| topic.name.clone()).collect(),
+            only_copies: copies.iter().map(|topic| topic.name.clone()).collect(),
+            source_failure: Some(reason),
+            retained_at_source: writable.iter().map(|topic| (topic.name.clone(), SortedMap::new())).collect(),
             ..Self::default()
         }
-    }
-
-    /// Like [`Self::from_status`], for a comparison that has timed out and thus confirms no writable topic's records.
-    pub fn unconfirmed(status: &MirrorStatus) -> Self {
-        let writable = status.topics.iter().filter(|topic| topic.phase.is_writable());
-        let retained_at_source = writable.map(|topic| (topic.name.clone(), SortedMap::new())).collect();
-        Self { retained_at_source, ..Self::from_status(status) }
-    }
-
-    /// Returns the copies in `status` that `topic delete` deletes only with `--force`, because the source has trimmed
-    /// them or cannot be read. If the source has deleted or rewritten a topic, deleting the copy is the usual remedy.
-    pub fn protected_copies(&self, status: &MirrorStatus) -> Vec<String> {
-        let at_risk = if status.sync_failure.is_some() { &self.only_copies } else { &self.trimmed_at_source };
-        status.topics.iter().map(|topic| &topic.name).filter(|name| at_risk.contains(name)).cloned().collect()
     }
 
     /// Whether `topic delete` needs `--force` to lose the [`TargetOnlyOffsets::copied`] of a writable topic. A controller
@@ -232,7 +243,7 @@ fn is_contained_in_source(
     source: &SourceLogs,
 ) -> bool {
     let name = topic.name.to_string();
-    let original = source.original((topic, copy));
+    let original = source.original(topic, copy.source_id);
     let follows_start =
         image.mirrors().get(&copy.mirror).is_some_and(|it| !it.has_local_retention && !it.is_paused)
             && !copy.is_paused;
@@ -252,7 +263,7 @@ fn is_contained_in_source(
             CopyState::Stopped(MirrorStop::Diverged(_) | MirrorStop::Deleted | MirrorStop::Recreated) => {
                 false
             }
-            _ if end.high_watermark < report.end => false,
+            _ if end.high_watermark < report.end || source.has_mismatch(topic, partition) => false,
             // The mirror itself is about to delete the records that the source has just deleted.
             CopyState::Copying if follows_start => true,
             _ => start <= report.start,

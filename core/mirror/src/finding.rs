@@ -19,6 +19,9 @@ pub const PREVIEW_NAME: &str = "NAME";
 /// The start of the finding for a mirror topic whose source topic was deleted.
 pub(crate) const DELETED_AT_SOURCE: &str = "the source no longer has it.";
 
+/// The start of the finding for a mirror topic whose source topic was recreated.
+pub(crate) const RECREATED_AT_SOURCE: &str = "deleted and created again at the source.";
+
 /// The end of the finding for a selected topic that belongs to another mirror of the same source.
 pub(crate) const IN_OTHER_MIRROR: &str = " has it.";
 
@@ -162,7 +165,7 @@ impl MirrorFinding {
 
     /// Returns this finding as it applies after its topics have failed over. The report that a topic was
     /// deleted at the source is downgraded to `FindingVerdict::Note`, because the copy no longer depends on the
-    /// source. So is a pending restore of offsets, which the failover cancels. Other findings are unchanged.
+    /// source. So is a pending restore of offsets, which the failover cancels. A recreated topic loses its remedy.
     pub fn after_failover(self) -> Self {
         if let Some((group, _)) = self.text.rsplit_once(RESTORE_PENDING) {
             let text = format!(
@@ -170,6 +173,9 @@ impl MirrorFinding {
                  `highwater group reset-offsets` sets its position."
             );
             return Self { verdict: FindingVerdict::Note, text, ..self };
+        }
+        if self.text.starts_with(RECREATED_AT_SOURCE) {
+            return Self { text: RECREATED_AT_SOURCE.to_owned(), ..self };
         }
         if !self.text.starts_with(DELETED_AT_SOURCE) {
             return self;

@@ -13,7 +13,7 @@
 //! | [`rollback`], [`saved_offsets`] | which group offsets outlive a deleted copy | the active controller |
 //! | [`finding`] | how a remaining difference affects a migration | the active controller, and each command |
 //! | [`promotion`] | whether a copy is complete | the active controller |
-//! | [`deletion`] | which records and groups the deletion of copies affects | the active controller |
+//! | [`deletion`], [`confirmation`] | which records and groups the deletion of copies affects | the active controller |
 //! | [`message`] | the messages between commands, controller and leaders | |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
@@ -23,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 pub mod catalog;
+pub mod confirmation;
 pub mod copy;
 pub mod decision;
 pub mod deletion;

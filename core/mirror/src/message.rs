@@ -5,6 +5,7 @@
 //! other change needs a new version.
 
 use crate::catalog::SourceCatalog;
+use crate::copy::BatchFingerprint;
 use crate::deletion::DeletionImpact;
 use crate::finding::MirrorFinding;
 use crate::promotion_points::PromotionPoints;
@@ -19,6 +20,7 @@ use highwater_protocol::ErrorCode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::ops::Range;
 
 const VERSION: u8 = 0;
 
@@ -145,6 +147,8 @@ pub enum MirrorControlRequest {
     AssessDeletion {
         /// The mirror's name.
         name: String,
+        /// The topics to delete, which may include those of earlier stages.
+        topics: Vec<String>,
         /// A random number, as in `Compare`.
         nonce: u64,
     },
@@ -293,6 +297,8 @@ pub enum MirrorBrokerRequest {
     /// A coordinator's request that the active controller discard the saved offsets of these deleted groups. Needs
     /// level 8.
     DiscardSavedOffsets(Vec<String>),
+    /// Queries the last batch that each partition has in a range of offsets. Needs level 8.
+    LastBatches(Vec<(TopicPartition, Range<Offset>)>),
 }
 
 /// How a coordinator stores the offsets that a mirror sends.
@@ -321,6 +327,8 @@ pub enum MirrorBrokerReply {
     GroupStatuses(Result<Vec<MirroredGroupStatus>, i16>),
     /// Whether the controller has committed a `DiscardSavedOffsets` request.
     Discarded(bool),
+    /// The reply to `LastBatches`, with `None` where the broker has found no batch.
+    LastBatches(Vec<(TopicPartition, Option<BatchFingerprint>)>),
 }
 
 /// The offsets of one group to commit in the target, keyed by the target's partition ids.

@@ -5,7 +5,8 @@ use crate::finding::{FindingVerdict, MirrorFinding, ONLY_COPY_WARNING};
 use crate::message::AttachedOffset;
 use crate::promotion::{SourceEnds, is_earlier_stage};
 use crate::selection::{MirrorSelection, TopicDecision};
-use highwater_core::ids::{Offset, TopicId};
+use crate::status::{MirrorStatus, PartitionStatus, TopicStatus};
+use highwater_core::ids::{Offset, PartitionIndex, TopicId};
 use highwater_core::metadata::{MetadataImage, MigratedTopic, MirrorPhase};
 use highwater_core::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
@@ -39,6 +40,29 @@ impl PromotionPoints {
     /// Keeps only the topics that were copied from the cluster with this id.
     pub fn of_source(self, cluster_id: &str) -> Self {
         Self(self.0.into_iter().filter(|(_, topic)| topic.origin.cluster_id == cluster_id).collect())
+    }
+
+    /// Moves the topics that a mirror would copy again into its `status`, so that their deletion is checked like that
+    /// of its own writable topics.
+    pub fn move_selected_to(&mut self, status: &mut MirrorStatus) {
+        let Ok(selection) = MirrorSelection::compile(&status.mirror, &status.details.options) else { return };
+        for (name, topic) in self.clone().of_source(&status.mirror.cluster_id).0 {
+            if selection.decide_topic(&name, false) == TopicDecision::Copied {
+                self.0.remove(&name);
+                let partition =
+                    |index| PartitionStatus { index: PartitionIndex(index), leader: None, report: None };
+                let partitions = (0..).take(topic.partitions).map(partition).collect();
+                // Only this phase can express an unknown end.
+                let phase = MirrorPhase::FailedOver(topic.ends());
+                status.topics.push(TopicStatus {
+                    name,
+                    phase,
+                    is_paused: false,
+                    source_growth: 0,
+                    partitions,
+                });
+            }
+        }
     }
 
     /// Returns the names of the topics.
@@ -133,6 +157,10 @@ impl WritableTopic {
         }
     }
 
+    fn ends(&self) -> Vec<Option<Offset>> {
+        (0..self.partitions).map(|index| self.end(index)).collect()
+    }
+
     const fn verb(&self) -> &'static str {
         if self.origin.failover_ends.is_empty() { "promoted" } else { "failed over" }
     }
@@ -149,6 +177,11 @@ impl WritableTopic {
             ),
         }
     }
+}
+
+/// Returns a writable topic's id at the source, and where the copy of each partition ended, if known.
+pub(crate) fn copied_ends(image: &MetadataImage, id: TopicId) -> Option<(TopicId, Vec<Option<Offset>>)> {
+    WritableTopic::entry(image, id).map(|(_, topic)| (topic.origin.source_id, topic.ends()))
 }
 
 /// Returns the origin of a topic that an existing or deleted mirror has made writable.

@@ -354,7 +354,8 @@ pub fn record_unsaved_offsets(image: &MetadataImage, topics: &[TopicId], now: Ti
     records
 }
 
-fn source_and_name(image: &MetadataImage, id: TopicId) -> Option<(String, String)> {
+/// Returns the source's cluster id and the name of a copy whose offsets are saved.
+pub fn source_and_name(image: &MetadataImage, id: TopicId) -> Option<(String, String)> {
     Some((source_topic(image, id)?.0.to_owned(), image.topic_by_id(id)?.name.to_string()))
 }
 

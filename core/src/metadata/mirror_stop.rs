@@ -41,7 +41,7 @@ impl MirrorStop {
 
 impl fmt::Display for MirrorStop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const RESTART_ADVICE: &str = "`highwater mirror resume --truncate` drops the copy and begins anew (`highwater topic delete` if it is tiered)";
+        const RESTART_ADVICE: &str = "`highwater mirror resume --truncate` drops the copy and begins anew (`highwater topic delete --force` if it is tiered)";
         match self {
             Self::Diverged(offset) => write!(
                 f,
@@ -49,7 +49,7 @@ impl fmt::Display for MirrorStop {
                  --truncate` drops them here, too"
             ),
             Self::Deleted => f.write_str(
-                "the source no longer has it; `highwater mirror failover` keeps the copy, and `highwater topic delete` drops it"),
+                "the source no longer has it; `highwater mirror failover` keeps the copy, and `highwater topic delete --force` drops it"),
             Self::Recreated => write!(f, "the topic was deleted and created again at the source; {RESTART_ADVICE}"),
             Self::Unreadable(offset, reason) => write!(
                 f,

@@ -7,7 +7,7 @@ use crate::{MirrorRun, MirrorService, not_controller_error, schemas};
 use bytes::Bytes;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::copy::check_cluster;
-use highwater_mirror::deletion::DeletionImpact;
+use highwater_mirror::deletion::{DeletionImpact, SourceLogs};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::message::{
     MirrorControlReply, MirrorControlRequest, MirrorRejection, MirrorScope, decode, encode,
@@ -142,8 +142,8 @@ impl MirrorService {
             MirrorControlRequest::Compare { name, .. } => {
                 jobs.join(bytes, JobPriority::Low, this.compare(name)).await
             }
-            MirrorControlRequest::AssessDeletion { name, .. } => {
-                jobs.join(bytes, JobPriority::Low, this.assess_deletion(name)).await
+            MirrorControlRequest::AssessDeletion { name, topics, .. } => {
+                jobs.join(bytes, JobPriority::Low, this.assess_deletion(name, topics)).await
             }
             MirrorControlRequest::Attach { mirror, groups, execute } => {
                 let run = self.current_run(&mirror)?;
@@ -192,18 +192,22 @@ impl MirrorService {
         Ok(describe_reply(statuses))
     }
 
-    async fn assess_deletion(self: Arc<Self>, name: String) -> Result<MirrorControlReply, MirrorRejection> {
+    async fn assess_deletion(
+        self: Arc<Self>,
+        name: String,
+        topics: Vec<String>,
+    ) -> Result<MirrorControlReply, MirrorRejection> {
         let run = self.current_run(&name)?;
         let reports = self.collect_reports(&name).await;
         let image = self.host.image();
-        let topics = Vec::from_iter(
-            plan::mirrored_topics(&image, &name).iter().map(|(topic, _)| topic.name.to_string()),
-        );
         // A failed read confirms nothing, so all records and groups then count as affected.
-        let logs = async { run.source()?.0.logs(&run.mirror.cluster_id, &topics).await };
-        let logs = logs.await.unwrap_or_default();
+        let logs = self.confirm_records(&run, &topics, &reports).await;
+        let logs = logs
+            .unwrap_or_else(|error| SourceLogs { failure: Some(error.to_string()), ..SourceLogs::default() });
         let groups = groups::read_groups_of_all_stages(&self, &name).await.unwrap_or_default();
-        Ok(MirrorControlReply::DeletionImpact(DeletionImpact::new(&image, &name, &reports, &logs, &groups)))
+        Ok(MirrorControlReply::DeletionImpact(DeletionImpact::new(
+            &image, &name, &topics, &reports, &logs, &groups,
+        )))
     }
 
     async fn promotion_points(&self, topics: &[String]) -> Result<MirrorControlReply, MirrorRejection> {

@@ -20,6 +20,7 @@
 
 mod client;
 mod commands;
+mod confirmation;
 mod copying;
 mod creating;
 mod dial;

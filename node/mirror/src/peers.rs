@@ -112,6 +112,7 @@ impl MirrorService {
                 let committed = self.commit(|image| Ok((saved_offsets::discard_deleted(image, &groups), ())));
                 MirrorBrokerReply::Discarded(committed.await.is_ok())
             }
+            MirrorBrokerRequest::LastBatches(ranges) => self.read_last_batches(ranges).await,
             MirrorBrokerRequest::GroupStatuses(name, coordinators) => {
                 let topics = Vec::from_iter(self.host.image().mirrors().topics_of(&name).map(|(id, _)| id));
                 group_statuses_reply(self.read_local_groups(&topics, coordinators).await)

@@ -107,19 +107,47 @@ impl MirrorService {
         let time_limit = time_limit.unwrap_or(SAVE_TIMEOUT).min(SAVE_TIMEOUT);
         let started_at = Instant::now();
         let groups = timeout(time_limit, self.read_groups_in(topics)).await.ok();
-        let save = || self.commit(|image| Ok((self.plan_save(image, topics, groups.as_ref()), ())));
-        let mut is_saved = save().await.is_ok() && groups.is_some();
-        if is_saved && let Some(groups) = &groups {
-            let remaining = time_limit.saturating_sub(started_at.elapsed());
+        let saved = self.commit(|image| Ok((self.plan_save(image, topics, groups.as_ref()), ()))).await;
+        let mut is_saved = saved.is_ok() && groups.is_some();
+        if is_saved && let Some(mut groups) = groups {
+            let remaining = || time_limit.saturating_sub(started_at.elapsed());
             // The offsets are saved even if the source is too slow.
-            let _ = timeout(remaining, self.sync_consumed_mirrors(groups)).await;
+            let _ = timeout(remaining(), self.sync_consumed_mirrors(&groups)).await;
+            let _ =
+                timeout(remaining().min(SOURCE_TIMEOUT), self.discard_diverged_offsets(&mut groups)).await;
             // The rounds may have found a divergence or an offset conflict.
-            is_saved = save().await.is_ok();
+            is_saved =
+                self.commit(|image| Ok((self.plan_save(image, topics, Some(&groups)), ()))).await.is_ok();
         }
         if !is_saved {
             tracing::warn!(
                 "failed to save the group offsets of a deleted copy; a new copy may get the source's"
             );
+        }
+    }
+
+    /// Compares the topics that `groups` have consumed with their sources, because only a running copy notices a
+    /// divergence by itself.
+    async fn discard_diverged_offsets(self: &Arc<Self>, groups: &mut TargetGroups) {
+        let image = self.host.image();
+        let mut consumed = SortedSet::new();
+        for (id, topic) in groups.values().flat_map(|group| group.topics.iter()) {
+            if topic.is_active_locally {
+                consumed.extend(rollback::source_and_name(&image, *id));
+            }
+        }
+        let runs = Vec::from_iter(self.running.lock().values().cloned());
+        for run in runs {
+            let topics = Vec::from_iter(
+                consumed.iter().filter(|it| it.0 == run.mirror.cluster_id).map(|it| it.1.clone()),
+            );
+            if topics.is_empty() {
+                continue;
+            }
+            let reports = self.collect_reports(&run.name).await;
+            if let Ok(logs) = self.confirm_records(&run, &topics, &reports).await {
+                logs.discard_diverged_offsets(groups);
+            }
         }
     }
 

@@ -6,6 +6,7 @@
 
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::Offset;
+use serde::{Deserialize, Serialize};
 
 /// One step of a log comparison: a target batch that waits to be compared with the source's batch at the same
 /// offset.
@@ -97,23 +98,50 @@ pub(super) fn is_same_batch(
     source_batch: &BatchHeader,
     is_compacted: bool,
 ) -> bool {
-    if is_compacted && source_batch.base_offset >= target_batch.next_offset() {
-        // The source's cleaner has removed the batch, so nothing is left to compare.
-        return true;
+    BatchFingerprint::of(target_batch).matches(source_batch, is_compacted)
+}
+
+/// The header fields by which a copied batch is recognized at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchFingerprint {
+    /// The batch's first offset.
+    pub base_offset: Offset,
+    /// The batch's size, including its offset and length fields.
+    pub bytes: i32,
+    next_offset: Offset,
+    /// The producer's id, epoch and sequence.
+    producer: (i64, i16, i32),
+    is_control: bool,
+    crc: u32,
+    is_cleaned: bool,
+}
+
+impl BatchFingerprint {
+    /// Returns the fingerprint of `batch`.
+    pub fn of(batch: &BatchHeader) -> Self {
+        Self {
+            base_offset: batch.base_offset,
+            bytes: batch.batch_length.saturating_add(12),
+            next_offset: batch.next_offset(),
+            producer: (batch.producer_id.0, batch.producer_epoch.0, batch.base_sequence.0),
+            is_control: batch.attributes.is_control(),
+            crc: batch.crc,
+            is_cleaned: is_cleaned(batch),
+        }
     }
-    // Compaction preserves these header fields, whichever records it removes.
-    let identity = |it: &BatchHeader| {
-        (
-            it.base_offset,
-            it.last_offset_delta,
-            it.producer_id,
-            it.producer_epoch,
-            it.base_sequence,
-            it.attributes.is_control(),
-        )
-    };
-    let was_cleaned = is_compacted && (is_cleaned(target_batch) || is_cleaned(source_batch));
-    identity(target_batch) == identity(source_batch) && (target_batch.crc == source_batch.crc || was_cleaned)
+
+    /// Whether the source has or had this batch, given its first batch at or after the same offset.
+    pub fn matches(&self, source_batch: &BatchHeader, is_compacted: bool) -> bool {
+        if is_compacted && source_batch.base_offset >= self.next_offset {
+            // The source's cleaner has removed the batch, so nothing is left to compare.
+            return true;
+        }
+        let source = Self::of(source_batch);
+        // Compaction preserves these header fields, whichever records it removes.
+        let identity = |it: &Self| (it.base_offset, it.next_offset, it.producer, it.is_control);
+        let was_cleaned = is_compacted && (self.is_cleaned || source.is_cleaned);
+        identity(self) == identity(&source) && (self.crc == source.crc || was_cleaned)
+    }
 }
 
 /// Whether a log cleaner has rewritten the batch.

@@ -14,6 +14,7 @@ mod invariants;
 mod link;
 mod partition;
 
+pub use compare::BatchFingerprint;
 pub(crate) use desired::compacted_lag_limit_ms;
 pub use desired::{DesiredCopy, desired_copies};
 

@@ -474,7 +474,7 @@ impl PartitionCopier {
         } else if position.local_start == position.end {
             let Some(target_batch) = logs.cold_batch_from(self.desired.id, position.end.plus(-1)) else {
                 let reason = "the copy's last batch is being read from the object store. If this lasts, check the store; if that \
-                           has lost the batch, the mirror copies the topic anew after `highwater topic delete`";
+                           has lost the batch, the mirror copies the topic anew after `highwater topic delete --force`";
                 return self.fail(now, &unavailable(reason));
             };
             LogComparison::NeedsBatch(BatchProbe { target_batch, matches_before, differs_from: None })

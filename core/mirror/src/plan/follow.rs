@@ -6,8 +6,8 @@
 use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{
-    DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding, REGISTRY_TOPIC_UNUSED,
-    merge_findings,
+    DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding, RECREATED_AT_SOURCE,
+    REGISTRY_TOPIC_UNUSED, merge_findings,
 };
 use crate::ownership::TargetTopics;
 use crate::settings::TargetTopic;
@@ -216,11 +216,11 @@ impl SyncDraft<'_> {
         }
         if mirror_topic.source_id != source.id && mirror_topic.source_id != TopicId::ZERO {
             let remedy = if super::pausing::is_tiered(self.image(), topic) {
-                "After `highwater topic delete` the mirror".to_owned()
+                "After `highwater topic delete --force` the mirror".to_owned()
             } else {
                 format!("`highwater mirror resume {} {} --truncate --execute`", self.name, source.name)
             };
-            let text = format!("deleted and created again at the source. {remedy} copies the new topic.");
+            let text = format!("{RECREATED_AT_SOURCE} {remedy} copies the new topic.");
             return self.add_topic_finding(FindingVerdict::Differs, &source.name, text);
         }
         let is_paused = self.mirror.is_paused || mirror_topic.is_paused;
@@ -370,7 +370,7 @@ impl SyncDraft<'_> {
             {
                 let text = format!(
                     "{DELETED_AT_SOURCE} `highwater mirror failover {0} {1}` keeps the copy as an ordinary topic, \
-                     and `highwater topic delete {1}` drops it.",
+                     and `highwater topic delete {1} --force` drops it.",
                     self.name, topic.name
                 );
                 self.add_topic_finding(FindingVerdict::Differs, &topic.name, text);

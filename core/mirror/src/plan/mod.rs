@@ -29,7 +29,7 @@ pub use follow::{NEW_TOPICS_MAX, REGISTRY_TOPIC, follow};
 pub(crate) use history::source_record;
 pub use history::{HISTORY_SAVED_PREFIX, forget, history_notes, record_schema_conflicts};
 pub use open_topics::OpenCopies;
-pub use pausing::{TruncationContext, pause, record_truncation_conflicts, resume};
+pub use pausing::{TruncationContext, is_tiered, pause, record_truncation_conflicts, resume};
 pub use progress::{accept_missed, apply_persisted_stops, missed_offsets, record_progress};
 
 use crate::message::{MirrorRejection, MirrorScope};

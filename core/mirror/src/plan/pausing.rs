@@ -136,7 +136,8 @@ pub fn record_truncation_conflicts(target: TargetOffsets<'_>, records: &mut Vec<
     ))
 }
 
-pub(super) fn is_tiered(image: &MetadataImage, topic: &Topic) -> bool {
+/// Whether `topic` has records in the object store, or is set to upload them.
+pub fn is_tiered(image: &MetadataImage, topic: &Topic) -> bool {
     let setting = image.config(&ConfigResource::Topic(topic.id)).get("remote.storage.enable");
     let is_in_store = |partition| {
         image.pointer(TopicPartition { topic_id: topic.id, partition }).is_some_and(|it| it.is_tiered())
@@ -159,7 +160,7 @@ fn check_truncations(
     }
     Err(MirrorRejection::invalid(format!(
         "Nothing is dropped, because {0} is tiered, and its records in the object store cannot be cut. After `highwater \
-         topic delete {0}` the mirror copies it anew. To resume only other topics, name them.",
+         topic delete {0} --force` the mirror copies it anew. To resume only other topics, name them.",
         topic.name
     )))
 }

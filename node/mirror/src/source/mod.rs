@@ -267,7 +267,11 @@ impl SourceClient {
             }
         }
         let ends = self.end_offsets_in(metadata).await?.into_iter();
-        Ok(SourceLogs { starts, ends: ends.filter_map(|(name, ends)| Some((name, ends.ok()?))).collect() })
+        Ok(SourceLogs {
+            starts,
+            ends: ends.filter_map(|(name, ends)| Some((name, ends.ok()?))).collect(),
+            ..SourceLogs::default()
+        })
     }
 }
 

@@ -48,7 +48,7 @@ pub(in crate::cli) struct DeleteArgs {
     /// With --delete-topics, carry out the deletion. Without this flag, --delete-topics only lists the topics
     #[arg(long, requires = "delete_topics", conflicts_with = "dry_run")]
     execute: bool,
-    /// Delete the mirror even if groups still consume at the source, promoted topics have uncopied records there, or
+    /// Delete the mirror even if groups still consume at the source, writable topics have uncopied records there, or
     /// --delete-topics would delete records that the source no longer has
     #[arg(long)]
     force: bool,
@@ -103,7 +103,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         if known.is_some_and(|status| !status.topics.is_empty()) && !is_refused {
             // This also copies the last offsets of groups.
             let mut status = controller::compared(&client, "delete", &scope).await?;
-            impact = assess(&client, &status).await?;
+            impact = assess(&client, &status).await;
             if !deleted_topics.is_empty() {
                 impact.retain_affected_groups(&mut status.details);
             }
@@ -223,7 +223,7 @@ fn check_losses(args: &DeleteArgs, status: &MirrorStatus, impact: &DeletionImpac
     }
     // The copies alone do not fail a preview, which names them in a note.
     if !impact.only_copies.is_empty() && (args.execute || !reasons.is_empty()) {
-        reasons.push(only_copies_reason(status, &impact.only_copies));
+        reasons.push(only_copies_reason(status, impact));
     }
     if reasons.is_empty() {
         return Ok(());
@@ -234,12 +234,12 @@ fn check_losses(args: &DeleteArgs, status: &MirrorStatus, impact: &DeletionImpac
     )))
 }
 
-/// Names the promoted topics that have records only at the source. A failover has already accepted such a loss.
+/// Names the writable topics that have records only at the source. After a failover, a lost source is no obstacle.
 fn late_records_reason(status: &MirrorStatus) -> Option<String> {
-    let late = status
-        .topics
-        .iter()
-        .filter(|it| matches!(it.phase, MirrorPhase::Promoted(_)) && it.source_growth > 0);
+    let late = status.topics.iter().filter(|it| {
+        it.source_growth > 0
+            && (matches!(it.phase, MirrorPhase::Promoted(_)) || status.sync_failure.is_none())
+    });
     let late = Vec::from_iter(late.map(|topic| &topic.name));
     if late.is_empty() {
         return None;
@@ -268,28 +268,32 @@ fn remaining_findings(status: &MirrorStatus, deleted: &[String]) -> FindingsRepo
 }
 
 /// Asks the controller what the deletion of the mirror and its copies affects.
-async fn assess(client: &Client, status: &MirrorStatus) -> Result<DeletionImpact, CliError> {
+async fn assess(client: &Client, status: &MirrorStatus) -> DeletionImpact {
     let is_copying_offsets = status.sync_failure.is_none() && !status.copied_groups.is_empty();
     if !is_copying_offsets && status.topics.iter().all(|topic| topic.phase.is_writable()) {
-        return Ok(DeletionImpact::default());
+        return DeletionImpact::default();
     }
-    request_impact(client, status).await
+    let copies = status.topics.iter().filter(|topic| !topic.phase.is_writable());
+    let impact = request_impact(client, &status.name, copies.map(|topic| topic.name.clone()).collect()).await;
+    // A controller of an earlier release rejects the request.
+    impact.unwrap_or_else(|_| DeletionImpact::from_status(status))
 }
 
-/// Has the controller compare all topics of a mirror with the source, including the writable ones.
+/// Has the controller compare `topics` with the source of `mirror`.
 pub(super) async fn request_impact(
     client: &Client,
-    status: &MirrorStatus,
+    mirror: &str,
+    topics: Vec<String>,
 ) -> Result<DeletionImpact, CliError> {
     let command = MirrorControlRequest::AssessDeletion {
-        name: status.name.clone(),
+        name: mirror.to_owned(),
+        topics,
         nonce: u64::from_le_bytes(random()?),
     };
-    Ok(match controller::send(client, &command).await {
-        Ok(MirrorControlReply::DeletionImpact(impact)) => impact,
-        // A controller of an earlier release rejects this request.
-        _ => DeletionImpact::from_status(status),
-    })
+    match controller::send(client, &command).await? {
+        MirrorControlReply::DeletionImpact(impact) => Ok(impact),
+        _ => Err(controller::unexpected()),
+    }
 }
 
 /// Warns of deleting what may be the only copy of records, in a preview or with `--force`.
@@ -305,14 +309,19 @@ fn only_copies_note(args: &DeleteArgs, impact: &DeletionImpact) -> Option<String
 }
 
 /// Returns the [`loss_reason`] for read-only copies.
-pub(super) fn only_copies_reason(status: &MirrorStatus, topics: &[String]) -> String {
-    loss_reason(status, topics, &failover_advice(&status.name))
+pub(super) fn only_copies_reason(status: &MirrorStatus, impact: &DeletionImpact) -> String {
+    loss_reason(status, impact, &impact.only_copies, &failover_advice(&status.name))
 }
 
 /// Explains a refusal to delete `topics`, which may hold the only copy of records.
-pub(super) fn loss_reason(status: &MirrorStatus, topics: &[String], advice: &str) -> String {
-    let failure =
-        status.sync_failure.as_ref().map(|it| format!("\n    The source cannot be read: {}", it.reason));
+pub(super) fn loss_reason(
+    status: &MirrorStatus,
+    impact: &DeletionImpact,
+    topics: &[String],
+    advice: &str,
+) -> String {
+    let failure = status.sync_failure.as_ref().map(|it| &it.reason).or(impact.source_failure.as_ref());
+    let failure = failure.map(|reason| format!("\n    The source cannot be read: {reason}"));
     format!("{}{}\n    {advice}", only_copies_text(topics), failure.unwrap_or_default())
 }
 

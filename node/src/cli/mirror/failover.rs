@@ -13,7 +13,9 @@ use highwater_core::sorted::SortedSet;
 use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
-use highwater_mirror::status::{CopyState, MirrorStatus, PartitionReport, PartitionStatus, TopicStatus};
+use highwater_mirror::status::{
+    CopyState, MirrorStatus, MirrorStop, PartitionReport, PartitionStatus, TopicStatus,
+};
 use highwater_operations::CliError;
 use highwater_operations::mirrors::promoted_end;
 use serde::Serialize;
@@ -55,7 +57,7 @@ struct FailedOver {
 struct Loss {
     topic: String,
     partition: i32,
-    /// The end offset of the copy, which lacks all source records from this offset on.
+    /// Where the copy ended or diverged. It lacks all source records from this offset on.
     missing_from: Option<i64>,
     /// How many such offsets the source had at `source_seen_at_ms`.
     missing_records: Option<i64>,
@@ -87,8 +89,9 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     })?;
     let MirrorControlReply::FailedOver(status) = reply else { return Err(controller::unexpected()) };
     let findings = findings::within(&before.findings(), &scope.topics);
-    let mut found =
-        FindingsReport::of(&Vec::from_iter(findings.into_iter().map(MirrorFinding::after_failover)));
+    let findings =
+        findings.into_iter().map(MirrorFinding::after_failover).map(MirrorFinding::without_decision);
+    let mut found = FindingsReport::of(&Vec::from_iter(findings));
     found.notes.extend(damaged_copies(&before));
     found.notes.extend(how_to_rewind(&before));
     found.notes.extend(last_complete(&before));
@@ -172,9 +175,14 @@ impl FailedOver {
 
 impl Loss {
     fn of(topic: &TopicStatus, index: usize, partition: &PartitionStatus) -> Self {
-        let missing_from = promoted_end(&topic.phase, index);
+        let end = promoted_end(&topic.phase, index);
         // The controller records no end if the report came from a former leader, whose log may differ.
-        let report = partition.report.as_ref().filter(|_| missing_from.is_some());
+        let report = partition.report.as_ref().filter(|_| end.is_some());
+        let missing_from = match report.map(|report| &report.state) {
+            Some(CopyState::Stopped(MirrorStop::Diverged(offset))) => Some(offset.0),
+            Some(CopyState::Stopped(MirrorStop::Recreated)) => Some(0),
+            _ => end,
+        };
         let source = report.and_then(|report| report.source);
         let aborted = |report: &PartitionReport| {
             let open = report.open_transactions.iter();
@@ -234,7 +242,8 @@ fn remarks(losses: &[Loss]) -> Vec<String> {
     for loss in losses {
         let label = format!("{} partition {}", loss.topic, loss.partition);
         if let Some(stop) = loss.stop {
-            remarks.push(format!("{label} had stopped ({stop}), so it may differ from the source earlier"));
+            remarks
+                .push(format!("{label} had stopped ({stop}), so its records may differ from the source's"));
         }
         if let Some(missed @ 1..) = loss.missed {
             remarks.push(format!(

@@ -94,6 +94,7 @@ pub(super) fn complete_stop_advice(message: &str, mirror: &str, topic: &str) -> 
         )
         .replace("mirror resume`", &format!("mirror resume {mirror} {topic}`"))
         .replace("mirror failover`", &format!("mirror failover {mirror} {topic}`"))
+        .replace("topic delete --force`", &format!("topic delete {topic} --force`"))
         .replace("topic delete`", &format!("topic delete {topic}`"))
 }
 

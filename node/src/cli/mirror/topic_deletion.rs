@@ -19,6 +19,8 @@ use tokio::time::timeout;
 
 /// The longest that one query delays a deletion.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The longest that the comparison with one source delays a deletion.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the deletion of mirror topics loses.
 #[derive(Default)]
@@ -31,7 +33,7 @@ pub(in crate::cli) struct MirrorLosses {
     refusals: Vec<String>,
     /// The writable partitions that may have records that were produced here.
     produced: Vec<WritablePartition>,
-    /// The topics that deleted mirrors have made writable.
+    /// The topics that deleted mirrors have made writable, and that no mirror selects.
     migrated: PromotionPoints,
 }
 
@@ -48,19 +50,18 @@ impl MirrorLosses {
         }
         for mut status in mirrors {
             status.topics.retain(|topic| topics.contains(&topic.name));
+            losses.migrated.move_selected_to(&mut status);
             if status.topics.is_empty() {
                 continue;
             }
             if level < FORMAT_REDUNDANCY {
                 losses.unsaved_offsets.extend(status.topics.iter().map(|topic| topic.name.clone()));
             }
-            let impact = match timeout(QUERY_TIMEOUT, request_impact(client, &status)).await {
-                Ok(Ok(impact)) => impact,
-                _ => DeletionImpact::unconfirmed(&status),
-            };
+            let impact = assess(client, &status, level).await;
             losses.add_writable(&status, &impact, writable_partitions(client, &status, &impact).await);
-            let protected = impact.protected_copies(&status);
-            losses.refusals.extend((!protected.is_empty()).then(|| only_copies_reason(&status, &protected)));
+            losses
+                .refusals
+                .extend((!impact.only_copies.is_empty()).then(|| only_copies_reason(&status, &impact)));
             losses.only_copies.extend(impact.only_copies);
         }
         losses
@@ -85,7 +86,7 @@ impl MirrorLosses {
                 "The source lacks these records or has not confirmed them; `highwater consume` saves them:\n      {}",
                 Vec::from_iter(lines).join("\n      ")
             );
-            self.refusals.push(loss_reason(status, &topics, &advice));
+            self.refusals.push(loss_reason(status, impact, &topics, &advice));
         }
         self.produced.extend(partitions);
     }
@@ -113,6 +114,19 @@ impl MirrorLosses {
             .chain(offsets_warning(&self.unsaved_offsets, deleted))
             .collect()
     }
+}
+
+/// Has the controller compare the topics in `status` with the source.
+async fn assess(client: &Client, status: &MirrorStatus, level: i16) -> DeletionImpact {
+    let topics = status.topics.iter().map(|topic| topic.name.clone()).collect();
+    let reason = match timeout(COMPARISON_TIMEOUT, request_impact(client, &status.name, topics)).await {
+        Ok(Ok(impact)) => return impact,
+        // A controller of an earlier release rejects the request.
+        Ok(Err(_)) if level < FORMAT_REDUNDANCY => return DeletionImpact::from_status(status),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("it did not respond within {} seconds", COMPARISON_TIMEOUT.as_secs()),
+    };
+    DeletionImpact::unconfirmed(status, reason)
 }
 
 /// A partition of a promoted or failed-over topic.
@@ -181,9 +195,18 @@ async fn query(client: &Client) -> Option<(i16, Vec<MirrorStatus>)> {
     if level < FORMAT_MIRRORS {
         return None;
     }
-    let command = MirrorControlRequest::Status { name: None };
-    let reply = highwater_mirror_link::send_command(&connection, &command).await.ok()?;
-    let MirrorControlReply::Status(mirrors) = reply else { return None };
+    let command = if level < FORMAT_REDUNDANCY {
+        MirrorControlRequest::Status { name: None }
+    } else {
+        MirrorControlRequest::Describe { name: None }
+    };
+    let mirrors = match highwater_mirror_link::send_command(&connection, &command).await.ok()? {
+        MirrorControlReply::Status(mirrors) => mirrors,
+        MirrorControlReply::Described(mirrors) => {
+            mirrors.into_iter().map(|(status, details)| MirrorStatus { details, ..status }).collect()
+        }
+        _ => return None,
+    };
     Some((level, mirrors))
 }
 

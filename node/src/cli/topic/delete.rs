@@ -24,7 +24,7 @@ pub(in crate::cli) struct DeleteArgs {
     /// Do not report an error for a topic that does not exist
     #[arg(long)]
     if_exists: bool,
-    /// Delete a mirror's copy or promoted topic even if the source has deleted copied records, or cannot be read
+    /// Delete a mirror's copy or promoted topic even if the source does not confirm that it still has the copied records
     #[arg(long)]
     force: bool,
     #[command(flatten)]

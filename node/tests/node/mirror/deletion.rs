@@ -1,7 +1,10 @@
 //! The checks of `mirror delete --delete-topics` and `topic delete`.
 
-use super::harness::{Operator, numbers, start_broker, with_pair};
+use super::harness::{Operator, numbers, start_broker, with_pair, with_test_settings};
 use super::waves::create_orders;
+use crate::broker::harness::Serve;
+use crate::ports::stable_address;
+use std::process::Command;
 
 const DELETE: &str = "mirror delete old --delete-topics --execute";
 
@@ -43,6 +46,7 @@ fn deleting_the_only_copy_needs_force_even_if_the_mirror_has_not_noticed() {
             new.run_ok("mirror pause old");
             assert!(!new.run_ok("mirror delete old --delete-topics").contains("no longer has"));
             lose_records(old);
+            new.assert_output("topic delete orders", 1, "--force");
             assert_needs_force(new);
         });
     }
@@ -90,6 +94,50 @@ fn deleting_a_promoted_topic_needs_force_if_the_source_lacks_copied_records() {
         new.run_ok("topic trim orders --before-offset 11 --execute");
         new.assert_output("topic delete orders", 0, "offsets 11 to 12");
     });
+}
+
+#[test]
+fn a_source_that_has_reused_offsets_confirms_no_topic_in_any_state() {
+    let dir = tempfile::tempdir().unwrap();
+    let [current, earlier] = ["current", "earlier"].map(|name| dir.path().join(name));
+    let address = stable_address();
+    let serve = |dir| with_test_settings(Serve::at(dir)).listen(&address).start();
+    let (source, target) = (serve(&current), start_broker());
+    let (old, new) = (Operator::at(&address), Operator::at(target.address()));
+    let topics = ["staged", "promoted", "paused", "failed"];
+    let fill = |from, to| {
+        for topic in topics {
+            old.produce(topic, from..to);
+        }
+    };
+    old.run_ok(&format!("topic create {} --partitions 1", topics.join(" ")));
+    fill(0, 5);
+    source.stop_cleanly();
+    assert!(Command::new("cp").arg("-R").args([&current, &earlier]).status().unwrap().success());
+    let source = serve(&current);
+    fill(5, 10);
+    new.run_ok(&format!("mirror create first --from {address} --topics staged --wait"));
+    new.run_ok("mirror promote first");
+    new.run_ok("mirror delete first");
+    new.mirror(&old);
+    new.run_ok("mirror promote old promoted");
+    new.run_ok("mirror pause old paused");
+    new.run_ok("consume promoted --group billing --from earliest");
+    new.run_ok(&format!("topic delete {} --dry-run", topics.join(" ")));
+
+    source.kill();
+    new.assert_output("topic delete promoted", 1, "The source cannot be read");
+    let _source = serve(&earlier);
+    fill(50, 55);
+    new.until("mirror status", "from offset 5 on");
+    let report: serde_json::Value =
+        serde_json::from_str(&new.run_ok("mirror failover old failed --json")).unwrap();
+    assert_eq!(report["partitions"][0]["missing_from"], 5);
+    for topic in topics {
+        new.assert_output(&format!("topic delete {topic}"), 1, &format!("no longer has: {topic}."));
+    }
+    new.run_ok("topic delete promoted --force");
+    new.until("mirror status", "none were known to be valid at the source");
 }
 
 #[test]

@@ -87,8 +87,8 @@ fn a_copy_that_only_the_store_has_is_still_compared_with_its_source() {
     old.produce("orders", 50..58);
     let _target = serve.start();
     new.until("mirror status", "the source has lost records that the copy has");
-    new.assert_output("mirror resume old --truncate --execute", 1, "`highwater topic delete orders`");
-    new.run_ok("topic delete orders");
+    new.assert_output("mirror resume old --truncate --execute", 1, "`highwater topic delete orders --force`");
+    new.run_ok("topic delete orders --force");
     new.run_ok("mirror status --wait");
     assert_eq!(new.run_ok("consume orders"), numbers(0..5) + &numbers(50..58));
 }
@@ -128,8 +128,8 @@ fn a_topic_is_mirrored_again_after_the_store_loses_its_last_batch() {
     let chunks = ["-type", "f", "-exec", "grep", "-q", "precious", "{}", ";", "-delete"];
     assert!(std::process::Command::new("find").arg(store.path()).args(chunks).status().unwrap().success());
     let _target = serve.start();
-    new.until("mirror status", "anew after `highwater topic delete`");
-    new.run_ok("topic delete orders");
+    new.until("mirror status", "anew after `highwater topic delete --force`");
+    new.run_ok("topic delete orders --force");
     new.run_ok("mirror status --wait");
     new.assert_output("mirror verify old", 0, "no difference");
 }

@@ -198,7 +198,8 @@ fn deleting_mirror_topics_previews_the_data_that_only_the_target_has() {
     old.run_ok("topic delete orders");
     new.until("mirror delete old --delete-topics", "that the source no longer has: orders");
     for command in ["topic delete orders --dry-run", "topic delete orders"] {
-        new.assert_output(command, 0, "that the source no longer has: orders");
+        new.assert_output(command, 1, "--force");
+        new.assert_output(&format!("{command} --force"), 0, "that the source no longer has: orders");
     }
 }
 
@@ -269,7 +270,8 @@ fn a_selected_topic_that_failed_over_and_lacks_records_is_a_difference() {
         new.run_ok(&format!("mirror {create}"));
         old.produce("orders", 10..15);
         new.assert_output("mirror verify later", 1, "from offset 10 on");
-        new.run_ok("mirror delete old");
+        new.assert_output("mirror delete old", 1, "too late to be copied: orders");
+        new.run_ok("mirror delete old --force");
         let check = format!("check --from {}", old.address);
         for command in [check.as_str(), create.as_str(), "verify later", "promote later"] {
             new.assert_output(&format!("mirror {command}"), 1, "from offset 10 on");
