@@ -8,7 +8,7 @@ use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{self, count};
 use highwater_core::sorted::SortedMap;
-use highwater_mirror::finding::MirrorFinding;
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::MirrorScope;
 use highwater_mirror::plan::format_name_list;
 use highwater_operations::CliError;
@@ -59,7 +59,15 @@ pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
                 *view = wait::until_current(&client, &scope(&view.name)).await?;
             }
         }
-        for view in &mut views {
+        for (view, status) in views.iter_mut().zip(&found) {
+            if status.mirror.is_paused && view.state.is_writable() {
+                let sentence = format!(
+                    "The mirror is paused, so it copies no new topic, and none that you delete here. \
+                     `highwater mirror resume {}` ends the pause.",
+                    view.name
+                );
+                view.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
+            }
             drop_past_decisions(
                 &mut view.findings,
                 view.topics.iter().map(|it| (&it.name, it.state.is_writable())),

@@ -116,6 +116,8 @@ fn verify_finds_a_group_whose_offset_is_not_copied() {
         1,
         "group billing in orders partition 0: its offset is 4 at the source, and 2 here",
     );
+    new.run_ok("mirror failover old");
+    new.assert_output("mirror status old", 0, "The mirror is paused");
 }
 
 #[test]
