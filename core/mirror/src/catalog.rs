@@ -54,6 +54,10 @@ pub struct SourceCatalog {
     /// again. Counts the listed ACLs and partitions of non-internal topics, even if the mirror does not copy
     /// them. Also counts the groups that the mirror copies and that have their own settings.
     pub listed_items: usize,
+    /// Whether a leader epoch shows that one of `topics` was a mirror's copy before. Not serialized, because earlier
+    /// releases must decode a catalog.
+    #[serde(skip)]
+    pub has_promoted_topic: bool,
 }
 
 /// The description of one topic in the source cluster.

@@ -47,6 +47,9 @@ pub(crate) const SCHEMAS_MISSING: &str =
 /// The start of the finding for a topic to which the source denies all writes.
 pub(crate) const SOURCE_FENCED: &str = "an ACL denies all writes at the source, and is not copied.";
 
+/// The start of the finding for a grant that only a rebuilt standby has.
+pub(crate) const STANDBY_GRANT: &str = "A failover would keep this ACL, which only this cluster has";
+
 /// The start of the finding for a copied ACL that blocks a producer.
 pub(crate) const WRITES_DENIED: &str = "This copied ACL denies writes here, too: ";
 
@@ -146,6 +149,12 @@ impl MirrorFinding {
     /// Whether this finding says that the source denies all writes to its topics.
     pub fn is_source_fenced(&self) -> bool {
         self.text.starts_with(SOURCE_FENCED)
+    }
+
+    /// Whether this finding names a grant that only a rebuilt standby has. `promote` can accept it, but `failover`
+    /// asks for no decision, so the commands that check a standby must fail.
+    pub fn is_standby_grant(&self) -> bool {
+        self.text.starts_with(STANDBY_GRANT) && self.decision().is_some()
     }
 
     /// Whether this finding names a copied ACL that blocks a producer in the target.

@@ -14,8 +14,19 @@ pub(crate) enum TopicOrigin {
     Copied,
     /// A mirror made the topic writable. An operator may have deleted or recreated it since.
     Promoted,
+    /// A failover has kept the copy of a topic that the source had deleted.
+    Retired,
     /// The topic is not known to come from this source cluster.
     Unrelated,
+}
+
+/// What earlier failovers and promotions show about the target's purpose.
+#[derive(Clone, Copy, Debug, Default)]
+struct FailoverTraces {
+    /// Whether topics have failed over, but no application can depend on the target as a result.
+    is_standby: bool,
+    /// Whether the source's topics were once copies, perhaps of the target's.
+    is_source_promoted: bool,
 }
 
 /// The cluster that controls an ACL.
@@ -41,6 +52,7 @@ pub struct TargetTopics {
     has_promoted_topic: bool,
     /// Whether a topic was promoted from a source that the metadata no longer names.
     has_unattributed_promotion: bool,
+    traces: FailoverTraces,
 }
 
 impl TargetTopics {
@@ -77,6 +89,7 @@ impl TargetTopics {
             earlier_stages,
             has_migrated: mirrors.has_migrated_from(cluster_id),
             has_unattributed_promotion,
+            traces: FailoverTraces::default(),
         }
     }
 
@@ -88,10 +101,46 @@ impl TargetTopics {
         }
         // The history keeps a promoted topic's name until its new copy exists, but the rollback is complete now.
         if image.mirrors().history().migrated_names(&catalog.cluster_id).next().is_some() {
+            let has_discounted = topics.discount_failovers(image, &catalog.cluster_id);
             let has_promoted_name = topics.names(TopicOrigin::Promoted).next().is_some();
             topics.has_migrated = has_promoted_name || topics.has_unattributed_promotion;
+            topics.traces.is_standby = has_discounted && !topics.has_migrated;
         }
+        topics.traces.is_source_promoted = catalog.has_promoted_topic;
         topics
+    }
+
+    /// Stops counting retired and deleted topics as promoted if they failed over, the copying continues, and no other
+    /// writable topic exists. A standby must withhold no change for them, because its next failover asks for no
+    /// decision. Returns whether there was such a topic.
+    fn discount_failovers(&mut self, image: &MetadataImage, cluster_id: &str) -> bool {
+        let history = image.mirrors().history();
+        let is_in_use =
+            |name: &str| image.topic(name).is_some() && !history.has_retired_name(cluster_id, name);
+        let is_copying =
+            self.origins.values().any(|it| matches!(it, TopicOrigin::Copied | TopicOrigin::Planned));
+        if !is_copying || self.names(TopicOrigin::Promoted).any(is_in_use) {
+            return false;
+        }
+        let names =
+            self.names(TopicOrigin::Promoted).filter(|name| history.has_failed_over_name(cluster_id, name));
+        let names = Vec::from_iter(names.map(str::to_owned));
+        for name in &names {
+            if image.topic(name).is_some() {
+                self.origins.insert(name.clone(), TopicOrigin::Retired);
+            } else {
+                self.origins.remove(name);
+            }
+        }
+        !names.is_empty()
+    }
+
+    pub(crate) const fn is_standby(&self) -> bool {
+        self.traces.is_standby
+    }
+
+    pub(crate) const fn is_source_promoted(&self) -> bool {
+        self.traces.is_source_promoted
     }
 
     /// Whether the registry's own settings, and the subjects that name no topic, follow the source.
@@ -119,7 +168,7 @@ impl TargetTopics {
     pub fn is_subject_following(&self, subject: &str) -> bool {
         match self.origin_of_subject(subject) {
             Some(TopicOrigin::Planned | TopicOrigin::Copied) => true,
-            Some(TopicOrigin::Promoted | TopicOrigin::Unrelated) => false,
+            Some(TopicOrigin::Promoted | TopicOrigin::Retired | TopicOrigin::Unrelated) => false,
             None => self.is_registry_following(),
         }
     }
@@ -163,7 +212,12 @@ impl TargetTopics {
             (true, true) => AclOwner::Shared,
             (false, true) => AclOwner::Target,
             // One local topic must not keep a standby from following the revocation of a wildcard.
-            (false, false) if self.is_covered(acl, TopicOrigin::Unrelated) => AclOwner::Target,
+            (false, false)
+                if self.is_covered(acl, TopicOrigin::Unrelated)
+                    || self.is_covered(acl, TopicOrigin::Retired) =>
+            {
+                AclOwner::Target
+            }
             (_, false) => AclOwner::Source,
         }
     }

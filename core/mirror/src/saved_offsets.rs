@@ -398,7 +398,8 @@ pub fn discard_deleted(image: &MetadataImage, groups: &[String]) -> Vec<Record> 
 
 /// Plans to remove the entries of restored offsets that a client has since deleted or reset in the copy. After a
 /// deletion, the group follows the source again, and its users no longer count as moved consumers. After a reset, the
-/// group may pass the restored offsets without a new decision. `target.groups` must be complete.
+/// group may pass the restored offsets without a new decision. Also removes the entries that a rehearsed failover has
+/// left. `target.groups` must be complete.
 pub fn discard_reverted(target: TargetOffsets<'_>) -> Vec<Record> {
     let mut records = Vec::new();
     for (key, saved, topic) in entries_of(target.image, target.mirror) {
@@ -406,11 +407,26 @@ pub fn discard_reverted(target: TargetOffsets<'_>) -> Vec<Record> {
         let is_deleted = own_offsets(key, saved, target.groups).is_none();
         let is_reset = !offsets_ahead(target.image, key, saved).is_empty()
             && is_superseded(target.image, key, saved, target.groups);
-        if is_restored && is_copying(target.image, topic) && (is_deleted || is_reset) {
+        let is_obsolete =
+            (is_restored && (is_deleted || is_reset)) || is_following_after_failover(target, key, saved);
+        if is_obsolete && is_copying(target.image, topic) {
             records.push(removal_record(key));
         }
     }
     records
+}
+
+/// Whether a group has the source's offsets in place of unusable ones from a failed-over topic. That is the purpose of
+/// copying the topic again, so there is no loss to report.
+fn is_following_after_failover(
+    target: TargetOffsets<'_>,
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+) -> bool {
+    let current = target.groups.get(&key.group).and_then(|group| group.topics.get(&saved.copy_id));
+    saved.state == SavedOffsetsState::Unusable
+        && target.image.mirrors().history().has_failed_over_name(&key.cluster_id, &saved.topic)
+        && current.is_some_and(|it| !it.is_active_locally && !it.offsets.is_empty())
 }
 
 /// Returns a group's pending entries in all topics of a mirror's source, including those of later stages.

@@ -126,6 +126,16 @@ impl SourceHistory {
         self.rules.contains_key(&(cluster_id.to_owned(), CopiedRule::MigratedName(topic.to_owned())))
     }
 
+    /// Whether a cluster has a [`CopiedRule::FailedOverName`] entry for `topic`.
+    pub fn has_failed_over_name(&self, cluster_id: &str, topic: &str) -> bool {
+        self.rules.contains_key(&(cluster_id.to_owned(), CopiedRule::FailedOverName(topic.to_owned())))
+    }
+
+    /// Whether a cluster has a [`CopiedRule::RetiredName`] entry for `topic`.
+    pub fn has_retired_name(&self, cluster_id: &str, topic: &str) -> bool {
+        self.rules.contains_key(&(cluster_id.to_owned(), CopiedRule::RetiredName(topic.to_owned())))
+    }
+
     /// Iterates over a cluster's [`CopiedRule::ExcludedAcls`] patterns.
     pub fn acl_exclusions<'a>(&'a self, cluster_id: &'a str) -> impl Iterator<Item = &'a str> {
         self.rules_of(cluster_id).filter_map(|rule| match rule {

@@ -197,6 +197,11 @@ pub enum CopiedRule {
     /// Marks a mirror that has copied a promoted topic again, so that changes to this cluster's ACLs may date from
     /// the earlier attempt. Requires metadata format level 8.
     RepeatedCopy,
+    /// The name of a topic that last became writable through a failover. Unlike `MigratedName`, the entry stays when
+    /// a mirror copies the topic again. This variant and the next occur only in a [`SourceHistory`].
+    FailedOverName(String),
+    /// The name of a topic that the source deleted while it was being copied. Its failover moves no application.
+    RetiredName(String),
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.

@@ -9,7 +9,7 @@ use super::acls::{is_fence, narrow_to_topic};
 use super::consumers::WILDCARD_PRINCIPAL;
 use super::follow::SyncDraft;
 use crate::decision::Decision;
-use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::finding::{FindingVerdict, MirrorFinding, STANDBY_GRANT};
 use crate::ownership::{TargetTopics, TopicOrigin};
 use crate::selection::matches_acl;
 use highwater_core::metadata::CopiedRule;
@@ -75,11 +75,14 @@ impl<'a> AccessComparison<'a> {
         Some(MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(affected).needing(Decision::Acls))
     }
 
-    fn affected_copies(&self, acl: &Acl) -> Vec<&'a str> {
-        if self.authorizer.is_none()
+    fn is_ignored(&self, acl: &Acl) -> bool {
+        self.authorizer.is_none()
             || self.source.contains(acl) == self.target.contains(acl)
             || self.exclusion.as_ref().is_some_and(|pattern| matches_acl(pattern, acl))
-        {
+    }
+
+    fn affected_copies(&self, acl: &Acl) -> Vec<&'a str> {
+        if self.is_ignored(acl) {
             return Vec::new();
         }
         if acl.resource_type != ResourceType::Topic {
@@ -139,7 +142,52 @@ impl<'a> AccessComparison<'a> {
     }
 }
 
+/// Returns the command that removes `grant`.
+fn removal_command(grant: &Acl) -> String {
+    let quote = |word: &str| format!("'{}'", word.replace('\'', r"'\''"));
+    let resource = match grant.resource_type {
+        ResourceType::Cluster => "--cluster".to_owned(),
+        ResourceType::Topic => format!("--topic {}", quote(&grant.name)),
+        ResourceType::Group => format!("--group {}", quote(&grant.name)),
+        ResourceType::TransactionalId => format!("--transactional-id {}", quote(&grant.name)),
+        _ => return "highwater acl remove".to_owned(),
+    };
+    format!(
+        "highwater acl remove --permission allow --user {} --operation {} {resource}{} --host {}",
+        quote(grant.principal.strip_prefix("User:").unwrap_or(&grant.principal)),
+        grant.operation.name(),
+        if grant.pattern == PatternType::Prefixed { " --prefix" } else { "" },
+        quote(&grant.host)
+    )
+}
+
 impl SyncDraft<'_> {
+    /// Asks for a decision about a grant that only the target has, if the source may have taken over from the target
+    /// and revoked it since. The mirror never removes such a grant, because it may be the operator's own access.
+    pub(super) fn failback_finding(&self, acl: &Acl, access: &AccessComparison<'_>) -> Option<MirrorFinding> {
+        if !access.topics.is_source_promoted() || acl.permission != Allow || access.is_ignored(acl) {
+            return None;
+        }
+        let copies = || access.topics.names(TopicOrigin::Copied);
+        // A user needs no grant on a topic to use one on the cluster.
+        let affects_all = acl.resource_type != ResourceType::Topic && access.differs(acl);
+        let affected = if affects_all { copies().collect() } else { access.affected_copies(acl) };
+        if affected.is_empty() {
+            return None;
+        }
+        let history = self.image().mirrors().history();
+        let is_rebuilt = self.copied_rules.contains(&CopiedRule::RepeatedCopy)
+            || copies().any(|name| history.has_failed_over_name(&self.mirror.cluster_id, name));
+        let cause = if is_rebuilt { STANDBY_GRANT } else { "Only this cluster has this ACL" };
+        let sentence = format!(
+            "{cause}: {acl}. If the source has revoked it, run `{}` here. To keep it, add it at the source, or run \
+             `highwater mirror create {} --exclude-acls PATTERN`, which also removes the copied grants that match.",
+            removal_command(acl),
+            self.name
+        );
+        Some(MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(affected).needing(Decision::Acls))
+    }
+
     /// Whether another mirror or an earlier attempt may have left `acl`, which only the target has.
     pub(super) fn may_be_leftover(&self, acl: &Acl, access: &AccessComparison<'_>) -> bool {
         self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))

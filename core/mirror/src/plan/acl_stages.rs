@@ -215,7 +215,9 @@ impl SyncDraft<'_> {
             if is_tracked {
                 continue;
             }
-            if self.may_be_leftover(acl, access)
+            if let Some(finding) = self.failback_finding(acl, access) {
+                self.findings.push(finding);
+            } else if self.may_be_leftover(acl, access)
                 && let Some(finding) = access.decision(acl, "Only this cluster has this ACL")
             {
                 self.findings.push(finding);

@@ -198,6 +198,10 @@ impl SyncDraft<'_> {
             if covered.is_empty() || self.was_copied(acl) || self.is_undecided_release(acl, topics) {
                 continue;
             }
+            if let Some(finding) = self.failback_finding(acl, access) {
+                self.findings.push(finding);
+                continue;
+            }
             let (verdict, effect) =
                 if is_fence(acl) && Authorizer::from_config(self.context.static_config).is_some() {
                     (FindingVerdict::Differs, "will shut all producers out here")

@@ -155,9 +155,10 @@ fn make_writable(image: &MetadataImage, id: TopicId, phase: MirrorPhase, records
             state: with_bumped_epochs(state, PROMOTED_EPOCH_MIN),
         });
     }
+    let names = record_migrated_name(image, &mirror_topic.mirror, &topic.name, &phase);
     records.push(topic_record(
         id,
         MirrorTopic { phase, is_paused: false, truncations: Vec::new(), ..(**mirror_topic).clone() },
     ));
-    records.extend(record_migrated_name(image, &mirror_topic.mirror, &topic.name));
+    records.extend(names);
 }

@@ -72,7 +72,7 @@ pub fn follow(
             .flat_map(|it| image.mirrors().rules_of(it))
             .cloned()
             .collect(),
-        is_add_only: image.mirrors().is_add_only(name),
+        is_add_only: image.mirrors().is_add_only(name) && !topics.is_standby(),
         records: history::record_migrated_names(image, &mirror.cluster_id, &topics),
         findings: Vec::new(),
     };
@@ -363,6 +363,7 @@ impl SyncDraft<'_> {
         let explained = catalog_findings.iter().filter(|finding| finding.verdict.blocks_promotion());
         let explained =
             SortedSet::from_iter(explained.flat_map(|finding| finding.topics.iter().map(String::as_str)));
+        let mut deleted = SortedSet::new();
         for (topic, mirror_topic) in mirrored_topics(&image, self.name) {
             if !mirror_topic.phase.is_writable()
                 && catalog.topic(&topic.name).is_none()
@@ -374,8 +375,10 @@ impl SyncDraft<'_> {
                     self.name, topic.name
                 );
                 self.add_topic_finding(FindingVerdict::Differs, &topic.name, text);
+                deleted.insert(&*topic.name);
             }
         }
+        self.record_retired_names(&deleted, catalog);
         if self.mirror.schemas_url.is_none() && catalog.topic(REGISTRY_TOPIC).is_some() {
             self.add_topic_finding(FindingVerdict::Note, REGISTRY_TOPIC, REGISTRY_TOPIC_UNUSED);
         }

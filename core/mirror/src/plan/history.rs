@@ -1,7 +1,7 @@
 //! Plans how a source cluster's history receives what a deleted mirror has copied, and how later mirrors of that
 //! cluster inherit it.
 
-use super::follow::RECORDS_MAX;
+use super::follow::{RECORDS_MAX, SyncDraft};
 use super::{MirrorPlanResult, format_name_list};
 use crate::catalog::SourceCatalog;
 use crate::finding::{FindingVerdict, MirrorFinding, SCHEMAS_MISSING};
@@ -12,8 +12,8 @@ use crate::saved_offsets;
 use crate::selection::MirrorSelection;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
-    CopiedRule, MetadataImage, MigratedTopic, Mirror, MirrorRecord, Record, SavedOffsetsState, SourceRecord,
-    ValueOwner,
+    CopiedRule, MetadataImage, MigratedTopic, Mirror, MirrorPhase, MirrorRecord, Record, SavedOffsetsState,
+    SourceRecord, ValueOwner,
 };
 use highwater_core::security::Permission;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -198,10 +198,53 @@ pub(super) fn record_migrated_names(
 }
 
 /// Plans to remember the name of a topic of `mirror`, for the batch that makes the topic writable.
-pub(super) fn record_migrated_name(image: &MetadataImage, mirror: &str, topic: &str) -> Option<Record> {
-    let cluster_id = image.mirrors().get(mirror)?.cluster_id.clone();
-    let rule = CopiedRule::MigratedName(topic.to_owned());
-    image.supports_redundancy().then(|| source_record(SourceRecord::Rule(cluster_id, rule, true)))
+pub(super) fn record_migrated_name(
+    image: &MetadataImage,
+    mirror: &str,
+    topic: &str,
+    phase: &MirrorPhase,
+) -> Vec<Record> {
+    if !image.supports_redundancy() {
+        return Vec::new();
+    }
+    let Some(mirror) = image.mirrors().get(mirror) else {
+        return Vec::new();
+    };
+    let record =
+        |rule, is_present| source_record(SourceRecord::Rule(mirror.cluster_id.clone(), rule, is_present));
+    vec![
+        record(CopiedRule::MigratedName(topic.to_owned()), true),
+        record(CopiedRule::FailedOverName(topic.to_owned()), matches!(phase, MirrorPhase::FailedOver(_))),
+    ]
+}
+
+impl SyncDraft<'_> {
+    /// Plans to remember which copies the source has retired, given those that it has `deleted`. A source without any
+    /// of the mirror's topics has probably lost them, so applications will move with the failover.
+    pub(super) fn record_retired_names(&mut self, deleted: &SortedSet<&str>, catalog: &SourceCatalog) {
+        let image = self.image().clone();
+        if !image.supports_redundancy() || self.mirror.is_paused {
+            return;
+        }
+        let retired = if catalog.topics.is_empty() { &SortedSet::new() } else { deleted };
+        let rules = retired.iter().map(|name| CopiedRule::RetiredName((*name).to_owned()));
+        let added = rules.filter(|rule| !self.inherited_rules.contains(rule));
+        let has_ended = |name: &str| {
+            image.topic(name).is_none_or(|topic| {
+                image.mirrors().role_of(topic.id).is_some_and(|role| role.name == self.name)
+                    && !retired.contains(&name)
+            })
+        };
+        let ended = self
+            .inherited_rules
+            .iter()
+            .filter(|rule| matches!(rule, CopiedRule::RetiredName(name) if has_ended(name)));
+        let entries = added.map(|rule| (rule, true)).chain(ended.map(|rule| (rule.clone(), false)));
+        let record = |(rule, is_present)| {
+            source_record(SourceRecord::Rule(catalog.cluster_id.clone(), rule, is_present))
+        };
+        self.records.extend(entries.take(RECORDS_MAX).map(record));
+    }
 }
 
 /// Plans the records that preserve what a mirror has copied, for the batch that deletes the mirror.

@@ -89,6 +89,8 @@ impl SyncDraft<'_> {
                 | CopiedRule::AppliedBlock(_)
                 | CopiedRule::LaterSelection
                 | CopiedRule::RepeatedCopy
+                | CopiedRule::FailedOverName(_)
+                | CopiedRule::RetiredName(_)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.

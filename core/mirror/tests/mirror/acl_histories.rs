@@ -266,3 +266,23 @@ fn a_change_in_the_target_needs_a_decision_only_if_access_to_a_repeated_copy_dif
         assert!(decision.zip(remedy).is_none_or(|(it, remedy)| it.to_string().contains(remedy)), "{acl}");
     }
 }
+
+#[test]
+fn a_grant_that_only_the_target_has_needs_a_decision_in_a_failback() {
+    for (resource_type, name) in [(Topic, "a1"), (Group, "readers"), (Cluster, CLUSTER_NAME)] {
+        let grant = Acl { permission: Allow, operation: Describe, resource_type, ..fence_acl(name) };
+        let grant = Acl { principal: "User:eve".to_owned(), ..grant };
+        let mut migration = Migration::new(0);
+        migration.image = migration.image.replayed(&[Record::Security(SecurityRecord::Acl(grant, true))]);
+        let decision = |migration: &mut Migration| {
+            migration.follow(MIRROR_NAME).into_iter().find(|it| it.decision().is_some())
+        };
+        assert_eq!(decision(&mut migration), None);
+        migration.catalog.has_promoted_topic = true;
+        assert!(!decision(&mut migration).unwrap().is_standby_grant());
+        migration.make_writable(TOPICS[0]);
+        let id = migration.image.topic("a1").unwrap().id;
+        migration.image = migration.image.replayed(&[Record::RemoveTopic { id }]);
+        assert!(decision(&mut migration).unwrap().is_standby_grant());
+    }
+}

@@ -6,7 +6,10 @@ use crate::following::commit_records;
 use crate::source::{CLUSTER, TOPIC};
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic};
 use highwater_core::ids::{Offset, PartitionIndex};
-use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_REDUNDANCY, Mirror, Record, SavedOffsetsState};
+use highwater_core::metadata::{
+    CopiedRule, FORMAT_FEATURE, FORMAT_REDUNDANCY, Mirror, MirrorRecord, Record, SavedOffsetsState,
+    SourceRecord,
+};
 use highwater_core::sorted::SortedMap;
 use highwater_mirror::copy::MirrorCopier;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
@@ -174,4 +177,25 @@ fn a_commit_before_the_recorded_restore_needs_a_decision_unless_it_is_lower() {
             saved_offsets::findings_for_groups(&image, MIRROR_NAME, FindingVerdict::Pending, groups);
         assert_eq!(findings[0].decision().is_some(), needs_decision, "at offset {offset}");
     }
+}
+
+#[test]
+fn a_rehearsal_leaves_no_lost_offsets_once_the_group_follows_the_source() {
+    let mut fixture = rolled_back_at(20);
+    let rehearsal =
+        SourceRecord::Rule(CLUSTER.to_owned(), CopiedRule::FailedOverName(TOPIC.to_owned()), true);
+    commit_records(&mut fixture, vec![Record::Mirror(MirrorRecord::Source(Box::new(rehearsal)))]);
+    let reports = &fixture.reports();
+    let target =
+        TargetOffsets { image: &fixture.image, mirror: MIRROR_NAME, reports, groups: &SortedMap::new() };
+    let restore = rollback::plan_restore(target, Some(&[])).remove(0);
+    let image =
+        &fixture.image.replayed(restore.complete(&fixture.image, SavedOffsetsState::Unusable).as_slice());
+    assert!(saved_offsets::discard_reverted(TargetOffsets { image, ..target }).is_empty());
+    let mut groups = groups_at(&fixture, 5);
+    groups.get_mut("workers").unwrap().topics.get_mut(&fixture.id(0).topic_id).unwrap().is_active_locally =
+        false;
+    let image =
+        image.replayed(&saved_offsets::discard_reverted(TargetOffsets { image, groups: &groups, ..target }));
+    assert!(saved_offsets::findings(&image, MIRROR_NAME, FindingVerdict::Pending).is_empty());
 }

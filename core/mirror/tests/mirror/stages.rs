@@ -5,9 +5,10 @@ use crate::fixture::{MIRROR_NAME, MirrorFixture, all_topics, mirror};
 use crate::following::commit_records;
 use crate::history::replace_mirror;
 use crate::source::{CLUSTER, TOPIC};
-use highwater_core::metadata::{MirrorOptions, MirrorRecord, Record};
+use highwater_core::metadata::{CopiedRule, MirrorOptions, MirrorRecord, Record, SourceRecord};
 use highwater_core::security::{Acl, Operation, Permission, ResourceType, SecurityRecord};
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic, fence_acl};
+use highwater_mirror::message::MirrorScope;
 use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan;
 
@@ -26,6 +27,9 @@ fn first_stage(acls: &[Acl]) -> MirrorFixture {
 fn completed_stage(acls: &[Acl]) -> MirrorFixture {
     let mut fixture = first_stage(acls);
     fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
+    // Without this entry, the history is that of a promotion.
+    let entry = SourceRecord::Rule(CLUSTER.to_owned(), CopiedRule::FailedOverName(TOPIC.to_owned()), false);
+    commit_records(&mut fixture, vec![Record::Mirror(MirrorRecord::Source(Box::new(entry)))]);
     replace_mirror(&mut fixture, &mirror());
     fixture
 }
@@ -133,5 +137,23 @@ fn group_acls_follow_when_a_copy_starts_after_a_rollback_but_not_while_a_topic_i
         let id = fixture.image.topic(topic).unwrap().id;
         commit_records(&mut fixture, vec![Record::RemoveTopic { id }]);
         check_later_stage(&mut fixture, &after, expected);
+    }
+}
+
+#[test]
+fn a_standby_follows_the_source_unless_a_failed_over_topic_may_be_in_use() {
+    let before = [Acl { resource_type: ResourceType::Group, ..grant("readers") }];
+    let after = [Acl { permission: Permission::Deny, ..before[0].clone() }];
+    for is_retired in [false, true] {
+        let mut fixture = first_stage(&before);
+        if is_retired {
+            check_later_stage(&mut fixture, &before, &before);
+        }
+        let scope = MirrorScope { topics: vec![TOPIC.to_owned()], ..all_topics() };
+        fixture.commit(plan::fail_over(&fixture.image, &scope, &Default::default()));
+        check_later_stage(&mut fixture, &after, if is_retired { &after } else { &before });
+        let id = fixture.id(0).topic_id;
+        commit_records(&mut fixture, vec![Record::RemoveTopic { id }]);
+        check_later_stage(&mut fixture, &[], &[]);
     }
 }

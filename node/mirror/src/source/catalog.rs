@@ -6,8 +6,9 @@ use futures_util::future::{join, join_all};
 use highwater_client::ClientError;
 use highwater_core::config::ConfigSource;
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC;
-use highwater_core::ids::TopicId;
+use highwater_core::ids::{LeaderEpoch, TopicId};
 use highwater_core::metadata::{QuotaEntity, resource_type};
+use highwater_core::replica::is_promoted;
 use highwater_core::security::Operation;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
@@ -323,6 +324,7 @@ fn add_topic(catalog: &mut SourceCatalog, name: String, topic: &MetadataResponse
     // The field is negative if the source does not report the authorized operations.
     let authorized_operations = topic.topic_authorized_operations;
     let can_read = authorized_operations < 0 || authorized_operations & (1 << Operation::Read as i8) != 0;
+    catalog.has_promoted_topic |= topic.partitions.iter().any(|it| is_promoted(LeaderEpoch(it.leader_epoch)));
     match topic.error_code {
         ErrorCode::TopicAuthorizationFailed => {
             catalog.missing_permissions.push(missing_topic_permission("describe", &name));

@@ -187,11 +187,24 @@ async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]
     if status.topics.is_empty() {
         check_empty_mirror(&scope.mirror, &found)?;
     }
+    check_standby_grants(&found)?;
     let mut differences = format_findings(&found, |verdict| verdict == FindingVerdict::Differs);
     differences.retain(|difference| !reported.contains(difference));
     let differences = findings::section("differences", &differences);
     note(format!("the copied topics have caught up with the source{}", differences.trim_end()));
     Ok(())
+}
+
+/// Fails if a failover to a rebuilt standby would give access that the source does not.
+fn check_standby_grants(found: &[MirrorFinding]) -> Result<(), CliError> {
+    let grants = Vec::from_iter(found.iter().filter(|it| it.is_standby_grant()).map(ToString::to_string));
+    if grants.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "the mirror has caught up, but this cluster allows more than the source{}",
+        findings::section("differences", &grants).trim_end()
+    )))
 }
 
 /// Fails if the mirror cannot copy schemas that its records may need.

@@ -119,7 +119,10 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
         };
         let source_id = clusters.remote.metadata(Some(&[]), false).await.map_err(unreadable)?.cluster_id;
         check_cluster(&known.cluster_id, &source_id.unwrap_or_default()).map_err(CliError::new)?;
-        let (status, catalog, findings) = settled_comparison(&client, &clusters, scope).await?;
+        let (status, catalog, mut findings) = settled_comparison(&client, &clusters, scope).await?;
+        for finding in findings.iter_mut().filter(|it| it.is_standby_grant()) {
+            finding.verdict = FindingVerdict::Differs;
+        }
         let mut verified = Verified::of(&status, &findings);
         if status.mirror.schemas_url.is_some() {
             verified.found.notes.push(findings::UNLISTED_SUBJECTS.to_owned());
