@@ -3,14 +3,15 @@
 //! The stores need not be equal, because a running cluster keeps writing to the old one. An object that the old store
 //! has lost too is not required, because no copy can supply it.
 
+use crate::backup::{self, BACKUPS_PREFIX};
 use crate::names::{ObjectName, TOPICS_PREFIX, split_topic, topic_prefix};
 use crate::ownership::{self, OwnershipStatus};
 use crate::probe::{self, StoreChangeError};
-use crate::store::{Store, list_parsed};
-use crate::{backup, garbage, history, parallel};
+use crate::store::{ListedObject, Store, list_parsed};
+use crate::{garbage, history, parallel};
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The inputs of the check.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +37,7 @@ impl CompletenessCheck<'_> {
         {
             self.check_backups(old).await?;
             self.check_deleted_topics(old).await?;
+            self.check_sizes(old).await?;
         }
         Ok(())
     }
@@ -132,6 +134,27 @@ impl CompletenessCheck<'_> {
         for name in list_parsed(old, prefix, ObjectName::parse).await? {
             if !copies.contains(&name) && self.is_only_in(old, &name.to_string()).await? {
                 return Err(StoreChangeError::MissingObject(name.to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects an object that an interrupted copy has left shorter than its original. The cluster would count it as
+    /// present, and a copy that overwrites nothing would not complete it.
+    async fn check_sizes(&self, old: &dyn Store) -> Result<(), StoreChangeError> {
+        for prefix in [BACKUPS_PREFIX, TOPICS_PREFIX] {
+            let mut after: Option<String> = None;
+            loop {
+                let originals = old.list(prefix, after.as_deref()).await?;
+                let copies = self.new.list(prefix, after.as_deref()).await?;
+                let Some((last_original, last_copy)) = originals.last().zip(copies.last()) else { break };
+                let sizes = SortedMap::from_iter(originals.iter().map(|listed| (&listed.name, listed.bytes)));
+                let is_truncated =
+                    |copy: &&ListedObject| sizes.get(&copy.name).is_some_and(|bytes| copy.bytes < *bytes);
+                if let Some(copy) = copies.iter().find(is_truncated) {
+                    return Err(StoreChangeError::TruncatedObject(copy.name.clone()));
+                }
+                after = Some(std::cmp::min(&last_original.name, &last_copy.name).clone());
             }
         }
         Ok(())

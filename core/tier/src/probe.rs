@@ -42,10 +42,15 @@ pub enum StoreChangeError {
          store there first, or copy again"
     )]
     MissingObject(String),
+    /// The store's copy of the object with this name is shorter than the original.
+    #[error(
+        "its copy of {0} is incomplete. Copy the objects of the present store again, and overwrite that one"
+    )]
+    TruncatedObject(String),
     /// The store lacks this object of a tiered partition, and the present store cannot be read.
     #[error(
         "it lacks objects that this cluster has uploaded, such as {0}, and the present store is empty or \
-         unreachable. Copy again when that store is back. If it is lost for good, put the remaining objects at its \
+         unreachable. Copy again when that store is back. If it is permanently lost, put the remaining objects at its \
          URL, or change the URL in the settings files and restart the nodes"
     )]
     MissingWithoutSource(String),

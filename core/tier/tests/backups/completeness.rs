@@ -43,6 +43,9 @@ fn a_copy_needs_every_object_of_tiered_and_deleted_topics() {
     assert_eq!(check(&cluster, &copy(&cluster), None), Ok(()));
     for name in needed {
         let new = copy(&cluster);
+        new.write(&name, bytes::Bytes::from_static(b"HW"));
+        let error = check(&cluster, &new, None).unwrap_err();
+        assert!(error.to_string().contains(&name), "{error}");
         new.remove(&name);
         assert_eq!(check(&cluster, &new, None), Err(MissingObject(name)));
     }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The time without an answer after which the old store counts as unreachable.
+/// The time without a response after which the old store counts as unreachable.
 const OLD_STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3600);
