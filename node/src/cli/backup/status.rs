@@ -266,8 +266,9 @@ impl Report {
         }
         Err(CliError::new(format!(
             "these topics are not uploaded: {}\n  \
-             `highwater config set highwater.tiering.backup=true` uploads all topics, except those with \
-             remote.log.copy.disable=true; or name only those that matter",
+             if backups are off, `highwater config set highwater.tiering.backup=true` turns them on\n  \
+             if a topic is paused, `highwater topic alter TOPIC -c remote.log.copy.disable=false` resumes its uploads\n  \
+             to ignore these topics, name only those that matter",
             format_name_list(&left_out)
         )))
     }

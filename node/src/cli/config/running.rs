@@ -291,7 +291,7 @@ fn advice(
     match (code, target) {
         (ErrorCode::InvalidConfig, Resource::Topic(_)) => alter::advice("topic", code),
         (ErrorCode::InvalidConfig, Resource::Group(_)) => alter::advice("group", code),
-        (ErrorCode::InvalidConfig, _) => "\n  `highwater config explain` lists them".to_owned(),
+        (ErrorCode::InvalidConfig, _) => "\n  `highwater config explain` describes the settings".to_owned(),
         (ErrorCode::BrokerIdNotRegistered, _) => "\n  `highwater cluster nodes` shows the brokers".to_owned(),
         _ => String::new(),
     }
