@@ -52,9 +52,11 @@ pub struct Branch {
 }
 
 impl Branch {
-    /// Returns the backups that were written at or before `at`, oldest first.
+    /// Returns the backups that were written at or before `at`, oldest first. A backup with exactly that time is the last.
     pub fn backups_until(&self, at: Option<Timestamp>) -> Vec<BackupName> {
-        self.backups.iter().copied().filter(|name| at.is_none_or(|at| name.time <= at)).collect()
+        let exact = self.backups.iter().rposition(|name| Some(name.time) == at);
+        let end = exact.map_or(self.backups.len(), |index| index + 1);
+        self.backups[..end].iter().copied().filter(|name| at.is_none_or(|at| name.time <= at)).collect()
     }
 
     /// Whether `at` is the exact time of one of the branch's backups.
@@ -214,7 +216,7 @@ impl History {
             )
     }
 
-    /// Returns the id of the branch that was written last, which is normally that of the store's owner.
+    /// Returns the id of the branch with the highest generation, which is normally that of the store's owner.
     pub fn current_branch(&self) -> Option<u32> {
         self.branches.iter().max_by_key(|branch| branch.backups.last()).map(|branch| branch.id)
     }

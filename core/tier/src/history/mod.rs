@@ -11,6 +11,7 @@
 mod branches;
 mod receipt;
 mod search;
+mod writers;
 
 pub use branches::{Branch, History, Origin};
 pub use receipt::{
@@ -18,6 +19,8 @@ pub use receipt::{
 };
 pub use search::{BackupSummary, SelectedBackup, newest_backup};
 pub(crate) use search::{NameUsage, find_name_usage, find_topics, load_backup};
+pub use writers::BackupWriter;
+pub(crate) use writers::find_rival_writers;
 
 use crate::backup::{self, BackupName};
 use crate::store::{Store, StoreError};

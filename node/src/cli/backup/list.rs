@@ -1,6 +1,6 @@
 //! `highwater backup list`: shows the branches of the backups in a store.
 
-use crate::cli::restore::source::{StoreArgs, describe_move};
+use crate::cli::restore::source::{StoreArgs, warn_of_move};
 use crate::cli::restore::with_progress;
 use clap::Args;
 use highwater_command_support::Output;
@@ -39,7 +39,7 @@ struct Listing {
 #[derive(Serialize)]
 struct BranchRow {
     branch: u32,
-    /// Whether the branch was written last.
+    /// Whether the branch has the backups of the highest generation.
     is_current: bool,
     /// The cluster that wrote the newest readable backup.
     cluster_id: Option<String>,
@@ -88,9 +88,7 @@ async fn print_branches(
 async fn read_branches(store: &dyn Store) -> Result<Vec<BranchRow>, StoreError> {
     let history = history::load(store).await?;
     match StoreMove::find(store, &history).await {
-        Ok(Some(moved)) => {
-            note(format!("warning: {}; its later backups are there", describe_move(&moved.notice)))
-        }
+        Ok(Some(moved)) => warn_of_move(&moved.notice),
         Ok(None) => {}
         Err(error) => note(format!("warning: checking for a move has failed: {error}")),
     }

@@ -5,7 +5,7 @@ use highwater_command_support::waiting::format_name_list;
 use highwater_core::metadata::restoration::RESTORATION_BYTES_MAX;
 use highwater_input::datetime;
 use highwater_operations::CliError;
-use highwater_tier::history::Branch;
+use highwater_tier::history::{BackupWriter, Branch};
 use highwater_tier::restore::command::{
     BackupSearch, Candidate, CopyOrigin, ReceiptDifference, RestoreError, TopicPresence,
 };
@@ -23,11 +23,13 @@ pub(super) const REPLACE_TOPIC: &str = "restore under another name with --as NEW
     after that has succeeded";
 const RETRY_LOOKUP: &str =
     "run the command again when the registry is available and you may read that subject";
-const REPAIR_OBJECTS: &str = "if the cluster's disks still have the records, `highwater backup now TOPIC --anew` uploads \
+const REPAIR_OBJECTS: &str = "if this store is a copy, copy the objects from the original store again\n  \
+    an earlier backup may be intact: `highwater backup list URL --all` shows the times for --at\n  \
+    if the cluster's disks still have the records, `highwater backup now TOPIC --anew` uploads \
     them again; if --at still fails then, choose a time after that repair";
 const START_EMPTY: &str = "to restore once more, start the nodes with empty data directories; before you empty them, \
-    stop the clients and save their writes with `highwater backup now`; a clone made with --read-only also needs a new, \
-    empty store";
+    stop the clients and save their writes with `highwater backup now`; a clone made with --read-only also needs another, \
+    unused store";
 
 /// Returns the error that the command prints for `error`.
 pub(super) fn describe(error: RestoreError) -> CliError {
@@ -46,7 +48,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         StoreMoved { url, moved } => refusal(format!(
             "{}, and {url} lacks everything written since\n  \
              restore from the new store; nodes that replace the cluster need its URL in highwater.tiering.url\n  \
-             if the new store is lost, `--at {}` restores the last backup before the move",
+             to use the old store anyway, `--at {}` restores the last backup before the move",
             super::source::describe_move(&moved.notice),
             datetime::format(moved.last_backup.time)
         )),
@@ -59,6 +61,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         Ambiguous { topic, candidates, current_branch } => {
             describe_choice(topic.as_deref(), &candidates, current_branch)
         }
+        MergedStores(writers) => describe_writers(&writers),
         SchemaConflicts(conflicts) => schema_refusal(&conflicts, USE_OTHER_REGISTRY),
         SchemaLookupFailed { subject, reason } => {
             schema_refusal(&[format!("{subject} cannot be read: {reason}")], RETRY_LOOKUP)
@@ -75,14 +78,15 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             indented(denials.iter())
         )),
         RevokedGrants { name, grants } => refusal(format!(
-            "the topic would receive these grants of the copy, although they were removed from {name}:{}\n  \
-             if they were revoked on purpose, remove them from the copy too, with `highwater acl remove`\n  \
+            "the topic would receive these grants of its original, although they were removed from {name}:{}\n  \
+             if they were revoked on purpose, choose an unused name with --as NEW, or block them with `highwater acl deny`\n  \
+             if the original is a copy in this cluster, you can also remove them from it, with `highwater acl remove`\n  \
              to grant them again, add --allow-weaker-settings",
             indented(grants.iter())
         )),
         DamagedObjects(damage) => refusal(format!(
             "{} damaged or missing:{}\n  \
-             put them back, try another backup with --at, or continue without their records with --skip-damaged\n  \
+             put them back, or continue without their records with --skip-damaged\n  \
              {REPAIR_OBJECTS}",
             count(damage.len() as u64, "object is", "objects are"),
             indented(damage.iter())
@@ -123,8 +127,9 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         ),
         NoSeparateStore { url } => refusal(format!(
             "--read-only copies into a second store that belongs to this cluster, and {url} is the source or has another owner\n  \
-             start the nodes with empty data directories and a highwater.tiering.url that no other cluster has used; to \
-             refresh a staging cluster, empty its old store too"
+             start the nodes with empty data directories and a highwater.tiering.url that no other cluster has used\n  \
+             if an earlier attempt used {url}, keep that store: it has the records written since, and \
+             `highwater restore {url} --topic TOPIC --as NEW --read-only` copies them after the restore"
         )),
         MarkerUnread { url } => CliError::new(format!(
             "this cluster cannot read an ownership marker in its store {url}\n  the log of its active controller says why"
@@ -198,6 +203,24 @@ pub(super) fn describe(error: RestoreError) -> CliError {
 
 fn refusal(reason: impl Display) -> CliError {
     CliError::new(format!("nothing is restored, because {reason}"))
+}
+
+fn describe_writers(writers: &[BackupWriter]) -> CliError {
+    let lines = writers.iter().map(|BackupWriter { cluster, newest }| {
+        format!(
+            "--at {}  newest backup of the cluster {}: {} in {}",
+            datetime::format(newest.backup.time),
+            cluster.cluster_id,
+            count(newest.records, "record", "records"),
+            count(newest.topics as u64, "topic", "topics")
+        )
+    });
+    refusal(format!(
+        "this store mixes the backups of several clusters, as after a sync into a copy that a drill took over; \
+         choose a backup by its exact time:{}\n  \
+         `highwater backup list URL --all` shows earlier times, and a dry run names a backup's cluster",
+        indented(lines)
+    ))
 }
 
 fn describe_copy(cluster_url: &str, url: &str, is_topic: bool) -> CliError {

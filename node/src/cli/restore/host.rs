@@ -5,6 +5,7 @@ use super::with_progress;
 use highwater_command_support::output::{bytes, note};
 use highwater_core::time::{Instant, Now};
 use highwater_operations::groups::lag::duration;
+use highwater_tier::relocation::MoveNotice;
 use highwater_tier::restore::RestorePlan;
 use highwater_tier::restore::command::{RestoreActivity, RestoreHost, RestoreStore, Selection};
 use std::sync::atomic::Ordering::Relaxed;
@@ -70,6 +71,10 @@ impl RestoreHost for TerminalHost {
         if let Some(later) = LaterUploads::new(selection, plan) {
             note(format!("warning: {}", later.describe()));
         }
+    }
+
+    fn warn_moved_store(&self, notice: &MoveNotice) {
+        super::source::warn_of_move(notice);
     }
 
     fn warn_skipped_backup(&self, reason: &str) {

@@ -95,7 +95,7 @@ pub(super) struct RestoreArgs {
     new_name: Option<String>,
     /// Leave the object store that holds the backup unchanged, and copy the records into this cluster's own object
     /// store
-    #[arg(long, conflicts_with = "dry_run")]
+    #[arg(long)]
     read_only: bool,
     /// With --read-only, read the URL and access keys of this cluster's own object store from a node's settings file
     #[arg(long, value_name = "FILE", requires = "read_only")]

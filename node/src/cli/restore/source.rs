@@ -4,6 +4,7 @@ use super::RestoreArgs;
 use crate::cli::settings;
 use clap::Args;
 use highwater_broker::config::ConfigLoader;
+use highwater_command_support::output::note;
 use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_tier::relocation::MoveNotice;
@@ -77,8 +78,13 @@ impl StoreArgs {
     }
 }
 
+/// Warns that a store lacks its cluster's latest backups.
+pub(in crate::cli) fn warn_of_move(notice: &MoveNotice) {
+    note(format!("warning: {}; its later backups are there", describe_move(notice)));
+}
+
 /// Returns a clause that states where and when a cluster moved.
-pub(in crate::cli) fn describe_move(notice: &MoveNotice) -> String {
+pub(super) fn describe_move(notice: &MoveNotice) -> String {
     let MoveNotice { cluster_id, url, endpoint, moved_at, .. } = notice;
     let endpoint = endpoint.as_ref().map(|endpoint| format!(" (endpoint {endpoint})")).unwrap_or_default();
     format!("the cluster {cluster_id} moved to {url}{endpoint} at {}", datetime::format(*moved_at))

@@ -84,6 +84,11 @@ fn a_restore_from_a_former_store_names_the_new_one() {
     fixture.run_ok(&bootstrap, "produce orders --file ten.txt");
     fixture.assert_fails(&bootstrap, "restore URL --dry-run", &moved);
     fixture.assert_fails(&bootstrap, "restore URL --dry-run --topic orders", &moved);
+    for flags in ["--dry-run", "--as old-orders"] {
+        let (code, _, stderr) =
+            fixture.run(&bootstrap, &format!("restore URL --topic orders --read-only {flags}"));
+        assert!(code == 0 && stderr.contains(&moved), "{stderr}");
+    }
     old.kill();
 
     let new = fixture.slow_broker("new");

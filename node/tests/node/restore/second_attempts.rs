@@ -282,8 +282,9 @@ fn a_copy_returns_to_its_name_with_the_acl_changes_made_there() {
     fixture.run_all(&bootstrap, &["acl allow -u bob -o write -t orders", "acl allow -u * -o read -t orders"]);
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
     fixture.run_all(&bootstrap, &[COPY, "topic delete copy", "acl remove -t copy"]);
+    fixture.assert_fails(&bootstrap, COPY, "removed from copy");
     assert_line(
-        &fixture.run_ok(&bootstrap, COPY),
+        &fixture.run_ok(&bootstrap, &format!("{COPY} --allow-weaker-settings")),
         &["removed from the restored name", "\"copy\" for User:bob"],
     );
 

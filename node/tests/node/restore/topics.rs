@@ -172,6 +172,44 @@ fn a_grant_stays_revoked_after_the_ancestors_of_a_copy_have_expired() {
     run(&["acl remove -u bob -t second", RESTORE]);
 }
 
+fn sync_store(fixture: &Fixture, copy: &Fixture) {
+    for object in fixture.objects() {
+        // Temporary files and old leases may vanish meanwhile.
+        let Ok(body) = std::fs::read(&object) else { continue };
+        let path = copy.dir.path().join(object.strip_prefix(fixture.dir.path()).unwrap());
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, body).unwrap();
+    }
+}
+
+#[test]
+fn a_copy_with_the_backups_of_a_drill_and_of_production_needs_a_choice() {
+    let (fixture, copy) = (Fixture::new(), Fixture::new());
+    let run_cluster = |store: &Fixture, name: &str, commands: &[&str]| {
+        let broker = store.broker(name).start();
+        for command in commands.iter().chain(&["backup now"]) {
+            store.run_ok(&address(&broker), command);
+        }
+        broker.kill();
+    };
+    run_cluster(&fixture, "old", &["topic create orders"]);
+    sync_store(&fixture, &copy);
+    // The partitions raise the drill's metadata offset, so that its backups sort last.
+    run_cluster(&copy, "drill", &["restore URL --force", "topic create rehearsal --partitions 20"]);
+    run_cluster(&fixture, "new", &["restore URL --force", "topic create payments --partitions 1"]);
+    sync_store(&fixture, &copy);
+
+    let broker = copy.broker("last").start();
+    let (code, _, stderr) = copy.run(&address(&broker), "restore URL --force");
+    let choices = Vec::from_iter(stderr.split("  ").filter(|part| part.starts_with("--at ")));
+    assert_eq!((code, choices.len()), (1, 2), "{stderr}");
+    for (choice, flag, topic) in [(choices[0], "--dry-run", "rehearsal"), (choices[1], "--force", "payments")]
+    {
+        let report = copy.run_ok(&address(&broker), &format!("restore URL {choice} {flag}"));
+        assert!(report.lines().any(|line| line.starts_with(topic)), "{report}");
+    }
+}
+
 #[test]
 fn a_copy_of_the_store_is_only_read_and_returns_no_revoked_grant() {
     let (fixture, copy) = (Fixture::new(), Fixture::new());
@@ -184,13 +222,7 @@ fn a_copy_of_the_store_is_only_read_and_returns_no_revoked_grant() {
     run("produce orders --file ten.txt");
     run("acl allow --user bob --operation read --topic orders");
     run("backup now");
-    for object in fixture.objects() {
-        // Temporary files and old leases may vanish meanwhile.
-        let Ok(body) = std::fs::read(&object) else { continue };
-        let path = copy.dir.path().join(object.strip_prefix(fixture.dir.path()).unwrap());
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(path, body).unwrap();
-    }
+    sync_store(&fixture, &copy);
     let objects = copy.objects().len();
     run("acl remove --user bob --operation read --topic orders");
     run("acl deny --user mallory --operation read --topic orders");
@@ -208,5 +240,29 @@ fn a_copy_of_the_store_is_only_read_and_returns_no_revoked_grant() {
 
     let empty = fixture.broker("empty").args(authorizer).start();
     copy.assert_fails(&address(&empty), "restore URL --force", "is a separate copy");
+
+    let third = Fixture::new();
+    let recovered = third.broker("data").args(authorizer).start();
+    let run = |args: &str| copy.run_ok(&address(&recovered), args);
+    run("restore URL --read-only");
+    run("restore URL --topic orders --as early --read-only");
+    run("backup now");
+    run("acl remove --user bob --topic early");
+    run("topic delete early");
+    copy.assert_fails(
+        &address(&recovered),
+        "restore URL --topic orders --as early --read-only",
+        "removed from early",
+    );
+    run("acl remove --user bob --topic orders");
+    run("acl deny --user eve --operation read --topic orders");
+    run("restore URL --topic orders --as live --read-only");
+    run("topic delete orders");
+    run("restore URL --topic orders --as deleted --read-only");
+    run("restore URL --topic orders --read-only");
+    for topic in ["live", "deleted", "orders"] {
+        let acls = run(&format!("acl list --topic {topic}"));
+        assert!(acls.contains("User:eve") && !acls.contains("bob"), "{acls}");
+    }
     assert_eq!(copy.objects().len(), objects);
 }

@@ -2,7 +2,7 @@
 
 use crate::backup::BackupName;
 use crate::control::LostOffsetRange;
-use crate::history::{BackupSummary, Branch};
+use crate::history::{BackupSummary, BackupWriter, Branch};
 use crate::relocation::StoreMove;
 use crate::restore::DamagedObject;
 use crate::store::StoreError;
@@ -29,6 +29,8 @@ pub enum RestoreError {
     BeforeFirstBackup { branch: u32, first: Timestamp },
     /// More than one branch, or more than one topic with this name, fits the request.
     Ambiguous { topic: Option<String>, candidates: Vec<Candidate>, current_branch: Option<u32> },
+    /// These clusters wrote to separate copies of the store, which were then merged.
+    MergedStores(Vec<BackupWriter>),
     /// The topic's schemas cannot be added to the cluster's registry, for these reasons.
     SchemaConflicts(Vec<String>),
     /// The subjects of the topic's name conflict with its schemas, for these reasons. Another name would succeed.
@@ -39,7 +41,7 @@ pub enum RestoreError {
     ProtectionUnchecked,
     /// These denials of a deleted topic were removed, and restoring them would change who has access.
     UndecidedDenials(Vec<Acl>),
-    /// These grants of a copy were revoked under `name`, to which the copy would return them.
+    /// These grants of the original were revoked under `name`, to which the restore would return them.
     RevokedGrants { name: String, grants: Vec<Acl> },
     /// The backup references these damaged or missing objects.
     DamagedObjects(Vec<DamagedObject>),

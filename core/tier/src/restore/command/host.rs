@@ -3,6 +3,7 @@
 
 use super::{PartitionRange, ProbeLookup, RestoreError, RestoreStore, Selection, StoreProbe};
 use crate::control::BackupOverview;
+use crate::relocation::MoveNotice;
 use crate::restore::RestorePlan;
 use highwater_core::coordinator::schemas::{ExportedVersion, Subject};
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
@@ -53,6 +54,9 @@ pub trait RestoreHost {
 
     /// Warns the operator that the restore skips a newer backup, which is unreadable for `reason`.
     fn warn_skipped_backup(&self, reason: &str);
+
+    /// Warns the operator that the restore reads a store which its cluster has left.
+    fn warn_moved_store(&self, _notice: &MoveNotice) {}
 
     /// Receives the plan of a cluster restore while the operator can still interrupt it without consequences.
     fn announce_plan(&self, _selection: &Selection, _plan: &RestorePlan) {}

@@ -7,20 +7,47 @@ use super::lineage::Lineage;
 use super::{
     RestoreCommand, RestoreError, RestoreHost, RestoreStore, RestoreTarget, Selection, TopicPresence,
 };
-use crate::history::{self, NameUsage, ReceiptDetails};
+use crate::history::{self, NameUsage, ReceiptDetails, RestoreReceipt};
+use crate::ownership::{self, StoreOwner};
 use crate::restore::access::{find_earlier_acls, removed_denials, returning_grants};
 use crate::restore::{ReplacedTopic, RestorePlan};
-use highwater_core::metadata::restoration::DefaultAccess;
+use highwater_core::metadata::restoration::{DefaultAccess, RestoreTargetSummary};
 use highwater_core::security::{Acl, Permission};
 
-/// The ACLs that the restored name had while it belonged to topics related to the original.
-pub(super) struct FormerAcls {
-    acls: Vec<Acl>,
-    /// Whether the original is a copy of a topic with the restored name. Its ACLs are then an old copy of that name's.
-    is_returning_copy: bool,
-}
-
 impl<H: RestoreHost> RestoreCommand<'_, H> {
+    /// Whether the cluster has had its own version of an original in another cluster's store. Its ACLs for that name
+    /// then count, because no backup needs to have recorded a grant before it was revoked.
+    pub(super) async fn has_adopted_original(
+        &self,
+        home: &RestoreStore,
+        summary: &RestoreTargetSummary,
+        selection: &Selection,
+    ) -> Result<bool, RestoreError> {
+        let (name, id) =
+            self.params.topic.as_deref().zip(selection.topic_id).expect("a topic is being restored");
+        let usage = self.recent_name_usage(home, name).await?;
+        let mut own_ids = Vec::from_iter(usage.topics.iter().map(|namesake| namesake.topic.id));
+        own_ids.extend(summary.topics.iter().filter(|topic| topic.name == name).map(|topic| topic.id));
+        for own_id in own_ids {
+            if own_id == id || self.read_lineage(home, own_id).await?.has_ancestor(id) {
+                return Ok(true);
+            }
+        }
+        // Receipts and markers outlive the backups of a deleted topic.
+        let receipts =
+            self.request(home, "reading the receipts", RestoreReceipt::read_all(&*home.store)).await?;
+        for receipt in receipts.values() {
+            let Some((backup, url)) = receipt.backup.zip(receipt.copied_from.as_ref()) else { continue };
+            let reading = history::load_backup(&*self.source.store, backup);
+            let cloned = self.request(self.source, "reading the cloned backup", reading).await?;
+            if cloned.map_or(*url == self.source.url, |cloned| cloned.image.topic_by_id(id).is_some()) {
+                return Ok(true);
+            }
+        }
+        let Some(writer) = StoreOwner::from_image(&selection.selected.backup.image) else { return Ok(false) };
+        self.request(home, "reading the ownership markers", ownership::has_owned(&*home.store, &writer)).await
+    }
+
     /// Collects the former ACLs of the restored name, whose history is `usage`. For a deleted original that is renamed,
     /// adds the denials that its own name has had since.
     pub(super) async fn find_former_acls(
@@ -30,7 +57,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         selection: &Selection,
         lineage: &Lineage,
         generation: u32,
-    ) -> Result<FormerAcls, RestoreError> {
+    ) -> Result<Vec<Acl>, RestoreError> {
         let name = self.params.topic.as_deref().expect("a topic is being restored");
         let new_name = self.restored_name(name);
         let mut acls = self.find_acls_of_name(home, new_name, usage, selection, lineage, generation).await?;
@@ -41,11 +68,12 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             let later = self.find_acls_of_name(home, name, &usage, selection, lineage, generation).await?;
             acls.extend(later.into_iter().filter(|acl| acl.permission == Permission::Deny));
         }
-        Ok(FormerAcls { acls, is_returning_copy: lineage.is_copy_of(new_name) })
+        Ok(acls)
     }
 
     /// Collects the ACLs of the related topics in the `usage` of `used_name`: the original's successors, its earlier
     /// copies, and the topics whose name it was copied from. Only the branch of the cluster's `generation` counts.
+    /// Unrelated topics contribute only their grants.
     async fn find_acls_of_name(
         &self,
         home: &RestoreStore,
@@ -72,14 +100,16 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let mut acls = Vec::new();
         for namesake in namesakes {
             let branch = history.branch_of(namesake.backup).map(|branch| branch.id);
-            if branch == history.branch_of_generation(generation)
-                && (name == used_name
+            if branch == history.branch_of_generation(generation) {
+                let is_related = name == used_name
                     || lineage.is_copy_of(used_name)
-                    || self.read_lineage(home, namesake.topic.id).await?.is_copy_of(name))
-            {
+                    || self.read_lineage(home, namesake.topic.id).await?.is_copy_of(name);
                 let search = find_earlier_acls(&*home.store, &history, namesake.backup, &namesake.topic);
-                acls.extend(self.request(home, "searching the backups for removed ACLs", search).await?);
-                acls.extend_from_slice(&namesake.topic.acls);
+                let mut found = self.request(home, "searching the backups for removed ACLs", search).await?;
+                found.extend_from_slice(&namesake.topic.acls);
+                acls.extend(
+                    found.into_iter().filter(|acl| is_related || acl.permission == Permission::Allow),
+                );
             }
         }
         acls.sort();
@@ -135,18 +165,18 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     }
 
     /// Adds the `former` denials that were removed to the original's ACLs, and returns whether there are any. Fails if a
-    /// copy would return revoked grants to its name, unless the operator has allowed that.
+    /// revoked grant would return to the restored name, unless the operator has allowed that.
     pub(super) async fn apply_former_acls<T: RestoreTarget>(
         &self,
         target: &T,
-        former: &FormerAcls,
+        former: &[Acl],
         selection: &Selection,
         generation: u32,
         plan: &mut RestorePlan,
     ) -> Result<bool, T::Error> {
         let protection = &mut plan.restoration.protection;
         let Some(original) = &mut protection.topic else { return Ok(false) };
-        if former.acls.is_empty() {
+        if former.is_empty() {
             return Ok(false);
         }
         let name = self.restored_name(&original.name).to_owned();
@@ -156,13 +186,13 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         } else {
             target.topic_acls(&original.name).await?.unwrap_or_default()
         };
-        let grants = returning_grants(&inherited, &former.acls, &current);
-        if former.is_returning_copy && !grants.is_empty() && !self.params.allow_weaker_settings {
+        let grants = returning_grants(&inherited, former, &current);
+        if !grants.is_empty() && !self.params.allow_weaker_settings {
             return Err(RestoreError::RevokedGrants { name, grants }.into());
         }
         plan.acl_changes.returning_grants = grants;
 
-        let denials = removed_denials(&removed_denials(&former.acls, &current), &inherited);
+        let denials = removed_denials(&removed_denials(former, &current), &inherited);
         if denials.is_empty() {
             return Ok(false);
         }

@@ -60,7 +60,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     ) -> Result<Selection, RestoreError> {
         let history =
             self.request(self.source, "listing the backups", history::load(&*self.source.store)).await?;
-        let has_moved = self.check_move(&history).await?.is_some();
+        let has_moved = self.check_move(&history).await?;
         if self.params.branch.is_none()
             && let Some(branch) = self.params.at.and_then(|at| history.unsaved_branch(at))
         {
@@ -112,21 +112,36 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if selection.selected.backup.name != summary.backup {
             selection = self.read_last_with_topic(&history, branches[index], summary.backup).await?;
         }
+        let reading = history::find_rival_writers(
+            &*self.source.store,
+            &history,
+            &selection.selected.backup,
+            self.params.at,
+        );
+        let writers = self.request(self.source, "checking who wrote the backups", Box::pin(reading)).await?;
+        if !writers.is_empty() {
+            return Err(RestoreError::MergedStores(writers));
+        }
         selection.selected.unreadable.iter().for_each(|reason| self.host.warn_skipped_backup(reason));
         let is_foreign = self.params.is_read_only && existing.is_none();
         Ok(Selection { topic_id: summary.topic_id, presence, has_moved, is_foreign, ..selection })
     }
 
     /// Rejects a request for a state that the cluster reached after it had moved to another store. Otherwise,
-    /// returns the move, if there was one.
-    async fn check_move(&self, history: &History) -> Result<Option<StoreMove>, RestoreError> {
+    /// reports any move, and returns whether there was one.
+    async fn check_move(&self, history: &History) -> Result<bool, RestoreError> {
         let reading = StoreMove::find(&*self.source.store, history);
-        match self.request(self.source, "checking for a move", reading).await? {
-            Some(moved) if moved.needs_new_store(self.params.at, self.params.branch) => {
-                Err(RestoreError::StoreMoved { url: self.source.url.clone(), moved: Box::new(moved) })
-            }
-            moved => Ok(moved),
+        let Some(moved) = self.request(self.source, "checking for a move", reading).await? else {
+            return Ok(false);
+        };
+        // Such a request asks for what this store has, and the new store may lack the topic.
+        let is_topic_import =
+            self.params.is_read_only && self.params.topic.is_some() && self.params.at.is_none();
+        if !is_topic_import && moved.needs_new_store(self.params.at, self.params.branch) {
+            return Err(RestoreError::StoreMoved { url: self.source.url.clone(), moved: Box::new(moved) });
         }
+        self.host.warn_moved_store(&moved.notice);
+        Ok(true)
     }
 
     /// Sets the origin of each candidate topic that a restore has created.

@@ -163,14 +163,19 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if !is_own_branch && !selection.is_foreign {
             self.add_denials_of_branch(&selection, &mut plan).await?;
         }
-        if !is_own_branch && let Some(original) = &mut plan.restoration.protection.topic {
+        let is_adopted =
+            selection.is_foreign && Box::pin(self.has_adopted_original(home, summary, &selection)).await?;
+        if (is_adopted || !is_own_branch)
+            && let Some(original) = &mut plan.restoration.protection.topic
+        {
+            original.is_foreign &= !is_adopted;
             // Branches share topic ids, and the controller ignores the backup's ACLs if it has a topic with this id.
             original.id = self.copy_id;
         }
         if is_live && is_own_branch {
             // The copy receives the original's current ACLs.
             plan.acl_changes = AclChanges::default();
-        } else if existing.is_some() {
+        } else if existing.is_some() || is_adopted {
             // The controller omits and reports the grants that the cluster no longer has.
             plan.acl_changes.revoked_grants.clear();
         }
@@ -202,7 +207,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let Some(mut current) = target.topic_acls(self.restored_name(&original.name)).await? else {
             return Ok(());
         };
-        if original.is_foreign || !selection.is_on_branch_of(generation) {
+        if !selection.is_own_history(generation) {
             // This cluster may lack a denial because it never had it.
             current.extend_from_slice(&plan.acl_changes.at_deletion);
         }
