@@ -157,6 +157,8 @@ pub enum MirrorControlRequest {
     /// Queries the schema conflicts that affect the named mirror's read-only topics, as of the last comparison.
     /// The reply is [`MirrorControlReply::Done`].
     SchemaConflicts(String),
+    /// Like `Define`, and also declares that the mirror keeps a standby cluster. Later definitions retain that.
+    DefineStandby(String, Box<Mirror>, Box<MirrorOptions>),
 }
 
 /// The command that a [`MirrorControlRequest::DryRun`] checks. A separate type keeps requests from nesting.
@@ -176,6 +178,8 @@ pub enum DryRunRequest {
     FenceAndPromote(MirrorScope),
     /// See [`MirrorControlRequest::Failover`].
     Failover(MirrorScope),
+    /// See [`MirrorControlRequest::DefineStandby`].
+    DefineStandby(String, Box<Mirror>, Box<MirrorOptions>),
 }
 
 /// The error code with which the controller rejects a mirror command while it is still reading the source

@@ -20,11 +20,13 @@ pub(crate) enum TopicOrigin {
     Unrelated,
 }
 
-/// What earlier failovers and promotions show about the target's purpose.
+/// What `--standby` and earlier failovers and promotions show about the target's purpose.
 #[derive(Clone, Copy, Debug, Default)]
 struct FailoverTraces {
     /// Whether topics have failed over, but no application can depend on the target as a result.
     is_standby: bool,
+    /// Whether the mirror has `--standby`, and such a mirror copies a topic of the source or is about to.
+    is_declared_standby: bool,
     /// Whether the source's topics were once copies, perhaps of the target's.
     is_source_promoted: bool,
 }
@@ -94,7 +96,7 @@ impl TargetTopics {
     }
 
     /// Like `new`, and includes the topics of `catalog` that the target still lacks.
-    pub(crate) fn with_catalog(image: &MetadataImage, catalog: &SourceCatalog) -> Self {
+    pub(crate) fn with_catalog(image: &MetadataImage, mirror: &str, catalog: &SourceCatalog) -> Self {
         let mut topics = Self::new(image, &catalog.cluster_id);
         for topic in catalog.topics.iter().filter(|topic| image.topic(&topic.name).is_none()) {
             topics.origins.insert(topic.name.clone(), TopicOrigin::Planned);
@@ -107,6 +109,13 @@ impl TargetTopics {
             topics.traces.is_standby = has_discounted && !topics.has_migrated;
         }
         topics.traces.is_source_promoted = catalog.has_promoted_topic;
+        let mirrors = image.mirrors();
+        let is_copying = |name: &str| {
+            mirrors.is_standby(name) && mirrors.topics_of(name).any(|(_, copy)| !copy.phase.is_writable())
+        };
+        topics.traces.is_declared_standby = mirrors.is_standby(mirror)
+            && (topics.names(TopicOrigin::Planned).next().is_some()
+                || mirrors.siblings(mirror).chain([mirror]).any(is_copying));
         topics
     }
 
@@ -136,7 +145,12 @@ impl TargetTopics {
     }
 
     pub(crate) const fn is_standby(&self) -> bool {
-        self.traces.is_standby
+        self.traces.is_standby || self.traces.is_declared_standby
+    }
+
+    /// Whether the mirror makes no exception for clients that move to the target.
+    pub(crate) const fn is_declared_standby(&self) -> bool {
+        self.traces.is_declared_standby
     }
 
     pub(crate) const fn is_source_promoted(&self) -> bool {
@@ -209,6 +223,7 @@ impl TargetTopics {
             || self.is_covered(acl, TopicOrigin::Copied)
             || self.is_covered(acl, TopicOrigin::Planned);
         match (is_used_at_source, self.is_used_after_migration(acl)) {
+            (true, true) if self.is_declared_standby() => AclOwner::Source,
             (true, true) => AclOwner::Shared,
             (false, true) => AclOwner::Target,
             // One local topic must not keep a standby from following the revocation of a wildcard.

@@ -202,6 +202,8 @@ pub enum CopiedRule {
     FailedOverName(String),
     /// The name of a topic that the source deleted while it was being copied. Its failover moves no application.
     RetiredName(String),
+    /// Marks a mirror that the operator has declared with `--standby`. Requires metadata format level 8.
+    Standby,
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.
@@ -441,6 +443,11 @@ impl MirrorsImage {
     /// Dismantling the source must not remove what migrated applications need.
     pub fn is_add_only(&self, name: &str) -> bool {
         self.get(name).is_some_and(|mirror| self.has_migrated_from(&mirror.cluster_id))
+    }
+
+    /// Whether the named mirror has the option `--standby`.
+    pub fn is_standby(&self, name: &str) -> bool {
+        self.rules.contains_key(&(name.to_owned(), CopiedRule::Standby))
     }
 
     /// Whether any mirror of this source cluster is known to have made a topic writable.

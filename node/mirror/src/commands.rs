@@ -1,5 +1,6 @@
 //! Executes the commands of `highwater mirror` on the active controller.
 
+use crate::creating::Purpose;
 use crate::groups::{self, TargetGroups, TargetGroupsError};
 use crate::jobs::JobPriority;
 use crate::syncing::{self, SyncRoundKind};
@@ -125,10 +126,16 @@ impl MirrorService {
                     .map(MirrorControlReply::Done)
             }
             MirrorControlRequest::Create { name, mirror } => {
-                jobs.join(bytes, JobPriority::Normal, this.create(name, *mirror, None)).await
+                let job = this.create(name, *mirror, None, Purpose::Unchanged);
+                jobs.join(bytes, JobPriority::Normal, job).await
             }
             MirrorControlRequest::Define { name, mirror, options } => {
-                jobs.join(bytes, JobPriority::Normal, this.create(name, *mirror, Some(*options))).await
+                let job = this.create(name, *mirror, Some(*options), Purpose::Unchanged);
+                jobs.join(bytes, JobPriority::Normal, job).await
+            }
+            MirrorControlRequest::DefineStandby(name, mirror, options) => {
+                let job = this.create(name, *mirror, Some(*options), Purpose::Standby);
+                jobs.join(bytes, JobPriority::Normal, job).await
             }
             MirrorControlRequest::Preview { mirror, options, catalog } => {
                 jobs.join(bytes, JobPriority::Normal, this.preview(*mirror, *options, *catalog)).await

@@ -4,7 +4,7 @@
 use crate::commands::truncate_notes;
 use crate::source::SourceClient;
 use crate::{MirrorService, not_controller_error, syncing};
-use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions};
+use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions, Record};
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{
@@ -16,6 +16,23 @@ use highwater_mirror::saved_offsets;
 use highwater_mirror::selection::{MirrorSelection, TopicDecision};
 use std::sync::Arc;
 
+/// What a definition declares about the use of the target cluster.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    /// An existing mirror keeps its purpose, and a new one serves a migration.
+    Unchanged,
+    Standby,
+}
+
+impl Purpose {
+    fn plan(self, image: &MetadataImage, name: &str) -> Result<Option<Record>, MirrorRejection> {
+        match self {
+            Self::Unchanged => Ok(None),
+            Self::Standby => plan::declare_standby(image, name),
+        }
+    }
+}
+
 impl MirrorService {
     /// Creates a mirror, or updates an existing one, after checking that its source is readable. Creates the
     /// mirror's topics before it returns. If `options` is `None`, the mirror retains its current options.
@@ -24,6 +41,7 @@ impl MirrorService {
         name: String,
         mut mirror: Mirror,
         options: Option<MirrorOptions>,
+        purpose: Purpose,
     ) -> Result<MirrorControlReply, MirrorRejection> {
         let (image, name) = (self.host.image(), &name);
         let options = options.unwrap_or_else(|| (*image.mirrors().options(name)).clone());
@@ -33,10 +51,12 @@ impl MirrorService {
         let planned = self.commit(|image| {
             let (mut records, notes) = plan::create(image, name, &mirror)?;
             records.extend(plan::record_schema_conflicts(image, &mirror, &conflicts));
-            let Some(record) = plan::set_options(image, self.plan_context(), name, &options)? else {
+            let changes =
+                [plan::set_options(image, self.plan_context(), name, &options)?, purpose.plan(image, name)?];
+            if changes.iter().all(Option::is_none) {
                 return Ok((records, notes));
-            };
-            records.push(record);
+            }
+            records.extend(changes.into_iter().flatten());
             let changed =
                 image.mirrors().get(name).map(|_| format!("The mirror {name} has the new options now."));
             Ok((records, Vec::from_iter(changed)))
@@ -98,10 +118,11 @@ impl MirrorService {
         name: &str,
         mut mirror: Mirror,
         options: &MirrorOptions,
+        purpose: Purpose,
     ) -> Result<Vec<String>, MirrorRejection> {
         let before = self.host.image();
         let (catalog, narrowing) = self.prepare_definition(&before, name, &mut mirror, options).await?;
-        let (after, findings) = self.simulate(name, &mirror, options, &catalog).await?;
+        let (after, findings) = self.simulate(name, &mirror, options, purpose, &catalog).await?;
         let verb = if before.mirrors().get(name).is_some() { "update" } else { "create" };
         let scope = MirrorScope { mirror: name.to_owned(), topics: Vec::new() };
         let mut notes = [vec![crate::dry_run::headline(&after, &scope, verb)?], narrowing].concat();
@@ -202,7 +223,8 @@ impl MirrorService {
         catalog: SourceCatalog,
     ) -> Result<MirrorControlReply, MirrorRejection> {
         let mirror = Mirror { cluster_id: catalog.cluster_id.clone(), is_paused: false, ..mirror };
-        let (_, findings) = self.simulate(PREVIEW_NAME, &mirror, &options, &catalog).await?;
+        let (_, findings) =
+            self.simulate(PREVIEW_NAME, &mirror, &options, Purpose::Unchanged, &catalog).await?;
         Ok(MirrorControlReply::Findings(findings))
     }
 
@@ -212,11 +234,13 @@ impl MirrorService {
         name: &str,
         mirror: &Mirror,
         options: &MirrorOptions,
+        purpose: Purpose,
         catalog: &SourceCatalog,
     ) -> Result<(MetadataImage, Vec<MirrorFinding>), MirrorRejection> {
         let mut image = (*self.host.image()).clone();
         let (mut records, _) = plan::create(&image, name, mirror)?;
         records.extend(plan::set_options(&image, self.plan_context(), name, options)?);
+        records.extend(purpose.plan(&image, name)?);
         loop {
             image = image.replayed(&records);
             let findings;

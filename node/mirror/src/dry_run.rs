@@ -1,6 +1,7 @@
 //! Handles `--dry-run`: plans a command as usual, and describes its effects instead of committing them.
 
 use crate::MirrorService;
+use crate::creating::Purpose;
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::MetadataImage;
 use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorRejection, MirrorScope};
@@ -16,7 +17,10 @@ impl MirrorService {
         let image = self.host.image();
         let notes = match request {
             DryRunRequest::Define(name, mirror, options) => {
-                self.preview_definition(&name, *mirror, &options).await?
+                self.preview_definition(&name, *mirror, &options, Purpose::Unchanged).await?
+            }
+            DryRunRequest::DefineStandby(name, mirror, options) => {
+                self.preview_definition(&name, *mirror, &options, Purpose::Standby).await?
             }
             DryRunRequest::Pause(scope) => {
                 [vec![headline(&image, &scope, "pause")?], plan::pause(&image, &scope)?.1].concat()

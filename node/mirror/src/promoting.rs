@@ -361,6 +361,9 @@ impl MirrorService {
         status.topics.retain(|topic| {
             topic.phase.is_writable() && (requested.is_empty() || requested.contains(&topic.name))
         });
+        if status.details.findings.is_none() {
+            status.notes = plan::withheld_block_notes(&self.host.image(), &run.mirror.cluster_id);
+        }
         Ok(MirrorControlReply::FailedOver(Box::new(status)))
     }
 

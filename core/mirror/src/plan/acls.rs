@@ -5,12 +5,14 @@
 //! writes is therefore copied only before the topics that it covers; any other is reported as a finding
 //! instead. Likewise, an ACL that allows writes stays in the target when the source removes it. This is
 //! harmless while only the mirror writes to those topics, and `promote` makes the operator decide about both.
+//! `failover` asks for no decision, so a mirror with `--standby` makes neither exception.
 
 use super::acl_access::AccessComparison;
 use super::acl_guard::AclGuard;
 use super::consumers::MigratedConsumers;
 use super::follow::SyncDraft;
 use super::format_name_list;
+use crate::catalog::fence_acl;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding, SOURCE_FENCED, WRITES_DENIED};
 use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
@@ -69,6 +71,24 @@ fn is_for_all_users(acl: &Acl) -> bool {
 /// Whether the ACL denies writes to all users and hosts, like the ACL that `promote --fence` creates.
 pub(super) fn is_fence(acl: &Acl) -> bool {
     is_write_denial(acl) && is_for_all_users(acl)
+}
+
+/// Whether the ACL has exactly the form that `promote --fence` creates.
+fn is_plain_fence(acl: &Acl) -> bool {
+    acl.name != WILDCARD && *acl == fence_acl(&acl.name)
+}
+
+/// Whether the ACL counts as an attempt to stop all producers at the source, and not as the source's policy.
+fn is_withheld_fence(acl: &Acl, topics: &TargetTopics) -> bool {
+    if topics.is_declared_standby() { is_plain_fence(acl) } else { is_fence(acl) }
+}
+
+/// Whether a standby copies `denial` in full. It must not affect topics that never came from the source.
+fn is_standby_denial(denial: &Acl, topics: &TargetTopics) -> bool {
+    topics.is_declared_standby()
+        && !is_plain_fence(denial)
+        && topics.owner(denial) == AclOwner::Source
+        && topics.covered_by(denial, TopicOrigin::Unrelated).is_empty()
 }
 
 /// Whether a revoked grant can be limited to reading or writing copies without affecting a promoted topic.
@@ -135,10 +155,18 @@ impl SyncDraft<'_> {
         let guard = AclGuard::new(self, source_acls, excluded, topics);
         let access = AccessComparison::new(self, source_acls, excluded, topics);
         let source_acls = &self.withhold_grants(source_acls, topics);
-        let consumers = MigratedConsumers::new(self);
+        let consumers = if topics.is_declared_standby() {
+            MigratedConsumers::default()
+        } else {
+            MigratedConsumers::new(self)
+        };
         let mut desired = self.desired_acls(source_acls, topics, &consumers);
         desired.extend(guard.partial_denials(self, &desired));
-        desired.extend(self.retained_grants(source_acls, excluded, topics, &consumers));
+        if topics.is_declared_standby() {
+            self.adopt_acls(source_acls, topics);
+        } else {
+            desired.extend(self.retained_grants(source_acls, excluded, topics, &consumers));
+        }
         let exists_in_target = |acl: &Acl| image.security().acls.contains(acl);
         // Excluding a deny ACL must not silently widen any user's permissions.
         for acl in excluded.iter().filter(|acl| acl.permission == Permission::Deny && exists_in_target(acl)) {
@@ -171,6 +199,26 @@ impl SyncDraft<'_> {
         self.report_acl_effects(&desired, topics);
         self.report_untracked_acls(source_acls, excluded, topics, &access);
         self.report_target_only_acls(source_acls, topics, &access);
+    }
+
+    /// Records the ACLs that both clusters have as copied, so that a standby follows their removal even if it had them
+    /// first, as after a failback. Omits grants on the cluster, which the operator and the nodes may depend on.
+    fn adopt_acls(&mut self, source_acls: &SortedSet<Acl>, topics: &TargetTopics) {
+        for acl in source_acls {
+            if self.mirror.is_paused || self.is_full() {
+                break;
+            }
+            let rule = CopiedRule::Acl(acl.clone());
+            let is_tracked = self.copied_rules.contains(&rule) || self.copied_by_siblings.contains(&rule);
+            if is_tracked || !self.image().security().acls.contains(acl) {
+                continue;
+            }
+            let is_cluster_grant =
+                acl.resource_type == ResourceType::Cluster && acl.permission == Permission::Allow;
+            if !is_cluster_grant && !is_plain_fence(acl) && topics.owner(acl) == AclOwner::Source {
+                self.records.push(self.rule_record(rule, true));
+            }
+        }
     }
 
     /// Reports a copied ACL that an operator has deleted. Deleting an applied block was itself a decision.
@@ -323,9 +371,9 @@ impl SyncDraft<'_> {
             && source_acls.iter().any(|acl| acl.permission == Permission::Allow && !is_known(acl));
         let (mut desired, mut findings) = (SortedSet::new(), Vec::new());
         for acl in source_acls {
-            let is_established =
-                is_known(acl) && !(is_fence(acl) && self.was_copied(acl) && !self.is_add_only);
-            if acl.permission == Permission::Allow || is_established {
+            let is_established = is_known(acl)
+                && !(is_withheld_fence(acl, topics) && self.was_copied(acl) && !self.is_add_only);
+            if acl.permission == Permission::Allow || is_established || is_standby_denial(acl, topics) {
                 desired.insert(acl.clone());
                 continue;
             }
@@ -375,9 +423,7 @@ impl SyncDraft<'_> {
              but also removes the copied grants that match",
             self.name
         );
-        let is_plain_fence =
-            is_fence(acl) && acl.operation == Operation::Write && acl.pattern == PatternType::Literal;
-        let finding = if is_plain_fence && is_topic_acl && acl.name != WILDCARD {
+        let finding = if is_plain_fence(acl) {
             self.fence_finding(&acl.name)
         } else if is_each_copy_protected {
             let sentence = format!(
@@ -409,7 +455,8 @@ impl SyncDraft<'_> {
     }
 
     /// Returns one deny ACL for each copy that a withheld `acl` protects at the source. A copy gets its ACL in the batch
-    /// that creates it, or as soon as `acl` spans several stages, and keeps it after its promotion.
+    /// that creates it, or as soon as `acl` spans several stages or the target is a standby. It keeps the ACL after
+    /// its promotion.
     fn narrowed_denials(
         &self,
         acl: &Acl,
@@ -417,12 +464,13 @@ impl SyncDraft<'_> {
         consumers: &MigratedConsumers,
     ) -> SortedSet<Acl> {
         let mut narrowed = SortedSet::new();
-        if is_fence(acl) {
+        if is_withheld_fence(acl, topics) {
             return narrowed;
         }
-        let spans_stages = topics.is_used_after_migration(acl);
+        let protects_copies = topics.is_declared_standby() || topics.is_used_after_migration(acl);
         for origin in [TopicOrigin::Planned, TopicOrigin::Copied, TopicOrigin::Promoted] {
-            let is_needed = origin == TopicOrigin::Planned || (origin == TopicOrigin::Copied && spans_stages);
+            let is_needed =
+                origin == TopicOrigin::Planned || (origin == TopicOrigin::Copied && protects_copies);
             let parts = topics.covered_by(acl, origin).into_iter().map(|topic| narrow_to_topic(acl, topic));
             narrowed.extend(parts.filter(|part| {
                 self.image().security().acls.contains(part)
@@ -470,7 +518,7 @@ impl SyncDraft<'_> {
                 .map(|origin| topics.covered_by(denial, origin))
                 .concat();
             if !covered.is_empty() {
-                let remedy = if denial.operation == Operation::Write {
+                let remedy = if denial.operation == Operation::Write && !topics.is_declared_standby() {
                     " If it was meant to move a producer, `highwater acl remove` ends it."
                 } else {
                     ""

@@ -10,7 +10,7 @@ use super::source_record;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{TargetTopics, TopicOrigin};
-use highwater_core::metadata::{CopiedRule, SourceRecord};
+use highwater_core::metadata::{CopiedRule, MetadataImage, SourceRecord};
 use highwater_core::security::{Acl, Authorizer, Operation, Permission, ResourceType};
 use highwater_core::sorted::SortedSet;
 
@@ -39,6 +39,20 @@ fn replacements<'a>(grant: &Acl, acls: impl IntoIterator<Item = &'a Acl>) -> Vec
 fn is_part_of(part: &Acl, acl: &Acl) -> bool {
     acl.covers_name(&part.name)
         && *acl == Acl { pattern: acl.pattern, name: acl.name.clone(), ..part.clone() }
+}
+
+/// Describes the blocks that the history records as withheld, for a controller that has never read the source.
+pub fn withheld_block_notes(image: &MetadataImage, cluster_id: &str) -> Vec<String> {
+    let note = |rule: &CopiedRule| {
+        let CopiedRule::WithheldBlock(acl) = rule else { return None };
+        let (change, command) =
+            if acl.permission == Permission::Deny { ("added", "deny") } else { ("removed", "remove") };
+        let is_applied = is_block(acl, image.security().acls.contains(acl));
+        (!is_applied).then(|| {
+            format!("Only the source has {change} this ACL: {acl}. `highwater acl {command}` does so here.")
+        })
+    };
+    image.mirrors().history().rules_of(cluster_id).filter_map(note).collect()
 }
 
 impl SyncDraft<'_> {
@@ -82,10 +96,12 @@ impl SyncDraft<'_> {
                     .iter()
                     .any(|it| it.covers_name(&acl.name))
         };
+        let may_move_client =
+            |acl: &Acl| !topics.is_declared_standby() && (was_withheld(acl) || was_promoted(acl));
         let applied = changes
             .iter()
             .filter(|(acl, is_present)| is_block(acl, *is_present) && !is_applied(acl))
-            .filter(|(acl, _)| (was_withheld(acl) || was_promoted(acl)) && !is_still_granted(acl))
+            .filter(|(acl, _)| may_move_client(acl) && !is_still_granted(acl))
             .map(|(acl, _)| CopiedRule::AppliedBlock(acl.clone()));
         let copied = image.security().acls.iter().filter(|acl| self.was_copied(acl));
         let withheld = source_acls
@@ -115,7 +131,7 @@ impl SyncDraft<'_> {
 
     /// Asks for a decision about each applied block that would lock a client out of a copy.
     pub(super) fn report_applied_blocks(&mut self, topics: &TargetTopics) {
-        if Authorizer::from_config(self.context.static_config).is_none() {
+        if topics.is_declared_standby() || Authorizer::from_config(self.context.static_config).is_none() {
             return;
         }
         let image = self.image().clone();

@@ -43,6 +43,7 @@ pub fn record_consumers(
 /// The (principal, resource type, resource name) triples of the groups and topics that migrated consumers may
 /// need to read in the target. Coordinators do not store principals, so a group is attributed to the principals
 /// whose ACLs name it most specifically.
+#[derive(Default)]
 pub(super) struct MigratedConsumers {
     needs: SortedSet<(String, ResourceType, String)>,
     /// The part of `needs` whose principal has an ACL for the group's exact name, or is the only candidate.

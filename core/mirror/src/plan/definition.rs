@@ -134,6 +134,19 @@ pub fn set_options(
     Ok(Some(record))
 }
 
+/// Plans the metadata record for `--standby`, which must follow the records of [`create`]. Returns `None` if the
+/// mirror already has that option.
+pub fn declare_standby(image: &MetadataImage, name: &str) -> Result<Option<Record>, MirrorRejection> {
+    if !image.supports_redundancy() {
+        return Err(MirrorRejection::invalid(format!(
+            "--standby needs level 8 of {FORMAT_FEATURE}. Once all nodes run this release, raise it with `highwater \
+             cluster features upgrade`. Until then, leave --standby out."
+        )));
+    }
+    let record = Record::Mirror(MirrorRecord::Rule(name.to_owned(), CopiedRule::Standby, true));
+    Ok((!image.mirrors().is_standby(name)).then_some(record))
+}
+
 /// Plans the deletion of a mirror. Topics that are already writable are kept. Topics that are still being
 /// copied are deleted if `delete_topics` is set, and otherwise cause a rejection. Deleting an unknown mirror
 /// succeeds, so the command can be retried.

@@ -31,6 +31,7 @@ pub const NEW_TOPICS_MAX: usize = 200;
 /// the controller does nothing else while it plans.
 pub(super) const RECORDS_MAX: usize = 5000;
 
+const STANDBY_NOTE: &str = "This mirror has --standby: while it copies a topic, it withholds no ACL change for clients that move here.";
 const SETTINGS_REMEDY: &str = "--exclude-settings leaves a setting out.";
 const TIERING_REMEDY: &str = "`highwater topic alter` sets its local.retention.bytes or local.retention.ms, or keeps it on \
                            the disks with remote.storage.enable=false.";
@@ -57,7 +58,7 @@ pub fn follow(
         );
     };
     let inherited_rules = history::inherited_rules(image, name, mirror, catalog);
-    let topics = TargetTopics::with_catalog(image, catalog);
+    let topics = TargetTopics::with_catalog(image, name, catalog);
     let mut draft = SyncDraft {
         controller: Controller::new(image.clone()),
         context,
@@ -93,6 +94,9 @@ pub fn follow(
             Some(topic) => draft.follow_topic(source, topic),
             None => draft.create_topic(source, &mut ids, now),
         }
+    }
+    if image.mirrors().is_standby(name) {
+        draft.findings.push(MirrorFinding::new(FindingVerdict::Note, STANDBY_NOTE));
     }
     draft.report_dead_letter_topics(catalog);
     draft.report_catalog_findings(catalog);

@@ -18,11 +18,12 @@ mod pausing;
 mod progress;
 mod values;
 
+pub use blocks::withheld_block_notes;
 pub use consumers::record_consumers;
 pub use cutover::{expire_cutover, fail_over, promote, promotion_scope, start_failover, start_promotion};
 pub use defaults::preserve_defaults;
 pub use definition::{
-    DELETED_TOPICS_PREFIX, check_definition, create, delete, deletion_notes, set_options,
+    DELETED_TOPICS_PREFIX, check_definition, create, declare_standby, delete, deletion_notes, set_options,
     still_copying_rejection, unfence_command,
 };
 pub use follow::{NEW_TOPICS_MAX, REGISTRY_TOPIC, follow};

@@ -91,6 +91,7 @@ impl SyncDraft<'_> {
                 | CopiedRule::RepeatedCopy
                 | CopiedRule::FailedOverName(_)
                 | CopiedRule::RetiredName(_)
+                | CopiedRule::Standby
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.
@@ -123,7 +124,8 @@ impl SyncDraft<'_> {
     ) {
         let target_value = self.current_value(key);
         if target_value.as_ref() == source_value {
-            return self.record_copied_value(key, source_value.filter(|_| copied.is_some()), copied);
+            let should_follow = copied.is_some() || topics.is_declared_standby();
+            return self.record_copied_value(key, source_value.filter(|_| should_follow), copied);
         }
         let text = |value: Option<&String>| value.map_or("not set".to_owned(), String::clone);
         let difference = format!(

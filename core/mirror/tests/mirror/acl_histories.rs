@@ -103,6 +103,18 @@ impl Migration {
         self.commit(plan::fail_over(&self.image, &scope, &Default::default()));
     }
 
+    fn declare_standby(&mut self) {
+        let record = plan::declare_standby(&self.image, MIRROR_NAME).unwrap();
+        self.image = self.image.replayed(record.as_slice());
+    }
+
+    #[track_caller]
+    fn check_same_acls(&mut self) {
+        let findings = self.follow(MIRROR_NAME);
+        assert!(self.image.security().acls.iter().eq(self.source.iter()), "{}", self.describe());
+        assert!(findings.iter().all(|it| it.decision().is_none()), "{findings:?}");
+    }
+
     fn step(&mut self) {
         let (topic, name) = self.pick(&TOPICS);
         match self.random.next_u64() % 12 {
@@ -285,4 +297,64 @@ fn a_grant_that_only_the_target_has_needs_a_decision_in_a_failback() {
         migration.image = migration.image.replayed(&[Record::RemoveTopic { id }]);
         assert!(decision(&mut migration).unwrap().is_standby_grant());
     }
+}
+
+#[test]
+fn a_declared_standby_applies_withheld_changes_and_follows_until_the_last_failover() {
+    for (resource_type, operation) in [(Topic, Write), (Topic, All), (Group, Read), (TransactionalId, Write)]
+    {
+        let denial = Acl { resource_type, operation, ..fence_acl("*") };
+        let grant = Acl { permission: Allow, principal: "User:ada".to_owned(), ..denial.clone() };
+        let set_blocked = |standby: &mut Migration, is_blocked: bool| {
+            standby.source.set(&grant, !is_blocked);
+            standby.source.set(&denial, is_blocked);
+            standby.follow(MIRROR_NAME);
+        };
+        let mut standby = Migration::new(0);
+        set_blocked(&mut standby, false);
+        let id = standby.image.topic("a1").unwrap().id;
+        let consumer =
+            MirrorRecord::Rule(MIRROR_NAME.to_owned(), CopiedRule::Consumer("readers".to_owned(), id), true);
+        standby.image = standby.image.replayed(&[Record::Mirror(consumer)]);
+        set_blocked(&mut standby, true);
+        assert!(!standby.image.security().acls.contains(&denial));
+        let notes = plan::withheld_block_notes(&standby.image, &standby.catalog.cluster_id);
+        assert!(notes.concat().contains("ada"), "{notes:?}");
+        standby.declare_standby();
+        standby.check_same_acls();
+        standby.make_writable(TOPICS[0]);
+        for is_blocked in [false, true, false] {
+            set_blocked(&mut standby, is_blocked);
+            standby.check_same_acls();
+        }
+        standby.make_writable(TOPICS[1]);
+        set_blocked(&mut standby, true);
+        assert_eq!(format_acls(&standby.image.security().acls), grant.to_string());
+        standby.image = standby.image.replayed(&[Record::RemoveTopic { id }]);
+        standby.check_same_acls();
+    }
+}
+
+#[test]
+fn a_declared_standby_adopts_common_acls_but_no_cluster_grant_and_copies_no_fence() {
+    let writer = Acl { permission: Allow, ..fence_acl("a1") };
+    let operator =
+        Acl { permission: Allow, resource_type: Cluster, operation: All, ..fence_acl(CLUSTER_NAME) };
+    let mut standby = Migration::new(0);
+    standby.declare_standby();
+    for acl in [writer, operator.clone()] {
+        standby.source.set(&acl, true);
+        standby.image = standby.image.replayed(&[Record::Security(SecurityRecord::Acl(acl, true))]);
+    }
+    standby.check_same_acls();
+    standby.source = Acls::default();
+    standby.source.set(&fence_acl("a1"), true);
+    standby.follow(MIRROR_NAME);
+    assert_eq!(format_acls(&standby.image.security().acls), operator.to_string());
+}
+
+#[test]
+fn a_standby_needs_level_8() {
+    let rejection = plan::declare_standby(&MetadataImage::default(), MIRROR_NAME).unwrap_err();
+    assert!(rejection.message.contains("cluster features upgrade"));
 }

@@ -47,6 +47,9 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         Define { name, mirror, options } => {
             json!({ "create": definition(&name, &mirror), "options": options })
         }
+        DefineStandby(name, mirror, options) => {
+            json!({ "create": definition(&name, &mirror), "options": options, "standby": true })
+        }
         Pause(scope) => json!({ "pause": scope }),
         Resume { scope, truncate } => json!({ "resume": scope, "truncate": truncate }),
         Promote { scope, fence_source } => json!({ "promote": scope, "fence": fence_source }),

@@ -39,6 +39,9 @@ pub(in crate::cli) struct CreateArgs {
     source: SourceArgs,
     #[command(flatten)]
     selection: SelectionArgs,
+    /// Keep a standby cluster: copy the source's revocations and denials even if they block clients that move here
+    #[arg(long)]
+    standby: bool,
     /// When the source deletes records, keep the copies until they expire under this cluster's retention settings
     #[arg(long)]
     keep_longer: bool,
@@ -151,12 +154,14 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
 
         let (name, mirror) = (args.name.clone(), Box::new(mirror));
         if args.dry_run.is_set() {
-            let command =
-                MirrorControlRequest::DryRun(DryRunRequest::Define(name, mirror, Box::new(options)));
+            let define = if args.standby { DryRunRequest::DefineStandby } else { DryRunRequest::Define };
+            let command = MirrorControlRequest::DryRun(define(name, mirror, Box::new(options)));
             return dry_run::print(&args.name, controller::send(&client, &command).await?, output);
         }
         // Prefer `Create`, which controllers of earlier releases also support.
-        let command = if options == known_options {
+        let command = if args.standby {
+            MirrorControlRequest::DefineStandby(name, mirror, Box::new(options))
+        } else if options == known_options {
             MirrorControlRequest::Create { name, mirror }
         } else {
             MirrorControlRequest::Define { name, mirror, options: Box::new(options) }

@@ -145,5 +145,16 @@ fn a_topic_that_only_the_target_opens_needs_a_decision() {
     new.mirror(&old);
     new.assert_output("mirror promote old", 1, "everybody can use these topics without ACLs: orders");
     new.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
+    // So does a revoked permission to write, until the mirror is declared a standby.
+    for verb in ["allow", "remove"] {
+        old.run_ok(&format!("acl {verb} --user app --operation write --topic orders"));
+        new.run_ok("mirror create old --wait");
+    }
+    new.assert_output("mirror create old --standby --dry-run", 0, "would remove ACLs");
+    new.assert_output("mirror promote old", 1, "so that the producer can move");
+    new.assert_output("mirror create old --standby", 0, "has the new options");
+    new.run_ok("mirror create old --wait");
+    new.assert_output("mirror status old", 0, "has --standby");
+    assert!(!new.run_ok("acl list").contains("app"));
     new.run_ok("mirror promote old");
 }
