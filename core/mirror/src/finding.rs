@@ -47,8 +47,9 @@ pub(crate) const SCHEMAS_MISSING: &str =
 /// The start of the finding for a topic to which the source denies all writes.
 pub(crate) const SOURCE_FENCED: &str = "an ACL denies all writes at the source, and is not copied.";
 
-/// The start of the finding for a grant that only a rebuilt standby has.
-pub(crate) const STANDBY_GRANT: &str = "A failover would keep this ACL, which only this cluster has";
+/// The text of the finding by which the commands recognize a mirror with `--standby`.
+pub(crate) const STANDBY_NOTE: &str =
+    "This mirror has --standby: it withholds no ACL change unless a failed-over topic is in use.";
 
 /// The start of the finding for a copied ACL that blocks a producer.
 pub(crate) const WRITES_DENIED: &str = "This copied ACL denies writes here, too: ";
@@ -151,12 +152,6 @@ impl MirrorFinding {
         self.text.starts_with(SOURCE_FENCED)
     }
 
-    /// Whether this finding names a grant that only a rebuilt standby has. `promote` can accept it, but `failover`
-    /// asks for no decision, so the commands that check a standby must fail.
-    pub fn is_standby_grant(&self) -> bool {
-        self.text.starts_with(STANDBY_GRANT) && self.decision().is_some()
-    }
-
     /// Whether this finding names a copied ACL that blocks a producer in the target.
     pub fn is_write_denied(&self) -> bool {
         self.text.starts_with(WRITES_DENIED)
@@ -175,6 +170,7 @@ impl MirrorFinding {
     /// Returns this finding as it applies after its topics have failed over. The report that a topic was
     /// deleted at the source is downgraded to `FindingVerdict::Note`, because the copy no longer depends on the
     /// source. So is a pending restore of offsets, which the failover cancels. A recreated topic loses its remedy.
+    /// `mirror attach` needs the source, so the advice is to reset the group instead.
     pub fn after_failover(self) -> Self {
         if let Some((group, _)) = self.text.rsplit_once(RESTORE_PENDING) {
             let text = format!(
@@ -182,6 +178,13 @@ impl MirrorFinding {
                  `highwater group reset-offsets` sets its position."
             );
             return Self { verdict: FindingVerdict::Note, text, ..self };
+        }
+        if let Some((cause, _)) = self.text.split_once("`highwater mirror attach ") {
+            let text = format!(
+                "{cause}`highwater group reset-offsets GROUP --topic TOPIC:PARTITION --to-offset OFFSET --execute` \
+                 sets its position."
+            );
+            return Self { text, ..self };
         }
         if self.text.starts_with(RECREATED_AT_SOURCE) {
             return Self { text: RECREATED_AT_SOURCE.to_owned(), ..self };
@@ -235,6 +238,20 @@ impl fmt::Display for MirrorFinding {
     }
 }
 
+/// Turns a standby's open decisions about `copies`, its read-only topics, into differences, because `failover` asks
+/// for no decision. Returns whether `findings` belong to a mirror that has `--standby` and is copying.
+pub fn escalate_for_standby(findings: &mut [MirrorFinding], copies: &SortedSet<String>) -> bool {
+    if copies.is_empty() || findings.iter().all(|finding| finding.text != STANDBY_NOTE) {
+        return false;
+    }
+    for finding in findings.iter_mut().filter(|finding| finding.decision().is_some()) {
+        if let Some(open) = finding.restricted_to(|topic| copies.contains(topic)) {
+            *finding = MirrorFinding { verdict: FindingVerdict::Differs, ..open.without_decision() };
+        }
+    }
+    true
+}
+
 /// Merges the findings (reported differences between source and target) that have the same verdict and text,
 /// uniting their topics, and sorts them by decreasing severity. Findings beyond `FINDINGS_MAX` are replaced by
 /// one summary per verdict and decision, which affects the same topics.
@@ -248,6 +265,7 @@ pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<
             MirrorFinding { verdict, topics: topics.into_iter().collect(), text, has_topic_prefix }
         }));
     let mut overflow = merged.split_off(merged.len().min(FINDINGS_MAX));
+    merged.extend(overflow.extract_if(.., |finding| finding.text == STANDBY_NOTE));
     overflow.sort_by_cached_key(|finding| (Reverse(finding.verdict), finding.decision()));
     for same_verdict in overflow.chunk_by(|a, b| a.verdict == b.verdict && a.decision() == b.decision()) {
         let mut summary = MirrorFinding::new(

@@ -25,10 +25,9 @@ pub(crate) enum TopicOrigin {
 struct FailoverTraces {
     /// Whether topics have failed over, but no application can depend on the target as a result.
     is_standby: bool,
-    /// Whether the mirror has `--standby`, and such a mirror copies a topic of the source or is about to.
+    /// Whether the mirror has `--standby`, such a mirror copies a topic of the source or is about to, and no
+    /// failed-over topic is in use.
     is_declared_standby: bool,
-    /// Whether the source's topics were once copies, perhaps of the target's.
-    is_source_promoted: bool,
 }
 
 /// The cluster that controls an ACL.
@@ -108,15 +107,22 @@ impl TargetTopics {
             topics.has_migrated = has_promoted_name || topics.has_unattributed_promotion;
             topics.traces.is_standby = has_discounted && !topics.has_migrated;
         }
-        topics.traces.is_source_promoted = catalog.has_promoted_topic;
         let mirrors = image.mirrors();
         let is_copying = |name: &str| {
             mirrors.is_standby(name) && mirrors.topics_of(name).any(|(_, copy)| !copy.phase.is_writable())
         };
         topics.traces.is_declared_standby = mirrors.is_standby(mirror)
+            && !topics.has_live_topic(image, &catalog.cluster_id)
             && (topics.names(TopicOrigin::Planned).next().is_some()
                 || mirrors.siblings(mirror).chain([mirror]).any(is_copying));
         topics
+    }
+
+    /// Whether applications may be using a topic that was promoted or has failed over.
+    fn has_live_topic(&self, image: &MetadataImage, cluster_id: &str) -> bool {
+        let history = image.mirrors().history();
+        self.names(TopicOrigin::Promoted)
+            .any(|name| image.topic(name).is_some() && !history.has_retired_name(cluster_id, name))
     }
 
     /// Stops counting retired and deleted topics as promoted if they failed over, the copying continues, and no other
@@ -124,11 +130,9 @@ impl TargetTopics {
     /// decision. Returns whether there was such a topic.
     fn discount_failovers(&mut self, image: &MetadataImage, cluster_id: &str) -> bool {
         let history = image.mirrors().history();
-        let is_in_use =
-            |name: &str| image.topic(name).is_some() && !history.has_retired_name(cluster_id, name);
         let is_copying =
             self.origins.values().any(|it| matches!(it, TopicOrigin::Copied | TopicOrigin::Planned));
-        if !is_copying || self.names(TopicOrigin::Promoted).any(is_in_use) {
+        if !is_copying || self.has_live_topic(image, cluster_id) {
             return false;
         }
         let names =
@@ -151,10 +155,6 @@ impl TargetTopics {
     /// Whether the mirror makes no exception for clients that move to the target.
     pub(crate) const fn is_declared_standby(&self) -> bool {
         self.traces.is_declared_standby
-    }
-
-    pub(crate) const fn is_source_promoted(&self) -> bool {
-        self.traces.is_source_promoted
     }
 
     /// Whether the registry's own settings, and the subjects that name no topic, follow the source.

@@ -102,6 +102,23 @@ impl TargetTopic<'_> {
         translated
     }
 
+    /// Like `translate`, for a `source` whose `min.insync.replicas` an earlier mirror may have capped at its replica
+    /// count. A copy with more replicas does not inherit a value below the target's default.
+    pub fn translate_former_copy(&self, source: &SourceTopic) -> TranslatedSettings {
+        let default = self.effective_value(&ConfigMap::new(), MIN_INSYNC_REPLICAS);
+        let values = source.settings.get(MIN_INSYNC_REPLICAS).zip(default);
+        match values {
+            Some((value, default)) if self.replicas > source.replicas && is_lower_limit(value, &default) => {
+                // The safer of two defaults applies.
+                let mut source = source.clone();
+                source.settings.remove(MIN_INSYNC_REPLICAS);
+                source.defaults.insert(MIN_INSYNC_REPLICAS.to_owned(), value.clone());
+                self.translate(&source)
+            }
+            _ => self.translate(source),
+        }
+    }
+
     /// Returns the effective value of the setting `name` in the target, given the topic's explicit `settings`.
     /// Returns `None` if the target has no such setting.
     fn effective_value(&self, settings: &ConfigMap, name: &str) -> Option<String> {

@@ -6,6 +6,7 @@ use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Produce
 use highwater_core::metadata::{Mirror, MirrorOptions, MirrorPhase};
 use highwater_core::replica::LostRange;
 use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -110,6 +111,15 @@ impl MirrorStatus {
             findings.insert(0, MirrorFinding::new(FindingVerdict::Unknown, sentence));
         }
         findings
+    }
+
+    /// Returns the names of the topics that are still read-only.
+    pub fn copies(&self) -> SortedSet<String> {
+        self.topics
+            .iter()
+            .filter(|topic| !topic.phase.is_writable())
+            .map(|topic| topic.name.clone())
+            .collect()
     }
 }
 

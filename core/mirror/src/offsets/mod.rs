@@ -11,6 +11,7 @@ mod unmatched;
 pub use activity::GroupOffsetTracker;
 pub(crate) use unmatched::select_advice;
 
+use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
 use crate::promotion::is_earlier_stage;
@@ -525,7 +526,12 @@ impl<'a> TargetOffsets<'a> {
             && (!has_members || activity.presence != SourcePresence::None)
             && let Some(note) = self.trial_note(pair)
         {
-            activity.presence.mark(note)
+            // No group migrates to a standby.
+            if self.image.mirrors().is_standby(self.mirror) {
+                note.needing(Decision::Offsets)
+            } else {
+                activity.presence.mark(note)
+            }
         } else {
             return;
         };

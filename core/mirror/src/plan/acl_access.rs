@@ -9,7 +9,7 @@ use super::acls::{is_fence, narrow_to_topic};
 use super::consumers::WILDCARD_PRINCIPAL;
 use super::follow::SyncDraft;
 use crate::decision::Decision;
-use crate::finding::{FindingVerdict, MirrorFinding, STANDBY_GRANT};
+use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::{TargetTopics, TopicOrigin};
 use crate::selection::matches_acl;
 use highwater_core::metadata::CopiedRule;
@@ -27,8 +27,8 @@ pub(super) struct AccessComparison<'a> {
     topics: &'a TargetTopics,
     authorizer: Option<Authorizer>,
     exclusion: Option<Pattern>,
-    /// Whether an operator's changes to the target's ACLs may date from a deleted mirror or copy. Otherwise, they are
-    /// meant for this migration, and need no decision.
+    /// Whether an operator's changes to the target's ACLs may date from a deleted mirror or copy, or from a test of a
+    /// standby. Otherwise, they are meant for this migration, and need no decision.
     pub(super) has_earlier_attempt: bool,
 }
 
@@ -51,7 +51,8 @@ impl<'a> AccessComparison<'a> {
             topics,
             authorizer,
             exclusion: compile_exclusion(&draft.options.excluded_acls),
-            has_earlier_attempt: draft.copied_rules.contains(&CopiedRule::RepeatedCopy)
+            has_earlier_attempt: draft.image().mirrors().is_standby(draft.name)
+                || draft.copied_rules.contains(&CopiedRule::RepeatedCopy)
                 || draft
                     .inherited_rules
                     .iter()
@@ -163,9 +164,12 @@ fn removal_command(grant: &Acl) -> String {
 
 impl SyncDraft<'_> {
     /// Asks for a decision about a grant that only the target has, if the source may have taken over from the target
-    /// and revoked it since. The mirror never removes such a grant, because it may be the operator's own access.
+    /// and revoked it since, or if it opens a standby's copies. The mirror never removes such a grant, because
+    /// it may be the operator's own access.
     pub(super) fn failback_finding(&self, acl: &Acl, access: &AccessComparison<'_>) -> Option<MirrorFinding> {
-        if !access.topics.is_source_promoted() || acl.permission != Allow || access.is_ignored(acl) {
+        let is_suspect = self.is_source_promoted
+            || (acl.resource_type == ResourceType::Topic && self.image().mirrors().is_standby(self.name));
+        if !is_suspect || acl.permission != Allow || access.is_ignored(acl) {
             return None;
         }
         let copies = || access.topics.names(TopicOrigin::Copied);
@@ -175,12 +179,9 @@ impl SyncDraft<'_> {
         if affected.is_empty() {
             return None;
         }
-        let history = self.image().mirrors().history();
-        let is_rebuilt = self.copied_rules.contains(&CopiedRule::RepeatedCopy)
-            || copies().any(|name| history.has_failed_over_name(&self.mirror.cluster_id, name));
-        let cause = if is_rebuilt { STANDBY_GRANT } else { "Only this cluster has this ACL" };
         let sentence = format!(
-            "{cause}: {acl}. If the source has revoked it, run `{}` here. To keep it, add it at the source, or run \
+            "Only this cluster has this ACL: {acl}. If the source has revoked it, run `{}` here. \
+             To keep it, add it at the source, or run \
              `highwater mirror create {} --exclude-acls PATTERN`, which also removes the copied grants that match.",
             removal_command(acl),
             self.name

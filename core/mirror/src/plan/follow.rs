@@ -7,7 +7,7 @@ use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{
     DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding, RECREATED_AT_SOURCE,
-    REGISTRY_TOPIC_UNUSED, merge_findings,
+    REGISTRY_TOPIC_UNUSED, STANDBY_NOTE, merge_findings,
 };
 use crate::ownership::TargetTopics;
 use crate::settings::TargetTopic;
@@ -31,7 +31,6 @@ pub const NEW_TOPICS_MAX: usize = 200;
 /// the controller does nothing else while it plans.
 pub(super) const RECORDS_MAX: usize = 5000;
 
-const STANDBY_NOTE: &str = "This mirror has --standby: while it copies a topic, it withholds no ACL change for clients that move here.";
 const SETTINGS_REMEDY: &str = "--exclude-settings leaves a setting out.";
 const TIERING_REMEDY: &str = "`highwater topic alter` sets its local.retention.bytes or local.retention.ms, or keeps it on \
                            the disks with remote.storage.enable=false.";
@@ -74,6 +73,7 @@ pub fn follow(
             .cloned()
             .collect(),
         is_add_only: image.mirrors().is_add_only(name) && !topics.is_standby(),
+        is_source_promoted: catalog.has_promoted_topic,
         records: history::record_migrated_names(image, &mirror.cluster_id, &topics),
         findings: Vec::new(),
     };
@@ -126,6 +126,8 @@ pub(super) struct SyncDraft<'a> {
     /// once any mirror of the same source has made a topic writable. Decommissioning the source must not revoke
     /// the permissions of applications that run in the target.
     pub(super) is_add_only: bool,
+    /// Whether the source's topics were once copies, perhaps of the target's.
+    pub(super) is_source_promoted: bool,
     pub(super) records: Vec<Record>,
     pub(super) findings: Vec<MirrorFinding>,
 }
@@ -299,7 +301,11 @@ impl SyncDraft<'_> {
             has_local_retention: self.mirror.has_local_retention,
             options: &self.options,
         };
-        let translated = target.translate(source);
+        let translated = if self.is_source_promoted {
+            target.translate_former_copy(source)
+        } else {
+            target.translate(source)
+        };
         self.findings.extend(translated.findings);
         let mut settings = translated.settings;
         if current != Some(&settings) && is_paused {

@@ -135,6 +135,15 @@ impl SyncDraft<'_> {
             text(source_value)
         );
         let (verdict, sentence) = if target_value.as_ref() != copied.map(|copied| &copied.value) {
+            if topics.is_declared_standby() {
+                let sentence = format!(
+                    "{difference}. It follows again once the values are equal. --exclude-settings {} leaves it out.",
+                    key.1
+                );
+                return self
+                    .findings
+                    .push(MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls));
+            }
             (FindingVerdict::Excluded, format!("{difference}. What is set here wins."))
         } else if self.is_add_only && !topics.is_restarting() && target_value.is_some() {
             return self.findings.push(withheld_change_finding(&difference, topics));

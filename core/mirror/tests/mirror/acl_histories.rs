@@ -15,7 +15,7 @@ use highwater_core::security::{
 };
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic, fence_acl};
 use highwater_mirror::decision::Decision;
-use highwater_mirror::finding::MirrorFinding;
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, escalate_for_standby, merge_findings};
 use highwater_mirror::message::MirrorScope;
 use highwater_mirror::plan::{self, MirrorPlanResult};
 
@@ -291,16 +291,32 @@ fn a_grant_that_only_the_target_has_needs_a_decision_in_a_failback() {
         };
         assert_eq!(decision(&mut migration), None);
         migration.catalog.has_promoted_topic = true;
-        assert!(!decision(&mut migration).unwrap().is_standby_grant());
-        migration.make_writable(TOPICS[0]);
-        let id = migration.image.topic("a1").unwrap().id;
-        migration.image = migration.image.replayed(&[Record::RemoveTopic { id }]);
-        assert!(decision(&mut migration).unwrap().is_standby_grant());
+        assert!(decision(&mut migration).is_some());
     }
 }
 
 #[test]
-fn a_declared_standby_applies_withheld_changes_and_follows_until_the_last_failover() {
+fn a_leftover_acl_is_a_difference_on_a_standby_even_among_many_notes() {
+    let grant = Acl { permission: Allow, principal: "User:ada".to_owned(), ..fence_acl("a1") };
+    let tester = Acl { principal: "User:eve".to_owned(), ..grant.clone() };
+    let denial = Acl { permission: Deny, ..grant.clone() };
+    for (acl, is_present) in [(tester, true), (denial, true), (grant.clone(), false)] {
+        let mut standby = Migration::new(0);
+        standby.declare_standby();
+        standby.source.set(&grant, true);
+        standby.check_same_acls();
+        standby.image = standby.image.replayed(&[Record::Security(SecurityRecord::Acl(acl, is_present))]);
+        let notes = (0..200).map(|index| MirrorFinding::new(FindingVerdict::Note, format!("{index}.")));
+        let mut findings = merge_findings(notes.chain(standby.follow(MIRROR_NAME)));
+        assert!(!escalate_for_standby(&mut findings, &Default::default()));
+        assert!(escalate_for_standby(&mut findings, &std::iter::once("a1".to_owned()).collect()));
+        let difference = findings.iter().find(|it| it.verdict == FindingVerdict::Differs).unwrap();
+        assert!(!difference.to_string().contains("promote"));
+    }
+}
+
+#[test]
+fn a_declared_standby_applies_withheld_changes_and_follows_unless_a_topic_is_in_use() {
     for (resource_type, operation) in [(Topic, Write), (Topic, All), (Group, Read), (TransactionalId, Write)]
     {
         let denial = Acl { resource_type, operation, ..fence_acl("*") };
@@ -322,14 +338,19 @@ fn a_declared_standby_applies_withheld_changes_and_follows_until_the_last_failov
         assert!(notes.concat().contains("ada"), "{notes:?}");
         standby.declare_standby();
         standby.check_same_acls();
-        standby.make_writable(TOPICS[0]);
         for is_blocked in [false, true, false] {
             set_blocked(&mut standby, is_blocked);
             standby.check_same_acls();
         }
+        standby.make_writable(TOPICS[0]);
         standby.make_writable(TOPICS[1]);
         set_blocked(&mut standby, true);
         assert_eq!(format_acls(&standby.image.security().acls), grant.to_string());
+        standby.image = standby.image.replayed(&[Record::RemoveTopic { id }]);
+        standby.follow(MIRROR_NAME);
+        let acls = &standby.image.security().acls;
+        assert!(acls.contains(&grant) && !acls.contains(&denial), "{}", standby.describe());
+        let id = standby.image.topic("b1").unwrap().id;
         standby.image = standby.image.replayed(&[Record::RemoveTopic { id }]);
         standby.check_same_acls();
     }
@@ -357,4 +378,11 @@ fn a_declared_standby_adopts_common_acls_but_no_cluster_grant_and_copies_no_fenc
 fn a_standby_needs_level_8() {
     let rejection = plan::declare_standby(&MetadataImage::default(), MIRROR_NAME).unwrap_err();
     assert!(rejection.message.contains("cluster features upgrade"));
+}
+
+#[test]
+fn a_failover_recommends_no_command_that_needs_the_source() {
+    let advice = "After a trial, `highwater mirror attach old g --execute` gives it the source's offsets.";
+    let advice = MirrorFinding::new(FindingVerdict::Note, advice).after_failover().to_string();
+    assert!(advice.starts_with("After a trial, `highwater group reset-offsets "), "{advice}");
 }

@@ -119,6 +119,16 @@ fn the_safer_default_of_min_insync_replicas_applies() {
             "{target_value} in the target, {source_value} at the source"
         );
         assert_eq!(translated.findings.is_empty(), expected.unwrap_or(target_value) == source_value);
+        for replicas in [1, 3] {
+            let settings = config_map(&[(MIN_ISR, "1")]);
+            let back =
+                target.translate_former_copy(&SourceTopic { settings, replicas, ..SourceTopic::default() });
+            let is_copied = replicas == 3 || target_value == "1";
+            assert_eq!(
+                (back.settings.contains_key(MIN_ISR), back.findings.is_empty()),
+                (is_copied, is_copied)
+            );
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_input::datetime::parse_positive_duration;
-use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, escalate_for_standby, format_findings};
 use highwater_mirror::message::{DryRunRequest, MirrorControlRequest, MirrorScope, encode_client_settings};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::selection::MirrorSelection;
@@ -188,28 +188,22 @@ async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]
     let status = wait::until_caught_up_with(client, scope, &status).await?;
     check_selected_topics(&status)?;
     check_schemas(client, &scope.mirror).await?;
-    let found = status.findings();
+    let mut found = status.findings();
     if status.topics.is_empty() {
         check_empty_mirror(&scope.mirror, &found)?;
     }
-    check_standby_grants(&found)?;
+    let is_standby = escalate_for_standby(&mut found, &status.copies());
     let mut differences = format_findings(&found, |verdict| verdict == FindingVerdict::Differs);
+    if is_standby && !differences.is_empty() {
+        return Err(CliError::new(format!(
+            "the mirror has caught up, but this standby differs from the source{}",
+            findings::section("differences", &differences).trim_end()
+        )));
+    }
     differences.retain(|difference| !reported.contains(difference));
     let differences = findings::section("differences", &differences);
     note(format!("the copied topics have caught up with the source{}", differences.trim_end()));
     Ok(())
-}
-
-/// Fails if a failover to a rebuilt standby would give access that the source does not.
-fn check_standby_grants(found: &[MirrorFinding]) -> Result<(), CliError> {
-    let grants = Vec::from_iter(found.iter().filter(|it| it.is_standby_grant()).map(ToString::to_string));
-    if grants.is_empty() {
-        return Ok(());
-    }
-    Err(CliError::new(format!(
-        "the mirror has caught up, but this cluster allows more than the source{}",
-        findings::section("differences", &grants).trim_end()
-    )))
 }
 
 /// Fails if the mirror cannot copy schemas that its records may need.

@@ -26,8 +26,7 @@ fn decision_parser() -> impl TypedValueParser<Value = Decision> {
 impl AcceptArgs {
     /// Returns the unaccepted findings that need a decision, for the topics that are read-only in `status`.
     pub(super) fn undecided(&self, status: &MirrorStatus, findings: &[MirrorFinding]) -> Vec<MirrorFinding> {
-        let copies = status.topics.iter().filter(|topic| !topic.phase.is_writable());
-        let copies = SortedSet::from_iter(copies.map(|topic| topic.name.clone()));
+        let copies = status.copies();
         if copies.is_empty() {
             return Vec::new();
         }

@@ -153,6 +153,14 @@ fn a_topic_that_only_the_target_opens_needs_a_decision() {
     new.assert_output("mirror create old --standby --dry-run", 0, "would remove ACLs");
     new.assert_output("mirror promote old", 1, "so that the producer can move");
     new.assert_output("mirror create old --standby", 0, "has the new options");
+    old.run_ok("acl allow --user ANONYMOUS --operation all --topic orders");
+    new.run_ok("group alter trial --config consumer.session.timeout.ms=55000");
+    old.run_ok("group alter trial --config consumer.session.timeout.ms=50000");
+    new.run_ok("acl allow --user tester --operation read --topic orders");
+    new.assert_output("mirror create old --wait", 1, "this standby differs");
+    new.run_ok("acl remove --user tester --operation read --topic orders");
+    new.assert_output("mirror verify old", 1, "1 difference found");
+    new.run_ok("group alter trial --config consumer.session.timeout.ms=50000");
     new.run_ok("mirror create old --wait");
     new.assert_output("mirror status old", 0, "has --standby");
     assert!(!new.run_ok("acl list").contains("app"));

@@ -22,7 +22,7 @@ use highwater_core::time::Timestamp;
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
 use highwater_mirror::copy::check_cluster;
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::{FindingVerdict, MirrorFinding, merge_findings};
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, escalate_for_standby, merge_findings};
 use highwater_mirror::message::MirrorScope;
 use highwater_mirror::offsets::SourceGroup;
 use highwater_mirror::plan::format_name_list;
@@ -120,9 +120,7 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
         let source_id = clusters.remote.metadata(Some(&[]), false).await.map_err(unreadable)?.cluster_id;
         check_cluster(&known.cluster_id, &source_id.unwrap_or_default()).map_err(CliError::new)?;
         let (status, catalog, mut findings) = settled_comparison(&client, &clusters, scope).await?;
-        for finding in findings.iter_mut().filter(|it| it.is_standby_grant()) {
-            finding.verdict = FindingVerdict::Differs;
-        }
+        escalate_for_standby(&mut findings, &status.copies());
         let mut verified = Verified::of(&status, &findings);
         if status.mirror.schemas_url.is_some() {
             verified.found.notes.push(findings::UNLISTED_SUBJECTS.to_owned());
