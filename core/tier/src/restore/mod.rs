@@ -265,6 +265,8 @@ pub struct RestorePlan {
     pub deleted_subjects: Vec<String>,
     /// The subjects of the schemas that a restored topic has in the registry.
     pub subjects: Vec<String>,
+    /// The other topics whose ACLs govern schemas that the inspected records of a restored topic use.
+    pub schema_topics: SortedSet<String>,
     /// The versions of shared subjects that the registry has under helper subjects, because they conflict with its own.
     pub relocated_versions: Vec<ExportedVersion>,
     /// The schemas that the copied records name by GUID instead of by id.

@@ -96,6 +96,19 @@ pub(super) fn is_own_subject(subject: &Subject, topic: &str) -> bool {
     [true, false].into_iter().any(|is_key| frame::is_subject_of(&subject.name, topic, is_key))
 }
 
+/// Returns the topics that a reader of `topic` must also be allowed to describe, to look up the `used` schemas.
+pub(super) fn other_schema_topics(
+    versions: &[ExportedVersion],
+    used: &SortedSet<SchemaId>,
+    topic: &str,
+) -> SortedSet<String> {
+    let owners = used.iter().filter_map(|id| {
+        let holders = versions.iter().filter(|version| version.id == id.number);
+        holders.map(|version| version.subject.topic()).min_by_key(|owner| *owner != topic)
+    });
+    owners.filter(|owner| *owner != topic).map(str::to_owned).collect()
+}
+
 impl BackupSchemas {
     /// Applies batches of the schemas topic. Returns `false` if a record is malformed.
     fn replay(&mut self, batches: &Bytes) -> bool {

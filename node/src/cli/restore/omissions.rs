@@ -115,7 +115,6 @@ pub(super) fn note_on_tiering(
 pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> Vec<String> {
     let mut notes = notes_on_acls(plan, selection.presence);
     notes.extend(notes_on_users(&plan.acl_changes));
-    notes.extend(note_on_ends(selection, plan));
     notes.extend(note_on_gaps(selection, plan));
     notes.extend(notes_on_uploads(plan));
     if !plan.deleted_subjects.is_empty() {
@@ -124,6 +123,13 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
              producers need them, run `highwater schema register SUBJECT FILE`, or restore with an --at before their \
              deletion.",
             format_name_list(&plan.deleted_subjects)
+        ));
+    }
+    if !plan.schema_topics.is_empty() {
+        notes.push(format!(
+            "Records use schemas of other topics' subjects. With ACLs, consumers also need `describe` on these \
+             topics: {}.",
+            Vec::from_iter(plan.schema_topics.iter().cloned()).join(", ")
         ));
     }
     notes.extend(note_on_relocated_versions(plan));
@@ -222,7 +228,8 @@ fn note_on_branch_ahead(BranchAhead { branch, backup, topics }: &BranchAhead) ->
     format!(
         "Warning: the newest backup of branch {branch} has topics or records that this restore may lack: {}. They are \
          deleted after highwater.tiering.delete.delay.ms (one day by default). Until then, `highwater restore URL \
-         --branch {branch} --at {} --topic TOPIC --as NEW` copies a topic into the restored cluster.",
+         --branch {branch} --at {} --topic TOPIC --as NEW` copies a topic into the restored cluster. That backup's \
+         group offsets do not come back, so set them with `highwater group reset-offsets` before consumers start.",
         topics.join(", "),
         datetime::format(backup.time)
     )
@@ -236,7 +243,11 @@ pub(super) fn format_ranges(topic: &str, ranges: &[PartitionRange]) -> String {
 }
 
 /// Names the records of a live original that a copy lacks. Without a live original, says where the saved records end.
-fn note_on_ends(selection: &Selection, plan: &RestorePlan) -> Option<String> {
+pub(super) fn note_on_ends(
+    params: &RestoreParams,
+    selection: &Selection,
+    plan: &RestorePlan,
+) -> Option<String> {
     let name = &plan.restoration.protection.topic.as_ref()?.name;
     if !plan.uncopied.is_empty() {
         let qualifier = if selection.point.is_some() { ", which may precede that time" } else { "" };
@@ -261,10 +272,12 @@ fn note_on_ends(selection: &Selection, plan: &RestorePlan) -> Option<String> {
             end.partition.partition
         )
     });
-    Some(format!(
-        "The backup ends before {}. Later records, if there were any, had not been uploaded and do not come back.",
-        format_name_list(&Vec::from_iter(ends))
-    ))
+    let later = if params.at.is_some() && !selection.is_newest {
+        "A later backup may have further records"
+    } else {
+        "Later records, if there were any, had not been uploaded and do not come back"
+    };
+    Some(format!("The backup ends before {}. {later}.", format_name_list(&Vec::from_iter(ends))))
 }
 
 /// Names the restored topic's subjects whose versions differ from the backup's. A restore neither deletes nor

@@ -355,7 +355,7 @@ fn a_second_cluster_restore_names_the_topics_of_the_first_attempt() {
     let first = fixture.idle_broker("first");
     fixture.run_all(&address(&first), &["restore URL --force", "topic create fresh", PRODUCE, "backup now"]);
     let report = fixture.run_ok("", &format!("restore URL --dry-run {at}"));
-    assert_line(&report, &["this restore may lack", "fresh", "orders", "--as NEW"]);
+    assert_line(&report, &["this restore may lack", "fresh", "orders", "--as NEW", "group offsets"]);
 }
 
 #[test]
@@ -373,6 +373,7 @@ fn a_second_attempt_names_the_backup_with_the_writes_after_the_first() {
 
     let report = fixture.run_ok(&bootstrap, &format!("{RESTORE} --at @{}", preview["backup_timestamp"]));
     assert_line(&report, &["last topic of this name", "`--partition 0 --from 10`"]);
+    assert_line(&report, &["ends before offset 10", "A later backup may have"]);
     let flags = report.split('`').find(|part| part.ends_with("--as NEW")).expect(&report);
     fixture.run_ok(&bootstrap, &format!("{RESTORE} {flags}"));
     assert_eq!(fixture.run_ok(&bootstrap, "consume NEW --from earliest").lines().count(), 20);

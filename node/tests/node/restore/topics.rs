@@ -34,7 +34,8 @@ fn a_topic_is_restored_with_its_schemas_unless_their_ids_conflict() {
         "restore URL --read-only --topic riders",
         "its id means another schema here",
     );
-    fixture.run_ok(&staging, "restore URL --read-only --topic orders");
+    let report = fixture.run_ok(&staging, "restore URL --read-only --topic orders");
+    assert!(report.contains("`describe` on these topics: shop.Order."), "{report}");
     assert!(fixture.run_ok(&staging, "schema show shop.Order").contains("cents"));
     assert!(!fixture.run_ok(&staging, "schema list").contains("riders"));
 

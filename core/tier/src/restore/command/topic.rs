@@ -13,7 +13,7 @@ use crate::backup::BackupName;
 use crate::garbage::RestoreHold;
 use crate::history::{CopiedPartition, NameUsage, RestoreReceipt, find_name_usage};
 use crate::restore::access::{may_change_access, removed_denials};
-use crate::restore::schemas::{BackupSchemas, is_own_subject};
+use crate::restore::schemas::{BackupSchemas, is_own_subject, other_schema_topics};
 use crate::restore::{AclChanges, RemovedDenials, RestoreOptions, RestorePlan};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::ids::{Offset, TopicId};
@@ -252,6 +252,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             versions.iter().filter(|version| !version.is_deleted).map(|version| version.subject.to_string()),
         );
         plan.subjects.dedup();
+        plan.schema_topics = other_schema_topics(versions, &used, self.restored_name(name));
         for version in
             versions.iter().filter(|version| is_own_subject(&version.subject, self.restored_name(name)))
         {
