@@ -5,8 +5,7 @@ use crate::finding::{FindingVerdict, MirrorFinding};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicPartition};
 use highwater_core::metadata::{Mirror, MirrorOptions, MirrorPhase};
 use highwater_core::replica::LostRange;
-use highwater_core::sorted::SortedMap;
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 

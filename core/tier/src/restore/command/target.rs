@@ -31,8 +31,14 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if !self.params.is_read_only {
             return Ok(None);
         }
-        let url = target.summary().await?.store_url.ok_or(RestoreError::NoOwnStore)?;
-        let home = target.open_store(&url)?;
+        let mut summary = target.summary().await?;
+        let home = target.open_store(summary.store_url.as_ref().ok_or(RestoreError::NoOwnStore)?)?;
+        // A cluster that has just started may not have written its marker yet.
+        let deadline = self.host.now().mono + MARKER_WAIT_MAX;
+        while summary.ownership_marker.is_none() && self.host.now().mono < deadline {
+            self.host.sleep(POLL_INTERVAL).await;
+            summary = target.summary().await?;
+        }
         let marker = self.newest_marker(&home).await?;
         let identity = self.await_marker(target, &home, &marker).await?.identity;
         if marker.owner != identity
