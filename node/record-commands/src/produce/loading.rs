@@ -110,7 +110,14 @@ impl<'a> Loading<'a> {
             self.placement.observe(record.key.as_deref(), dumped);
         }
         record.headers.extend_from_slice(&self.args.headers);
+        let partition = partition.or_else(|| self.hashed_partition(&record));
         Ok(Some((record, partition)))
+    }
+
+    /// Returns the partition that `--key-hash` gives the encoded `record`. Without one, the producer chooses.
+    fn hashed_partition(&self, record: &NewRecord) -> Option<i32> {
+        let partitions = i32::try_from(self.partitions).ok().filter(|count| *count > 0)?;
+        Some(self.args.key_hash?.partition(record.key.as_deref()?, partitions))
     }
 
     /// Returns a warning if the records so far appear to come from a topic with fewer partitions.

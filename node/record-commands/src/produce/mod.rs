@@ -3,6 +3,7 @@
 mod dry_run;
 mod dump;
 mod input;
+mod key_hash;
 mod key_order;
 mod limit;
 mod loading;
@@ -30,6 +31,7 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MetadataRequest;
 use indicatif::ProgressBar;
 use input::{Framing, Source};
+use key_hash::KeyHash;
 use limit::Limit;
 use loading::Loading;
 use position::Position;
@@ -100,6 +102,10 @@ pub struct ProduceArgs {
     /// With --from-json, choose each record's partition from its key, and ignore the partition number in the input
     #[arg(long, requires = "from_json", conflicts_with = "partition")]
     repartition: bool,
+    /// With --repartition, hash keys as the topic's producers do. Java clients and this command default to murmur2,
+    /// and librdkafka clients to crc32
+    #[arg(long, value_name = "HASH", requires = "repartition")]
+    key_hash: Option<KeyHash>,
     /// Skip the first N records of the input. By default, each line is one record. With N:CHECKSUM, which a stopped
     /// run prints, send nothing if those records have changed
     #[arg(long, value_name = "N", default_value = "0", value_parser = Position::parse, conflicts_with = "raw", hide_default_value = true)]

@@ -67,6 +67,23 @@ fn a_load_into_more_partitions_warns_of_split_keys() {
 }
 
 #[test]
+fn a_load_can_hash_keys_as_librdkafka_does() {
+    let broker = Broker::start();
+    let dump: String = (1..=8).map(|key| format!("{{\"key\":\"k{key}\",\"value\":\"v\"}}\n")).collect();
+    // kcat chose the partitions for crc32.
+    for (hash, expected) in [("crc32", "13120201"), ("murmur2", "11000102")] {
+        broker.run(&format!("topic create {hash} --partitions 4")).ok();
+        broker
+            .run_with(&format!("produce {hash} --from-json --repartition --key-hash {hash}"), dump.as_bytes())
+            .ok();
+        let output = broker.run(&format!("consume {hash} --format %k%p,")).out;
+        for (key, partition) in (1..).zip(expected.chars()) {
+            assert!(output.contains(&format!("k{key}{partition},")), "{hash}: {output}");
+        }
+    }
+}
+
+#[test]
 fn an_invalid_line_stops_the_load() {
     let broker = Broker::start();
     broker.run("topic create t").ok();
