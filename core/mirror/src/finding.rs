@@ -51,6 +51,9 @@ pub(crate) const SOURCE_FENCED: &str = "an ACL denies all writes at the source, 
 pub(crate) const STANDBY_NOTE: &str =
     "This mirror has --standby: it withholds no ACL change unless a failed-over topic is in use.";
 
+/// The start of the finding for a selected topic that is writable or paused on a standby.
+pub(crate) const STANDBY_NOT_COPYING: &str = "this standby is not copying it";
+
 /// The start of the finding for a copied ACL that blocks a producer.
 pub(crate) const WRITES_DENIED: &str = "This copied ACL denies writes here, too: ";
 
@@ -239,10 +242,16 @@ impl fmt::Display for MirrorFinding {
 }
 
 /// Turns a standby's open decisions about `copies`, its read-only topics, into differences, because `failover` asks
-/// for no decision. Returns whether `findings` belong to a mirror that has `--standby` and is copying.
+/// for no decision. Does the same for the selected topics that it is not copying. Returns whether `findings` belong to
+/// a mirror that has `--standby` and something to copy.
 pub fn escalate_for_standby(findings: &mut [MirrorFinding], copies: &SortedSet<String>) -> bool {
+    let mut has_uncopied_topic = false;
+    for finding in findings.iter_mut().filter(|finding| finding.text.starts_with(STANDBY_NOT_COPYING)) {
+        finding.verdict = FindingVerdict::Differs;
+        has_uncopied_topic = true;
+    }
     if copies.is_empty() || findings.iter().all(|finding| finding.text != STANDBY_NOTE) {
-        return false;
+        return has_uncopied_topic;
     }
     for finding in findings.iter_mut().filter(|finding| finding.decision().is_some()) {
         if let Some(open) = finding.restricted_to(|topic| copies.contains(topic)) {
@@ -265,7 +274,9 @@ pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<
             MirrorFinding { verdict, topics: topics.into_iter().collect(), text, has_topic_prefix }
         }));
     let mut overflow = merged.split_off(merged.len().min(FINDINGS_MAX));
-    merged.extend(overflow.extract_if(.., |finding| finding.text == STANDBY_NOTE));
+    merged.extend(
+        overflow.extract_if(.., |it| it.text == STANDBY_NOTE || it.text.starts_with(STANDBY_NOT_COPYING)),
+    );
     overflow.sort_by_cached_key(|finding| (Reverse(finding.verdict), finding.decision()));
     for same_verdict in overflow.chunk_by(|a, b| a.verdict == b.verdict && a.decision() == b.decision()) {
         let mut summary = MirrorFinding::new(

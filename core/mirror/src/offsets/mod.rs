@@ -480,7 +480,7 @@ impl<'a> TargetOffsets<'a> {
             if self.image.supports_redundancy() { ahead.and(activity.presence.to_conflict()) } else { None };
         comparison.conflicts.extend(conflict.or(presence).map(|conflict| (key, conflict)));
         if pair.source.is_empty() && conflict.is_none() {
-            return;
+            return comparison.findings.extend(self.target_only_note(pair, has_members));
         }
         comparison.moved_groups.insert(group.id.clone());
         let is_active = has_members
@@ -539,6 +539,30 @@ impl<'a> TargetOffsets<'a> {
             .unsettled_groups
             .extend((finding.verdict == FindingVerdict::Differs).then(|| group.id.clone()));
         comparison.findings.push(finding);
+    }
+
+    /// Returns the note for a group that has read a copy, and has no offsets in that topic at the source. New consumers
+    /// are normal during a migration, so only its promotion reports them, and only if they have stopped.
+    fn target_only_note(&self, pair: &GroupTopicOffsets<'_>, has_members: bool) -> Option<MirrorFinding> {
+        let id = &pair.group.id;
+        let phase = &pair.mirror_topic?.phase;
+        let is_standby = self.image.mirrors().is_standby(self.mirror);
+        let may_be_trial =
+            *phase == MirrorPhase::Promoting && !has_members && !is_restored(self.image, id, pair.topic_id);
+        if phase.is_writable() || pair.first_partition_ahead().is_none() || !(is_standby || may_be_trial) {
+            return None;
+        }
+        let text = format!(
+            "the group {id} has offsets here, but none at the source. If that was a trial, it may skip records: stop \
+             it, and run {} here.",
+            pair.discard_command()
+        );
+        let note = |text| MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text);
+        Some(if is_standby {
+            note(format!("{text} Otherwise {}", self.exclusion_advice(pair))).needing(Decision::Offsets)
+        } else {
+            note(text)
+        })
     }
 
     /// Returns the note for a group that is ahead in a copy. Restored offsets have their own note.

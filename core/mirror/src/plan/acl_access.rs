@@ -164,11 +164,10 @@ fn removal_command(grant: &Acl) -> String {
 
 impl SyncDraft<'_> {
     /// Asks for a decision about a grant that only the target has, if the source may have taken over from the target
-    /// and revoked it since, or if it opens a standby's copies. The mirror never removes such a grant, because
+    /// and revoked it since, or if the target is a standby. The mirror never removes such a grant, because
     /// it may be the operator's own access.
     pub(super) fn failback_finding(&self, acl: &Acl, access: &AccessComparison<'_>) -> Option<MirrorFinding> {
-        let is_suspect = self.is_source_promoted
-            || (acl.resource_type == ResourceType::Topic && self.image().mirrors().is_standby(self.name));
+        let is_suspect = self.is_source_promoted || self.image().mirrors().is_standby(self.name);
         if !is_suspect || acl.permission != Allow || access.is_ignored(acl) {
             return None;
         }

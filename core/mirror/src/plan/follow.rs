@@ -7,9 +7,10 @@ use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{
     DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding, RECREATED_AT_SOURCE,
-    REGISTRY_TOPIC_UNUSED, STANDBY_NOTE, merge_findings,
+    REGISTRY_TOPIC_UNUSED, STANDBY_NOT_COPYING, STANDBY_NOTE, merge_findings,
 };
 use crate::ownership::TargetTopics;
+use crate::selection::{TopicDecision, selection_of};
 use crate::settings::TargetTopic;
 use highwater_core::config::{ConfigMap, REMOTE_STORAGE};
 use highwater_core::ids::TopicId;
@@ -97,6 +98,7 @@ pub fn follow(
     }
     if image.mirrors().is_standby(name) {
         draft.findings.push(MirrorFinding::new(FindingVerdict::Note, STANDBY_NOTE));
+        draft.report_idle_topics(image, catalog);
     }
     draft.report_dead_letter_topics(catalog);
     draft.report_catalog_findings(catalog);
@@ -166,6 +168,38 @@ impl SyncDraft<'_> {
 
     fn exclude_command(&self) -> String {
         format!("`highwater mirror create {} --exclude-topics TOPIC`", self.name)
+    }
+
+    /// Reports the selected topics that a standby has stopped copying. These notes must not block a promotion, so only
+    /// `escalate_for_standby` turns them into differences.
+    fn report_idle_topics(&mut self, image: &MetadataImage, catalog: &SourceCatalog) {
+        let Some(selection) = selection_of(image, self.name) else { return };
+        let mirrors = image.mirrors();
+        for topic in catalog.topics.iter().filter_map(|source| image.topic(&source.name)) {
+            // The catalog includes the mirror's topics even if they are no longer selected.
+            if !matches!(selection.decide_topic(&topic.name, false), TopicDecision::Copied) {
+                continue;
+            }
+            let copy = mirrors
+                .topic(topic.id)
+                .filter(|it| !it.phase.is_writable() && it.phase != MirrorPhase::FailingOver);
+            let reason = match copy {
+                Some(copy) if copy.is_paused || mirrors.get(&copy.mirror).is_some_and(|it| it.is_paused) => {
+                    format!("it is paused. `highwater mirror resume {}` resumes it.", copy.mirror)
+                }
+                Some(_) => continue,
+                None => format!(
+                    "it is writable here. That is expected after a real failover. After a rehearsal, `highwater topic \
+                     delete TOPIC` here discards it and its records so that it is copied again, or {} leaves it out.",
+                    self.exclude_command()
+                ),
+            };
+            self.add_topic_finding(
+                FindingVerdict::Note,
+                &topic.name,
+                format!("{STANDBY_NOT_COPYING}, because {reason}"),
+            );
+        }
     }
 
     /// Plans the creation of the mirror topic for `source`, with its settings and the target's default

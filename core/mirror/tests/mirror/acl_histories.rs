@@ -300,7 +300,8 @@ fn a_leftover_acl_is_a_difference_on_a_standby_even_among_many_notes() {
     let grant = Acl { permission: Allow, principal: "User:ada".to_owned(), ..fence_acl("a1") };
     let tester = Acl { principal: "User:eve".to_owned(), ..grant.clone() };
     let denial = Acl { permission: Deny, ..grant.clone() };
-    for (acl, is_present) in [(tester, true), (denial, true), (grant.clone(), false)] {
+    let on_group = Acl { resource_type: Group, ..tester.clone() };
+    for (acl, is_present) in [(on_group, true), (tester, true), (denial, true), (grant.clone(), false)] {
         let mut standby = Migration::new(0);
         standby.declare_standby();
         standby.source.set(&grant, true);

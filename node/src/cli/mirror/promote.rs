@@ -114,7 +114,7 @@ fn registry_notes(mirror: &Mirror) -> Vec<MirrorFinding> {
 }
 
 fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<(), CliError> {
-    let (promoted, is_repeated, with_gaps, findings, undecided) = args.connect.run(|client| async move {
+    let (promoted, is_repeated, with_gaps, findings, outcome) = args.connect.run(|client| async move {
         let mut before = controller::status_with_new_copies(&client, "promote", scope).await?;
         if scope.topics.is_empty() && before.topics.iter().all(|topic| topic.phase.is_writable()) {
             // A comparison may create copies, which must be promoted too. The one below reports a failure.
@@ -137,7 +137,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
             )]
         });
         findings.extend(registry_notes(&before.mirror));
-        let undecided = args.accepted.undecided(&before, &findings);
+        let outcome = check_outcome(args, &before, &promoted, &findings);
         let findings = Vec::from_iter(findings.into_iter().map(MirrorFinding::after_promotion));
         let keeps_longer = before.mirror.has_local_retention;
         let has_gap = |it: &PartitionStatus| {
@@ -148,7 +148,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         let with_gaps = before.topics.into_iter().filter(|topic| topic.partitions.iter().any(has_gap));
         let with_gaps =
             Vec::from_iter(with_gaps.map(|topic| topic.name).chain(before.details.topics_with_gaps));
-        Ok((promoted, is_repeated, with_gaps, findings::within(&findings, &scope.topics), undecided))
+        Ok((promoted, is_repeated, with_gaps, findings::within(&findings, &scope.topics), outcome))
     })?;
     let differs = |topic: &str| {
         findings.iter().any(|it| {
@@ -188,7 +188,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         }
         text += &if promoted.is_empty() {
             format!("mirror {mirror} has no topic to promote\n")
-        } else if is_failed_retry {
+        } else if is_failed_retry || outcome.is_err() {
             String::new()
         } else if findings.iter().any(MirrorFinding::is_write_denied) {
             "producers can write here now, except those that the ACLs below deny\n".to_owned()
@@ -197,16 +197,45 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         };
         text + &found.human()
     })?;
+    outcome?;
+    if is_failed_retry {
+        return Err(CliError::new(
+            "nothing new is promoted, and the clusters differ\n  name topics to check only those",
+        ));
+    }
+    Ok(())
+}
+
+/// Fails if a decision has come up during the promotion, or if it has added topics while earlier ones differ.
+fn check_outcome(
+    args: &PromoteArgs,
+    before: &MirrorStatus,
+    promoted: &[String],
+    findings: &[MirrorFinding],
+) -> Result<(), CliError> {
+    let undecided = args.accepted.undecided(before, findings);
     if !undecided.is_empty() {
         return Err(CliError::new(format!(
             "the topics are promoted, but differences appeared meanwhile{}",
             decisions::list(&undecided)
         )));
     }
-    if is_failed_retry {
-        return Err(CliError::new("nothing new is promoted, and the clusters differ"));
+    let mut earlier =
+        Vec::from_iter(before.topics.iter().filter(|it| it.phase.is_writable()).map(|it| &it.name));
+    let added = Vec::from_iter(promoted.iter().filter(|name| !earlier.contains(name)));
+    earlier.retain(|name| {
+        findings.iter().any(|it| it.verdict == FindingVerdict::Differs && it.topics.contains(name))
+    });
+    if added.is_empty() || earlier.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    Err(CliError::new(format!(
+        "the clusters differ in topics that were already writable: {}\n  these topics are now promoted and writable: \
+         {}\n  `highwater mirror promote {} TOPIC...` checks only the topics that you name",
+        format_name_list(&earlier),
+        format_name_list(&added),
+        before.name
+    )))
 }
 
 async fn attempts(

@@ -194,7 +194,7 @@ pub(super) fn finish(drill: &mut Drill) -> DrillResult {
                 &format!("mirror promote {name} --timeout 4s --json --accept acls,offsets,schemas,gaps"),
             ));
             // No command copies records that reached the source after the promotion.
-            if output.is_ok() || output.combined().contains("nothing new is promoted") {
+            if output.is_ok() || output.combined().contains("the clusters differ") {
                 return Ok(output);
             }
             follow_advice(drill, name, &output.combined());

@@ -165,4 +165,27 @@ fn a_topic_that_only_the_target_opens_needs_a_decision() {
     new.assert_output("mirror status old", 0, "has --standby");
     assert!(!new.run_ok("acl list").contains("app"));
     new.run_ok("mirror promote old");
+    for command in ["mirror verify old", "mirror create old --wait"] {
+        new.assert_output(command, 1, "orders: this standby is not copying it");
+    }
+    new.run_ok("mirror create old --exclude-topics orders --wait");
+}
+
+#[test]
+fn offsets_that_only_the_target_has_and_late_records_are_reported() {
+    let (source, target) = (start_with_acls(), start_with_acls());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create orders payments --partitions 1");
+    old.produce("orders", 0..3);
+    old.produce("payments", 0..3);
+    new.mirror(&old);
+    new.run_ok("consume orders --group trial");
+    new.run_ok("consume payments --group trial");
+    new.assert_output("mirror promote old orders", 0, "orders: the group trial has offsets here");
+    new.assert_output("mirror create old --standby --wait", 1, "group delete-offsets trial --topic payments");
+    new.run_ok("group delete-offsets trial --topic payments");
+    new.run_ok("mirror verify old payments");
+    old.produce("orders", 3..4);
+    new.assert_output("mirror promote old", 1, "now promoted and writable: payments");
+    new.run_ok("mirror promote old payments");
 }
