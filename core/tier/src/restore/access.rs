@@ -40,6 +40,8 @@ pub struct AclChanges {
     pub revoked_users: Vec<String>,
     /// The users of a restored cluster whose passwords a branch's newest backup has removed or changed.
     pub outdated_users: Vec<String>,
+    /// The `outdated_users` who have no password at all in such a backup.
+    pub removed_users: Vec<String>,
     /// The grants of a topic's original that allow access which was revoked under the restored name.
     pub returning_grants: Vec<Acl>,
     /// All ACLs of a topic's original in its last backup.
@@ -78,7 +80,8 @@ impl AclChanges {
         later.retain(|name| *name > backup);
         if let Some(newest) = newest_backup(store, &later).await? {
             let changes = Self::between(restored, &newest.backup.image, None);
-            self.outdated_users = users_with_revoked_credentials(restored, &newest.backup.image);
+            let users = users_with_revoked_credentials(restored, &newest.backup.image);
+            self.add_outdated_users(users, &newest.backup.image);
             self.missing_denials = changes.later_denials;
             self.outdated_grants = changes.revoked_grants;
         }
@@ -92,9 +95,21 @@ impl AclChanges {
             acls.sort();
             acls.dedup();
         }
-        self.outdated_users.sort();
-        self.outdated_users.dedup();
+        for users in [&mut self.outdated_users, &mut self.removed_users] {
+            users.sort();
+            users.dedup();
+        }
         Ok(())
+    }
+
+    fn add_outdated_users(&mut self, users: impl IntoIterator<Item = String>, newest: &MetadataImage) {
+        let credentials = &newest.security().credentials;
+        for user in users {
+            if !Hash::ALL.iter().any(|hash| credentials.contains_key(&(*hash, user.clone()))) {
+                self.removed_users.push(user.clone());
+            }
+            self.outdated_users.push(user);
+        }
     }
 
     /// Adds the access that `restored` allows, and that another `branch` has revoked or denied since it began.
@@ -118,7 +133,7 @@ impl AclChanges {
             self.outdated_grants.extend(changes.revoked_grants);
             let revoked_users = users_with_revoked_credentials(image, newest);
             let users = users_with_revoked_credentials(restored, newest);
-            self.outdated_users.extend(users.into_iter().filter(|user| revoked_users.contains(user)));
+            self.add_outdated_users(users.into_iter().filter(|user| revoked_users.contains(user)), newest);
         }
         self.missing_denials.extend(changes.later_denials);
         Ok(())

@@ -102,19 +102,22 @@ fn revoked_passwords_are_omitted_or_named() {
     let fixture = Fixture::new();
     let old = fixture.idle_broker("old");
     let bootstrap = address(&old);
-    for user in ["ada", "bob", "eve"] {
+    for user in ["ada", "admin", "bob", "eve", "zoe"] {
         fixture.run_ok(&bootstrap, &format!("user add {user}"));
     }
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
     fixture.run_all(&bootstrap, &["user remove ada", "user add ada", "user remove bob"]);
     let at = at_now();
-    fixture.run_all(&bootstrap, &["backup now", "user remove eve", "backup now"]);
+    fixture.run_all(&bootstrap, &["backup now", "user remove eve"]);
+    fixture.run_all(&bootstrap, &["user add admin --replace", "user add zoe --replace", "backup now"]);
     old.kill();
 
     let new = fixture.idle_broker("new");
+    fixture.run_ok(&address(&new), "user add admin");
     let report = fixture.run_ok(&address(&new), &format!("restore URL --force {at}"));
     assert_line(&report, &["includes those changes", ": ada, bob."]);
-    assert_line(&report, &["these users return", ": eve."]);
+    assert_line(&report, &["these users return", "user remove", ": eve."]);
+    assert_line(&report, &["may differ", "--replace", ": zoe."]);
     let users = fixture.run_ok(&address(&new), "user list");
     assert!(users.contains("ada") && !users.contains("bob"), "{users}");
 }
