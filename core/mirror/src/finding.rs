@@ -51,6 +51,11 @@ pub(crate) const SOURCE_FENCED: &str = "an ACL denies all writes at the source, 
 pub(crate) const STANDBY_NOTE: &str =
     "This mirror has --standby: it withholds no ACL change unless a failed-over topic is in use.";
 
+/// The text of the finding for the writable topics that make a standby follow the ACL rules of a migration.
+pub(crate) const STANDBY_SUSPENDED: &str = "while it is writable here, even if it is excluded, this standby may withhold \
+    the source's ACL revocations and denials. After a rehearsal, `highwater topic delete TOPIC` here ends that, and \
+    discards its records (run it before any `highwater mirror delete`).";
+
 /// The start of the finding for a selected topic that is writable or paused on a standby.
 pub(crate) const STANDBY_NOT_COPYING: &str = "this standby is not copying it";
 
@@ -274,9 +279,9 @@ pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<
             MirrorFinding { verdict, topics: topics.into_iter().collect(), text, has_topic_prefix }
         }));
     let mut overflow = merged.split_off(merged.len().min(FINDINGS_MAX));
-    merged.extend(
-        overflow.extract_if(.., |it| it.text == STANDBY_NOTE || it.text.starts_with(STANDBY_NOT_COPYING)),
-    );
+    merged.extend(overflow.extract_if(.., |it| {
+        it.text == STANDBY_NOTE || it.text == STANDBY_SUSPENDED || it.text.starts_with(STANDBY_NOT_COPYING)
+    }));
     overflow.sort_by_cached_key(|finding| (Reverse(finding.verdict), finding.decision()));
     for same_verdict in overflow.chunk_by(|a, b| a.verdict == b.verdict && a.decision() == b.decision()) {
         let mut summary = MirrorFinding::new(

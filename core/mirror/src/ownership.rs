@@ -120,9 +120,15 @@ impl TargetTopics {
 
     /// Whether applications may be using a topic that was promoted or has failed over.
     fn has_live_topic(&self, image: &MetadataImage, cluster_id: &str) -> bool {
+        !self.live_topics(image, cluster_id).is_empty()
+    }
+
+    /// Returns the promoted and failed-over topics that still exist and are not retired.
+    pub(crate) fn live_topics(&self, image: &MetadataImage, cluster_id: &str) -> Vec<&str> {
         let history = image.mirrors().history();
         self.names(TopicOrigin::Promoted)
-            .any(|name| image.topic(name).is_some() && !history.has_retired_name(cluster_id, name))
+            .filter(|name| image.topic(name).is_some() && !history.has_retired_name(cluster_id, name))
+            .collect()
     }
 
     /// Stops counting retired and deleted topics as promoted if they failed over, the copying continues, and no other

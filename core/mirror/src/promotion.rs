@@ -56,8 +56,9 @@ impl NewerVersions {
         let command = |version: &i32| format!("`highwater schema delete {subject} {version}`");
         let text = format!(
             "The latest version of the subject {subject} here does not exist at the source. Compatibility checks and \
-             producers with use.latest.version would use it. To match the source, run {}. Records that use a deleted \
-             version still decode.",
+             producers with use.latest.version would use it. To match the source, run {}. Add --permanent unless \
+             records still use that version: without it they still decode, but the version's number stays taken, \
+             which blocks the source's next version.",
             Vec::from_iter(versions.iter().map(command)).join(" and ")
         );
         MirrorFinding::new(FindingVerdict::Note, text).with_topics(topic).needing(Decision::Schemas)

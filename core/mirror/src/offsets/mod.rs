@@ -6,12 +6,12 @@
 //! target may be wrong. The active controller calls `TargetOffsets::compare` periodically.
 
 mod activity;
+mod standby;
 mod unmatched;
 
 pub use activity::GroupOffsetTracker;
 pub(crate) use unmatched::select_advice;
 
-use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
 use crate::promotion::is_earlier_stage;
@@ -185,7 +185,10 @@ impl<'a> TargetOffsets<'a> {
                             .entry((group.id.clone(), pair.topic_name.to_owned()))
                             .or_insert(conflict);
                     }
+                    let start = comparison.findings.len();
                     self.check_moved_group(&pair, activity, &mut comparison);
+                    let finding = self.standby_finding(&pair, &comparison.findings[start..]);
+                    comparison.findings.extend(finding);
                     rewound.extend(self.is_rewound(&pair, activity).then_some(pair));
                 } else {
                     changed.extend(self.follow_source(&pair, &mut comparison));
@@ -526,12 +529,7 @@ impl<'a> TargetOffsets<'a> {
             && (!has_members || activity.presence != SourcePresence::None)
             && let Some(note) = self.trial_note(pair)
         {
-            // No group migrates to a standby.
-            if self.image.mirrors().is_standby(self.mirror) {
-                note.needing(Decision::Offsets)
-            } else {
-                activity.presence.mark(note)
-            }
+            activity.presence.mark(note)
         } else {
             return;
         };
@@ -546,10 +544,9 @@ impl<'a> TargetOffsets<'a> {
     fn target_only_note(&self, pair: &GroupTopicOffsets<'_>, has_members: bool) -> Option<MirrorFinding> {
         let id = &pair.group.id;
         let phase = &pair.mirror_topic?.phase;
-        let is_standby = self.image.mirrors().is_standby(self.mirror);
         let may_be_trial =
             *phase == MirrorPhase::Promoting && !has_members && !is_restored(self.image, id, pair.topic_id);
-        if phase.is_writable() || pair.first_partition_ahead().is_none() || !(is_standby || may_be_trial) {
+        if !may_be_trial || pair.first_partition_ahead().is_none() {
             return None;
         }
         let text = format!(
@@ -557,12 +554,7 @@ impl<'a> TargetOffsets<'a> {
              it, and run {} here.",
             pair.discard_command()
         );
-        let note = |text| MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text);
-        Some(if is_standby {
-            note(format!("{text} Otherwise {}", self.exclusion_advice(pair))).needing(Decision::Offsets)
-        } else {
-            note(text)
-        })
+        Some(MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text))
     }
 
     /// Returns the note for a group that is ahead in a copy. Restored offsets have their own note.

@@ -7,7 +7,7 @@ use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{
     DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding, RECREATED_AT_SOURCE,
-    REGISTRY_TOPIC_UNUSED, STANDBY_NOT_COPYING, STANDBY_NOTE, merge_findings,
+    REGISTRY_TOPIC_UNUSED, STANDBY_NOT_COPYING, STANDBY_NOTE, STANDBY_SUSPENDED, merge_findings,
 };
 use crate::ownership::TargetTopics;
 use crate::selection::{TopicDecision, selection_of};
@@ -99,6 +99,9 @@ pub fn follow(
     if image.mirrors().is_standby(name) {
         draft.findings.push(MirrorFinding::new(FindingVerdict::Note, STANDBY_NOTE));
         draft.report_idle_topics(image, catalog);
+        for topic in topics.live_topics(image, &catalog.cluster_id) {
+            draft.findings.push(MirrorFinding::for_topic(FindingVerdict::Note, topic, STANDBY_SUSPENDED));
+        }
     }
     draft.report_dead_letter_topics(catalog);
     draft.report_catalog_findings(catalog);

@@ -134,7 +134,9 @@ fn trial_changes_in_the_target_registry_are_reverted_or_reported() {
     target.run("mirror verify old").ok();
     target.run("schema delete other-value").ok();
     register(&target, "orders-value", &order(&[ITEM, TIP]));
-    target.run("mirror promote old orders").assert_exit(1, &["schema delete orders-value 2`"]);
+    target
+        .run("mirror promote old orders")
+        .assert_exit(1, &["schema delete orders-value 2`", "Add --permanent"]);
     assert!(
         target
             .run("mirror promote old orders --accept schemas")

@@ -169,6 +169,7 @@ fn a_topic_that_only_the_target_opens_needs_a_decision() {
         new.assert_output(command, 1, "orders: this standby is not copying it");
     }
     new.run_ok("mirror create old --exclude-topics orders --wait");
+    new.assert_output("mirror verify old", 0, "orders: while it is writable here");
 }
 
 #[test]
@@ -184,6 +185,11 @@ fn offsets_that_only_the_target_has_and_late_records_are_reported() {
     new.assert_output("mirror promote old orders", 0, "orders: the group trial has offsets here");
     new.assert_output("mirror create old --standby --wait", 1, "group delete-offsets trial --topic payments");
     new.run_ok("group delete-offsets trial --topic payments");
+    // Equal offsets do not follow the source either.
+    new.run_ok("consume payments --group equal");
+    old.run_ok("consume payments --group equal");
+    new.assert_output("mirror verify old payments", 1, "mirror attach old equal --execute");
+    new.run_ok("mirror attach old equal --execute");
     new.run_ok("mirror verify old payments");
     old.produce("orders", 3..4);
     new.assert_output("mirror promote old", 1, "now promoted and writable: payments");
