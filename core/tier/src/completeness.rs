@@ -66,7 +66,12 @@ impl CompletenessCheck<'_> {
                 let lost_in_old =
                     SortedSet::from_iter(in_old.iter().flat_map(|audit| &audit.lost).map(|lost| lost.name));
                 if let Some(lost) = audit.lost.iter().find(|lost| !lost_in_old.contains(&lost.name)) {
-                    return Err(StoreChangeError::MissingObject(lost.name.to_string()));
+                    let name = lost.name.to_string();
+                    return Err(if lost.is_truncated {
+                        StoreChangeError::TruncatedObject(name)
+                    } else {
+                        StoreChangeError::MissingObject(name)
+                    });
                 }
             }
         }

@@ -49,11 +49,20 @@ pub(crate) async fn list_parsed<T>(
     prefix: &str,
     parse: fn(&str) -> Option<T>,
 ) -> Result<Vec<T>, StoreError> {
+    list_mapped(store, prefix, move |listed| parse(&listed.name)).await
+}
+
+/// Like [`list_parsed`], but `parse` also receives each object's size.
+pub(crate) async fn list_mapped<T>(
+    store: &dyn Store,
+    prefix: &str,
+    parse: impl Fn(&ListedObject) -> Option<T>,
+) -> Result<Vec<T>, StoreError> {
     let mut parsed = Vec::new();
     let mut after: Option<String> = None;
     loop {
         let mut page = store.list(prefix, after.as_deref()).await?;
-        parsed.extend(page.iter().filter_map(|listed| parse(&listed.name)));
+        parsed.extend(page.iter().filter_map(&parse));
         let Some(last) = page.pop() else { return Ok(parsed) };
         after = Some(last.name);
     }

@@ -4,7 +4,7 @@ use super::referenced::{ManifestLoadError, ReferencedObjects};
 use crate::manifest::ManifestEntry;
 use crate::names::{ObjectKind, ObjectName, topic_prefix};
 use crate::parallel;
-use crate::store::{Store, StoreError, StoreErrorKind, list_parsed};
+use crate::store::{ListedObject, Store, StoreError, StoreErrorKind, list_mapped};
 use highwater_core::ids::{Offset, PartitionIndex, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::ManifestPointer;
@@ -14,12 +14,14 @@ use std::ops::Range;
 /// it trusts the listing for the others.
 const CONFIRMED_LOSSES_MAX: usize = 16;
 
-/// A missing chunk, or a missing or damaged manifest or page.
+/// A missing or truncated chunk, or a missing or damaged manifest or page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostObject {
     pub name: ObjectName,
     /// The offsets that may be unreadable without the object.
     pub offsets: Range<Offset>,
+    /// Whether the object is a chunk that exists, but is shorter than its manifest entry states.
+    pub is_truncated: bool,
 }
 
 /// The state of one partition's objects.
@@ -92,27 +94,33 @@ async fn audit_partition(
             return Err(error);
         }
         Err(ManifestLoadError::Store(name, _) | ManifestLoadError::Format(name, _)) => {
-            audit.lost.push(LostObject { name, offsets: pointer.start..pointer.end });
+            audit.lost.push(LostObject { name, offsets: pointer.start..pointer.end, is_truncated: false });
         }
     }
     Ok(audit)
 }
 
-/// The chunks of one topic that a listing has returned. To save memory, it holds only the random part of each id.
+/// The sizes of one topic's chunks, according to a listing. To save memory, it holds only the random part of each id.
 #[derive(Default)]
-pub(crate) struct ChunkListing(SortedSet<(PartitionIndex, u64)>);
+pub(crate) struct ChunkListing(SortedMap<(PartitionIndex, u64), u64>);
 
 impl ChunkListing {
     /// Lists the chunks under the `prefix` of a topic or partition.
     pub(crate) async fn read(store: &dyn Store, prefix: String) -> Result<Self, StoreError> {
-        let parse = |name: &str| {
-            let chunk = ObjectName::parse(name).filter(|name| name.kind == ObjectKind::Chunk)?;
-            Some((chunk.partition.partition, chunk.id.random))
+        let parse = |listed: &ListedObject| {
+            let chunk = ObjectName::parse(&listed.name).filter(|name| name.kind == ObjectKind::Chunk)?;
+            Some(((chunk.partition.partition, chunk.id.random), listed.bytes))
         };
-        Ok(Self(list_parsed(store, &prefix, parse).await?.into_iter().collect()))
+        let mut sizes = SortedMap::new();
+        for (key, bytes) in list_mapped(store, &prefix, parse).await? {
+            // If two ids share their random part, the smaller chunk must not make the other one appear truncated.
+            let size = sizes.entry(key).or_default();
+            *size = bytes.max(*size);
+        }
+        Ok(Self(sizes))
     }
 
-    /// Returns those of a partition's `chunks` that the store lacks.
+    /// Returns those of a partition's `chunks` that the store lacks, entirely or in part.
     pub(crate) async fn find_missing(
         &self,
         store: &dyn Store,
@@ -122,12 +130,19 @@ impl ChunkListing {
         let mut missing = Vec::new();
         for chunk in chunks {
             let name = chunk.name(partition);
-            let is_listed = self.0.contains(&(partition.partition, chunk.id.random));
-            // A listing may be stale, so only a GET request proves that an object is missing.
-            if !is_listed
-                && (missing.len() >= CONFIRMED_LOSSES_MAX || !exists(store, &name.to_string()).await?)
-            {
-                missing.push(LostObject { name, offsets: chunk.start..chunk.end });
+            let size = self.0.get(&(partition.partition, chunk.id.random));
+            let is_lost = match size {
+                // A chunk is written atomically and never changes, so even a stale listing has its full size.
+                Some(bytes) => *bytes < chunk.footer_range().end,
+                // A listing may be stale, so only a GET request proves that an object is missing.
+                None => missing.len() >= CONFIRMED_LOSSES_MAX || !exists(store, &name.to_string()).await?,
+            };
+            if is_lost {
+                missing.push(LostObject {
+                    name,
+                    offsets: chunk.start..chunk.end,
+                    is_truncated: size.is_some(),
+                });
             }
         }
         Ok(missing)

@@ -170,7 +170,7 @@ impl PartitionExamination<'_> {
         Ok(manifest.pointer(id, kind, self.saved.start, self.saved.uploaded_at))
     }
 
-    /// Returns whether one of the flattened `entries` is an unreadable page or a missing chunk.
+    /// Returns whether one of the flattened `entries` is an unreadable page, or a missing or truncated chunk.
     async fn has_lost_object(&self, mut entries: Vec<ManifestEntry>) -> Result<bool, StoreError> {
         if !entries.iter().all(ManifestEntry::is_chunk) {
             return Ok(true);

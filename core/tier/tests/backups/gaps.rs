@@ -20,3 +20,19 @@ fn a_gap_is_found_although_the_first_read_of_its_manifest_is_corrupt() {
     assert_eq!(audits[0].gaps, [Offset(10)..Offset(20)]);
     assert_eq!(audits[0].lost, []);
 }
+
+#[test]
+fn a_chunk_that_lacks_its_last_byte_is_lost() {
+    let mut cluster = ModelCluster::owning_new_store();
+    cluster.create_topic(1);
+    // Each stored chunk has 5 bytes.
+    for chunk_bytes in [5, 6, 5] {
+        cluster.chunk_bytes = chunk_bytes;
+        cluster.upload(1, false);
+    }
+    let pointers = [(partition(1), *cluster.image.pointer(partition(1)).unwrap())];
+
+    let audits = run_ready(audit(&*cluster.store, &pointers)).unwrap();
+    let lost = Vec::from_iter(audits[0].lost.iter().map(|lost| (lost.offsets.clone(), lost.is_truncated)));
+    assert_eq!(lost, [(Offset(10)..Offset(20), true)]);
+}

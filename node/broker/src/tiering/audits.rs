@@ -53,6 +53,7 @@ impl StoreAuditor {
                 tracing::error!(
                     object = %object.name,
                     first_offset = object.offsets.start.0,
+                    is_truncated = object.is_truncated,
                     objects = audit.lost.len(),
                     "the object store has lost an object; a broker that still has its records on disk will upload them again"
                 );

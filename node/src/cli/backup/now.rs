@@ -296,6 +296,6 @@ fn check_missing(missing: &[MissingObject]) -> Result<(), CliError> {
          `highwater restore URL --dry-run` shows the offsets"
     };
     Err(CliError::new(format!(
-        "the store has lost objects whose records no disk has:{lines}\n  put them back; {remedy}"
+        "the store has lost objects whose records no disk has:{lines}\n  they are missing or truncated, so put them back; {remedy}"
     )))
 }

@@ -125,6 +125,12 @@ impl Fixture {
     }
 }
 
+/// Overwrites an object with zeros. It keeps its size, because the cluster would repair a truncated chunk.
+fn corrupt(object: impl AsRef<std::path::Path>) {
+    let size = std::fs::read(&object).unwrap().len();
+    std::fs::write(object, vec![0; size]).unwrap();
+}
+
 fn numbers(range: std::ops::Range<i32>) -> String {
     range.map(|number| format!("{number}\n")).collect()
 }

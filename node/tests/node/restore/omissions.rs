@@ -140,7 +140,7 @@ fn a_repair_also_serves_earlier_times() {
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
     let restore =
         format!("restore URL --topic orders --as copy --at @{}", jiff::Timestamp::now().as_millisecond());
-    fixture.objects_named(".piece").iter().for_each(|chunk| std::fs::write(chunk, "damaged").unwrap());
+    fixture.objects_named(".piece").iter().for_each(super::corrupt);
     fixture.assert_fails(&bootstrap, &restore, "--anew");
     fixture.run_all(&bootstrap, &["backup now orders --anew", &restore]);
     assert_eq!(fixture.run_ok(&bootstrap, "consume copy"), numbers(0..10));
@@ -333,7 +333,7 @@ fn a_restore_to_a_time_continues_after_a_damaged_upload() {
     let damaged = fixture.objects_named(".piece").into_iter().find(|path| !intact.contains(path)).unwrap();
     fixture.run_all(&bootstrap, &[PRODUCE, "backup now"]);
     old.kill();
-    std::fs::write(damaged, "damaged").unwrap();
+    super::corrupt(damaged);
     for later in fixture.objects_named("/metadata/").iter().filter(|path| !backups.contains(path)) {
         std::fs::remove_file(later).unwrap();
     }

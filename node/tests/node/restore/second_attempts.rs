@@ -58,7 +58,7 @@ fn a_repeated_restore_fails_once_skipped_damage_is_repaired() {
     let broker = fixture.idle_broker("data");
     let bootstrap = address(&broker);
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
-    fixture.objects_named(".piece").iter().for_each(|chunk| std::fs::write(chunk, "damaged").unwrap());
+    fixture.objects_named(".piece").iter().for_each(super::corrupt);
     let restore = format!("{COPY} --skip-damaged --download");
     fixture.run_all(&bootstrap, &[&restore, &restore, "backup now orders --anew"]);
     fixture.assert_fails(&bootstrap, &restore, "lacks records");
