@@ -139,7 +139,7 @@ impl fmt::Display for OwnershipError {
             Self::WrongStore => f.write_str(
                 "this cluster has uploaded records, but the store has neither its ownership marker nor its backups. Check \
                  highwater.tiering.url; all nodes must share a file:// directory, and it must be mounted. If the \
-                 store is lost for good, `highwater backup reclaim` begins anew there",
+                 store is permanently lost, `highwater backup reclaim` uses it as a new, empty store",
             ),
             Self::ForeignBackup(cluster_id) => write!(
                 f,

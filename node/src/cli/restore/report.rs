@@ -465,7 +465,7 @@ fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
     if plan.had_transactions {
         notes.push(
             "Partitions end at different moments. A transaction that began after the last upload of __transaction_state can be torn \
-             without being named here. Transactional ids begin anew."
+             without being named here. Transactional ids are not restored."
                 .to_owned(),
         );
     }

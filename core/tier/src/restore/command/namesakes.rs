@@ -4,6 +4,7 @@
 //! what the operator changed during an earlier attempt, or after making the copy that is now restored.
 
 use super::lineage::Lineage;
+use super::topic::NameUsages;
 use super::{
     RestoreCommand, RestoreError, RestoreHost, RestoreStore, RestoreTarget, Selection, TopicPresence,
 };
@@ -20,12 +21,12 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     pub(super) async fn has_adopted_original(
         &self,
         home: &RestoreStore,
+        usage: &NameUsage,
         summary: &RestoreTargetSummary,
         selection: &Selection,
     ) -> Result<bool, RestoreError> {
         let (name, id) =
             self.params.topic.as_deref().zip(selection.topic_id).expect("a topic is being restored");
-        let usage = self.recent_name_usage(home, name).await?;
         let mut own_ids = Vec::from_iter(usage.topics.iter().map(|namesake| namesake.topic.id));
         own_ids.extend(summary.topics.iter().filter(|topic| topic.name == name).map(|topic| topic.id));
         for own_id in own_ids {
@@ -48,24 +49,25 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.request(home, "reading the ownership markers", ownership::has_owned(&*home.store, &writer)).await
     }
 
-    /// Collects the former ACLs of the restored name, whose history is `usage`. For a deleted original that is renamed,
+    /// Collects the former ACLs of the restored name. For a deleted original that is renamed,
     /// adds the denials that its own name has had since.
     pub(super) async fn find_former_acls(
         &self,
         home: &RestoreStore,
-        usage: &NameUsage,
+        usages: &mut NameUsages,
         selection: &Selection,
         lineage: &Lineage,
         generation: u32,
     ) -> Result<Vec<Acl>, RestoreError> {
         let name = self.params.topic.as_deref().expect("a topic is being restored");
         let new_name = self.restored_name(name);
-        let mut acls = self.find_acls_of_name(home, new_name, usage, selection, lineage, generation).await?;
+        let mut acls =
+            self.find_acls_of_name(home, new_name, &usages.restored, selection, lineage, generation).await?;
         // The backups that had these grants may have expired.
         acls.extend(lineage.grants_of(new_name));
         if name != new_name && selection.presence == TopicPresence::Deleted && !selection.is_foreign {
-            let usage = self.recent_name_usage(home, name).await?;
-            let later = self.find_acls_of_name(home, name, &usage, selection, lineage, generation).await?;
+            let usage = self.original_name_usage(home, usages).await?;
+            let later = self.find_acls_of_name(home, name, usage, selection, lineage, generation).await?;
             acls.extend(later.into_iter().filter(|acl| acl.permission == Permission::Deny));
         }
         Ok(acls)
@@ -115,23 +117,6 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         acls.sort();
         acls.dedup();
         Ok(acls)
-    }
-
-    /// Adds the ACLs that a deleted original last had in `home`. A copy of that store may predate them.
-    pub(super) async fn add_acls_at_deletion(
-        &self,
-        home: &RestoreStore,
-        plan: &mut RestorePlan,
-    ) -> Result<(), RestoreError> {
-        let Some(original) = &mut plan.restoration.protection.topic else { return Ok(()) };
-        let usage = self.recent_name_usage(home, &original.name).await?;
-        if let Some(last) = usage.topics.iter().rfind(|namesake| namesake.topic.id == original.id) {
-            original.acls.extend_from_slice(&last.topic.acls);
-            original.acls.sort();
-            original.acls.dedup();
-            plan.acl_changes.at_deletion.clone_from(&last.topic.acls);
-        }
-        Ok(())
     }
 
     /// Returns the last other topic in the `usage` of the restored name, if clients have written to it.
@@ -210,5 +195,17 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         original.acls.extend(removed_denials(&denials, &original.acls));
         Ok(true)
+    }
+}
+
+/// Adds the ACLs that a deleted original last had in the `usage` of its name. A copy of the store may predate them.
+pub(super) fn add_acls_at_deletion(usage: &NameUsage, plan: &mut RestorePlan) {
+    if let Some(original) = &mut plan.restoration.protection.topic
+        && let Some(last) = usage.topics.iter().rfind(|namesake| namesake.topic.id == original.id)
+    {
+        original.acls.extend_from_slice(&last.topic.acls);
+        original.acls.sort();
+        original.acls.dedup();
+        plan.acl_changes.at_deletion.clone_from(&last.topic.acls);
     }
 }

@@ -4,6 +4,7 @@
 //! Object names contain the id, so the command copies the objects. [Garbage collection](crate::garbage) deletes the
 //! objects of topics that the cluster lacks, so a [`RestoreHold`] protects both the original and the copy meanwhile.
 
+use super::namesakes::add_acls_at_deletion;
 use super::target::IdentifiedCluster;
 use super::{
     POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreStore,
@@ -43,6 +44,28 @@ struct HoldParams<'a> {
     receipt: RestoreReceipt,
 }
 
+/// How the selected original relates to the target cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TopicOrigin {
+    /// The cluster still has the original.
+    Live,
+    /// The original was on the cluster's own branch, and is deleted.
+    Deleted,
+    /// The original is on another branch of the cluster's store.
+    OtherBranch,
+    /// The original is in another cluster's store, and this cluster has had its own version of it.
+    Adopted,
+    /// The original is in another cluster's store, and is new to this cluster.
+    Foreign,
+}
+
+/// What the cluster's recent backups record for the two names of a restore. Each name is searched at most once.
+pub(super) struct NameUsages {
+    pub(super) restored: NameUsage,
+    /// The cache of [`RestoreCommand::original_name_usage`], used only if the names differ.
+    original: Option<NameUsage>,
+}
+
 impl<H: RestoreHost> RestoreCommand<'_, H> {
     /// Restores the topic `name` into `target`, whose store is `home`.
     pub(super) async fn restore_topic<T: RestoreTarget>(
@@ -66,10 +89,12 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 Box::pin(self.find_earlier_topic_restore(target, home, &summary, existing, options)).await?
             );
         }
-        let usage = self.recent_name_usage(home, new_name).await?;
-        let (selection, mut plan, schemas) = self.plan_topic(target, home, &summary, name, options).await?;
-        plan.leap_over_epoch(usage.highest_epoch);
-        let was_name_used = new_name == name || !usage.topics.is_empty();
+        let mut usages =
+            NameUsages { restored: self.recent_name_usage(home, new_name).await?, original: None };
+        let (selection, mut plan, schemas) =
+            self.plan_topic(target, home, &summary, name, &mut usages, options).await?;
+        plan.leap_over_epoch(usages.restored.highest_epoch);
+        let was_name_used = new_name == name || !usages.restored.topics.is_empty();
         if was_name_used && !self.params.allow_running_consumers {
             check_no_consumers(target, new_name).await?;
         }
@@ -77,11 +102,12 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let lineage = Box::pin(self.read_lineage(home, id)).await?;
         if !self.params.is_read_only {
             plan.replaced_topic =
-                Box::pin(self.find_replaced_topic(home, &usage, &selection, &lineage)).await?;
+                Box::pin(self.find_replaced_topic(home, &usages.restored, &selection, &lineage)).await?;
         }
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
-        let former = Box::pin(self.find_former_acls(home, &usage, &selection, &lineage, generation)).await?;
+        let former =
+            Box::pin(self.find_former_acls(home, &mut usages, &selection, &lineage, generation)).await?;
         let has_former_denials =
             Box::pin(self.apply_former_acls(target, &former, &selection, generation, &mut plan)).await?;
         if has_former_denials || selection.presence == TopicPresence::Deleted {
@@ -113,15 +139,45 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     }
 
     /// Returns what the recent backups in `home` record for topics with this `name`.
-    pub(super) async fn recent_name_usage(
-        &self,
-        home: &RestoreStore,
-        name: &str,
-    ) -> Result<NameUsage, RestoreError> {
+    async fn recent_name_usage(&self, home: &RestoreStore, name: &str) -> Result<NameUsage, RestoreError> {
         let backups = self.list_backups(home).await?;
         let backups = &backups[backups.len().saturating_sub(RECENT_BACKUPS)..];
         let action = format!("searching {} backups for earlier restores of {name}", backups.len());
         self.request(home, &action, Box::pin(find_name_usage(&*home.store, backups, name))).await
+    }
+
+    /// Returns the usage of the original's name, and searches the backups only if `usages` lacks it.
+    pub(super) async fn original_name_usage<'u>(
+        &self,
+        home: &RestoreStore,
+        usages: &'u mut NameUsages,
+    ) -> Result<&'u NameUsage, RestoreError> {
+        let name = self.params.topic.as_deref().expect("a topic is being restored");
+        if usages.original.is_none() && name != self.restored_name(name) {
+            usages.original = Some(self.recent_name_usage(home, name).await?);
+        }
+        Ok(usages.original.as_ref().unwrap_or(&usages.restored))
+    }
+
+    async fn find_origin(
+        &self,
+        home: &RestoreStore,
+        summary: &RestoreTargetSummary,
+        selection: &Selection,
+        usages: &mut NameUsages,
+        generation: u32,
+    ) -> Result<TopicOrigin, RestoreError> {
+        Ok(if selection.is_foreign {
+            let usage = self.original_name_usage(home, usages).await?;
+            let is_adopted = self.has_adopted_original(home, usage, summary, selection).await?;
+            if is_adopted { TopicOrigin::Adopted } else { TopicOrigin::Foreign }
+        } else if !selection.is_on_branch_of(generation) {
+            TopicOrigin::OtherBranch
+        } else if summary.topics.iter().any(|topic| Some(topic.id) == selection.topic_id) {
+            TopicOrigin::Live
+        } else {
+            TopicOrigin::Deleted
+        })
     }
 
     /// Selects and plans the topic `name`. If it still exists, the cluster first uploads its latest records.
@@ -131,25 +187,24 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         home: &RestoreStore,
         summary: &RestoreTargetSummary,
         name: &str,
+        usages: &mut NameUsages,
         options: RestoreOptions,
     ) -> Result<(Selection, RestorePlan, BackupSchemas), RestoreError> {
         let existing = self.is_own_source(home).await?.then_some(&summary.topics[..]);
-        let live = existing.into_iter().flatten().find(|topic| topic.name == name);
-        let needs_upload = live.is_some() && !self.params.is_read_only;
+        let needs_upload = !self.params.is_read_only && summary.topics.iter().any(|topic| topic.name == name);
         // The query precedes the upload, so that records written during the restore do not count as missing.
         let live_logs = if needs_upload { target.log_ranges(name).await } else { None };
         let is_saved = !needs_upload || target.back_up(name).await;
         let selection = self.select(options, existing).await?;
         let (mut plan, schemas) = self.plan(&selection, options).await?;
-        let is_own_branch = selection.is_on_branch_of(options.generation);
-        let is_live = selection.topic_id == live.map(|topic| topic.id);
+        let origin =
+            Box::pin(self.find_origin(home, summary, &selection, usages, options.generation)).await?;
         let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
         // This cluster cannot have written records before it was restored.
         let precedes_cluster =
             self.params.at.is_some_and(|at| selection.history.was_restored_after(options.generation, at));
         if needs_upload
-            && is_live
-            && is_own_branch
+            && origin == TopicOrigin::Live
             && !is_exact_backup
             && !precedes_cluster
             && !plan.is_cut_everywhere()
@@ -157,25 +212,23 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             plan.may_lack_latest_records = !is_saved || live_logs.is_none();
             plan.uncopied = ranges::uncopied(&plan, &live_logs.unwrap_or_default());
         }
-        if self.params.is_read_only && !is_live && selection.is_own_history(options.generation) {
-            self.add_acls_at_deletion(home, &mut plan).await?;
+        match origin {
+            // The copy receives the original's current ACLs.
+            TopicOrigin::Live => plan.acl_changes = AclChanges::default(),
+            TopicOrigin::Deleted if self.params.is_read_only => {
+                add_acls_at_deletion(self.original_name_usage(home, usages).await?, &mut plan);
+            }
+            TopicOrigin::OtherBranch => self.add_denials_of_branch(&selection, &mut plan).await?,
+            TopicOrigin::Deleted | TopicOrigin::Adopted | TopicOrigin::Foreign => {}
         }
-        if !is_own_branch && !selection.is_foreign {
-            self.add_denials_of_branch(&selection, &mut plan).await?;
-        }
-        let is_adopted =
-            selection.is_foreign && Box::pin(self.has_adopted_original(home, summary, &selection)).await?;
-        if (is_adopted || !is_own_branch)
+        if !matches!(origin, TopicOrigin::Live | TopicOrigin::Deleted)
             && let Some(original) = &mut plan.restoration.protection.topic
         {
-            original.is_foreign &= !is_adopted;
+            original.is_foreign = origin == TopicOrigin::Foreign;
             // Branches share topic ids, and the controller ignores the backup's ACLs if it has a topic with this id.
             original.id = self.copy_id;
         }
-        if is_live && is_own_branch {
-            // The copy receives the original's current ACLs.
-            plan.acl_changes = AclChanges::default();
-        } else if existing.is_some() || is_adopted {
+        if origin != TopicOrigin::Foreign {
             // The controller omits and reports the grants that the cluster no longer has.
             plan.acl_changes.revoked_grants.clear();
         }
