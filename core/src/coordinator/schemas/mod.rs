@@ -22,7 +22,7 @@ mod values;
 
 pub use catalog::{Catalog, CatalogCounts, RegistrationBasis, SchemaUse, SubjectVersions};
 pub use change::{SchemaChange, SchemaChangeOutcome, SchemaRegistration, SchemaRejection};
-pub use losses::{IDS_PER_LOSS, epoch_after_loss};
+pub use losses::{IDS_PER_LOSS, epoch_after_loss, epoch_in_unreserved_range};
 pub use records::is_permanent_deletion;
 pub use subject::{InvalidSubject, SUBJECT_BYTES_MAX, SchemaId, Subject};
 pub use values::{

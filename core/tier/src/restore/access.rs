@@ -49,6 +49,13 @@ pub struct AclChanges {
 }
 
 impl AclChanges {
+    /// Drops the `existing` users of the new cluster, because a restore does not change their passwords.
+    pub(super) fn omit_existing_users(&mut self, existing: &[String]) {
+        for users in [&mut self.revoked_users, &mut self.outdated_users, &mut self.removed_users] {
+            users.retain(|user| !existing.contains(user));
+        }
+    }
+
     /// Compares a backup with the `next` one: the ACLs that apply to `topic`, or else all.
     pub(super) fn between(saved: &MetadataImage, next: &MetadataImage, topic: Option<&str>) -> Self {
         let only_in = |image: &MetadataImage, other: &MetadataImage, permission: Permission| {

@@ -12,7 +12,8 @@ use highwater_core::coordinator::ReplayError;
 use highwater_core::coordinator::hosted::{decode_log_entries, replay_if_owned};
 use highwater_core::coordinator::internal_topics::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use highwater_core::coordinator::schemas::{
-    Catalog, ExportedVersion, SchemaCoordinator, SchemaId, Subject, epoch_after_loss, is_permanent_deletion,
+    Catalog, ExportedVersion, SchemaCoordinator, SchemaId, Subject, epoch_after_loss,
+    epoch_in_unreserved_range, is_permanent_deletion,
 };
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use highwater_core::metadata::restoration::{RestoredPartition, RestoredTopic};
@@ -225,6 +226,17 @@ impl RestorePlan {
             settings: settings.configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
             partitions: vec![RestoredPartition { leader_epoch, pointer: None }],
         });
+    }
+
+    /// Moves the first new schema id to a position in its range that depends on the new cluster's `store_mark`. A
+    /// read-only restore leaves no receipt in its source, so other restores from there select the same range.
+    pub(super) fn offset_new_schema_ids(&mut self, store_mark: u64) {
+        if !self.are_schema_ids_exhausted
+            && let Some(topic) = self.restoration.topics.iter_mut().find(|topic| topic.id == SCHEMAS_TOPIC_ID)
+        {
+            let epoch = &mut topic.partitions[0].leader_epoch;
+            *epoch = epoch_in_unreserved_range(*epoch, store_mark);
+        }
     }
 
     /// Returns the first leader epoch of the restored schemas topic.

@@ -58,11 +58,15 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let selection = self.select(options, None).await?;
         let (mut plan, _) = self.plan(&selection, options).await?;
         self.check_losses(&plan)?;
+        if self.params.is_read_only {
+            plan.offset_new_schema_ids(identity.mark);
+        }
         let leaves_other_branches = !selection.is_newest || !selection.other_branches.is_empty();
         if leaves_other_branches && !self.params.is_read_only {
             self.keep_delete_delay(home, &mut plan.restoration.records).await?;
         }
         target.validate(&plan.restoration).await?;
+        plan.acl_changes.omit_existing_users(&target.user_names().await);
         self.host.announce_plan(&selection, &plan);
 
         if !is_owner && !self.params.force {

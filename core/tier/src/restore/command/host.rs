@@ -95,6 +95,11 @@ pub trait RestoreTarget {
         async { Ok(None) }
     }
 
+    /// Queries the names of the cluster's SCRAM users. Returns none if the query fails.
+    fn user_names(&self) -> impl Future<Output = Vec<String>> {
+        async { Vec::new() }
+    }
+
     /// Queries the groups whose running members may have positions in a topic of this name.
     fn consuming_groups(&self, _name: &str) -> impl Future<Output = Result<Vec<String>, Self::Error>> {
         async { Ok(Vec::new()) }
