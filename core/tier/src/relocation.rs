@@ -8,12 +8,13 @@
 use crate::backup::{self, BackupName};
 use crate::history::History;
 use crate::lease::{self, Lease};
-use crate::ownership;
+use crate::ownership::{self, OwnershipError};
 use crate::sealed::{self, EnvelopeTag};
 use crate::store::{Store, StoreError, StoreErrorKind};
 use highwater_core::ids::Offset;
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// The notice's object name. No release lists or deletes objects under this prefix.
 pub const NOTICE_OBJECT: &str = "moved/notice";
@@ -46,7 +47,80 @@ pub enum NoticeOutcome {
     AwaitingBackup,
 }
 
+/// The reason why [`MoveNotice::from_stores`] cannot confirm a move.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MoveError {
+    #[error("the old store cannot be read: {0}")]
+    OldStore(OwnershipError),
+    #[error("the new store cannot be read: {0}")]
+    NewStore(OwnershipError),
+    #[error(
+        "the old store has no backups. Its URL must be the former highwater.tiering.url, with its prefix"
+    )]
+    NoBackups,
+    #[error(
+        "the old store belongs to the cluster {0}, which has never owned the new store. Check both URLs; \
+         `highwater backup status` shows the store that a cluster uses"
+    )]
+    OtherCluster(String),
+    #[error(
+        "the new store has no later backup than the old one. Check the order of the stores, and run \
+         `highwater backup now`"
+    )]
+    NoLaterBackup,
+    #[error(
+        "a cluster still holds the lease on the old store. Restart every node with the new URL, and repeat the \
+         command after {} s", .0.as_secs() + 1
+    )]
+    StillLeased(Duration),
+}
+
 impl MoveNotice {
+    /// Builds the notice for a move that an operator reports, if the stores confirm it. `url` and `endpoint` locate
+    /// `new`. The notice lapses with the next backup in `old`, so a wrong report cannot hide later backups.
+    pub async fn from_stores(
+        old: &dyn Store,
+        new: &dyn Store,
+        url: String,
+        endpoint: Option<String>,
+        now: Timestamp,
+    ) -> Result<Self, MoveError> {
+        let old_error = |error| MoveError::OldStore(OwnershipError::Store(error));
+        let new_error = |error| MoveError::NewStore(OwnershipError::Store(error));
+        // In this order, one store under two URLs never appears to be ahead of itself.
+        let newest = backup::list(new).await.map_err(new_error)?.pop();
+        let last = backup::list(old).await.map_err(old_error)?.pop().ok_or(MoveError::NoBackups)?;
+        let owner = ownership::identify_owner(old).await.map_err(MoveError::OldStore)?;
+        let marker = owner.ok_or(MoveError::NoBackups)?.marker;
+        if !ownership::has_owned(new, &marker.owner).await.map_err(new_error)? {
+            return Err(MoveError::OtherCluster(marker.owner.cluster_id));
+        }
+        let lease =
+            lease::newest(old, marker.generation, None).await.map_err(old_error)?.and_then(Result::ok);
+        let notice = Self {
+            cluster_id: marker.owner.cluster_id,
+            url,
+            endpoint,
+            moved_at: lease.map_or(last.time, |lease| lease.renewed_at.max(last.time)),
+            generation: last.generation,
+            offset: last.offset,
+        };
+        if !newest.is_some_and(|newest| notice.precedes(newest)) {
+            return Err(MoveError::NoLaterBackup);
+        }
+        match lease {
+            Some(lease) if !lease.is_released && lease.age(now) < lease.duration() => {
+                Err(MoveError::StillLeased(lease.duration()))
+            }
+            _ => Ok(notice),
+        }
+    }
+
+    /// Writes the notice to the `old` store.
+    pub async fn write(&self, old: &dyn Store) -> Result<(), StoreError> {
+        old.put(NOTICE_OBJECT, vec![sealed::seal(TAG, self)]).await
+    }
+
     fn precedes(&self, backup: BackupName) -> bool {
         (self.generation, self.offset) < (backup.generation, backup.offset)
     }
@@ -68,7 +142,7 @@ impl MoveNotice {
             return Ok(NoticeOutcome::AwaitingBackup);
         }
         Lease { is_released: true, ..held }.write(old).await?;
-        old.put(NOTICE_OBJECT, vec![sealed::seal(TAG, self)]).await?;
+        self.write(old).await?;
         Ok(NoticeOutcome::Written)
     }
 }
@@ -116,7 +190,6 @@ mod tests {
     use crate::memory::{MemoryStore, run_ready};
     use highwater_core::ids::BrokerId;
     use highwater_core::sorted::SortedMap;
-    use std::time::Duration;
 
     const HELD: Lease = Lease {
         generation: 0,
@@ -192,6 +265,31 @@ mod tests {
             assert_eq!(publish(&old, &leased_store(Offset(11))), NoticeOutcome::NotLeaseHolder);
             assert_eq!(old.objects(), before);
         }
+    }
+
+    #[test]
+    fn a_reported_move_needs_the_same_owner_a_later_backup_and_an_expired_lease() {
+        let owned_store = |mark, offset| {
+            let store = leased_store(Offset(offset));
+            let owner = ownership::StoreOwner { cluster_id: "east".to_owned(), mark };
+            let marker = ownership::OwnershipMarker { generation: 0, owner, created_at: Timestamp(0) };
+            run_ready(ownership::rewrite_marker(&store, &marker)).unwrap();
+            store
+        };
+        let check = |old: &MemoryStore, new: &MemoryStore, ms| {
+            run_ready(MoveNotice::from_stores(old, new, "s3://new".to_owned(), None, Timestamp(ms)))
+        };
+        let (old, new) = (owned_store(1, 10), owned_store(1, 11));
+        assert_eq!(check(&MemoryStore::default(), &new, 31_000), Err(MoveError::NoBackups));
+        assert_eq!(check(&old, &owned_store(2, 11), 31_000), Err(MoveError::OtherCluster("east".to_owned())));
+        assert_eq!(check(&old, &old, 31_000), Err(MoveError::NoLaterBackup));
+        assert_eq!(check(&new, &old, 31_000), Err(MoveError::NoLaterBackup));
+        assert_eq!(check(&old, &new, 30_999), Err(MoveError::StillLeased(HELD.duration())));
+
+        run_ready(check(&old, &new, 31_000).unwrap().write(&old)).unwrap();
+        assert!(find(&old).unwrap().is_some());
+        add_backup(&old, 0, Offset(11));
+        assert_eq!(find(&old), Ok(None));
     }
 
     #[test]

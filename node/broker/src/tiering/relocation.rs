@@ -77,7 +77,7 @@ async fn publish(maintenance: &StoreMaintenance, old: &FormerStore) {
         url = old.handle.url,
         reason,
         "the move cannot be recorded in the old object store, so `highwater restore` would accept its outdated \
-         backups. Put the new URL into every settings file"
+         backups. Put the new URL into every settings file, and run `highwater backup mark-moved OLD --to NEW`"
     );
 }
 

@@ -2,6 +2,7 @@
 
 pub(super) mod disabling;
 mod list;
+mod mark_moved;
 mod now;
 mod reclaim;
 mod rescue;
@@ -38,6 +39,8 @@ pub(super) enum BackupCommand {
     Now(now::NowArgs),
     /// Take back ownership of this cluster's object store, so that the cluster can write to it again
     Reclaim(reclaim::ReclaimArgs),
+    /// Record in an object store that its cluster has moved to another one, so that a restore refuses its outdated state
+    MarkMoved(mark_moved::MarkMovedArgs),
 }
 
 /// Runs the command.
@@ -47,6 +50,7 @@ pub(super) fn run(command: &BackupCommand, output: Output) -> Result<(), CliErro
         BackupCommand::List(args) => list::run(args, output),
         BackupCommand::Now(args) => now::run(args, output),
         BackupCommand::Reclaim(args) => reclaim::run(args, output),
+        BackupCommand::MarkMoved(args) => mark_moved::run(args, output),
     }
 }
 

@@ -223,8 +223,7 @@ async fn finish(
 ) -> Result<(), CliError> {
     match outcome {
         RestoreOutcome::Restored(restore) => {
-            let CommittedRestore { selection, mut plan, mut notes, copied_to } = *restore;
-            omissions::omit_existing_users(&mut plan.acl_changes, &notes);
+            let CommittedRestore { selection, plan, mut notes, copied_to } = *restore;
             notes.extend(omissions::note_on_expiring_records(&selection, &plan));
             notes.extend(omissions::note_on_tiering(&args.params(), &selection, &plan));
             notes.extend(omissions::note_on_ends(&args.params(), &selection, &plan));

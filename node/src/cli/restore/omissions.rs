@@ -354,16 +354,6 @@ pub(super) async fn notes_on_levels(client: &Client, plan: &RestorePlan) -> Vec<
     notes
 }
 
-/// Drops the users who keep the new cluster's passwords from `changes`. The controller names them only in its `notes`.
-pub(super) fn omit_existing_users(changes: &mut AclChanges, notes: &[String]) {
-    const PREFIX: &str = "These users keep the passwords that they have in this cluster: ";
-    let lists = notes.iter().filter_map(|note| note.strip_prefix(PREFIX)?.strip_suffix('.'));
-    let existing = Vec::from_iter(lists.flat_map(|list| list.split(", ")));
-    for users in [&mut changes.revoked_users, &mut changes.outdated_users, &mut changes.removed_users] {
-        users.retain(|user| !existing.contains(&user.as_str()));
-    }
-}
-
 fn notes_on_users(changes: &AclChanges) -> Vec<String> {
     let mut changed_users = changes.outdated_users.clone();
     changed_users.retain(|user| !changes.removed_users.contains(user));

@@ -1,10 +1,10 @@
 //! Opens the object store that a restore reads, and the one that it copies into.
 
-use super::RestoreArgs;
 use crate::cli::settings;
 use clap::Args;
 use highwater_broker::config::ConfigLoader;
 use highwater_command_support::output::note;
+use highwater_core::config::StoreSettings;
 use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_tier::relocation::MoveNotice;
@@ -39,6 +39,13 @@ impl StoreArgs {
 
     /// Like [`Self::open`], but returns `None` if no flag, variable or file names a store.
     pub(in crate::cli) fn open_if_named(&self) -> Result<Option<RestoreStore>, CliError> {
+        let Some(settings) = self.settings()? else { return Ok(None) };
+        let store = highwater_store::open(&settings).map_err(CliError::usage)?;
+        Ok(Some(RestoreStore::new(settings.url, store)))
+    }
+
+    /// Resolves the store's settings. Returns `None` if no flag, variable or file names a store.
+    pub(in crate::cli) fn settings(&self) -> Result<Option<StoreSettings>, CliError> {
         let mut loader = ConfigLoader::new();
         if let Some(path) = &self.node_config {
             loader = loader.file(path).map_err(CliError::usage)?;
@@ -53,11 +60,7 @@ impl StoreArgs {
                 loader = loader.flag(flag, setting, value);
             }
         }
-        let Some(settings) = loader.finish().map_err(CliError::usage)?.broker.tiering.store else {
-            return Ok(None);
-        };
-        let store = highwater_store::open(&settings).map_err(CliError::usage)?;
-        Ok(Some(RestoreStore::new(settings.url, store)))
+        Ok(loader.finish().map_err(CliError::usage)?.broker.tiering.store)
     }
 
     /// Returns these flags for the store at `url`.
@@ -65,16 +68,13 @@ impl StoreArgs {
         Self { url, ..self.clone() }
     }
 
-    /// Returns the flags for the cluster's own store at `url`, for `--read-only`. Without `--to-node-config`, a
-    /// remote store uses the source's endpoint and keys.
-    pub(super) fn for_own_store(args: &RestoreArgs, url: &str) -> Self {
-        let is_directory = url.starts_with("file:");
-        let url = Some(url.to_owned());
-        match &args.to_node_config {
-            Some(file) => Self { url, node_config: Some(file.clone()), endpoint: None, region: None },
-            None if is_directory => Self { url, node_config: None, endpoint: None, region: None },
-            None => args.store.with_url(url),
+    /// Returns the flags for a second store at `url`. Without `node_config`, a remote store uses the endpoint and keys
+    /// of this one.
+    pub(in crate::cli) fn for_second_store(&self, url: &str, node_config: Option<PathBuf>) -> Self {
+        if node_config.is_none() && !url.starts_with("file:") {
+            return self.with_url(Some(url.to_owned()));
         }
+        Self { url: Some(url.to_owned()), node_config, endpoint: None, region: None }
     }
 }
 
@@ -84,7 +84,7 @@ pub(in crate::cli) fn warn_of_move(notice: &MoveNotice) {
 }
 
 /// Returns a clause that states where and when a cluster moved.
-pub(super) fn describe_move(notice: &MoveNotice) -> String {
+pub(in crate::cli) fn describe_move(notice: &MoveNotice) -> String {
     let MoveNotice { cluster_id, url, endpoint, moved_at, .. } = notice;
     let endpoint = endpoint.as_ref().map(|endpoint| format!(" (endpoint {endpoint})")).unwrap_or_default();
     format!("the cluster {cluster_id} moved to {url}{endpoint} at {}", datetime::format(*moved_at))

@@ -1,7 +1,6 @@
 //! The requests to the active controller of a restore's target cluster.
 
 use super::errors::describe;
-use super::source::StoreArgs;
 use super::{RestoreArgs, consumers, with_progress};
 use crate::cli::backup;
 use bytes::Bytes;
@@ -100,6 +99,11 @@ impl RestoreTarget for ConnectedCluster<'_> {
         Ok(response.map_err(CommandError)?.notes)
     }
 
+    async fn user_names(&self) -> Vec<String> {
+        let users = highwater_operations::access::users(self.client).await;
+        users.map(|users| users.keys().cloned().collect()).unwrap_or_default()
+    }
+
     async fn backup_status(&self) -> Option<BackupOverview> {
         backup::status(self.client, &[]).await.ok()
     }
@@ -163,7 +167,7 @@ impl RestoreTarget for ConnectedCluster<'_> {
     }
 
     fn open_store(&self, url: &str) -> Result<RestoreStore, CommandError> {
-        StoreArgs::for_own_store(self.args, url).open().map_err(CommandError)
+        self.args.store.for_second_store(url, self.args.to_node_config.clone()).open().map_err(CommandError)
     }
 }
 

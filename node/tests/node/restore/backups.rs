@@ -104,6 +104,30 @@ fn a_restore_from_a_former_store_names_the_new_one() {
 }
 
 #[test]
+fn a_move_by_restart_repairs_a_truncated_copy_and_is_marked_on_request() {
+    let (old, new) = (Fixture::new(), Fixture::new());
+    let broker = old.broker("data").start();
+    old.fill(&address(&broker), "orders");
+    old.run_ok(&address(&broker), "backup now");
+    broker.stop_cleanly();
+    let stores = [&old, &new].map(|fixture| fixture.dir.path().join("store/."));
+    std::fs::create_dir_all(new.dir.path().join("store")).unwrap();
+    assert!(Command::new("cp").arg("-a").args(stores).status().unwrap().success());
+    let chunk = new.objects().into_iter().find(|path| path.extension().is_some_and(|it| it == "piece"));
+    std::fs::File::options().write(true).open(chunk.unwrap()).unwrap().set_len(9).unwrap();
+    let mark = format!("backup mark-moved URL --to {}", new.url());
+    old.assert_fails("", &mark, "no later backup");
+
+    let broker = new.broker(old.dir.path().join("data").to_str().unwrap()).start();
+    new.run_ok(&address(&broker), "backup now");
+    new.run_ok("", "restore URL --dry-run");
+    old.until("", &format!("{mark} --dry-run"), "Would record");
+    old.run_ok("", "restore URL --dry-run");
+    old.run_ok("", &mark);
+    old.assert_fails("", "restore URL --dry-run", &format!("moved to {} at", new.url()));
+}
+
+#[test]
 fn a_copy_of_the_disks_gets_no_lease_and_the_owner_reclaims_its_store() {
     let fixture = Fixture::new();
     let first = fixture.broker("real").start();
@@ -160,20 +184,25 @@ fn lost_objects_are_uploaded_again_from_the_disks() {
 #[test]
 fn a_read_only_restore_does_not_affect_the_running_owner() {
     let (fixture, staging) = (Fixture::new(), Fixture::new());
-    let owner = fixture.broker("owner").start();
+    let owner = fixture.broker("owner").args(["--schemas", "127.0.0.1:0"]).start();
     fixture.fill(&address(&owner), "orders");
+    fixture.run_ok(&address(&owner), "schema register orders-value order.avsc");
     fixture.run_ok(&address(&owner), "backup now");
     let rival = fixture.broker("rival").start();
     fixture.assert_fails(&address(&rival), "backup reclaim --execute --force", "has never had it");
     fixture.assert_fails(&address(&rival), "restore URL", "still writes backups");
     fixture.assert_fails(&address(&rival), "restore URL --read-only", "a second store");
 
-    let new = staging.broker("data").start();
+    let new = staging.broker("data").args(["--schemas", "127.0.0.1:0"]).start();
     let bootstrap = address(&new);
     staging.until(&bootstrap, "backup reclaim", "This cluster has its store");
     assert!(fixture.run_ok(&bootstrap, "restore URL --read-only").contains("is unchanged"));
     assert!(fixture.run_ok(&bootstrap, "restore URL --read-only").contains("Nothing is changed"));
     fixture.run_ok(&bootstrap, "restore URL --read-only --topic orders --as again");
+    std::fs::write(fixture.dir.path().join("fare.avsc"), r#""long""#).unwrap();
+    let registered = fixture.run_ok(&bootstrap, "schema register fares-value fare.avsc --json");
+    let id = serde_json::from_str::<serde_json::Value>(&registered).unwrap()["id"].as_i64().unwrap();
+    assert!((110_000_001..140_000_001).contains(&id), "{registered}");
     fixture.run_ok(&address(&owner), "produce orders --file ten.txt");
     fixture.run_ok(&address(&owner), "backup now");
 
