@@ -3,7 +3,7 @@
 use super::client::Client;
 use super::harness::{Broker, Serve, TEST_TIMEOUT};
 use crate::retry::Retry;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const SEGMENTS: usize = 8;
 const SEGMENT_BYTES: usize = 1 << 20;
@@ -63,57 +63,47 @@ async fn recovery_reads_only_the_data_written_since_the_last_flush() {
     broker.stop_cleanly();
 }
 
+/// Writes `records` records, pauses, and kills the broker, until a recovery reads less than `bytes_limit`.
+///
+/// The duration of the background flush depends on the device. A kill that interrupts the flush leaves more to
+/// flush in the next round, so the pause doubles: with a fixed pause, a slow device would never catch up.
+async fn assert_recovery_is_bounded(serve: &Serve, mut broker: Broker, records: usize, bytes_limit: usize) {
+    let mut written = 0;
+    let mut pause = Duration::from_millis(250);
+    loop {
+        fill(&broker, records).await;
+        written += records;
+        tokio::time::sleep(pause).await;
+        broker.kill();
+        broker = serve.start();
+        if bytes_read(&broker) < bytes_limit as u64 {
+            break;
+        }
+        pause *= 2;
+        assert!(pause < TEST_TIMEOUT, "every recovery rereads old records\n{}", broker.log());
+    }
+    let client = Client::connect(broker.address()).await;
+    assert_eq!(client.read_all("big", 0).await.len(), written);
+    broker.stop_cleanly();
+}
+
 #[tokio::test]
 async fn recovery_does_not_reread_rolled_segments() {
     let dir = tempfile::tempdir().unwrap();
-    let serve = Serve::at(dir.path());
-    let mut broker = serve.start();
+    // The log never reaches this size, so only a roll can trigger a flush.
+    let serve = Serve::at(dir.path()).set("highwater.checkpoint.grown.bytes=1073741824");
+    let broker = serve.start();
     let segment_bytes = SEGMENT_BYTES.to_string();
     let client = Client::connect(broker.address()).await;
     client.create_topic("big", 1, &[("segment.bytes", &segment_bytes)]).await;
-    fill(&broker, SEGMENTS * 16).await;
-
-    let mut records = SEGMENTS * 16;
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    loop {
-        // Rolled segments are flushed in the background, at a speed that depends on the device.
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        broker.kill();
-        broker = serve.start();
-        if bytes_read(&broker) <= 2 * SEGMENT_BYTES as u64 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "every recovery rereads the rolled segments\n{}", broker.log());
-        fill(&broker, 17).await;
-        records += 17;
-    }
-    let client = Client::connect(broker.address()).await;
-    assert_eq!(client.read_all("big", 0).await.len(), records);
-    broker.stop_cleanly();
+    assert_recovery_is_bounded(&serve, broker, 3 * 16, 2 * SEGMENT_BYTES).await;
 }
 
 #[tokio::test]
 async fn recovery_does_not_reread_the_active_segment_of_an_idle_broker() {
     let dir = tempfile::tempdir().unwrap();
     let serve = Serve::at(dir.path()).set("highwater.checkpoint.rolled.interval.ms=20");
-    let mut broker = serve.start();
+    let broker = serve.start();
     Client::connect(broker.address()).await.create_topic("big", 1, &[]).await;
-
-    let mut records = 0;
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    loop {
-        fill(&broker, 20).await;
-        records += 20;
-        // The time until the log is flushed depends on the device.
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        broker.kill();
-        broker = serve.start();
-        if bytes_read(&broker) < 2 * RECORD_BYTES as u64 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "every recovery rereads the active segment\n{}", broker.log());
-    }
-    let client = Client::connect(broker.address()).await;
-    assert_eq!(client.read_all("big", 0).await.len(), records);
-    broker.stop_cleanly();
+    assert_recovery_is_bounded(&serve, broker, 20, 2 * RECORD_BYTES).await;
 }
