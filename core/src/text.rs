@@ -11,3 +11,10 @@ pub fn format_name_list<T: AsRef<str>>(names: &[T]) -> String {
         more => format!("{first} and {more} more"),
     }
 }
+
+/// Quotes `word` for a POSIX shell, unless it needs no quotes.
+pub fn shell_quote(word: &str) -> String {
+    let is_plain =
+        !word.is_empty() && word.chars().all(|char| char.is_alphanumeric() || "_-./:=,@+".contains(char));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}

@@ -24,7 +24,7 @@ pub(crate) enum TopicOrigin {
 #[derive(Clone, Copy, Debug, Default)]
 struct FailoverTraces {
     /// Whether topics have failed over, but no application can depend on the target as a result.
-    is_standby: bool,
+    has_only_unused_failovers: bool,
     /// Whether the mirror has `--standby`, such a mirror copies a topic of the source or is about to, and no
     /// failed-over topic is in use.
     is_declared_standby: bool,
@@ -105,7 +105,7 @@ impl TargetTopics {
             let has_discounted = topics.discount_failovers(image, &catalog.cluster_id);
             let has_promoted_name = topics.names(TopicOrigin::Promoted).next().is_some();
             topics.has_migrated = has_promoted_name || topics.has_unattributed_promotion;
-            topics.traces.is_standby = has_discounted && !topics.has_migrated;
+            topics.traces.has_only_unused_failovers = has_discounted && !topics.has_migrated;
         }
         let mirrors = image.mirrors();
         let is_copying = |name: &str| {
@@ -154,8 +154,9 @@ impl TargetTopics {
         !names.is_empty()
     }
 
-    pub(crate) const fn is_standby(&self) -> bool {
-        self.traces.is_standby || self.traces.is_declared_standby
+    /// Whether changes follow the source even though topics have become writable.
+    pub(crate) const fn should_follow_after_failover(&self) -> bool {
+        self.traces.has_only_unused_failovers || self.traces.is_declared_standby
     }
 
     /// Whether the mirror makes no exception for clients that move to the target.

@@ -91,16 +91,6 @@ impl BatchProbe {
     }
 }
 
-/// Whether the source has, or had before compaction, the batch `target_batch`. `source_batch` is the source's
-/// first batch at or after the same offset.
-pub(super) fn is_same_batch(
-    target_batch: &BatchHeader,
-    source_batch: &BatchHeader,
-    is_compacted: bool,
-) -> bool {
-    BatchFingerprint::of(target_batch).matches(source_batch, is_compacted)
-}
-
 /// The header fields by which a copied batch is recognized at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchFingerprint {

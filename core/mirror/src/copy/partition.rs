@@ -11,7 +11,7 @@
 //! An error, which includes a change of the source's leader, returns every state except `Stopped` to
 //! `FindLeader`. A new leader epoch in the target and `mirror resume` return every state to `FindLeader`.
 
-use super::compare::{self, BatchProbe, LogComparison};
+use super::compare::{self, BatchFingerprint, BatchProbe, LogComparison};
 use super::{BATCH_BYTES_MAX, DesiredCopy, TargetLogs};
 use crate::error::SourceError;
 use crate::status::{CopyState, MirrorStop, OngoingFailure, PartitionReport, SourceLogStatus};
@@ -542,11 +542,8 @@ impl PartitionCopier {
         match self.stage {
             CopyStage::Compare(probe) => {
                 if let Some(source_batch) = foreign.batches.first() {
-                    let is_same = compare::is_same_batch(
-                        &probe.target_batch,
-                        &source_batch.header,
-                        self.desired.is_compacted,
-                    );
+                    let is_same = BatchFingerprint::of(&probe.target_batch)
+                        .matches(&source_batch.header, self.desired.is_compacted);
                     self.apply_comparison(
                         now,
                         probe.advance(guard!(CopyComparesLastBatch, is_same), end, &batch_from),

@@ -19,6 +19,7 @@ use highwater_core::security::{
     Acl, Acls, Authorizer, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD,
 };
 use highwater_core::sorted::SortedSet;
+use highwater_core::text::shell_quote;
 
 /// The ACLs of both clusters before a batch of changes.
 pub(super) struct AccessComparison<'a> {
@@ -145,20 +146,19 @@ impl<'a> AccessComparison<'a> {
 
 /// Returns the command that removes `grant`.
 fn removal_command(grant: &Acl) -> String {
-    let quote = |word: &str| format!("'{}'", word.replace('\'', r"'\''"));
     let resource = match grant.resource_type {
         ResourceType::Cluster => "--cluster".to_owned(),
-        ResourceType::Topic => format!("--topic {}", quote(&grant.name)),
-        ResourceType::Group => format!("--group {}", quote(&grant.name)),
-        ResourceType::TransactionalId => format!("--transactional-id {}", quote(&grant.name)),
+        ResourceType::Topic => format!("--topic {}", shell_quote(&grant.name)),
+        ResourceType::Group => format!("--group {}", shell_quote(&grant.name)),
+        ResourceType::TransactionalId => format!("--transactional-id {}", shell_quote(&grant.name)),
         _ => return "highwater acl remove".to_owned(),
     };
     format!(
         "highwater acl remove --permission allow --user {} --operation {} {resource}{} --host {}",
-        quote(grant.principal.strip_prefix("User:").unwrap_or(&grant.principal)),
+        shell_quote(grant.principal.strip_prefix("User:").unwrap_or(&grant.principal)),
         grant.operation.name(),
         if grant.pattern == PatternType::Prefixed { " --prefix" } else { "" },
-        quote(&grant.host)
+        shell_quote(&grant.host)
     )
 }
 

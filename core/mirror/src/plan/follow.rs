@@ -73,7 +73,7 @@ pub fn follow(
             .flat_map(|it| image.mirrors().rules_of(it))
             .cloned()
             .collect(),
-        is_add_only: image.mirrors().is_add_only(name) && !topics.is_standby(),
+        is_add_only: image.mirrors().is_add_only(name) && !topics.should_follow_after_failover(),
         is_source_promoted: catalog.has_promoted_topic,
         records: history::record_migrated_names(image, &mirror.cluster_id, &topics),
         findings: Vec::new(),

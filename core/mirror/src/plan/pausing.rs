@@ -8,6 +8,7 @@ use crate::message::{MirrorRejection, MirrorScope};
 use crate::offsets::TargetOffsets;
 use crate::promotion::stopped_partitions;
 use crate::status::{MirrorStop, PartitionReport, PartitionReports};
+use highwater_core::config::REMOTE_STORAGE;
 use highwater_core::ids::{Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{
     ConfigResource, MetadataImage, Mirror, MirrorRecord, MirrorTopic, MirrorTruncation, OffsetConflict,
@@ -138,7 +139,7 @@ pub fn record_truncation_conflicts(target: TargetOffsets<'_>, records: &mut Vec<
 
 /// Whether `topic` has records in the object store, or is set to upload them.
 pub fn is_tiered(image: &MetadataImage, topic: &Topic) -> bool {
-    let setting = image.config(&ConfigResource::Topic(topic.id)).get("remote.storage.enable");
+    let setting = image.config(&ConfigResource::Topic(topic.id)).get(REMOTE_STORAGE);
     let is_in_store = |partition| {
         image.pointer(TopicPartition { topic_id: topic.id, partition }).is_some_and(|it| it.is_tiered())
     };

@@ -4,6 +4,7 @@ use super::trial::{Trial, deduplicate};
 use super::verdict::Verdict;
 use super::{CliError, TestArgs, required};
 use highwater_command_support::output::note;
+use highwater_core::text::shell_quote;
 use highwater_test::timeline::{self, Details, Heading};
 use highwater_test::{Fault, Setup, Timeline};
 use std::path::Path;
@@ -121,10 +122,4 @@ fn replay_command(args: &TestArgs, path: &str) -> String {
 
 fn command_line(args: &TestArgs) -> String {
     args.command.iter().map(|word| shell_quote(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
-}
-
-pub(super) fn shell_quote(word: &str) -> String {
-    let is_plain =
-        !word.is_empty() && word.chars().all(|char| char.is_alphanumeric() || "_-./:=,@+".contains(char));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }

@@ -25,11 +25,11 @@ mod variables;
 mod verdict;
 mod web_ui;
 
-use artifacts::shell_quote;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::output::note;
 use highwater_core::sorted::SortedSet;
+use highwater_core::text::shell_quote;
 use highwater_operations::CliError;
 use highwater_test::access::Account;
 use highwater_test::{Selector, Setup, Timeline};
