@@ -303,6 +303,8 @@ pub enum MirrorBrokerRequest {
     DiscardSavedOffsets(Vec<String>),
     /// Queries the last batch that each partition has in a range of offsets. Needs level 8.
     LastBatches(Vec<(TopicPartition, Range<Offset>)>),
+    /// Queries the log start offset of each partition. Needs level 8.
+    LogStarts(Vec<TopicPartition>),
 }
 
 /// How a coordinator stores the offsets that a mirror sends.
@@ -333,6 +335,8 @@ pub enum MirrorBrokerReply {
     Discarded(bool),
     /// The reply to `LastBatches`, with `None` where the broker has found no batch.
     LastBatches(Vec<(TopicPartition, Option<BatchFingerprint>)>),
+    /// The reply to `LogStarts`, without the partitions that the broker does not lead.
+    LogStarts(Vec<(TopicPartition, Offset)>),
 }
 
 /// The offsets of one group to commit in the target, keyed by the target's partition ids.

@@ -1,13 +1,14 @@
 //! The offsets at which topics became writable, by promotion or failover. From there on, source and target can hold
 //! different records.
 
+use crate::deletion::SourceLogs;
 use crate::finding::{FindingVerdict, MirrorFinding, ONLY_COPY_WARNING};
 use crate::message::AttachedOffset;
 use crate::promotion::{SourceEnds, is_earlier_stage};
 use crate::selection::{MirrorSelection, TopicDecision};
 use crate::status::{MirrorStatus, PartitionStatus, TopicStatus};
-use highwater_core::ids::{Offset, PartitionIndex, TopicId};
-use highwater_core::metadata::{MetadataImage, MigratedTopic, MirrorPhase};
+use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
+use highwater_core::metadata::{MetadataImage, MigratedTopic, MirrorPhase, Topic};
 use highwater_core::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
@@ -42,26 +43,26 @@ impl PromotionPoints {
         Self(self.0.into_iter().filter(|(_, topic)| topic.origin.cluster_id == cluster_id).collect())
     }
 
-    /// Moves the topics that a mirror would copy again into its `status`, so that their deletion is checked like that
-    /// of its own writable topics.
-    pub fn move_selected_to(&mut self, status: &mut MirrorStatus) {
-        let Ok(selection) = MirrorSelection::compile(&status.mirror, &status.details.options) else { return };
-        for (name, topic) in self.clone().of_source(&status.mirror.cluster_id).0 {
-            if selection.decide_topic(&name, false) == TopicDecision::Copied {
-                self.0.remove(&name);
-                let partition =
-                    |index| PartitionStatus { index: PartitionIndex(index), leader: None, report: None };
-                let partitions = (0..).take(topic.partitions).map(partition).collect();
-                // Only this phase can express an unknown end.
-                let phase = MirrorPhase::FailedOver(topic.ends());
-                status.topics.push(TopicStatus {
-                    name,
-                    phase,
-                    is_paused: false,
-                    source_growth: 0,
-                    partitions,
-                });
-            }
+    /// Moves each topic that one of `mirrors` would replace with a new copy into that mirror's status, so that its
+    /// deletion is checked like that of the mirror's own writable topics. Prefers a mirror of the topic's own source,
+    /// because no other can confirm its records.
+    pub fn move_selected_to(&mut self, mirrors: &mut [MirrorStatus]) {
+        for (name, topic) in self.0.clone() {
+            let has_same_source = |status: &MirrorStatus| status.mirror.cluster_id == topic.origin.cluster_id;
+            let replacing = mirrors
+                .iter_mut()
+                .filter(|status| {
+                    is_selected(status, &name) && (has_same_source(status) || may_conflict(status, &name))
+                })
+                .min_by_key(|status| !has_same_source(status));
+            let Some(status) = replacing else { continue };
+            self.0.remove(&name);
+            let partition =
+                |index| PartitionStatus { index: PartitionIndex(index), leader: None, report: None };
+            let partitions = (0..).take(topic.partitions).map(partition).collect();
+            // Only this phase can express an unknown end.
+            let phase = MirrorPhase::FailedOver(topic.ends());
+            status.topics.push(TopicStatus { name, phase, is_paused: false, source_growth: 0, partitions });
         }
     }
 
@@ -130,6 +131,20 @@ impl PromotionPoints {
     }
 }
 
+fn is_selected(status: &MirrorStatus, topic: &str) -> bool {
+    MirrorSelection::compile(&status.mirror, &status.details.options)
+        .is_ok_and(|selection| selection.decide_topic(topic, false) == TopicDecision::Copied)
+}
+
+/// Whether the mirror has found a conflict with the name `topic`, or cannot rule one out.
+fn may_conflict(status: &MirrorStatus, topic: &str) -> bool {
+    status.mirror.is_paused
+        || status
+            .findings()
+            .iter()
+            .any(|it| it.verdict.blocks_promotion() && it.restricted_to(|name| name == topic).is_some())
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct WritableTopic {
     origin: MigratedTopic,
@@ -195,6 +210,39 @@ pub(crate) fn migration_of(image: &MetadataImage, id: TopicId) -> Option<Migrate
     };
     let cluster_id = mirrors.get(&copy.mirror)?.cluster_id.clone();
     Some(MigratedTopic { cluster_id, source_id: copy.source_id, ends, failover_ends })
+}
+
+/// Reports the copied records that the source still has, but that are deleted from a `topic` which another mirror has
+/// made writable. Only the operator knows whether that was retention or the end of a trial.
+///
+/// `starts` has the log start offsets in the target, with `None` where the leader has not replied.
+pub fn trimmed_records_finding(
+    image: &MetadataImage,
+    mirror: &str,
+    topic: &Topic,
+    starts: &SortedMap<TopicPartition, Option<Offset>>,
+    source: &SourceLogs,
+) -> Option<MirrorFinding> {
+    let name = &topic.name;
+    let (source_id, ends) = copied_ends(image, topic.id)?;
+    let exclusion = format!("`highwater mirror create {mirror} --exclude-topics {name}`");
+    source.covered_ranges(topic, source_id, &ends).into_iter().find_map(|(partition, retained)| {
+        let Some(start) = *starts.get(&TopicPartition { topic_id: topic.id, partition })? else {
+            let text = format!("the leader of partition {partition} has not reported its offsets here. {exclusion} leaves it out.");
+            return Some(MirrorFinding::for_topic(FindingVerdict::Unknown, name, text));
+        };
+        (start > retained.start).then(|| {
+            let text = format!(
+                "another mirror has moved it here, but this cluster has deleted records that the source still has, for \
+                 example offsets {} to {} of partition {partition}. If that is intended, as with retention, remove it \
+                 from --topics, or run {exclusion}. {}",
+                retained.start,
+                start.min(retained.end).plus(-1),
+                recopy_advice(mirror, name)
+            );
+            MirrorFinding::for_topic(FindingVerdict::Differs, name, text)
+        })
+    })
 }
 
 /// Explains how to copy a writable topic again. Every finding about its missing records ends with this text.

@@ -119,6 +119,19 @@ impl TargetTopic<'_> {
         }
     }
 
+    /// Returns `NAME=VALUE` for each retention limit that the target controls, and that a new copy would lower.
+    pub(crate) fn own_longer_retention(&self, source: &SourceTopic) -> Vec<String> {
+        let new_settings = Self { current: None, ..*self }.translate(source).settings;
+        let longer = ["retention.bytes", "retention.ms"].into_iter().filter_map(|name| {
+            let value = self.current?.get(name)?;
+            let rule = SettingRule::for_setting(name, self.has_local_retention, self.options);
+            (rule != SettingRule::Follows
+                && is_lower_limit(&self.effective_value(&new_settings, name)?, value))
+            .then(|| format!("{name}={value}"))
+        });
+        longer.collect()
+    }
+
     /// Returns the effective value of the setting `name` in the target, given the topic's explicit `settings`.
     /// Returns `None` if the target has no such setting.
     fn effective_value(&self, settings: &ConfigMap, name: &str) -> Option<String> {

@@ -236,7 +236,7 @@ impl MetadataImage {
     }
 
     /// Iterates over the resources that have at least one dynamic setting.
-    pub(crate) fn config_resources(&self) -> impl Iterator<Item = &ConfigResource> {
+    pub fn config_resources(&self) -> impl Iterator<Item = &ConfigResource> {
         self.configs.iter().map(|(resource, _)| resource)
     }
 

@@ -129,6 +129,11 @@ impl Replica {
         })
     }
 
+    /// Returns the log start offset if this replica is the leader, even after a promotion.
+    pub fn leader_log_start(&self) -> Option<Offset> {
+        matches!(self.role, ReplicaRole::Leader(_)).then_some(self.log.start)
+    }
+
     /// Rejects a produced batch while the partition is copied from a source cluster, because the batch would
     /// occupy an offset that belongs to the source.
     pub(super) fn check_accepts_writes(&self, batch: &ValidBatch) -> Result<(), ProduceError> {

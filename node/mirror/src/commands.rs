@@ -8,7 +8,7 @@ use crate::{MirrorRun, MirrorService, not_controller_error, schemas};
 use bytes::Bytes;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::copy::check_cluster;
-use highwater_mirror::deletion::{DeletionImpact, SourceLogs};
+use highwater_mirror::deletion::{DeletionImpact, SourceLogs, lost_retention};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::message::{
     MirrorControlReply, MirrorControlRequest, MirrorRejection, MirrorScope, decode, encode,
@@ -212,9 +212,23 @@ impl MirrorService {
         let logs = logs
             .unwrap_or_else(|error| SourceLogs { failure: Some(error.to_string()), ..SourceLogs::default() });
         let groups = groups::read_groups_of_all_stages(&self, &name).await.unwrap_or_default();
-        Ok(MirrorControlReply::DeletionImpact(DeletionImpact::new(
-            &image, &name, &topics, &reports, &logs, &groups,
-        )))
+        let mut impact = DeletionImpact::new(&image, &name, &topics, &reports, &logs, &groups);
+        if image.mirrors().is_standby(&name) && logs.failure.is_none() {
+            let read = async {
+                let (source, selection) = run.source()?;
+                source.catalog(selection, &SortedSet::new()).await
+            };
+            let cached = run.syncing.last_round.lock().catalog.clone();
+            let catalog = match cached {
+                Some(catalog) => catalog,
+                None => Arc::new(read.await.map_err(|error| MirrorRejection::invalid(error.to_string()))?),
+            };
+            let sources = topics.iter().filter_map(|topic| catalog.topic(topic));
+            impact.lost_retention = sources
+                .filter_map(|source| lost_retention(&image, self.plan_context(), &name, source))
+                .collect();
+        }
+        Ok(MirrorControlReply::DeletionImpact(impact))
     }
 
     async fn promotion_points(&self, topics: &[String]) -> Result<MirrorControlReply, MirrorRejection> {

@@ -77,6 +77,7 @@ impl MirrorService {
                 notes.push(format!("{} partition {partition}: {loss}", topic.name));
             }
         }
+        notes.extend(self.missing_topics_note(scope));
         Ok(notes)
     }
 }

@@ -4,7 +4,7 @@ use crate::schemas::SchemaCopier;
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
 use highwater_core::coordinator::group::MirroredGroupStatus;
-use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Record};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
@@ -62,6 +62,9 @@ pub trait MirrorHost: TargetLogs + Send + Sync {
         coordinator: TopicPartition,
         topics: Arc<SortedMap<String, TopicId>>,
     ) -> oneshot::Receiver<Result<Vec<MirroredGroupStatus>, ErrorCode>>;
+
+    /// Returns the log start offset of a partition that this node leads.
+    fn log_start(&self, id: TopicPartition) -> Option<Offset>;
 
     /// Creates a copier from the schema registry at `url` into this cluster's registry.
     fn open_registry(&self, url: &str, settings: &ConfigMap) -> Result<Box<dyn SchemaCopier>, String>;

@@ -36,6 +36,7 @@ pub mod schemas;
 pub mod source;
 mod status;
 mod syncing;
+mod trimmed_topics;
 
 pub use client::send_command;
 pub use dial::{OpenSource, SourceDial};

@@ -113,6 +113,9 @@ impl MirrorService {
                 MirrorBrokerReply::Discarded(committed.await.is_ok())
             }
             MirrorBrokerRequest::LastBatches(ranges) => self.read_last_batches(ranges).await,
+            MirrorBrokerRequest::LogStarts(ids) => MirrorBrokerReply::LogStarts(
+                ids.into_iter().filter_map(|id| Some((id, self.host.log_start(id)?))).collect(),
+            ),
             MirrorBrokerRequest::GroupStatuses(name, coordinators) => {
                 let topics = Vec::from_iter(self.host.image().mirrors().topics_of(&name).map(|(id, _)| id));
                 group_statuses_reply(self.read_local_groups(&topics, coordinators).await)

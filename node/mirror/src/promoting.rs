@@ -81,8 +81,19 @@ pub(crate) struct PromotionPreview {
 }
 
 impl MirrorService {
-    /// Makes the checks of a promotion once, without starting it. Rejects the differences that `promote` rejects.
+    /// Makes the checks of a promotion, without starting it. Rejects the differences that `promote` rejects.
     pub(crate) async fn preview_promotion(
+        self: &Arc<Self>,
+        scope: &MirrorScope,
+    ) -> Result<PromotionPreview, MirrorRejection> {
+        let topics = || PendingTopics::new(&self.host.image(), scope).map(|pending| pending.ids);
+        let before = topics()?;
+        let preview = self.preview_existing_copies(scope).await;
+        // The comparison may have created copies, which a promotion would include.
+        if topics()? == before { preview } else { self.preview_existing_copies(scope).await }
+    }
+
+    async fn preview_existing_copies(
         self: &Arc<Self>,
         scope: &MirrorScope,
     ) -> Result<PromotionPreview, MirrorRejection> {
@@ -364,7 +375,13 @@ impl MirrorService {
         if status.details.findings.is_none() {
             status.notes = plan::withheld_block_notes(&self.host.image(), &run.mirror.cluster_id);
         }
+        status.notes.extend(self.missing_topics_note(scope));
         Ok(MirrorControlReply::FailedOver(Box::new(status)))
+    }
+
+    pub(crate) fn missing_topics_note(&self, scope: &MirrorScope) -> Option<String> {
+        let catalog = self.find_run(&scope.mirror)?.syncing.last_round.lock().catalog.clone();
+        plan::missing_topics_note(&self.host.image(), scope, catalog.as_deref())
     }
 
     /// Polls the target's partition leaders during a failover, until all partitions of the `pending` topics

@@ -15,6 +15,7 @@ use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::message::decode_client_settings;
 pub use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan::{format_name_list, mirrored_topics};
+use highwater_mirror::promotion::registry_mode_finding;
 pub use highwater_mirror::promotion::{LeftoverLevel, NewerVersions};
 pub use highwater_mirror::schema_deletions::LeftoverDeletion;
 use std::pin::Pin;
@@ -59,6 +60,8 @@ pub struct SchemaReport {
     pub leftover_deletions: Vec<LeftoverDeletion>,
     /// The subjects for which the target retains versions, deletions or settings that differ from the source.
     pub deviations: Vec<String>,
+    /// The global mode of the target's registry, if it rejects registrations and differs from the source's.
+    pub restrictive_mode: Option<String>,
 }
 
 /// A subject or setting that cannot be copied.
@@ -313,8 +316,14 @@ async fn run_round(
         return Ok(());
     }
     let topics = TargetTopics::new(&mirrors.host.image(), &run.mirror.cluster_id);
-    let SchemaReport { mut conflicts, newer_versions, leftover_levels, leftover_deletions, deviations } =
-        copier.copy(topics).await?;
+    let SchemaReport {
+        mut conflicts,
+        newer_versions,
+        leftover_levels,
+        leftover_deletions,
+        deviations,
+        restrictive_mode,
+    } = copier.copy(topics).await?;
     if conflicts.len() > CONFLICTS_LISTED_MAX {
         let more = conflicts.split_off(CONFLICTS_LISTED_MAX).len();
         conflicts.push(SchemaConflict {
@@ -322,6 +331,8 @@ async fn run_round(
             description: format!("{more} more subjects are not copied."),
         });
     }
+    let mode_finding =
+        restrictive_mode.and_then(|mode| registry_mode_finding(&mirrors.host.image(), &run.name, &mode));
     let mut state = run.schemas.state.lock();
     for conflict in conflicts.iter().filter(|conflict| !state.conflicts.contains(conflict)) {
         tracing::warn!(mirror = run.name, "{}", conflict.description);
@@ -330,6 +341,7 @@ async fn run_round(
     state.decisions = newer_versions.iter().map(NewerVersions::finding).collect();
     state.decisions.extend(leftover_levels.iter().map(LeftoverLevel::finding));
     state.decisions.extend(leftover_deletions.iter().map(LeftoverDeletion::finding));
+    state.decisions.extend(mode_finding);
     state.deviations = deviations;
     state.last_copy = Some((started_at, started_at.elapsed()));
     Ok(())

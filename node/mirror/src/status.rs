@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// How long the controller waits for the copy progress reports of the target's partition leaders. The timeout
 /// is short because an operator may be waiting for the mirror's status.
-const REPORT_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl MirrorService {
     /// Returns each mirror's status for the metrics, from the current metadata and the mirror's last comparison

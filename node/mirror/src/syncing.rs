@@ -60,6 +60,8 @@ pub(crate) struct SyncRoundResults {
     pub(crate) unsettled_groups: Vec<String>,
     pub(crate) moved_groups: Vec<String>,
     pub(crate) late_writes: LateWrites,
+    /// The source's catalog, if this controller has read it.
+    pub(crate) catalog: Option<Arc<SourceCatalog>>,
     pub(crate) reports: Arc<PartitionReports>,
 }
 
@@ -80,7 +82,7 @@ pub(crate) struct SyncRoundState {
 struct CachedCatalog {
     /// Regular rounds reuse this result, because the source logs each probe that it denies.
     default_access: Option<DefaultAccess>,
-    catalog: SourceCatalog,
+    catalog: Arc<SourceCatalog>,
     read_at: Instant,
     findings: Vec<MirrorFinding>,
 }
@@ -272,7 +274,7 @@ fn missed_record_findings(
 }
 
 async fn check_late_writes(
-    mirrors: &MirrorService,
+    mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
     state: &mut SyncRoundState,
     round_kind: SyncRoundKind<'_>,
@@ -288,7 +290,9 @@ async fn check_late_writes(
         return Ok(());
     }
     let previous = run.syncing.last_round.lock().late_writes.clone();
-    let late_writes = LateWrites::read(run.source()?, &mirrors.host.image(), &run.name, &previous).await?;
+    let mut late_writes =
+        LateWrites::read(run.source()?, &mirrors.host.image(), &run.name, &previous).await?;
+    late_writes.earlier_stages.extend(mirrors.trimmed_topic_findings(run).await?);
     run.syncing.last_round.lock().late_writes = late_writes;
     state.late_writes_checked_at = Some(Instant::now());
     Ok(())
@@ -334,6 +338,8 @@ async fn sync_catalog(
         None => source.catalog(selection, &copied_names).await?,
     };
     check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
+    let catalog = Arc::new(catalog);
+    run.syncing.last_round.lock().catalog = Some(catalog.clone());
     let mut findings = apply_catalog(mirrors, &run.name, &catalog).await?;
     let mut default_access = state.cached_catalog.as_ref().and_then(|last| last.default_access);
     let open = plan::OpenCopies::find(&mirrors.host.image(), mirrors.plan_context(), &run.name);

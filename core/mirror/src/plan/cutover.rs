@@ -8,9 +8,10 @@ use super::history::record_migrated_name;
 use super::{
     MirrorPlanResult, MirroredTopic, find_mirror, topic_record, topics_in_scope, with_bumped_epochs,
 };
+use crate::catalog::SourceCatalog;
 use crate::message::{MirrorRejection, MirrorScope};
 use crate::promotion::{SourceEnds, is_from_current_leader, promotion_blockers};
-use crate::selection::{MirrorSelection, is_mirror_maker_topic};
+use crate::selection::{MirrorSelection, TopicDecision, is_mirror_maker_topic, selection_of};
 use crate::status::{CopyState, PartitionReports};
 use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, MirrorPhase, MirrorTopic, PartitionState, Record};
@@ -161,4 +162,35 @@ fn make_writable(image: &MetadataImage, id: TopicId, phase: MirrorPhase, records
         MirrorTopic { phase, is_paused: false, truncations: Vec::new(), ..(**mirror_topic).clone() },
     ));
     records.extend(names);
+}
+
+/// Names the selected topics that a failover of the entire mirror cannot include, because the target lacks them.
+/// Without the source's last `catalog`, only the names of earlier copies and those in `--topics` are known.
+pub fn missing_topics_note(
+    image: &MetadataImage,
+    scope: &MirrorScope,
+    catalog: Option<&SourceCatalog>,
+) -> Option<String> {
+    if !scope.topics.is_empty() {
+        return None;
+    }
+    let mirror = image.mirrors().get(&scope.mirror)?;
+    let selection = selection_of(image, &scope.mirror)?;
+    let mut names = Vec::from_iter(selection.named_topics.iter().map(String::as_str));
+    match catalog {
+        Some(catalog) => names.extend(catalog.topics.iter().map(|topic| topic.name.as_str())),
+        None => names.extend(image.mirrors().history().migrated_names(&mirror.cluster_id)),
+    }
+    names.retain(|name| {
+        image.topic(name).is_none() && selection.decide_topic(name, false) == TopicDecision::Copied
+    });
+    names.sort_unstable();
+    names.dedup();
+    (!names.is_empty()).then(|| {
+        format!(
+            "These selected topics have no copy here, so all their records are missing: {}. `highwater topic create` \
+             creates them empty.",
+            names.join(", ")
+        )
+    })
 }

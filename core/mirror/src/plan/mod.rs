@@ -20,7 +20,9 @@ mod values;
 
 pub use blocks::withheld_block_notes;
 pub use consumers::record_consumers;
-pub use cutover::{expire_cutover, fail_over, promote, promotion_scope, start_failover, start_promotion};
+pub use cutover::{
+    expire_cutover, fail_over, missing_topics_note, promote, promotion_scope, start_failover, start_promotion,
+};
 pub use defaults::preserve_defaults;
 pub use definition::{
     DELETED_TOPICS_PREFIX, check_definition, create, declare_standby, delete, deletion_notes, set_options,

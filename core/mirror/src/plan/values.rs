@@ -6,6 +6,7 @@ use crate::catalog::SourceCatalog;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::ownership::TargetTopics;
+use crate::selection::selection_of;
 use highwater_core::metadata::{ConfigResource, CopiedRule, QuotaEntity, Record, ValueOwner, resource_type};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages::{
@@ -36,7 +37,10 @@ impl SyncDraft<'_> {
         let source_values: SortedMap<ValueKey, String> = quotas.chain(settings).collect();
         let (copied, copied_by_siblings) =
             (self.copied_values(&self.copied_rules), self.copied_values(&self.copied_by_siblings));
-        for key in SortedSet::from_iter(source_values.keys().chain(copied.keys())) {
+        let mut local =
+            if topics.is_declared_standby() { self.selected_group_settings() } else { Vec::new() };
+        local.retain(|key| !copied_by_siblings.contains_key(key));
+        for key in SortedSet::from_iter(source_values.keys().chain(copied.keys()).chain(&local)) {
             let is_read = match key.0 {
                 ValueOwner::Clients(_) => catalog.quotas.is_some(),
                 ValueOwner::Group(_) => catalog.group_settings.is_some(),
@@ -70,6 +74,23 @@ impl SyncDraft<'_> {
                 self.findings.push(MirrorFinding::for_topic(FindingVerdict::Note, name, text));
             }
         }
+    }
+
+    /// Returns the settings that the selected groups have in the target.
+    fn selected_group_settings(&self) -> Vec<ValueKey> {
+        let image = self.image();
+        let Some(selection) = selection_of(image, self.name) else { return Vec::new() };
+        let mut keys = Vec::new();
+        for resource in image.config_resources() {
+            if let ConfigResource::Group(id) = resource
+                && selection.is_group_selected(id)
+            {
+                keys.extend(
+                    image.config(resource).keys().map(|name| (ValueOwner::Group(id.clone()), name.clone())),
+                );
+            }
+        }
+        keys
     }
 
     fn copied_values(&self, rules: &SortedSet<CopiedRule>) -> SortedMap<ValueKey, CopiedValue> {

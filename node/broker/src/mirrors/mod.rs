@@ -326,6 +326,10 @@ impl MirrorHost for BrokerMirrorHost {
         result
     }
 
+    fn log_start(&self, id: TopicPartition) -> Option<Offset> {
+        self.partition(id)?.inspect(|replica, _| replica.leader_log_start()).ok()?
+    }
+
     fn open_registry(&self, url: &str, settings: &ConfigMap) -> Result<Box<dyn SchemaCopier>, String> {
         let open = self.open_registry.ok_or("this node cannot connect to other registries")?;
         let schemas = self.schemas.clone();

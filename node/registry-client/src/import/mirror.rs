@@ -87,6 +87,7 @@ impl Copier {
         let failed = self.import.apply(&permitted, &|_, _| {}).await?.failed;
         self.import_conflicting_ids(&failed).await?;
         let target_only = self.target_only_subjects().await?;
+        let mode = self.import.target.mode("").await?;
         self.copied = Some(self.seen.clone());
         let conflict = |(name, reason): (&String, &String)| SchemaConflict {
             topic: self.topic_of(name),
@@ -108,6 +109,8 @@ impl Copier {
             leftover_levels: self.leftover_levels(),
             leftover_deletions: self.leftover_deletions(),
             deviations: self.deviations(),
+            restrictive_mode: mode
+                .filter(|it| it != "READWRITE" && Some(it.as_str()) != self.contents.mode()),
         })
     }
 

@@ -82,8 +82,13 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         {
             return Err(error);
         }
+        let should_compare =
+            known.is_some_and(|it| !it.topics.is_empty() && (args.delete_topics || it.copies().is_empty()));
+        // A comparison also copies the last offsets of groups, and may create copies.
+        let mut compared =
+            if should_compare { Some(controller::compared(&client, "delete", &scope).await?) } else { None };
         let names = |is_own: bool| {
-            let topics = known.into_iter().flat_map(|mirror| &mirror.topics);
+            let topics = compared.as_ref().or(known).into_iter().flat_map(|mirror| &mirror.topics);
             Vec::from_iter(topics.filter(|it| it.phase.is_writable() == is_own).map(|it| it.name.clone()))
         };
         let deleted_topics = names(false);
@@ -98,27 +103,23 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             )));
         }
         let mut found = FindingsReport::default();
-        let mut compared = None;
         let mut impact = DeletionImpact::default();
-        if known.is_some_and(|status| !status.topics.is_empty()) && !is_refused {
-            // This also copies the last offsets of groups.
-            let mut status = controller::compared(&client, "delete", &scope).await?;
-            impact = assess(&client, &status).await;
+        if !is_refused && let Some(status) = &mut compared {
+            impact = assess(&client, status).await;
             if !deleted_topics.is_empty() {
-                impact.retain_affected_groups(&mut status.details);
+                impact.retain_affected_groups(status);
             }
             if !args.force {
-                check_losses(args, &status, &impact)?;
+                check_losses(args, status, &impact)?;
             }
             if !kept_topics.is_empty() {
-                found = remaining_findings(&status, &deleted_topics);
+                found = remaining_findings(status, &deleted_topics);
             }
             found.notes.extend(only_copies_note(args, &impact));
             let lost = impact.lost_positions(&status.moved_groups);
             if !deleted_topics.is_empty() && !lost.is_empty() {
                 found.notes.push(format!("{LOST_OFFSETS_PREFIX}{}.", format_name_list(&lost)));
             }
-            compared = Some(status);
         }
         if dry_run {
             // A controller of an earlier release rejects this request.

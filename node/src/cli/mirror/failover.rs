@@ -92,10 +92,11 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     let findings =
         findings.into_iter().map(MirrorFinding::after_failover).map(MirrorFinding::without_decision);
     let mut found = FindingsReport::of(&Vec::from_iter(findings));
-    // Without a comparison, the reply names the ACL changes that an earlier controller withheld.
-    if before.details.findings.is_none() {
-        found.notes.extend_from_slice(&status.notes);
-    }
+    // The reply adds the missing topics and, without a comparison, the ACL changes that an earlier controller withheld.
+    let is_unreported = |note: &&String| {
+        before.details.findings.is_none() || (scope.topics.is_empty() && !before.notes.contains(note))
+    };
+    found.notes.extend(status.notes.iter().filter(is_unreported).cloned());
     found.notes.extend(damaged_copies(&before));
     found.notes.extend(how_to_rewind(&before));
     found.notes.extend(last_complete(&before));

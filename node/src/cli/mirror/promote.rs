@@ -88,20 +88,32 @@ fn preview(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
     let request = if args.fence { DryRunRequest::FenceAndPromote } else { DryRunRequest::Promote };
     let command = &MirrorControlRequest::DryRun(request(scope.clone()));
     let (effects, status) = args.connect.run(|client| async move {
-        // As in a promotion, a comparison first creates missing copies, so that the dry run includes them.
-        controller::compared(&client, "promote", scope).await?;
+        status_before(&client, scope).await?;
         let reply = controller::send_scoped(&client, "promote", scope, command).await?;
         // The dry run has just compared both clusters.
         Ok((controller::notes(reply)?, controller::status(&client, "promote", scope).await?))
     })?;
     args.accepted.check(&status)?;
     let findings = [status.findings(), registry_notes(&status.mirror)].concat();
-    let mut found = FindingsReport::of(&findings::within(&findings, &scope.topics));
+    let findings = findings::within(&findings, &scope.topics);
+    let mut found = FindingsReport::of(&findings);
     let text = lines(&effects) + &found.human();
     found.notes.splice(0..0, effects);
     output.print(&PreviewReport { mirror: &scope.mirror, dry_run: true, found }, |_| text.clone())?;
     note(dry_run::NOTHING_CHANGED);
-    Ok(())
+    let copies = Vec::from_iter(status.copies());
+    check_earlier_topics(&status, &copies, &findings, "would be")?;
+    check_retry(copies.is_empty(), &findings)
+}
+
+/// Returns the status, once the mirror has had the chance to create the copies that the command needs.
+async fn status_before(client: &Client, scope: &MirrorScope) -> Result<MirrorStatus, CliError> {
+    let mut before = controller::status_with_new_copies(client, "promote", scope).await?;
+    if scope.topics.is_empty() && before.topics.iter().all(|topic| topic.phase.is_writable()) {
+        // A comparison may create copies, which must be promoted too. A later one reports a failure.
+        before = controller::compared(client, "promote", scope).await.unwrap_or(before);
+    }
+    Ok(before)
 }
 
 fn registry_notes(mirror: &Mirror) -> Vec<MirrorFinding> {
@@ -115,11 +127,7 @@ fn registry_notes(mirror: &Mirror) -> Vec<MirrorFinding> {
 
 fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<(), CliError> {
     let (promoted, is_repeated, with_gaps, findings, outcome) = args.connect.run(|client| async move {
-        let mut before = controller::status_with_new_copies(&client, "promote", scope).await?;
-        if scope.topics.is_empty() && before.topics.iter().all(|topic| topic.phase.is_writable()) {
-            // A comparison may create copies, which must be promoted too. The one below reports a failure.
-            before = controller::compared(&client, "promote", scope).await.unwrap_or(before);
-        }
+        let before = status_before(&client, scope).await?;
         let promoted = attempts(&client, args, scope, &before).await?;
         let promoted_before =
             before.topics.iter().filter(|topic| matches!(topic.phase, MirrorPhase::Promoted(_)));
@@ -155,7 +163,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
             it.verdict == FindingVerdict::Differs && it.restricted_to(|name| name == topic).is_some()
         })
     };
-    let is_failed_retry = is_repeated && findings.iter().any(|it| it.verdict == FindingVerdict::Differs);
+    let outcome = outcome.and_then(|()| check_retry(is_repeated, &findings));
     let promoted = Promoted { mirror: scope.mirror.clone(), promoted, found: FindingsReport::of(&findings) };
     output.print(&promoted, |Promoted { mirror, promoted, found }| {
         let (with_differences, whole): (Vec<_>, Vec<_>) = promoted.iter().partition(|topic| differs(topic));
@@ -188,7 +196,7 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         }
         text += &if promoted.is_empty() {
             format!("mirror {mirror} has no topic to promote\n")
-        } else if is_failed_retry || outcome.is_err() {
+        } else if outcome.is_err() {
             String::new()
         } else if findings.iter().any(MirrorFinding::is_write_denied) {
             "producers can write here now, except those that the ACLs below deny\n".to_owned()
@@ -197,8 +205,12 @@ fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<()
         };
         text + &found.human()
     })?;
-    outcome?;
-    if is_failed_retry {
+    outcome
+}
+
+/// Fails if the command has nothing new to promote, and the clusters differ.
+fn check_retry(is_repeated: bool, findings: &[MirrorFinding]) -> Result<(), CliError> {
+    if is_repeated && findings.iter().any(|it| it.verdict == FindingVerdict::Differs) {
         return Err(CliError::new(
             "nothing new is promoted, and the clusters differ\n  name topics to check only those",
         ));
@@ -220,6 +232,16 @@ fn check_outcome(
             decisions::list(&undecided)
         )));
     }
+    check_earlier_topics(before, promoted, findings, "are now")
+}
+
+/// Fails if `promoted` adds topics while those that were writable `before` differ.
+fn check_earlier_topics(
+    before: &MirrorStatus,
+    promoted: &[String],
+    findings: &[MirrorFinding],
+    verb: &str,
+) -> Result<(), CliError> {
     let mut earlier =
         Vec::from_iter(before.topics.iter().filter(|it| it.phase.is_writable()).map(|it| &it.name));
     let added = Vec::from_iter(promoted.iter().filter(|name| !earlier.contains(name)));
@@ -230,7 +252,7 @@ fn check_outcome(
         return Ok(());
     }
     Err(CliError::new(format!(
-        "the clusters differ in topics that were already writable: {}\n  these topics are now promoted and writable: \
+        "the clusters differ in topics that were already writable: {}\n  these topics {verb} promoted and writable: \
          {}\n  `highwater mirror promote {} TOPIC...` checks only the topics that you name",
         format_name_list(&earlier),
         format_name_list(&added),

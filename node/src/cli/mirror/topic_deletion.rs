@@ -29,6 +29,8 @@ pub(in crate::cli) struct MirrorLosses {
     unsaved_offsets: Vec<String>,
     /// The copies that may have records that the source no longer has.
     only_copies: Vec<String>,
+    /// For each topic whose new copy gets a shorter retention, how to restore it.
+    lost_retention: Vec<(String, String)>,
     /// Why the deletion needs `--force`.
     refusals: Vec<String>,
     /// The writable partitions that may have records that were produced here.
@@ -41,16 +43,18 @@ impl MirrorLosses {
     /// Assesses the deletion of `topics`. Finds nothing if the cluster does not reveal its mirrors.
     pub(in crate::cli) async fn find(client: &Client, topics: &[String]) -> Self {
         let mut losses = Self::default();
-        let Ok(Some((level, mirrors))) = timeout(QUERY_TIMEOUT, query(client)).await else { return losses };
+        let Ok(Some((level, mut mirrors))) = timeout(QUERY_TIMEOUT, query(client)).await else {
+            return losses;
+        };
         if level >= FORMAT_REDUNDANCY {
             let mut others = topics.to_vec();
             others.retain(|name| mirrors.iter().flat_map(|it| &it.topics).all(|topic| topic.name != *name));
             losses.migrated =
                 timeout(QUERY_TIMEOUT, promotion_points(client, others)).await.unwrap_or_default();
         }
+        losses.migrated.move_selected_to(&mut mirrors);
         for mut status in mirrors {
             status.topics.retain(|topic| topics.contains(&topic.name));
-            losses.migrated.move_selected_to(&mut status);
             if status.topics.is_empty() {
                 continue;
             }
@@ -62,6 +66,8 @@ impl MirrorLosses {
             losses
                 .refusals
                 .extend((!impact.only_copies.is_empty()).then(|| only_copies_reason(&status, &impact)));
+            losses.refusals.extend(impact.lost_retention.iter().map(|(_, advice)| advice.clone()));
+            losses.lost_retention.extend(impact.lost_retention);
             losses.only_copies.extend(impact.only_copies);
         }
         losses
@@ -107,10 +113,12 @@ impl MirrorLosses {
         self.only_copies.retain(|topic| deleted.contains(topic));
         let records = (!self.only_copies.is_empty()).then(|| only_copies_text(&self.only_copies));
         self.produced.retain(|it| deleted.contains(&it.name.topic));
+        self.lost_retention.retain(|(topic, _)| deleted.contains(topic));
         records
             .into_iter()
             .chain(produced_warning(&self.produced))
             .chain(deleted.iter().filter_map(|topic| self.migrated.deletion_warning(topic)))
+            .chain(self.lost_retention.into_iter().map(|(_, advice)| advice))
             .chain(offsets_warning(&self.unsaved_offsets, deleted))
             .collect()
     }

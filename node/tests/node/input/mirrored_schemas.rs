@@ -56,6 +56,19 @@ fn a_registry_is_mirrored_with_its_ids_and_later_changes() {
 }
 
 #[test]
+fn a_read_only_registry_is_a_difference_on_a_standby() {
+    let (source, target) = (broker(), broker());
+    source.run("topic create orders --partitions 1").ok();
+    mirror(&source, &target, "100ms");
+    target.run("mirror create old --standby --wait").ok();
+    target.run("schema mode --set READONLY").ok();
+    let verified = target.run("mirror verify old");
+    assert!(verified.code == Some(1) && verified.out.contains("has the mode READONLY"), "{}", verified.out);
+    target.run("schema mode --set READWRITE").ok();
+    target.run("mirror verify old").ok();
+}
+
+#[test]
 fn a_conflicting_schema_id_is_reported_and_not_overwritten() {
     let (source, target) = (broker(), broker());
     register(&target, "own", "\"float\"");

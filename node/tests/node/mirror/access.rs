@@ -161,6 +161,9 @@ fn a_topic_that_only_the_target_opens_needs_a_decision() {
     new.run_ok("acl remove --user tester --operation read --topic orders");
     new.assert_output("mirror verify old", 1, "1 difference found");
     new.run_ok("group alter trial --config consumer.session.timeout.ms=50000");
+    new.run_ok("group alter trial --config share.delivery.count.limit=2");
+    new.assert_output("mirror verify old", 1, "is 2 here, and not set at the source");
+    old.run_ok("group alter trial --config share.delivery.count.limit=2");
     new.run_ok("mirror create old --wait");
     new.assert_output("mirror status old", 0, "has --standby");
     assert!(!new.run_ok("acl list").contains("app"));
@@ -192,6 +195,7 @@ fn offsets_that_only_the_target_has_and_late_records_are_reported() {
     new.run_ok("mirror attach old equal --execute");
     new.run_ok("mirror verify old payments");
     old.produce("orders", 3..4);
+    new.assert_output("mirror promote old --dry-run", 1, "would be promoted and writable: payments");
     new.assert_output("mirror promote old", 1, "now promoted and writable: payments");
     new.run_ok("mirror promote old payments");
 }

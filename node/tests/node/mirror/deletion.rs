@@ -170,3 +170,51 @@ fn a_refusal_lists_every_reason_that_force_overrides() {
         }
     });
 }
+
+#[test]
+fn replacing_a_former_copy_with_one_of_another_source_needs_force() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        new.mirror(old);
+        new.run_ok("mirror failover old");
+        new.run_ok("mirror delete old --force");
+        let other_source = start_broker();
+        let other = Operator::at(other_source.address());
+        other.run_ok("topic create clicks --partitions 1");
+        new.mirror(&other);
+        new.run_ok("topic delete orders --dry-run");
+        other.run_ok("topic create orders --partitions 1");
+        new.assert_output("mirror verify old", 1, "exists here already");
+        new.assert_output("topic delete orders", 1, "orders partition 0: offsets 0 to 9");
+    });
+}
+
+#[test]
+fn deleting_a_mirror_includes_the_copy_that_its_comparison_creates() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 2);
+        old.run_ok("topic create clicks --partitions 1");
+        new.run_ok(&format!("mirror create old --from {} --wait", old.address));
+        new.run_ok("mirror promote old");
+        new.run_ok("topic delete orders");
+        new.assert_output(DELETE, 0, "topics deleted: orders");
+    });
+}
+
+#[test]
+fn a_standby_loses_neither_its_retention_nor_a_topic_silently() {
+    with_pair(start_broker, |old, new| {
+        old.run_ok("topic create orders clicks --partitions 1");
+        new.run_ok(&format!("mirror create old --from {} --standby --keep-longer --wait", old.address));
+        new.run_ok("topic alter orders --config retention.ms=-1");
+        new.run_ok("mirror failover old");
+        new.run_ok("mirror pause old");
+        new.run_ok("topic delete clicks --dry-run");
+        let advice = "topic alter orders --config retention.ms=-1";
+        new.assert_output("topic delete orders", 1, advice);
+        new.assert_output("topic delete orders --force", 0, advice);
+        for command in ["mirror failover old --dry-run", "mirror failover old"] {
+            new.assert_output(command, 0, "all their records are missing: orders.");
+        }
+    });
+}

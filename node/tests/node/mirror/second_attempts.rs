@@ -180,3 +180,21 @@ fn a_conflict_of_restored_offsets_outlasts_the_members_at_the_source() {
         new.run_ok("mirror attach old billing --execute");
     });
 }
+
+#[test]
+fn a_later_mirror_reports_a_trimmed_trial_until_it_is_excluded_or_deleted() {
+    check_rollback(6, |old, new| {
+        new.run_ok("mirror promote old");
+        new.run_ok("mirror delete old");
+        new.run_ok("topic trim orders --all --execute");
+        old.run_ok("topic create clicks --partitions 1");
+        let create = format!("mirror create old --from {} --interval 100ms --wait", old.address);
+        for command in [create.as_str(), "mirror verify old", "mirror promote old"] {
+            new.assert_output(command, 1, "offsets 0 to 9 of partition 0");
+        }
+        new.run_ok("mirror create old --exclude-topics orders --wait");
+        new.run_ok("mirror verify old");
+        new.run_ok("mirror create old --no-exclusions");
+        new.run_ok("topic delete orders");
+    });
+}
