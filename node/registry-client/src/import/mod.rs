@@ -6,6 +6,7 @@
 mod contents;
 mod gap;
 mod ids;
+mod merge;
 mod mirror;
 mod pass;
 mod plan;
@@ -13,6 +14,7 @@ mod restored;
 mod settings;
 
 pub use contents::Contents;
+pub use merge::Merge;
 pub use mirror::open_registry;
 pub use restored::has_schemas;
 

@@ -54,11 +54,20 @@ impl<'a> Pass<'a> {
     }
 
     pub(super) async fn run(
-        mut self,
+        self,
         gaps: &mut Gaps,
         progress: &(dyn Fn(usize, usize) + Sync),
     ) -> Result<Changes, RegistryError> {
-        let Plan { steps, conflicts } = Plan::of(self.source, self.present);
+        let plan = Plan::of(self.source, self.present);
+        self.execute(plan, gaps, progress).await
+    }
+
+    pub(super) async fn execute(
+        mut self,
+        Plan { steps, conflicts }: Plan<'a>,
+        gaps: &mut Gaps,
+        progress: &(dyn Fn(usize, usize) + Sync),
+    ) -> Result<Changes, RegistryError> {
         for (name, reason) in conflicts {
             self.fail(name, reason);
         }

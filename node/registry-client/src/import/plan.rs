@@ -32,17 +32,26 @@ pub(super) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     pub(super) fn of(source: &'a Contents, target: &'a Contents) -> Self {
+        Self::in_order(source, target, references_first(source))
+    }
+
+    /// Plans only the source's versions in `order`, where each must follow those that it references.
+    pub(super) fn in_order(
+        source: &'a Contents,
+        target: &'a Contents,
+        order: Vec<(&'a str, &'a Version)>,
+    ) -> Self {
         let mut plan = Self { steps: Vec::new(), conflicts: conflicts(source, target) };
-        plan.add_versions(source, target);
+        plan.add_versions(order, target);
         plan.add_settings(source, target);
         plan
     }
 
     /// Registers what is missing, references first. Deletes in the opposite order, because a schema in use cannot be
     /// deleted.
-    fn add_versions(&mut self, source: &'a Contents, target: &'a Contents) {
+    fn add_versions(&mut self, order: Vec<(&'a str, &'a Version)>, target: &'a Contents) {
         let mut to_delete: Vec<(&str, &Version)> = Vec::new();
-        for (name, version) in references_first(source) {
+        for (name, version) in order {
             if self.conflicts.contains_key(name) {
                 continue;
             }

@@ -1,10 +1,15 @@
 //! Imports the schemas of a restored topic, which come from a backup instead of a running registry.
 
+use super::merge::resolves_alike;
+use super::plan::references_first;
 use super::{Contents, Import};
 use crate::{Config, Definition, Reference, Registry, RegistryError, Version, in_parallel, subject};
 use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_schema::format_guid;
 use highwater_schema::frame::SchemaId;
+
+/// The prefix of the subjects to which a restore moves conflicting versions.
+const HELPER_SUBJECT_PREFIX: &str = "__highwater_restore_id_";
 
 /// Returns whether `registry` has the schema of each of `versions` under the same id.
 pub async fn has_schemas(registry: &Registry, versions: &[ExportedVersion]) -> Result<bool, RegistryError> {
@@ -23,11 +28,39 @@ impl Import {
     ///
     /// A subject that the target has keeps its settings and deletions, unless it is deleted entirely.
     pub async fn additions(&self, versions: &[ExportedVersion]) -> Result<Contents, RegistryError> {
-        let all = to_contents(versions);
+        let all = with_merged_references(&self.target, to_contents(versions)).await?;
         let mut present = Contents::read_target(&self.target, &all, &self.present).await?;
         present.subjects.retain(|_, subject| subject.versions.iter().any(|version| !version.deleted));
         Ok(all.with_overrides_from(&present))
     }
+}
+
+/// A restore redirects a conflicting reference to a helper subject, whereas a merge renumbers it. An id has only one
+/// definition, so such a version adopts the target's if both resolve to the same schema.
+async fn with_merged_references(target: &Registry, restored: Contents) -> Result<Contents, RegistryError> {
+    let is_helper = |name: &str| subject::split(name).1.starts_with(HELPER_SUBJECT_PREFIX);
+    let is_redirected = |it: &Version| it.definition.references.iter().any(|used| is_helper(&used.subject));
+    if !restored.subjects.values().flat_map(|it| &it.versions).any(is_redirected) {
+        return Ok(restored);
+    }
+    let present = Contents::read(target, &Contents::default(), &|_, _| {}).await?;
+    let holders = references_first(&present);
+    let mut adopted = restored.clone();
+    for (name, entry) in &mut adopted.subjects {
+        let context = subject::split(name).0;
+        for version in entry.versions.iter_mut().filter(|it| is_redirected(it)) {
+            if let Some(&(holder, held)) =
+                holders.iter().find(|(holder, it)| it.id == version.id && subject::split(holder).0 == context)
+                && resolves_alike(
+                    (&restored, (name.clone(), version.version)),
+                    (&present, (holder.to_owned(), held.version)),
+                )
+            {
+                *version = Version { version: version.version, deleted: version.deleted, ..held.clone() };
+            }
+        }
+    }
+    Ok(adopted)
 }
 
 fn to_contents(versions: &[ExportedVersion]) -> Contents {

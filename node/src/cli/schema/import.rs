@@ -10,7 +10,7 @@ use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note, progress};
 use highwater_command_support::registry;
 use highwater_operations::CliError;
-use highwater_registry_client::import::{Changes, Contents, Import};
+use highwater_registry_client::import::{Changes, Contents, Import, Merge};
 use highwater_registry_client::{Registry, RegistryError, subject};
 use serde::Serialize;
 use std::path::Path;
@@ -26,12 +26,14 @@ const FOLLOW_PAUSE: Duration = Duration::from_secs(2);
   highwater schema import --from http://old-registry:8081 --dry-run
   highwater schema import --from https://registry.example --config client.properties --follow
   highwater schema import --from schemas.json --context old
+  highwater schema import --from first-try-schemas.json --merge
 
 The import preserves ids, GUIDs, versions, deleted versions, compatibility levels, modes and contexts. If the \
 command is interrupted, run it again.
 
 A subject can fail to import, for example because the target registry already uses one of its ids for a different \
-schema. In that case, the command copies all other subjects and exits with 1.")]
+schema. In that case, the command copies all other subjects and exits with 1. With --merge, it checks all subjects \
+first, and writes nothing if one fails that check.")]
 pub(in crate::cli) struct ImportArgs {
     /// Where to read the schemas: the URL of a registry, a file written by `highwater schema export`, or - for standard
     /// input
@@ -40,6 +42,10 @@ pub(in crate::cli) struct ImportArgs {
     /// Keep copying changes from the --from registry until you press Ctrl-C
     #[arg(short, long, conflicts_with = "dry_run")]
     follow: bool,
+    /// Keep the target's versions and settings, and add the schema ids that its subjects lack. A version whose number is
+    /// taken gets a new number, and is soft-deleted if possible
+    #[arg(long, conflicts_with = "follow")]
+    merge: bool,
     /// Import all subjects into this context. A context is a namespace in the registry with its own schema ids
     #[arg(long, value_name = "NAME", value_parser = parse_context)]
     context: Option<String>,
@@ -61,6 +67,9 @@ struct Outcome<'a> {
     versions: usize,
     #[serde(flatten)]
     changes: &'a Changes,
+    /// How the target differs from the source after a merge.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    differences: Option<&'a [String]>,
     is_dry_run: bool,
 }
 
@@ -133,6 +142,9 @@ async fn once(
     output: Output,
 ) -> Result<(), CliError> {
     let contents = apply_context(args, contents)?;
+    if args.merge {
+        return merge(args, &contents, &target, output).await;
+    }
     let mut import = Import::new(target.clone());
     let changes = if args.dry_run.is_set() {
         import.preview(&contents).await
@@ -141,7 +153,7 @@ async fn once(
     };
     let changes =
         changes.map_err(|error| error.of_command("the import is not complete; run it again to continue"))?;
-    report(args, &contents, &changes, &target, output)?;
+    report(args, &contents, &changes, None, &target, output)?;
     if let Some(mode) = contents.mode().filter(|mode| *mode != "READWRITE" && !args.dry_run.is_set()) {
         let command = registry::command_for("highwater schema mode --set READWRITE", &target, &args.connect)?;
         note(format!(
@@ -150,6 +162,22 @@ async fn once(
         ));
     }
     if changes.failed.is_empty() { Ok(()) } else { Err(CliError::new(failures(&changes))) }
+}
+
+async fn merge(
+    args: &ImportArgs,
+    contents: &Contents,
+    target: &Registry,
+    output: Output,
+) -> Result<(), CliError> {
+    let merge = Merge::prepare(target.clone(), contents).await;
+    let merge = merge.map_err(|error| error.of_command("nothing was merged"))?;
+    let changes = if args.dry_run.is_set() { Ok(merge.preview.clone()) } else { merge.run().await };
+    let changes =
+        changes.map_err(|error| error.of_command("the merge is not complete; run it again to continue"))?;
+    let is_complete = changes.failed.is_empty();
+    report(args, contents, &changes, is_complete.then_some(merge.differences.as_slice()), target, output)?;
+    if is_complete { Ok(()) } else { Err(CliError::new(failures(&changes))) }
 }
 
 /// Imports continuously. After the first import, retries when either registry fails, and reports each failure once.
@@ -164,7 +192,7 @@ async fn follow(
     let contents = apply_context(args, known.clone())?;
     let changes =
         copy(&mut import, &contents).await.map_err(|error| error.of_command("the import is not complete"))?;
-    report(args, &contents, &changes, &target, output)?;
+    report(args, &contents, &changes, None, &target, output)?;
     note(format!("following {source}; Ctrl-C ends it"));
     let mut failure = failures(&changes);
     let mut reported = String::new();
@@ -210,7 +238,7 @@ async fn catch_up(
             if changes.registered + changes.deleted + changes.configured > 0
                 || !changes.new_ids_above.is_empty()
             {
-                report(args, contents, &changes, target, output)?;
+                report(args, contents, &changes, None, target, output)?;
             } else if changes.settings != *reported_settings {
                 report_settings(&changes);
             }
@@ -231,10 +259,12 @@ fn report(
     args: &ImportArgs,
     contents: &Contents,
     changes: &Changes,
+    differences: Option<&[String]>,
     target: &Registry,
     output: Output,
 ) -> Result<(), CliError> {
     report_settings(changes);
+    differences.into_iter().flatten().for_each(note);
     for (context, floor) in &changes.new_ids_above {
         let in_context = if context.is_empty() { String::new() } else { format!(" in {context}") };
         let get = if args.dry_run.is_set() { "would get" } else { "get" };
@@ -246,6 +276,7 @@ fn report(
         subjects: contents.subject_count(),
         versions: contents.version_count(),
         changes,
+        differences,
         is_dry_run: args.dry_run.is_set(),
     };
     output.print_change(args.dry_run.mode(), &outcome, |_| {

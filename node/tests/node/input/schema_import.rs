@@ -83,6 +83,38 @@ fn conflicting_ids_are_reported_and_a_context_avoids_them() {
 }
 
 #[test]
+fn a_merge_renumbers_conflicting_versions_and_refuses_a_taken_id() {
+    let target = populated_registry();
+    let before = export(&target);
+    let mut file = before.clone();
+    file["subjects"]["orders-value"]["config"]["compatibilityLevel"] = "NONE".into();
+    file["subjects"]["z/place"]["versions"][0] =
+        json!({ "version": 1, "id": 100, "schema": PLACE.replace("city", "town") });
+    let merge = |file: &Value, flags: &str| {
+        target.run_with(&format!("schema import --from - --merge {flags}"), file.to_string().as_bytes())
+    };
+    merge(&file, "--json").assert_exit(1, &["a-value has id 3, which belongs to a different schema"]);
+    file["subjects"]["a-value"]["versions"][0]["id"] = 101.into();
+    let preview = merge(&file, "--json --dry-run").json();
+    assert_eq!(export(&target), before);
+
+    for added in [2, 0] {
+        let done = merge(&file, "--json").json();
+        assert_eq!([&done["registered"], &done["deleted"], &done["configured"]], [added, added, 0]);
+        assert_eq!(done["differences"], preview["differences"]);
+    }
+    for text in ["stays FULL, but is NONE", "id 101 has another GUID", "first register version 2 of z/place"]
+    {
+        assert!(preview["differences"].to_string().contains(text), "{preview}");
+    }
+    let mut after = export(&target);
+    let [referrer, place] = ["a-value", "z/place"]
+        .map(|name| after["subjects"][name]["versions"].as_array_mut().unwrap().remove(1));
+    assert_eq!([&referrer["id"], &place["id"], &referrer["references"][0]["version"]], [101, 100, 2]);
+    assert_eq!(after, before);
+}
+
+#[test]
 fn import_with_follow_copies_later_changes() {
     let (source, target) = (broker(), broker());
     register(&source, "orders-value", &order(&[ITEM]));
