@@ -11,9 +11,13 @@ use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
+use highwater_operations::configs::TOPIC;
 use highwater_operations::offsets::{LATEST, PartitionName};
 use highwater_protocol::ErrorCode;
-use highwater_protocol::messages::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use highwater_protocol::messages::{
+    DescribeConfigsRequest, DescribeConfigsResource, ListOffsetsPartition, ListOffsetsRequest,
+    ListOffsetsTopic, MetadataResponse,
+};
 use highwater_tier::restore::RestorePlan;
 use std::cell::RefCell;
 
@@ -51,10 +55,15 @@ async fn wait(client: &Client, awaited: PendingPartitions) {
     let all = awaited.len();
     let awaited = RefCell::new(awaited);
     let mut unseen = 0;
+    let shortage = RefCell::new(None);
     let polling = async {
         while !awaited.borrow().is_empty() {
             let mut left = awaited.borrow().clone();
-            unseen += poll(client, &mut left).await;
+            if let Ok(metadata) = client.refresh(None).await {
+                unseen += poll(client, &metadata, &mut left).await;
+                let found = find_replica_shortage(client, &metadata, &left).await;
+                shortage.replace(found);
+            }
             if !left.is_empty() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -63,6 +72,9 @@ async fn wait(client: &Client, awaited: PendingPartitions) {
     };
     let describe_progress = || {
         let names = Vec::from_iter(awaited.borrow().keys().map(ToString::to_string));
+        if let Some(shortage) = &*shortage.borrow() {
+            return format!("{} of {all} partitions serve, and {shortage}", all - names.len());
+        }
         format!(
             "{} of {all} partitions serve, and the brokers still load {}; they go on if this command ends, and log what fails",
             all - names.len(),
@@ -78,11 +90,60 @@ async fn wait(client: &Client, awaited: PendingPartitions) {
     }
 }
 
+/// Describes the first awaited topic that has too few running replicas to commit its downloaded records.
+async fn find_replica_shortage(
+    client: &Client,
+    metadata: &MetadataResponse,
+    awaited: &PendingPartitions,
+) -> Option<String> {
+    let running = Vec::from_iter(metadata.brokers.iter().map(|broker| broker.node_id));
+    for topic in &metadata.topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        let weakest = topic
+            .partitions
+            .iter()
+            .filter(|partition| awaited.contains_key(&PartitionName::new(name, partition.partition_index)))
+            .map(|partition| {
+                partition.replica_nodes.iter().partition::<Vec<i32>, _>(|id| running.contains(id))
+            })
+            .filter(|(up, down)| !up.is_empty() && !down.is_empty())
+            .min_by_key(|(up, _)| up.len());
+        if let Some((up, down)) = weakest
+            && let Some(minimum) = query_insync_min(client, BrokerId(up[0]), name).await
+            && let Some(shortage) = describe_shortage(name, minimum, up.len(), &down)
+        {
+            return Some(shortage);
+        }
+    }
+    None
+}
+
+async fn query_insync_min(client: &Client, broker: BrokerId, topic: &str) -> Option<usize> {
+    let resource = DescribeConfigsResource {
+        resource_type: TOPIC,
+        resource_name: topic.to_owned(),
+        configuration_keys: Some(vec!["min.insync.replicas".to_owned()]),
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    client.send_to(broker, &request).await.ok()?.results.pop()?.configs.pop()?.value?.parse().ok()
+}
+
+fn describe_shortage(topic: &str, minimum: usize, running: usize, down: &[i32]) -> Option<String> {
+    if running >= minimum {
+        return None;
+    }
+    Some(format!(
+        "{topic} cannot, because it has min.insync.replicas={minimum} and only {}; start the brokers that are down \
+         ({}), or run `highwater topic alter {topic} -c min.insync.replicas={running}`",
+        count(running as u64, "running replica", "running replicas"),
+        format_name_list(&Vec::from_iter(down.iter().map(i32::to_string)))
+    ))
+}
+
 /// Removes the partitions that serve, and those that this user does not see. Returns the number of the latter.
 ///
 /// A failed request is not an error: nodes may restart during the wait, and the client reports unreachable nodes.
-async fn poll(client: &Client, awaited: &mut PendingPartitions) -> usize {
-    let Ok(metadata) = client.refresh(None).await else { return 0 };
+async fn poll(client: &Client, metadata: &MetadataResponse, awaited: &mut PendingPartitions) -> usize {
     let mut by_leader: SortedMap<BrokerId, Vec<ListOffsetsTopic>> = SortedMap::new();
     let mut seen = PendingPartitions::new();
     for topic in &metadata.topics {
@@ -143,4 +204,19 @@ async fn is_settled(client: &Client, awaited: &PendingPartitions) -> bool {
         let exists = survey.topics.iter().any(|present| topic.name.as_ref() == Some(&present.name));
         topic.error_code == ErrorCode::TopicAuthorizationFailed || !exists
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stopped_broker_is_named_only_if_the_minimum_needs_it() {
+        assert_eq!(describe_shortage("prices", 2, 2, &[7]), None);
+        let text = describe_shortage("prices", 3, 2, &[7]).unwrap();
+        assert!(
+            text.contains("(7), or run `highwater topic alter prices -c min.insync.replicas=2`"),
+            "{text}"
+        );
+    }
 }
