@@ -20,8 +20,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{IdBinding, SchemaFingerprint};
-use super::{Catalog, RegistryMode, SchemaId, StoredSchema, Subject, SubjectSettings, SubjectVersion};
+use super::{
+    Catalog, ExportedVersion, RegistryMode, SchemaId, StoredSchema, Subject, SubjectSettings, SubjectVersion,
+};
 use crate::coordinator::{CoordinatorRecord, ReplayError};
+use crate::time::Timestamp;
 
 const NEXT_ID: i16 = 1;
 const SCHEMA: i16 = 2;
@@ -118,6 +121,30 @@ pub(super) fn replay(catalog: &mut Catalog, record: &CoordinatorRecord) -> Resul
 pub fn is_permanent_deletion(record: &CoordinatorRecord) -> bool {
     let kind = record.key.first_chunk().copied().map(i16::from_be_bytes);
     matches!((kind, record.value.as_deref()), (Some(VERSION), None) | (Some(SCHEMA), Some([RETIRED, ..])))
+}
+
+impl Catalog {
+    /// Returns the records that add `versions`, whose numbers must be free, and whose ids must denote no other schemas.
+    pub fn records_to_add(
+        &self,
+        mut versions: Vec<ExportedVersion>,
+        registered_at: Timestamp,
+    ) -> Vec<CoordinatorRecord> {
+        versions.sort_by_key(|added| added.id);
+        let mut records = Vec::new();
+        for added in versions {
+            let id = added.subject.id(added.id);
+            if i64::from(id.number) >= self.next_id(&id.context) {
+                records.push(next_id(&id.context, i64::from(id.number) + 1));
+            }
+            if self.schema(&id).is_none() {
+                records.push(schema(&id, &added.schema));
+            }
+            let stored = SubjectVersion { id: added.id, is_deleted: added.is_deleted, registered_at };
+            records.push(version(&added.subject, added.number, Some(stored)));
+        }
+        records
+    }
 }
 
 fn names(subject: &Subject) -> (&str, &str) {

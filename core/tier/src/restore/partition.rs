@@ -63,7 +63,7 @@ pub(super) struct ExaminationResult {
 
 /// A transaction that is open at some offset of a partition, with the marker that later ended it.
 #[derive(Clone, Copy)]
-struct OpenTransaction {
+pub(super) struct OpenTransaction {
     producer: ProducerIdAndEpoch,
     first_offset: Offset,
     marker: TransactionMarker,
@@ -353,7 +353,7 @@ impl PartitionExamination<'_> {
 /// The chunk's offset range begins at `start`. The batches receive the leader `epoch` and consecutive offsets
 /// from `first`, so the offsets between `start` and `first` have no records. `batches` must begin with one
 /// marker for each transaction in `open`, in the same order.
-fn build_chunk(
+pub(super) fn build_chunk(
     start: Offset,
     first: Offset,
     batches: &[ValidBatch],
@@ -389,7 +389,7 @@ fn build_chunk(
     chunk
 }
 
-fn build_batches(records: &[CoordinatorRecord], timestamp: Timestamp) -> Vec<ValidBatch> {
+pub(super) fn build_batches(records: &[CoordinatorRecord], timestamp: Timestamp) -> Vec<ValidBatch> {
     let mut builders: Vec<BatchBuilder> = Vec::new();
     for record in records {
         if builders.last().is_none_or(|builder| builder.size_bytes() >= BATCH_BYTES) {

@@ -20,16 +20,18 @@ use highwater_core::metadata::restoration::{RestoredPartition, RestoredTopic};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_schema::frame::{self, RecordPart};
 
-const SCHEMAS_PARTITION: TopicPartition =
+pub(super) const SCHEMAS_PARTITION: TopicPartition =
     TopicPartition { topic_id: SCHEMAS_TOPIC_ID, partition: PartitionIndex(0) };
 
 /// The schema registry of a backup.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct BackupSchemas {
     pub(super) current: Catalog,
     /// Also has the permanently deleted versions that compaction has not removed yet, as soft-deleted ones. Operators
     /// often delete a topic's subjects just before the topic.
-    with_purged: Catalog,
+    pub(super) with_purged: Catalog,
+    /// If the backup is another cluster's, the highest id of each context, including ids that it has assigned since.
+    pub(super) foreign_max_ids: Vec<SchemaId>,
 }
 
 /// Replays the schema registry of `state`. Also returns the objects that could not be read.
@@ -69,8 +71,8 @@ pub(super) struct UsedSchemas {
     pub(super) by_guid: SortedSet<SchemaId>,
 }
 
-/// Returns the schemas of `catalog` that the keys, values and headers of `batches` refer to.
-pub(super) fn find_used_schemas(catalog: &Catalog, batches: &Bytes) -> UsedSchemas {
+/// Returns the schema ids and GUIDs in the keys, values and headers of `batches`.
+pub(super) fn find_references(batches: &Bytes) -> SortedSet<frame::SchemaId> {
     let mut references = SortedSet::new();
     for (_, batch) in complete_batches(batches.clone()).filter(|(header, _)| !header.attributes.is_control())
     {
@@ -82,6 +84,12 @@ pub(super) fn find_used_schemas(catalog: &Catalog, batches: &Bytes) -> UsedSchem
             }
         }
     }
+    references
+}
+
+/// Returns the schemas of `catalog` that the keys, values and headers of `batches` refer to.
+pub(super) fn find_used_schemas(catalog: &Catalog, batches: &Bytes) -> UsedSchemas {
+    let references = find_references(batches);
     let resolve = |reference: &frame::SchemaId| match *reference {
         frame::SchemaId::Id(number) => Some(SchemaId { context: Subject::DEFAULT_CONTEXT.into(), number }),
         frame::SchemaId::Guid(guid) => catalog.ids_of_guid(guid).next().cloned(),
@@ -112,7 +120,7 @@ pub(super) fn other_schema_topics(
 
 impl BackupSchemas {
     /// Applies batches of the schemas topic. Returns `false` if a record is malformed.
-    fn replay(&mut self, batches: &Bytes) -> bool {
+    pub(super) fn replay(&mut self, batches: &Bytes) -> bool {
         let Ok((entries, _)) = decode_log_entries(batches, Offset::ZERO) else { return false };
         entries.iter().all(|entry| {
             if !entry.record().is_some_and(is_permanent_deletion) {

@@ -4,9 +4,10 @@
 //! A registry never assigns an id below its highest so far. Importing a schema with a high id and deleting it
 //! permanently therefore creates a gap.
 
-use super::Contents;
 use super::plan::IMPORT;
-use crate::{Registry, RegistryError, Version};
+use super::{Contents, Import};
+use crate::{Registry, RegistryError, Version, subject};
+use highwater_core::coordinator::schemas::SchemaId;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -52,16 +53,30 @@ impl Gaps {
             }
             // The source may have a gap of its own, from an earlier migration.
             let highest = source.max_id(&context, highest).await.unwrap_or(0).max(highest);
-            if highest > SOURCE_ID_MAX {
-                continue;
-            }
-            let floor = floor_above(highest);
-            match self.make(target, &context, floor).await {
-                Err(error) if error.affects_all_requests() => return Err(error),
-                // A registry that refuses is past this id already, or is read-only and assigns none. The next copy
-                // tries again.
-                _ => {}
-            }
+            self.widen(target, &context, highest).await?;
+        }
+        Ok(())
+    }
+
+    /// Leaves a gap above `highest`, the source's highest id in `context`.
+    async fn widen(&mut self, target: &Registry, context: &str, highest: i32) -> Result<(), RegistryError> {
+        if highest > SOURCE_ID_MAX {
+            return Ok(());
+        }
+        match self.make(target, context, floor_above(highest)).await {
+            Err(error) if error.affects_all_requests() => Err(error),
+            // A registry that refuses is past this id already, or is read-only and assigns none. The next copy
+            // tries again.
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Import {
+    /// Makes the target assign only ids far above `max_ids`, the highest id of each of a source's contexts.
+    pub async fn reserve_ids(&mut self, max_ids: &[SchemaId]) -> Result<(), RegistryError> {
+        for id in max_ids {
+            self.gaps.widen(&self.target, &subject::prefix_of_context(&id.context), id.number).await?;
         }
         Ok(())
     }

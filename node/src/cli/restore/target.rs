@@ -4,7 +4,7 @@ use super::errors::describe;
 use super::{RestoreArgs, consumers, with_progress};
 use crate::cli::backup;
 use bytes::Bytes;
-use highwater_core::coordinator::schemas::{ExportedVersion, Subject};
+use highwater_core::coordinator::schemas::{ExportedVersion, SchemaId, Subject};
 use highwater_core::ids::Offset;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_core::replica::Isolation;
@@ -164,6 +164,13 @@ impl RestoreTarget for ConnectedCluster<'_> {
             Ok(changes) => describe_root_failures(versions, &changes.failed),
             Err(error) => vec![error.to_string()],
         }
+    }
+
+    async fn reserve_schema_ids(&self, max_ids: &[SchemaId]) -> Result<(), RestoreError> {
+        let mut import = Import::new(Registry::of_cluster(self.client.clone()));
+        import.reserve_ids(max_ids).await.map_err(|error| {
+            RestoreError::SchemaConflicts(vec![format!("the source's ids cannot be reserved: {error}")])
+        })
     }
 
     fn open_store(&self, url: &str) -> Result<RestoreStore, CommandError> {

@@ -1,6 +1,6 @@
 //! A restored topic has its schemas, and all of its records up to the requested time.
 
-use super::omissions::SAVE_TEN_ORDERS;
+use super::omissions::{SAVE_TEN_ORDERS, at_now};
 use super::{Fixture, address, numbers};
 use crate::broker::harness::TEST_TIMEOUT;
 use crate::retry::Retry;
@@ -102,6 +102,43 @@ fn a_copy_has_the_records_that_awaited_their_upload_or_were_uploaded_again() {
     fixture.run_ok(&bootstrap, "backup now orders");
     fixture.run_ok(&bootstrap, &format!("restore URL --topic orders --as third --at @{timestamp}"));
     assert_eq!(fixture.run_ok(&bootstrap, "consume third"), numbers(0..10).repeat(2));
+}
+
+#[test]
+fn a_backdated_record_is_restored_with_its_later_schema() {
+    let fixtures = [Fixture::new(), Fixture::new(), Fixture::new()];
+    let brokers = fixtures.each_ref().map(|fixture| fixture.idle_broker("data"));
+    let [source, rescue, clone] = brokers.each_ref().map(address);
+    let fixture = &fixtures[0];
+    let write = |name: &str, text: &str| std::fs::write(fixture.dir.path().join(name), text).unwrap();
+    write(
+        "cents.avsc",
+        r#"{"type":"record","name":"Order","fields":[{"name":"cents","type":"int","default":0}]}"#,
+    );
+    write("other.avsc", r#""long""#);
+    write("old.json", r#"{"partition":0,"timestamp":1000,"value":"\u0000\u0000\u0000\u0000\u0002\u0004"}"#);
+    fixture.run_all(&source, &["topic create orders --partitions 1 --config retention.ms=-1", "backup now"]);
+    let before_registry = at_now();
+    fixture.run_all(&source, &["schema register orders-value order.avsc", "backup now"]);
+    let restore = format!("restore URL --read-only --topic orders {}", at_now());
+    fixture.run_all(
+        &source,
+        &[
+            "schema register orders-value cents.avsc",
+            "produce orders --from-json --file old.json",
+            "backup now",
+        ],
+    );
+
+    fixture.run_ok(&rescue, &restore);
+    fixture.run_ok(&clone, &format!("restore URL --read-only {before_registry}"));
+    for target in [&rescue, &clone] {
+        assert!(fixture.run_ok(target, "consume orders --decode").contains("cents"));
+    }
+    assert!(!fixture.run_ok(&rescue, "schema show orders-value").contains("cents"));
+    assert!(!fixture.run_ok(&clone, "schema list").contains("orders-value"));
+    // The source continues to assign ids.
+    assert!(fixture.run_ok(&rescue, "schema register other-value other.avsc").contains("200001"));
 }
 
 #[test]

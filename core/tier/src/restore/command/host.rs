@@ -5,7 +5,7 @@ use super::{PartitionRange, ProbeLookup, RestoreError, RestoreStore, Selection, 
 use crate::control::BackupOverview;
 use crate::relocation::MoveNotice;
 use crate::restore::RestorePlan;
-use highwater_core::coordinator::schemas::{ExportedVersion, Subject};
+use highwater_core::coordinator::schemas::{ExportedVersion, SchemaId, Subject};
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_core::security::Acl;
 use highwater_core::time::{Instant, Now};
@@ -129,6 +129,11 @@ pub trait RestoreTarget {
         versions: &[ExportedVersion],
         mode: ImportMode,
     ) -> impl Future<Output = Vec<String>>;
+
+    /// Makes the cluster's registry assign only ids far above `max_ids`, which another cluster continues from.
+    fn reserve_schema_ids(&self, _max_ids: &[SchemaId]) -> impl Future<Output = Result<(), RestoreError>> {
+        async { Ok(()) }
+    }
 
     /// Opens the cluster's own store, which has this `url`.
     fn open_store(&self, url: &str) -> Result<RestoreStore, Self::Error>;

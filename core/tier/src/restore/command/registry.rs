@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 /// The prefix of the helper subjects, whose names end with the id of their only schema.
 pub const HELPER_SUBJECT_PREFIX: &str = "__highwater_restore_id_";
-const HELPER_VERSION: i32 = 1;
+pub(in crate::restore) const HELPER_VERSION: i32 = 1;
 
 /// A subject and a version number.
-type VersionKey = (Subject, i32);
+pub(in crate::restore) type VersionKey = (Subject, i32);
 
 /// The versions to import for a topic.
 #[derive(Default)]
@@ -27,6 +27,8 @@ pub(super) struct SchemaImport {
     /// The schemas whose references, and therefore GUIDs, have changed.
     rewritten: SortedSet<SchemaId>,
     conflicts: Vec<String>,
+    /// See [`BackupSchemas::foreign_max_ids`].
+    foreign_max_ids: Vec<SchemaId>,
 }
 
 impl<H: RestoreHost> RestoreCommand<'_, H> {
@@ -41,7 +43,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let new_name = self.restored_name(name);
         let import = preview(target, schemas.versions_of_topic(name, new_name, used), new_name).await?;
         if import.conflicts.is_empty() {
-            return Ok(import);
+            return Ok(SchemaImport { foreign_max_ids: schemas.foreign_max_ids.clone(), ..import });
         }
         // A preview under an unused name shows whether `--as` would help.
         let unused_name = format!("{new_name}.{}", self.copy_id);
@@ -73,6 +75,9 @@ impl SchemaImport {
             }));
         if conflicts.is_empty() && !self.versions.is_empty() {
             conflicts = target.import_schemas(&self.versions, ImportMode::Write).await;
+            if conflicts.is_empty() {
+                target.reserve_schema_ids(&self.foreign_max_ids).await?;
+            }
         }
         if conflicts.is_empty() { Ok(()) } else { Err(RestoreError::SchemaConflicts(conflicts)) }
     }
@@ -138,15 +143,7 @@ fn relocate(versions: Vec<ExportedVersion>, helpers: &SortedMap<VersionKey, Subj
         let mut version = original.clone();
         for (index, used) in references_of(&original).iter().enumerate() {
             let Some(helper) = helpers.get(used) else { continue };
-            let schema = Arc::make_mut(&mut version.schema);
-            let is_same_context = helper.context == original.subject.context;
-            schema.references[index].subject = if is_same_context {
-                helper.name.to_string()
-            } else {
-                format!(":{}:{}", helper.context, helper.name)
-            };
-            schema.references[index].version = HELPER_VERSION;
-            schema.guid = compute_guid(schema);
+            redirect_reference(&mut version, index, helper);
             import.rewritten.insert(original.subject.id(original.id));
         }
         if let Some(helper) = helpers.get(&key_of(&original)) {
@@ -167,11 +164,24 @@ fn relocate(versions: Vec<ExportedVersion>, helpers: &SortedMap<VersionKey, Subj
     import
 }
 
+/// Points the reference at `index` to the version in `helper`, which changes the GUID.
+pub(in crate::restore) fn redirect_reference(version: &mut ExportedVersion, index: usize, helper: &Subject) {
+    let schema = Arc::make_mut(&mut version.schema);
+    let is_same_context = helper.context == version.subject.context;
+    schema.references[index].subject = if is_same_context {
+        helper.name.to_string()
+    } else {
+        format!(":{}:{}", helper.context, helper.name)
+    };
+    schema.references[index].version = HELPER_VERSION;
+    schema.guid = compute_guid(schema);
+}
+
 fn key_of(version: &ExportedVersion) -> VersionKey {
     (version.subject.clone(), version.number)
 }
 
-fn helper_of(version: &ExportedVersion) -> Subject {
+pub(in crate::restore) fn helper_of(version: &ExportedVersion) -> Subject {
     Subject::new(&version.subject.context, &format!("{HELPER_SUBJECT_PREFIX}{}", version.id))
 }
 

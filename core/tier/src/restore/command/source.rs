@@ -9,6 +9,7 @@ use crate::restore::access::{find_earlier_acls, find_last_acls};
 use crate::restore::expired_records::find_expired_records;
 use crate::restore::later_uploads::find_later_uploads;
 use crate::restore::other_branches::find_branches_ahead;
+use crate::restore::point_in_time::later_schemas::{LaterSchemas, schemas_pointer};
 use crate::restore::schemas::BackupSchemas;
 use crate::restore::{
     self, CopyParams, PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState, schemas,
@@ -109,7 +110,19 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             None => RestoreScope::Cluster,
         };
         let backup = &selection.selected.backup;
-        let state = self.read_state(backup, selection.point.as_ref(), scope, options).await?;
+        let mut state = self.read_state(backup, selection.point.as_ref(), scope, options).await?;
+        if let Some(point) = &selection.point
+            && !self.params.skip_schemas
+        {
+            self.read_source(Box::pin(state.add_later_schemas(
+                store,
+                &backup.image,
+                point,
+                options,
+                progress,
+            )))
+            .await?;
+        }
         let mut plan = self.read_source(restore::plan(store, &state, scope, options, progress)).await?;
         if self.params.at.is_none() {
             let generations = selection.history.generations_from(selection.branch, backup.name);
@@ -149,13 +162,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                     .await?,
             );
         } else if !self.params.skip_schemas {
-            let (schemas, damage) = self.read_source(schemas::read_schemas(store, &state, progress)).await?;
-            registry = schemas;
-            plan.add_damage(damage);
+            registry = self.read_source(Box::pin(self.read_registry(selection, &state, &mut plan))).await?;
         }
         if let Some(original) = &mut plan.restoration.protection.topic {
             original.is_foreign = selection.is_foreign;
-            plan.deleted_subjects = registry.deleted_subjects(&original.name);
         }
         plan.restoration.conditions.allow_weaker_settings = self.params.allow_weaker_settings;
         if selection.has_moved {
@@ -165,6 +175,35 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             topic.settings.extend(self.params.settings.iter().cloned());
         }
         Ok((plan, registry))
+    }
+
+    /// Reads the schemas for the restore of a topic, and adds the findings to `plan`.
+    async fn read_registry(
+        &self,
+        selection: &Selection,
+        state: &RestoreState,
+        plan: &mut RestorePlan,
+    ) -> Result<BackupSchemas, StoreError> {
+        let store = &*self.source.store;
+        let progress = &self.source.progress;
+        let (mut registry, damage) = schemas::read_schemas(store, state, progress).await?;
+        plan.add_damage(damage);
+        if let Some(original) = &plan.restoration.protection.topic {
+            plan.deleted_subjects = registry.deleted_subjects(&original.name);
+            plan.deleted_subjects.retain(|subject| !state.later_subjects.contains(subject));
+        }
+        if selection.is_foreign {
+            let backup = &selection.selected.backup;
+            let generations = selection.history.generations_from(selection.branch, backup.name);
+            let from = schemas_pointer(&backup.image).end;
+            let later =
+                LaterSchemas::read(store, &backup.image, &generations, &registry, from, progress).await?;
+            registry.foreign_max_ids.extend(later.last.current.max_ids().map(|(context, max)| SchemaId {
+                context: context.into(),
+                number: i32::try_from(max).unwrap_or(i32::MAX),
+            }));
+        }
+        Ok(registry)
     }
 
     /// Finds the denials that a topic lost before the selected backup. If the topic was deleted, they count as

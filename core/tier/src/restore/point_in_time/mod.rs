@@ -9,6 +9,7 @@
 //! planned as from a backup.
 
 pub(super) mod cut;
+pub(super) mod later_schemas;
 mod log;
 pub(super) mod settings;
 
@@ -87,6 +88,8 @@ pub struct RestoreState {
     /// The topics that only one of the two backups compacts. They are downloaded, because a tiered topic cannot be
     /// compacted later.
     pub(super) possibly_compacted: SortedSet<TopicId>,
+    /// The subjects that were created after the point in time, and have only the schemas that restored records use.
+    pub(super) later_subjects: Vec<String>,
 }
 
 impl RestoreState {
