@@ -1,7 +1,8 @@
-//! Reports the deletions of schema versions that a rollback leaves behind.
+//! Findings about schema versions that one of the clusters has deleted or lacks.
 
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::plan::format_name_list;
 
 /// A version of a shared subject that only one cluster has deleted, although all promoted topics have been deleted.
 #[derive(Debug)]
@@ -29,4 +30,57 @@ impl LeftoverDeletion {
         );
         MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)
     }
+}
+
+/// The subjects in which a deletion in one cluster affects the clients of another stage.
+#[derive(Debug)]
+pub struct StagedDeletions {
+    /// The target has permanently deleted a version that the source still has.
+    pub purged: Vec<String>,
+    /// The source has deleted a version that a live schema of the target references.
+    pub referenced: Vec<String>,
+    /// The target follows the source's deletions, although topics have been promoted.
+    pub followed: Vec<String>,
+}
+
+impl StagedDeletions {
+    /// Returns a note for each kind of deletion that occurs.
+    pub fn findings(&self) -> Vec<MirrorFinding> {
+        let kinds = [
+            (
+                &self.purged,
+                "Schema versions that appear to be permanently deleted here are copied only as ids, so that records decode",
+            ),
+            (
+                &self.referenced,
+                "Schema versions that the source has deleted are kept, because other schemas here reference them",
+            ),
+            (
+                &self.followed,
+                "Schema versions that the source has deleted are deleted here too, and their records still decode",
+            ),
+        ];
+        let occurring = kinds.into_iter().filter(|(subjects, _)| !subjects.is_empty());
+        occurring
+            .map(|(subjects, summary)| {
+                MirrorFinding::new(
+                    FindingVerdict::Note,
+                    format!("{summary}: {}.", format_name_list(subjects)),
+                )
+            })
+            .collect()
+    }
+}
+
+/// Returns the decision about the source's schema `ids` that do not resolve in the target. It affects all topics,
+/// because a subject's name does not show which records use it.
+pub fn unresolved_ids_finding(ids: &[String]) -> Option<MirrorFinding> {
+    (!ids.is_empty()).then(|| {
+        let text = format!(
+            "These schema ids of the source are missing here or denote other schemas, so records of any topic that \
+             carry them do not decode correctly: {}. `highwater schema import --from URL --dry-run` shows the conflicts.",
+            format_name_list(ids)
+        );
+        MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)
+    })
 }

@@ -72,6 +72,21 @@ impl RequestContext {
         Ok(RegistryResponse::ok(ids.finish()))
     }
 
+    /// Responds with the traces that permanent deletions have left of a subject and an id, so that a mirror does not
+    /// undo them. Requires `DescribeConfigs` permission on the cluster, and permission to read the subject.
+    pub(crate) fn usage(&self, subject: &Subject, number: i32) -> Result<RegistryResponse, RegistryApiError> {
+        self.authorize_cluster(Operation::DescribeConfigs)?;
+        if !self.can_read(subject) {
+            return Err(RegistryApiError::subject_not_found(subject));
+        }
+        let id = subject.id(number);
+        let next_version = self.catalog.basis(subject, &[]).next_version;
+        let usage = JsonObjectWriter::new()
+            .value("isIdRetired", self.catalog.is_assigned(&id) && self.catalog.schema(&id).is_none())
+            .value("maxVersion", next_version.map_or(i32::MAX, |next| next - 1));
+        Ok(RegistryResponse::ok(usage.finish()))
+    }
+
     fn describe_schema(&self, visible: &VisibleSchema<'_>) -> Result<RegistryResponse, RegistryApiError> {
         let VisibleSchema { id, readable_use, .. } = visible;
         let version =

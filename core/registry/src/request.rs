@@ -38,6 +38,7 @@ pub(crate) enum RegistryRoute {
     StaticResponse(String),
     ClusterId,
     MaxIds,
+    Usage(Subject, i32),
     HasHiddenSubjects,
     Schema(i32),
     SchemaText(i32),
@@ -280,6 +281,7 @@ fn match_route(
         }
         ("GET", ["v1", "metadata", "id"]) => RegistryRoute::ClusterId,
         ("GET", ["v1", "metadata", "maxIds"]) => RegistryRoute::MaxIds,
+        ("GET", ["v1", "metadata", "usage", name, id]) => RegistryRoute::Usage(subject(name), parse_id(id)?),
         ("GET", ["v1", "metadata", "hasHiddenSubjects"]) => RegistryRoute::HasHiddenSubjects,
         ("GET", ["v1", "metadata", "version"]) => RegistryRoute::StaticResponse(
             JsonObjectWriter::new()

@@ -177,6 +177,7 @@ impl RequestContext {
             RegistryRoute::StaticResponse(body) => RegistryResponse::ok(body).into(),
             RegistryRoute::ClusterId => RegistryRequest::cluster_id_response(None).into(),
             RegistryRoute::MaxIds => self.max_ids()?.into(),
+            RegistryRoute::Usage(subject, id) => self.usage(subject, *id)?.into(),
             RegistryRoute::HasHiddenSubjects => TaskStage::Listing(CatalogListing::for_hidden(self)?),
             RegistryRoute::Schema(id) => self.schema_by_id(*id)?.into(),
             RegistryRoute::SchemaText(id) => self.text_by_id(*id)?.into(),

@@ -17,7 +17,8 @@ pub use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan::{format_name_list, mirrored_topics};
 use highwater_mirror::promotion::registry_mode_finding;
 pub use highwater_mirror::promotion::{LeftoverLevel, NewerVersions};
-pub use highwater_mirror::schema_deletions::LeftoverDeletion;
+use highwater_mirror::schema_deletions::unresolved_ids_finding;
+pub use highwater_mirror::schema_deletions::{LeftoverDeletion, StagedDeletions};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +59,10 @@ pub struct SchemaReport {
     pub leftover_levels: Vec<LeftoverLevel>,
     /// The versions of shared subjects that only one cluster has deleted after a complete rollback.
     pub leftover_deletions: Vec<LeftoverDeletion>,
+    /// The deletions that may affect the clients of another stage.
+    pub staged_deletions: StagedDeletions,
+    /// The source's ids that do not denote the same schema in the target, each with its subject.
+    pub unresolved_ids: Vec<String>,
     /// The subjects for which the target retains versions, deletions or settings that differ from the source.
     pub deviations: Vec<String>,
     /// The global mode of the target's registry, if it rejects registrations and differs from the source's.
@@ -106,6 +111,7 @@ struct SchemaCopyState {
     conflicts: Vec<SchemaConflict>,
     /// The differences that the operator must resolve or accept.
     decisions: Vec<MirrorFinding>,
+    notes: Vec<MirrorFinding>,
     deviations: Vec<String>,
     failure: Option<String>,
 }
@@ -154,7 +160,11 @@ impl SchemaTaskHandle {
             let subjects = format_name_list(&state.deviations);
             MirrorFinding::new(FindingVerdict::Note, format!("{summary}: {subjects}."))
         });
-        failure.chain(conflicts).chain(state.decisions.iter().cloned()).chain(deviations).collect()
+        failure
+            .chain(conflicts)
+            .chain(state.decisions.iter().chain(&state.notes).cloned())
+            .chain(deviations)
+            .collect()
     }
 }
 
@@ -321,6 +331,8 @@ async fn run_round(
         newer_versions,
         leftover_levels,
         leftover_deletions,
+        staged_deletions,
+        unresolved_ids,
         deviations,
         restrictive_mode,
     } = copier.copy(topics).await?;
@@ -342,6 +354,8 @@ async fn run_round(
     state.decisions.extend(leftover_levels.iter().map(LeftoverLevel::finding));
     state.decisions.extend(leftover_deletions.iter().map(LeftoverDeletion::finding));
     state.decisions.extend(mode_finding);
+    state.decisions.extend(unresolved_ids_finding(&unresolved_ids));
+    state.notes = staged_deletions.findings();
     state.deviations = deviations;
     state.last_copy = Some((started_at, started_at.elapsed()));
     Ok(())

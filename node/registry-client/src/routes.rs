@@ -46,6 +46,16 @@ pub(crate) struct SchemaResponse {
     pub(crate) definition: Definition,
 }
 
+/// The traces that permanent deletions have left of a subject and an id.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SchemaUsage {
+    /// Whether all versions with the id were permanently deleted.
+    pub(crate) is_id_retired: bool,
+    /// The highest version number that the subject has had, or 0 if it has no versions now.
+    pub(crate) max_version: i32,
+}
+
 impl Deleted {
     const fn query(self) -> &'static str {
         match self {
@@ -160,6 +170,12 @@ impl Registry {
     pub(crate) async fn max_ids(&self) -> Result<BTreeMap<String, i32>, RegistryError> {
         let ids: BTreeMap<String, i32> = self.get_extension("/v1/metadata/maxIds").await?.unwrap_or_default();
         Ok(ids.into_iter().map(|(name, max)| (subject::prefix_of_context(&name), max)).collect())
+    }
+
+    /// Returns the traces of permanent deletions. A registry without this route of Highwater's reports none.
+    pub(crate) async fn usage(&self, subject: &str, id: i32) -> Result<SchemaUsage, RegistryError> {
+        let route = format!("/v1/metadata/usage/{}/{id}", escaped(subject));
+        Ok(self.get_extension(&route).await?.unwrap_or_default())
     }
 
     /// Whether listings omit subjects that the user may not describe. Returns `None` if the registry does not say.

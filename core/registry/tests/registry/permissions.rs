@@ -159,4 +159,5 @@ fn a_reader_may_use_readable_references_in_lookups_and_compatibility_checks() {
     }
     assert_eq!(registry.expect_error("POST /subjects/mine/versions", &rider_record("place", 1)).0, FORBIDDEN);
     assert_eq!(registry.error_code("GET /v1/metadata/maxIds"), FORBIDDEN);
+    assert_eq!(registry.error_code("GET /v1/metadata/usage/mine/1"), FORBIDDEN);
 }

@@ -72,23 +72,28 @@ pub(super) async fn try_import_id(
     name: &str,
     version: &Version,
 ) -> Result<(), RegistryError> {
-    match import_id(target, subject::split(name).0, version).await {
-        Err(error) if error.affects_all_requests() => Err(error),
-        _ => Ok(()),
-    }
-}
-
-async fn import_id(target: &Registry, context: &str, version: &Version) -> Result<(), RegistryError> {
+    let context = subject::split(name).0;
     if target.find_schema(context, SchemaId::Id(version.id)).await?.is_some() {
         return Ok(());
     }
-    let name = format!("{context}{ID_SUBJECT_PREFIX}{}", version.id);
-    target.set_mode(&name, Some(IMPORT)).await?;
+    try_import_deleted(target, &format!("{context}{ID_SUBJECT_PREFIX}{}", version.id), version, None).await
+}
+
+/// Adds a soft-deleted version to the subject `name` unless the target rejects it, and leaves the subject in `mode`.
+pub(super) async fn try_import_deleted(
+    target: &Registry,
+    name: &str,
+    version: &Version,
+    mode: Option<&str>,
+) -> Result<(), RegistryError> {
     let imported = async {
-        target.import_version(&name, version).await?;
-        target.delete(&name, None).await
+        target.set_mode(name, Some(IMPORT)).await?;
+        target.import_version(name, version).await?;
+        target.delete(name, Some(version.version)).await
     };
     let imported = imported.await;
-    target.set_mode(&name, None).await?;
-    imported.map(drop)
+    match target.set_mode(name, mode).await.and(imported) {
+        Err(error) if error.affects_all_requests() => Err(error),
+        _ => Ok(()),
+    }
 }

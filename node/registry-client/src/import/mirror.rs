@@ -2,7 +2,7 @@
 
 use super::gap::GAP_SUBJECT;
 use super::ids::try_import_id;
-use super::pass::is_identical;
+use super::pass::{Effect, Pass, is_identical};
 use super::plan::IMPORT;
 use super::settings::Settings;
 use super::{Contents, Import};
@@ -10,10 +10,10 @@ use crate::{Deleted, Registry, RegistryError, Remote, Version, subject};
 use highwater_core::config::ConfigMap;
 use highwater_mirror_link::schemas::{
     LeftoverDeletion, LeftoverLevel, LocalRegistry, NewerVersions, RegistryFuture, SchemaConflict,
-    SchemaCopier, SchemaReport, TargetTopics,
+    SchemaCopier, SchemaReport, StagedDeletions, TargetTopics,
 };
 use highwater_schema::frame::SchemaId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A subject without versions whose mode is set briefly, to detect whether the source is the local registry.
 const PROBE_SUBJECT: &str = "__highwater_mirror_probe";
@@ -83,9 +83,19 @@ impl Copier {
         // Operators make the source read-only for a migration. The target must remain writable.
         let mut desired = self.contents.clone().without_shared_modes();
         desired.retain_purged(&self.import.desired);
-        let permitted = self.import.prepare(desired).await?;
-        let failed = self.import.apply(&permitted, &|_, _| {}).await?.failed;
+        let mut permitted = self.import.prepare(desired).await?;
+        let purged = self.import.withhold_purged(&mut permitted).await?;
+        let mut referenced = BTreeSet::new();
+        let pass = Pass::new(&self.import.target, &permitted, &self.import.present, Effect::Write);
+        let failed =
+            pass.keeping_referenced(&mut referenced).run(&mut self.import.gaps, &|_, _| {}).await?.failed;
         self.import_conflicting_ids(&failed).await?;
+        // A conflict in a subject of no topic already blocks all topics.
+        let mut incomplete = purged.clone();
+        incomplete.extend(failed.keys().filter(|name| self.topic_of(name).is_some()).cloned());
+        let unresolved_ids = self.unresolved_ids(&incomplete).await?;
+        let mut followed = self.followed_deletions();
+        followed.retain(|name| !referenced.contains(name) && !failed.contains_key(name));
         let target_only = self.target_only_subjects().await?;
         let mode = self.import.target.mode("").await?;
         self.copied = Some(self.seen.clone());
@@ -108,10 +118,44 @@ impl Copier {
             newer_versions,
             leftover_levels: self.leftover_levels(),
             leftover_deletions: self.leftover_deletions(),
-            deviations: self.deviations(),
+            staged_deletions: StagedDeletions {
+                purged: Vec::from_iter(purged),
+                referenced: Vec::from_iter(referenced),
+                followed,
+            },
+            unresolved_ids,
+            deviations: self.deviations(&failed),
             restrictive_mode: mode
                 .filter(|it| it != "READWRITE" && Some(it.as_str()) != self.contents.mode()),
         })
+    }
+
+    /// Lists the source's ids in `subjects` that the target lacks, or has given to another schema.
+    async fn unresolved_ids(&self, subjects: &BTreeSet<String>) -> Result<Vec<String>, RegistryError> {
+        let source = &self.contents;
+        let mut unresolved = Vec::new();
+        for name in subjects {
+            let Some(remote) = source.subjects.get(name) else { continue };
+            for Version { id, definition, .. } in &remote.versions {
+                let local = self.import.target.find_schema(subject::split(name).0, SchemaId::Id(*id)).await?;
+                if !local.is_some_and(|it| is_identical(name, (source, definition), (source, &it.definition)))
+                {
+                    unresolved.push(format!("{id} ({name})"));
+                }
+            }
+        }
+        Ok(unresolved)
+    }
+
+    /// Lists the subjects whose deletions follow the source, although the clients of promoted topics may use them.
+    fn followed_deletions(&self) -> Vec<String> {
+        let Import { desired, topics, .. } = &self.import;
+        let followed = desired.subjects.iter().filter(|(name, subject)| {
+            !topics.is_registry_following()
+                && self.import.is_following(name)
+                && subject.versions.iter().any(|it| it.deleted)
+        });
+        followed.map(|(name, _)| name.clone()).collect()
     }
 
     fn topic_of(&self, name: &str) -> Option<String> {
@@ -221,7 +265,7 @@ impl Copier {
     }
 
     /// Lists the subjects and settings in which the last import left the target different from the source.
-    fn deviations(&self) -> Vec<String> {
+    fn deviations(&self, failed: &BTreeMap<String, String>) -> Vec<String> {
         let Import { desired, present, topics, .. } = &self.import;
         let mut names = Vec::new();
         if !topics.is_registry_following() && global_level(desired) != global_level(present) {
@@ -248,22 +292,12 @@ impl Copier {
                 names.push(name.clone());
             }
         }
-        for name in desired.subjects.keys().filter(|name| self.import.is_of_earlier_stage(name)) {
-            if self.has_uncopied_version(name) && !names.contains(name) {
+        for name in failed.keys().filter(|name| self.import.is_of_earlier_stage(name)) {
+            if !names.contains(name) {
                 names.push(name.clone());
             }
         }
         names
-    }
-
-    /// Whether the target lacked one of the source's live versions of a subject at the start of the last import.
-    fn has_uncopied_version(&self, name: &str) -> bool {
-        let local = self.import.present.subjects.get(name);
-        let mut versions = self.contents.subjects.get(name).into_iter().flat_map(|it| &it.versions);
-        versions.any(|remote| {
-            !remote.deleted
-                && local.and_then(|it| it.version(remote.version)).is_none_or(|it| it.id != remote.id)
-        })
     }
 }
 

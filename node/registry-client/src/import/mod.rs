@@ -10,6 +10,7 @@ mod merge;
 mod mirror;
 mod pass;
 mod plan;
+mod purged;
 mod restored;
 mod settings;
 
@@ -24,7 +25,7 @@ use highwater_mirror_link::schemas::TargetTopics;
 use ids::adopt_identical_versions;
 use pass::{Effect, Pass};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Synchronizes one target registry with its source.
 #[derive(Debug)]
@@ -97,7 +98,11 @@ impl Import {
             return Ok(Changes::default());
         }
         let permitted = self.prepare(source).await?;
-        self.apply(&permitted, progress).await
+        let changes = Pass::new(&self.target, &permitted, &self.present, Effect::Write)
+            .run(&mut self.gaps, progress)
+            .await?;
+        self.is_complete = changes.failed.is_empty();
+        Ok(changes)
     }
 
     /// Reads the target, adopts its identical versions, and returns the part of `source` that the import may apply.
@@ -110,18 +115,6 @@ impl Import {
         Ok(permitted)
     }
 
-    async fn apply(
-        &mut self,
-        desired: &Contents,
-        progress: &(dyn Fn(usize, usize) + Sync),
-    ) -> Result<Changes, RegistryError> {
-        let changes = Pass::new(&self.target, desired, &self.present, Effect::Write)
-            .run(&mut self.gaps, progress)
-            .await?;
-        self.is_complete = changes.failed.is_empty();
-        Ok(changes)
-    }
-
     fn is_following(&self, name: &str) -> bool {
         self.topics.is_subject_following(subject::split(name).1)
     }
@@ -130,30 +123,11 @@ impl Import {
         self.topics.is_subject_of_earlier_stage(subject::split(name).1)
     }
 
-    /// Returns the source's subjects, without those of earlier stages to which no other needed subject refers.
-    fn needed_subjects(&self) -> BTreeSet<String> {
-        let subjects = &self.desired.subjects;
-        let mut pending =
-            Vec::from_iter(subjects.keys().filter(|name| !self.is_of_earlier_stage(name)).cloned());
-        let mut needed = BTreeSet::new();
-        while let Some(name) = pending.pop() {
-            if needed.insert(name.clone())
-                && let Some(subject) = subjects.get(&name)
-            {
-                let references = subject.versions.iter().flat_map(|it| it.definition.uses(&name));
-                pending.extend(references.map(|(used, _)| used));
-            }
-        }
-        needed
-    }
-
     /// Returns the source's contents, with the target's settings and deletions wherever the target controls them.
     fn permitted_contents(&self) -> Contents {
         let mut retained = self.present.clone();
         retained.subjects.retain(|name, _| !self.is_following(name));
         let mut permitted = self.desired.clone().with_overrides_from(&retained);
-        let needed = self.needed_subjects();
-        permitted.subjects.retain(|name, _| needed.contains(name));
         if self.topics.is_registry_following() {
             permitted.global.clone_from(&self.desired.global);
             permitted.contexts.clone_from(&self.desired.contexts);

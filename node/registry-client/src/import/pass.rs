@@ -11,7 +11,10 @@ use highwater_core::coordinator::schemas::Subject;
 use highwater_schema::frame::SchemaId;
 use highwater_schema::limits::SCHEMA_BYTES_MAX;
 use highwater_schema::{SchemaType, json, parse_guid};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The error code with which a registry refuses to delete a version that another schema references.
+const REFERENCE_EXISTS: i32 = 42206;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Effect {
@@ -32,6 +35,8 @@ pub(super) struct Pass<'a> {
     highest: BTreeMap<String, i32>,
     /// Subjects with a version whose id matches the source but whose GUID does not. A mismatch blocks no other version.
     guid_mismatches: BTreeMap<&'a str, String>,
+    /// If set, collects the subjects in which a reference prevents a deletion. Otherwise, those subjects fail.
+    referenced: Option<&'a mut BTreeSet<String>>,
 }
 
 impl<'a> Pass<'a> {
@@ -50,7 +55,13 @@ impl<'a> Pass<'a> {
             added: BTreeMap::new(),
             highest: present.highest_ids(),
             guid_mismatches: BTreeMap::new(),
+            referenced: None,
         }
+    }
+
+    /// Keeps the deleted versions that the target still references, and adds their subjects to `subjects`.
+    pub(super) fn keeping_referenced(self, subjects: &'a mut BTreeSet<String>) -> Self {
+        Self { referenced: Some(subjects), ..self }
     }
 
     pub(super) async fn run(
@@ -113,6 +124,12 @@ impl<'a> Pass<'a> {
             },
             Err(error) if error.affects_all_requests() => return Err(error),
             Err(error) => {
+                if let (Step::Delete(name, _), Some(referenced)) = (step, &mut self.referenced)
+                    && matches!(error, RegistryError::Refused { code: REFERENCE_EXISTS, .. })
+                {
+                    referenced.insert((*name).to_owned());
+                    return Ok(());
+                }
                 let (scope, what) = match step {
                     Step::Register(name, it) => (name, format!("version {} (id {})", it.version, it.id)),
                     Step::Delete(name, number) => (name, format!("deleting version {number}")),

@@ -244,22 +244,69 @@ fn a_version_conflict_blocks_only_its_topic_and_keeps_the_sources_id() {
     );
 }
 
-#[test]
-fn subjects_of_an_earlier_stage_neither_block_nor_come_back() {
-    let source = broker();
-    let target = broker();
+/// Promotes `orders` and deletes its mirror. The source then has the topic `other` for the next stage.
+fn complete_first_stage(source: &Broker, target: &Broker) {
     source.run("topic create orders").ok();
-    register(&source, "orders-key", "\"int\"");
-    mirror(&source, &target, "1h");
+    mirror(source, target, "1h");
     target.run("mirror promote old").ok();
     target.run("mirror delete old").ok();
-    purge(&target, "orders-key");
+    source.run("topic create other").ok();
+}
+
+/// Registers a schema that references version 1 of `used`, which must be an `order`.
+fn register_referrer(broker: &Broker, subject: &str, used: &str) {
+    register(broker, &format!("{subject} --reference Order={used}:1"), r#"["Order"]"#);
+}
+
+#[test]
+fn a_later_stage_copies_every_id_and_undoes_no_permanent_deletion() {
+    let (source, target) = (broker(), broker());
+    register(&source, "orders-key", "\"int\"");
+    register(&source, "other-key", "\"int\"");
+    register(&source, "shared", &order(&[ITEM]));
+    register(&source, "shared", &order(&[ITEM, TIP]));
+    register(&source, "used", &order(&[TIP]));
+    complete_first_stage(&source, &target);
+    for deleted in ["orders-key", "shared 2", "used"] {
+        purge(&target, deleted);
+    }
     register(&target, "orders-value", "\"long\"");
     register(&source, "orders-value", "\"float\"");
-    source.run("topic create other").ok();
+    register(&source, "orders-events", "\"double\"");
+    register_referrer(&source, "other-value", "used");
     mirror(&source, &target, "1h");
-    assert!(target.run("mirror promote old").ok().contains("orders-key, orders-value"));
+    target.run("mirror verify old").ok();
+    let report = target.run("mirror promote old").ok().to_owned();
+    assert!(
+        report.contains("decode: orders-key, shared.") && report.contains("source: used, orders-value."),
+        "{report}"
+    );
     assert!(ids(&target, "orders-key").is_empty());
+    let subjects = ["shared", "__highwater_mirror_purged_3", "__highwater_mirror_id_5", "orders-events"];
+    assert_eq!(subjects.map(|name| ids(&target, name)), [[2], [3], [5], [6]]);
+    assert_eq!(export(&target)["subjects"]["used"]["versions"][0]["deleted"], true);
+}
+
+#[test]
+fn a_later_stage_keeps_referenced_subjects_and_asks_about_missing_ids() {
+    let (source, target) = (broker(), broker());
+    register(&source, "other-common", &order(&[ITEM]));
+    register(&source, "other-events", "\"int\"");
+    complete_first_stage(&source, &target);
+    register_referrer(&target, "orders-value", "other-common");
+    source.run("schema delete other-common").ok();
+    source.run("schema delete other-events").ok();
+    register(&source, "orders-value", &order(&[TIP]));
+    register_referrer(&source, "orders-events", "orders-value");
+    mirror(&source, &target, "1h");
+    target
+        .run("mirror promote old other")
+        .assert_exit(1, &["correctly: 4 (orders-events).", "--accept schemas"]);
+    let report = target.run("mirror promote old --accept schemas").ok().to_owned();
+    assert!(
+        report.contains("reference them: other-common.") && report.contains("decode: other-events."),
+        "{report}"
+    );
 }
 
 #[test]
