@@ -32,6 +32,9 @@ pub(crate) const RESTORE_PENDING: &str =
 /// The text of the finding for a selected topic that a deleted mirror has made writable.
 pub(crate) const MOVED_EARLIER: &str = "an earlier mirror has moved it here.";
 
+/// The end of the finding for a selected topic whose migrated copy was replaced by another topic.
+pub(crate) const REPLACED_HERE: &str = " A mirror had moved an earlier topic of that name here.";
+
 /// The text of the finding for a source whose registry the mirror does not copy.
 pub const REGISTRY_NOT_COPIED: &str =
     "The source has a schema registry. Only a mirror with --schemas URL copies it.";
@@ -173,6 +176,11 @@ impl MirrorFinding {
     /// Whether this finding names writable topics that lack records of the source.
     pub(crate) fn is_missing_records(&self) -> bool {
         self.text.ends_with(ONLY_COPY_WARNING)
+    }
+
+    /// Whether this finding names migrated topics that were deleted and created again in the target.
+    pub(crate) fn is_replaced_here(&self) -> bool {
+        self.text.ends_with(REPLACED_HERE)
     }
 
     /// Returns this finding as it applies after its topics have failed over. The report that a topic was
