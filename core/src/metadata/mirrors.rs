@@ -175,14 +175,15 @@ pub enum CopiedRule {
     Default(String, String),
     /// The name of a topic that a mirror made writable. The entry outlives the topic, which an operator may recreate,
     /// and ends when a mirror copies it again. The variants from here to `AppliedBlock` occur only in a
-    /// [`SourceHistory`].
+    /// [`SourceHistory`], except for `ReleasedAcl`.
     MigratedName(String),
     /// The `--exclude-acls` pattern of a deleted mirror.
     ExcludedAcls(String),
     /// The name of a copy that was deleted while its groups' offsets could not be read.
     UnsavedOffsets(String),
-    /// A copied grant that `mirror forget` has left to this cluster. No mirror removes it, but it blocks a promotion
-    /// if the source has revoked it.
+    /// A grant of the source that may be this cluster's own: `mirror forget` has left it to this cluster, or both
+    /// clusters had it without a mirror copying it. No mirror removes it, but it blocks a promotion if the source has
+    /// revoked it. Requires metadata format level 8.
     ReleasedAcl(Acl),
     /// The description of a schema conflict that remained when the operator ended the copying of schemas.
     SchemaConflict(String),

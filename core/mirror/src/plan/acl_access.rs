@@ -188,10 +188,10 @@ impl SyncDraft<'_> {
         Some(MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(affected).needing(Decision::Acls))
     }
 
-    /// Whether another mirror or an earlier attempt may have left `acl`, which only the target has.
+    /// Whether `acl`, which only the target has, may stem from the source or from an earlier attempt.
     pub(super) fn may_be_leftover(&self, acl: &Acl, access: &AccessComparison<'_>) -> bool {
         self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()))
-            || self.inherited_rules.contains(&CopiedRule::ReleasedAcl(acl.clone()))
+            || self.copied_rules.contains(&CopiedRule::ReleasedAcl(acl.clone()))
             || (acl.permission == Deny && access.has_earlier_attempt)
     }
 }

@@ -144,10 +144,34 @@ impl SyncDraft<'_> {
         MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(exposed).needing(Decision::Acls)
     }
 
+    /// Plans to remember the grants that both clusters have although no mirror copied them, so that a revocation at the
+    /// source needs a decision. In a failback and on a standby, `failback_finding` asks for it without an entry.
+    pub(super) fn track_common_grants(&mut self, source_acls: &SortedSet<Acl>) {
+        let image = self.image().clone();
+        if !image.supports_redundancy() || self.mirror.is_paused {
+            return;
+        }
+        let needs_entries = !self.is_source_promoted && !image.mirrors().is_standby(self.name);
+        for acl in image.security().acls.iter().filter(|acl| acl.permission == Permission::Allow) {
+            let rule = CopiedRule::ReleasedAcl(acl.clone());
+            if self.is_full() || self.inherited_rules.contains(&rule) {
+                continue;
+            }
+            let is_recorded = self.copied_rules.contains(&rule);
+            let is_common = source_acls.contains(acl) || self.copied_by_siblings.contains(&rule);
+            let should_record = needs_entries
+                && (is_recorded || is_common)
+                && !self.was_copied(acl)
+                && !self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()));
+            if should_record != is_recorded {
+                self.records.push(self.rule_record(rule, should_record));
+            }
+        }
+    }
+
     /// Whether `report_leftover_grants` reports `acl` if the source lacks it.
     pub(super) fn is_undecided_release(&self, acl: &Acl, topics: &TargetTopics) -> bool {
-        self.inherited_rules.contains(&CopiedRule::ReleasedAcl(acl.clone()))
-            && self.needs_decision(acl, topics)
+        self.copied_rules.contains(&CopiedRule::ReleasedAcl(acl.clone())) && self.needs_decision(acl, topics)
     }
 
     /// Without an authorizer, an ACL has no effect and cannot be removed.
@@ -158,7 +182,7 @@ impl SyncDraft<'_> {
             && Authorizer::from_config(self.context.static_config).is_some()
     }
 
-    /// Reports the copied grants that no longer follow the source, after `forget` or with `--no-acls`.
+    /// Reports the source's grants that do not follow it: released ones, and copied ones with `--no-acls`.
     pub(super) fn report_leftover_grants(&mut self, catalog: &SourceCatalog, topics: &TargetTopics) {
         let mirrors = self.image().mirrors();
         let is_unchecked =
@@ -182,10 +206,13 @@ impl SyncDraft<'_> {
                 _ => continue,
             };
             if self.needs_decision(acl, topics) {
-                let copier =
-                    if self.inherited_rules.contains(rule) { "An earlier mirror" } else { "This mirror" };
+                let origin = match rule {
+                    CopiedRule::ReleasedAcl(_) => "Both clusters had",
+                    _ if self.inherited_rules.contains(rule) => "An earlier mirror copied",
+                    _ => "This mirror copied",
+                };
                 let sentence =
-                    format!("{copier} copied this ACL, and {reason}: {acl}. `highwater acl remove` ends it.");
+                    format!("{origin} this ACL, and {reason}: {acl}. `highwater acl remove` ends it.");
                 let exposed = topics.exposed_by(self.image(), acl);
                 self.findings.push(
                     MirrorFinding::new(FindingVerdict::Note, sentence)

@@ -196,6 +196,7 @@ impl SyncDraft<'_> {
         let changes = guard.admit(self, new, removed);
         self.track_blocks(&changes, source_acls, excluded, topics);
         self.change_acls(changes, excluded);
+        self.track_common_grants(source_acls);
         self.report_acl_effects(&desired, topics);
         self.report_untracked_acls(source_acls, excluded, topics, &access);
         self.report_target_only_acls(source_acls, topics, &access);

@@ -259,8 +259,9 @@ pub(super) fn preserve(image: &MetadataImage, name: &str, cluster_id: &str) -> V
         .history()
         .rules_of(cluster_id)
         .filter(|rule| value_key(rule).is_some_and(|key| keys.contains(&key)));
-    let copied =
-        mirrors.rules_of(name).filter(|rule| matches!(rule, CopiedRule::Acl(_)) || value_key(rule).is_some());
+    let copied = mirrors.rules_of(name).filter(|rule| {
+        matches!(rule, CopiedRule::Acl(_) | CopiedRule::ReleasedAcl(_)) || value_key(rule).is_some()
+    });
     let names = topics.iter().filter_map(|(id, _)| image.topic_by_id(*id));
     let mut markers = Vec::from_iter(names.map(|topic| CopiedRule::MigratedName(topic.name.to_string())));
     let exclusion = mirrors.options(name).excluded_acls.clone();

@@ -296,6 +296,32 @@ fn a_grant_that_only_the_target_has_needs_a_decision_in_a_failback() {
 }
 
 #[test]
+fn a_grant_that_both_clusters_had_needs_a_decision_once_the_source_revokes_it() {
+    for (resource_type, name) in [(Topic, "*"), (Group, "readers"), (Cluster, CLUSTER_NAME)] {
+        let grant = Acl { permission: Allow, operation: Describe, resource_type, ..fence_acl(name) };
+        let record = |is_present| [Record::Security(SecurityRecord::Acl(grant.clone(), is_present))];
+        let needs_decision = |migration: &mut Migration, name: &str| {
+            migration.follow(name).iter().any(|it| it.decision() == Some(Decision::Acls))
+        };
+        let mut migration = Migration::new(0);
+        migration.image = migration.image.replayed(&record(true));
+        for is_at_source in [true, false] {
+            migration.source.set(&grant, is_at_source);
+            assert_eq!(needs_decision(&mut migration, MIRROR_NAME), !is_at_source, "{grant}");
+        }
+        let revoked = migration.image.clone();
+        assert!(needs_decision(&mut migration, "second"), "{grant}");
+        migration.image = revoked.replayed(&plan::delete(&revoked, MIRROR_NAME, true).unwrap().0);
+        assert!(needs_decision(&mut migration, "second"), "{grant}");
+        // A grant that the operator removes and adds again is the target's own.
+        for is_present in [false, true] {
+            migration.image = migration.image.replayed(&record(is_present));
+            assert!(!needs_decision(&mut migration, "second"), "{grant}");
+        }
+    }
+}
+
+#[test]
 fn a_leftover_acl_is_a_difference_on_a_standby_even_among_many_notes() {
     let grant = Acl { permission: Allow, principal: "User:ada".to_owned(), ..fence_acl("a1") };
     let tester = Acl { principal: "User:eve".to_owned(), ..grant.clone() };

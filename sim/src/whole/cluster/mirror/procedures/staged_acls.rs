@@ -144,7 +144,7 @@ async fn revoke_shared_grants(session: &mut OperatorSession) -> Checked {
 
 /// After `mirror forget`, no mirror removes the grants of a promoted topic, but revoked ones still need a decision.
 async fn release_shared_grants(session: &mut OperatorSession) -> Checked {
-    const REASON: &str = "An earlier mirror copied this ACL, and the source has removed it";
+    const REASON: &str = "Both clusters had this ACL, and the source has removed it";
     delete_mirror(session).await?;
     session.forget_source().await?;
     session.mirror.topics = SECOND.1.to_owned();
