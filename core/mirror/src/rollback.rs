@@ -4,7 +4,8 @@
 //! 2. Before a copy is deleted, [`save_target_offsets`] records the groups' own offsets in it.
 //! 3. Once a new copy has those records, [`plan_restore`] returns the offsets to commit.
 //!
-//! An offset that could make a group skip records is discarded, and the group gets the source's offset instead.
+//! A group that has since committed at the source gets the source's offsets instead, but only in that topic.
+//! Restored offsets may be those of a trial, so `promote` asks for a decision if they are ahead of the source's.
 
 use crate::message::GroupOffsets;
 use crate::offsets::{GroupTopicOffsets, PartitionOffsets, SourceGroup, TargetOffsets};
@@ -16,7 +17,7 @@ use highwater_core::metadata::{
     CommitOrigin, CopiedRule, MetadataImage, MirrorPhase, OffsetConflict, Record, SavedOffsets,
     SavedOffsetsKey, SavedOffsetsState, SourceRecord, Topic,
 };
-use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use std::cmp::Reverse;
 
@@ -48,14 +49,15 @@ fn key_for(image: &MetadataImage, id: TopicId, group: &str, origin: CommitOrigin
     Some(SavedOffsetsKey { cluster_id: cluster_id.to_owned(), source_id, group: group.to_owned(), origin })
 }
 
-/// Whether there is evidence against the group's offsets in the copy `id`. An unobserved move is no evidence.
+/// Whether there is evidence against the group's offsets in the copy `id`. A mere suspicion is left to the
+/// decision about the restored offsets.
 fn has_conflict(image: &MetadataImage, id: TopicId, group: &str) -> bool {
     image.mirrors().topic(id).zip(image.topic_by_id(id)).is_some_and(|(copy, topic)| {
         image
             .mirrors()
             .offset_conflicts(&copy.mirror)
             .get(&(group.to_owned(), topic.name.to_string()))
-            .is_some_and(|conflict| *conflict != OffsetConflict::Unobserved)
+            .is_some_and(|it| !matches!(it, OffsetConflict::Unobserved | OffsetConflict::LastSeenAtSource))
     })
 }
 
@@ -81,8 +83,6 @@ fn is_deletion_prepared(image: &MetadataImage, id: TopicId, group: &str) -> bool
 /// Plans to record the source's offsets of each group that has read further in the target, or is active in a copy
 /// that is being deleted. `image` must have the current offset conflicts, so that a group that keeps committing at
 /// the source causes no records.
-///
-/// A deletion also records the group's offsets in the mirror's other topics, where a commit can reveal its return.
 pub fn save_source_offsets(
     image: &MetadataImage,
     source_groups: &[SourceGroup],
@@ -92,10 +92,7 @@ pub fn save_source_offsets(
     let mut entries = Vec::new();
     for group in source_groups {
         let Some(status) = target_groups.get(&group.id) else { continue };
-        let is_rolling_back = status.topics.keys().any(|id| is_deletion_prepared(image, *id, &group.id));
-        for (&copy_id, target) in
-            status.topics.iter().filter(|(_, it)| it.is_active_locally || is_rolling_back)
-        {
+        for (&copy_id, target) in status.topics.iter().filter(|(_, it)| it.is_active_locally) {
             let key = key_for(image, copy_id, &group.id, CommitOrigin::Source);
             let Some((key, topic)) = key.zip(image.topic_by_id(copy_id)) else { continue };
             let offsets = group.offsets.iter().filter(|it| *it.topic == *topic.name);
@@ -110,8 +107,7 @@ pub fn save_source_offsets(
             // `save_last_copied_offsets` would take the group's position in the target for its position there.
             let is_informative = !offsets.is_empty() || image.mirrors().role_of(copy_id).is_none();
             let is_needed = is_ahead(image, copy_id, &target.offsets, &offsets)
-                || is_deletion_prepared(image, copy_id, &group.id)
-                || (is_rolling_back && !is_earlier_stage);
+                || is_deletion_prepared(image, copy_id, &group.id);
             if is_needed && !is_saved && is_informative && !has_conflict(image, copy_id, &group.id) {
                 entries.push((
                     key,
@@ -180,10 +176,9 @@ pub fn save_last_copied_offsets(
 /// Plans to update the entries of topics outside the mirror, for groups that have committed at the source.
 pub fn record_source_commits(target: TargetOffsets<'_>, groups: &[SourceGroup]) -> Vec<Record> {
     let image = target.image;
-    let returned = returned_groups(image, target.mirror, groups);
     let mut records = discard_unused_source_entries(target);
     for (key, saved) in pending_of_source(image, target.mirror) {
-        if returned.contains(&key.group.as_str()) {
+        if offsets_left_at_source(image, key).is_some() && has_returned(image, key, saved, groups) {
             let entry = SavedOffsets { state: SavedOffsetsState::GroupReturned, ..saved.clone() };
             records.push(source_record(SourceRecord::Offsets(key.clone(), Some(entry))));
         }
@@ -215,16 +210,12 @@ fn unpaired_source_entries<'a>(
 /// the group's ordinary progress for a return.
 fn discard_unused_source_entries(target: TargetOffsets<'_>) -> Vec<Record> {
     let image = target.image;
-    let pending =
-        image.mirrors().history().target_offsets().filter(|(_, it)| it.state == SavedOffsetsState::Pending);
-    let pending = SortedSet::from_iter(pending.map(|(key, _)| (&key.cluster_id, &key.group)));
     let mut records = Vec::new();
     for (key, left) in unpaired_source_entries(image, target.mirror) {
         let current = target.groups.get(&key.group).and_then(|group| group.topics.get(&left.copy_id));
         let is_following = image.mirrors().role_of(left.copy_id).is_some()
             && current.is_some_and(|it| !it.is_active_locally);
-        let is_unused = is_following || image.topic_by_id(left.copy_id).is_none();
-        if is_unused && !pending.contains(&(&key.cluster_id, &key.group)) {
+        if is_following || image.topic_by_id(left.copy_id).is_none() {
             records.push(removal_record(key));
         }
     }
@@ -281,14 +272,12 @@ pub(crate) fn conflict_from_history(
     target: TargetOffsets<'_>,
     group: &SourceGroup,
     id: TopicId,
-    returned: &SortedSet<&str>,
 ) -> Option<OffsetConflict> {
     if target.groups.get(&group.id)?.has_members {
         return None;
     }
     // Members at the source reveal a return even if they stop before their first commit.
-    let is_back_at_source = group.has_members || returned.contains(&group.id.as_str());
-    if is_back_at_source && is_restored(target.image, &group.id, id) {
+    if group.has_members && is_restored(target.image, &group.id, id) {
         return Some(OffsetConflict::Returned);
     }
     let left = offsets_left_at_source(target.image, &outdated_source_entry(target.image, group, id)?)?;
@@ -484,7 +473,6 @@ pub fn plan_restore<'a>(
     source_groups: Option<&[SourceGroup]>,
 ) -> Vec<OffsetRestore<'a>> {
     let image = target.image;
-    let returned = returned_groups(image, target.mirror, source_groups.unwrap_or_default());
     let mut restores = Vec::new();
     for (key, saved, topic) in entries_of(image, target.mirror) {
         let has_returned_earlier =
@@ -495,9 +483,7 @@ pub fn plan_restore<'a>(
         let action = match source_groups {
             _ if has_returned_earlier => RestoreAction::Discard(SavedOffsetsState::GroupReturned),
             None => RestoreAction::Wait,
-            Some(groups)
-                if returned.contains(&key.group.as_str()) || has_returned(image, key, saved, groups) =>
-            {
+            Some(groups) if has_returned(image, key, saved, groups) => {
                 RestoreAction::Discard(SavedOffsetsState::GroupReturned)
             }
             Some(_) => restore_action(target, topic.id, &key.group, saved),
@@ -521,28 +507,6 @@ pub(crate) fn pending_of_source<'a>(
                 && image.topic_by_id(saved.copy_id).is_none()
         })
         .collect()
-}
-
-/// Returns the groups that have certainly committed at the source in a topic whose copy was deleted, and have
-/// saved offsets. Such a group has also returned in its quiet topics, in which it has had nothing to commit.
-pub(crate) fn returned_groups<'a>(
-    image: &'a MetadataImage,
-    mirror: &'a str,
-    groups: &[SourceGroup],
-) -> SortedSet<&'a str> {
-    let pending = pending_of_source(image, mirror);
-    let pending_groups = SortedSet::from_iter(pending.iter().map(|&(key, _)| key.group.as_str()));
-    let mut unconsumed = unpaired_source_entries(image, mirror);
-    unconsumed.retain(|(key, left)| {
-        pending_groups.contains(&key.group.as_str()) && image.topic_by_id(left.copy_id).is_none()
-    });
-    let mut returned = SortedSet::new();
-    for (key, saved) in pending.into_iter().chain(unconsumed) {
-        if offsets_left_at_source(image, key).is_some() && has_returned(image, key, saved, groups) {
-            returned.insert(key.group.as_str());
-        }
-    }
-    returned
 }
 
 pub(crate) fn offsets_left_at_source<'a>(

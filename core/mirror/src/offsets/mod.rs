@@ -17,7 +17,7 @@ use crate::message::{GroupOffsets, MirrorRejection};
 use crate::promotion::is_earlier_stage;
 use crate::rollback::{
     conflict_from_history, had_source_offsets, is_idle_at_source, is_restored, outdated_source_entry,
-    returned_groups, save_rewinds,
+    save_rewinds,
 };
 use crate::saved_offsets::{list_offsets, pending_replacements, reset_advice};
 use crate::status::{CopyState, MirrorStop, PartitionReports};
@@ -151,7 +151,6 @@ impl<'a> TargetOffsets<'a> {
             conflicts: (*self.image.mirrors().offset_conflicts(self.mirror)).clone(),
             ..OffsetComparison::default()
         };
-        let returned = returned_groups(self.image, self.mirror, groups);
         let mut rewound = Vec::new();
         for group in groups {
             let pairs = self.topic_offsets(group);
@@ -179,7 +178,7 @@ impl<'a> TargetOffsets<'a> {
             let mut changed = Vec::new();
             for (activity, pair) in tracker.observe(*self, &group.id, &pairs).into_iter().zip(pairs) {
                 if pair.target.is_active_locally {
-                    if let Some(conflict) = conflict_from_history(*self, group, pair.topic_id, &returned) {
+                    if let Some(conflict) = conflict_from_history(*self, group, pair.topic_id) {
                         comparison
                             .conflicts
                             .entry((group.id.clone(), pair.topic_name.to_owned()))

@@ -273,11 +273,11 @@ fn a_move_right_after_attach_needs_no_decision() {
 }
 
 #[test]
-fn a_deletion_saves_no_offsets_of_a_group_that_was_last_seen_at_the_source() {
+fn a_deletion_saves_the_offsets_of_a_group_that_was_only_last_seen_at_the_source() {
     let fixture = GroupFixture { has_source_members: true, ..GroupFixture::new(false) }.move_to_target();
     let (_, groups) = fixture.group_in_both_clusters(Some(3), Some(20));
     let image = &fixture.mirror.image;
     let id = fixture.mirror.id(0).topic_id;
     let image = image.replayed(&rollback::save_target_offsets(image, &[id], &groups, time_at(0).wall));
-    assert!(image.mirrors().history().target_offsets().next().unwrap().1.offsets.is_empty());
+    assert_eq!(image.mirrors().history().target_offsets().next().unwrap().1.offsets.len(), 1);
 }

@@ -65,15 +65,18 @@ fn a_group_that_used_both_clusters_between_stages_needs_a_decision() {
 }
 
 #[test]
-fn a_return_in_one_topic_ends_the_trial_in_all_stages() {
+fn a_return_in_one_topic_keeps_the_saved_offsets_of_other_stages() {
     for stages in [["orders", "refunds"], ["refunds", "orders"]] {
         with_pair(start_broker, |old, new| {
             roll_back_trial(old, new);
             commit_refunds(old, 3);
             for topic in stages {
-                complete_stage(old, new, topic);
+                start_stage(old, new, topic);
+                let flags = if topic == "orders" { " --accept offsets" } else { "" };
+                new.run_ok(&format!("mirror promote old{flags}"));
+                new.run_ok("mirror delete old");
             }
-            assert_eq!(committed(new), 2);
+            assert_eq!(committed(new), 6);
         });
     }
 }
@@ -106,6 +109,8 @@ fn a_return_after_a_restore_needs_a_decision() {
         assert!(!new.run_ok("mirror verify old").contains("read further"));
         new.assert_output("mirror forget old --group billing", 1, "a mirror's name");
         commit_refunds(old, 3);
+        new.assert_output("mirror promote old", 1, "--accept offsets");
+        commit(old, 3);
         new.assert_output("mirror promote old", 1, "may skip records");
     });
 }
@@ -185,6 +190,20 @@ fn promote_starts_the_new_copy_of_a_named_topic() {
 }
 
 #[test]
+fn waiting_fails_while_a_recreated_topic_prevents_the_second_copy() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        complete_stage(old, new, "orders");
+        new.run_ok("topic delete orders");
+        new.run_ok("topic create orders");
+        let create = format!("mirror create old --from {} --interval 100ms --wait", old.address);
+        new.assert_output(&create, 1, "does not copy every topic");
+        new.run_ok("topic delete orders");
+        new.run_ok(&create);
+    });
+}
+
+#[test]
 fn forget_explains_its_effects_on_a_rollback() {
     with_pair(start_broker, |old, new| {
         create_topics(old);
@@ -249,19 +268,17 @@ fn late_writes_to_an_unselected_earlier_stage_need_a_decision() {
 }
 
 #[test]
-fn a_return_in_a_topic_that_the_trial_did_not_read_ends_only_that_trial() {
+fn a_commit_at_the_source_in_another_topic_leaves_the_saved_offsets_to_a_decision() {
     with_pair(start_broker, |old, new| {
         create_topics(old);
         new.mirror(old);
-        for (verdict, offset) in [("gets the source's offsets", 2), ("got its offsets", 6)] {
-            commit(new, 6);
-            new.run_ok("mirror delete old --delete-topics --execute");
-            commit_refunds(old, 3);
-            start_stage(old, new, "orders");
-            new.until("mirror verify old", verdict);
-            new.run_ok("mirror verify old");
-            assert_eq!(committed(new), offset);
-        }
+        commit(new, 6);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        commit_refunds(old, 3);
+        start_stage(old, new, "orders");
+        new.until("mirror verify old", "got its offsets");
+        new.assert_output("mirror promote old", 1, "--accept offsets");
+        assert_eq!(committed(new), 6);
     });
 }
 

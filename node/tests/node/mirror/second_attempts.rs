@@ -128,8 +128,8 @@ fn a_later_mirror_reports_writes_at_the_source_after_a_promotion() {
 }
 
 #[test]
-fn a_group_that_returned_in_one_topic_follows_the_source_in_its_quiet_ones() {
-    check_rollback(2, |old, new| {
+fn a_group_that_returned_in_one_topic_keeps_its_saved_offsets_in_the_others() {
+    check_rollback(6, |old, new| {
         let commit_refunds = |cluster: &Operator, offset: i64| {
             cluster.run_ok(&format!(
                 "group reset-offsets billing --topic refunds --to-offset {offset} --execute"

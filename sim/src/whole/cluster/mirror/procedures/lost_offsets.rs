@@ -64,7 +64,8 @@ async fn discard_unsafe_offsets(session: &mut OperatorSession) -> Checked {
     session.command(session.delete_command()).await.map(drop)
 }
 
-/// A commit at the source and `mirror attach` both discard the saved offsets of a topic that no mirror copies yet.
+/// `mirror attach` discards the saved offsets of a topic that no mirror copies yet. A commit at the source in another
+/// topic does not.
 async fn return_in_another_topic(session: &mut OperatorSession) -> Checked {
     let groups @ [returned, attached, idle] = ["pair-returned", "pair-attached", "pair-idle"];
     session.select_mirror("pair");
@@ -86,11 +87,11 @@ async fn return_in_another_topic(session: &mut OperatorSession) -> Checked {
     check_equal("the reply", reply, MirrorControlReply::Attached(changes.into()))?;
 
     session.select_mirror("pair");
-    expect_return(session, returned);
+    expect_restored(session, returned, quiet.target_offset);
     expect_restored(session, idle, quiet.target_offset);
     quiet.copy(session).await?;
-    quiet.check(session, &[returned, attached], quiet.source_offset).await?;
-    quiet.check(session, &[idle], quiet.target_offset).await?;
+    quiet.check(session, &[attached], quiet.source_offset).await?;
+    quiet.check(session, &[returned, idle], quiet.target_offset).await?;
     session.command(session.delete_command()).await.map(drop)
 }
 
