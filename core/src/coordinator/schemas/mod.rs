@@ -24,7 +24,7 @@ pub use catalog::{Catalog, CatalogCounts, RegistrationBasis, SchemaUse, SubjectV
 pub use change::{SchemaChange, SchemaChangeOutcome, SchemaRegistration, SchemaRejection};
 pub use losses::{IDS_PER_LOSS, epoch_after_loss, epoch_in_unreserved_range};
 pub use records::is_permanent_deletion;
-pub use subject::{InvalidSubject, SUBJECT_BYTES_MAX, SchemaId, Subject};
+pub use subject::{HELPER_SUBJECT_PREFIX, InvalidSubject, SUBJECT_BYTES_MAX, SchemaId, Subject};
 pub use values::{
     Compatibility, ExportedVersion, RegistryMode, SchemaReference, StoredSchema, SubjectSettings,
     SubjectVersion,

@@ -7,6 +7,10 @@ use std::sync::Arc;
 /// The maximum combined length of a subject's name and context, in bytes.
 pub const SUBJECT_BYTES_MAX: usize = 1024;
 
+/// The prefix of the helper subjects, to which a restore moves conflicting versions. Their names end with the id of
+/// their only schema.
+pub const HELPER_SUBJECT_PREFIX: &str = "__highwater_restore_id_";
+
 /// A subject name qualified by its context. With an empty name it denotes the context itself, which can also
 /// have settings and a mode.
 ///

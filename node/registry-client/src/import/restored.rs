@@ -4,12 +4,9 @@ use super::merge::resolves_alike;
 use super::plan::references_first;
 use super::{Contents, Import};
 use crate::{Config, Definition, Reference, Registry, RegistryError, Version, in_parallel, subject};
-use highwater_core::coordinator::schemas::ExportedVersion;
+use highwater_core::coordinator::schemas::{ExportedVersion, HELPER_SUBJECT_PREFIX};
 use highwater_schema::format_guid;
 use highwater_schema::frame::SchemaId;
-
-/// The prefix of the subjects to which a restore moves conflicting versions.
-const HELPER_SUBJECT_PREFIX: &str = "__highwater_restore_id_";
 
 /// Returns whether `registry` has the schema of each of `versions` under the same id.
 pub async fn has_schemas(registry: &Registry, versions: &[ExportedVersion]) -> Result<bool, RegistryError> {

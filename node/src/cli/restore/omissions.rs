@@ -2,15 +2,13 @@
 
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::config::REMOTE_STORAGE;
-use highwater_core::coordinator::schemas::Compatibility;
+use highwater_core::coordinator::schemas::{Compatibility, HELPER_SUBJECT_PREFIX};
 use highwater_core::security::{Acl, PatternType};
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
 use highwater_operations::client::Client;
 use highwater_registry_client::{Deleted, Registry};
-use highwater_tier::restore::command::{
-    HELPER_SUBJECT_PREFIX, PartitionRange, RestoreParams, Selection, TopicPresence,
-};
+use highwater_tier::restore::command::{PartitionRange, RestoreParams, Selection, TopicPresence};
 use highwater_tier::restore::{AclChanges, BranchAhead, ReplacedTopic, RestorePlan};
 use serde::Serialize;
 

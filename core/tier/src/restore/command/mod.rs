@@ -25,7 +25,7 @@ pub use error::{BackupSearch, Candidate, CopyOrigin, ReceiptDifference, RestoreE
 pub use host::{ImportMode, RestoreActivity, RestoreHost, RestoreTarget};
 pub use probe::{ProbeLookup, StoreProbe};
 pub use ranges::PartitionRange;
-pub use registry::{HELPER_SUBJECT_PREFIX, references_of};
+pub use registry::references_of;
 pub(super) use registry::{HELPER_VERSION, VersionKey, helper_of, redirect_reference};
 pub use select::Selection;
 

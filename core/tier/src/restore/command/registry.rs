@@ -5,13 +5,14 @@
 
 use super::{ImportMode, RestoreCommand, RestoreError, RestoreHost, RestoreTarget};
 use crate::restore::schemas::{BackupSchemas, is_own_subject};
-use highwater_core::coordinator::schemas::{ExportedVersion, SchemaId, SchemaReference, Subject};
+use highwater_core::coordinator::schemas::{
+    ExportedVersion, HELPER_SUBJECT_PREFIX, SchemaId, SchemaReference, Subject,
+};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_registry::compute_guid;
 use std::sync::Arc;
 
-/// The prefix of the helper subjects, whose names end with the id of their only schema.
-pub const HELPER_SUBJECT_PREFIX: &str = "__highwater_restore_id_";
+/// The number of the only version in a helper subject.
 pub(in crate::restore) const HELPER_VERSION: i32 = 1;
 
 /// A subject and a version number.

@@ -4,44 +4,51 @@ use super::placement::{Placement, resolves_alike};
 use crate::Version;
 use crate::import::Contents;
 use crate::import::settings::NO_SETTINGS;
+use highwater_core::text::shell_quote;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 pub(super) fn differences(source: &Contents, placement: &Placement) -> Vec<String> {
     let mut lines = Vec::new();
     for scope in source.global.iter().map(|_| "").chain(source.contexts.keys().map(String::as_str)) {
-        lines.extend(on_settings(source, &placement.merged, scope));
+        lines.extend(describe_settings(source, &placement.merged, scope));
     }
     for (name, subject) in &source.subjects {
-        lines.extend(on_settings(source, &placement.merged, name));
-        lines.extend(subject.versions.iter().flat_map(|version| on_version(placement, name, version)));
-        lines.extend(on_latest(source, placement, name));
+        lines.extend(describe_settings(source, &placement.merged, name));
+        lines.extend(subject.versions.iter().flat_map(|version| describe_version(placement, name, version)));
+        lines.extend(describe_latest(source, placement, name));
     }
     lines
 }
 
-fn on_settings(source: &Contents, merged: &Contents, scope: &str) -> Vec<String> {
-    let [theirs, ours] = [source, merged].map(|it| it.settings(scope).unwrap_or(&NO_SETTINGS).values());
+fn describe_settings(source: &Contents, merged: &Contents, scope: &str) -> Vec<String> {
+    let [source_values, merged_values] =
+        [source, merged].map(|it| it.settings(scope).unwrap_or(&NO_SETTINGS).values());
     let scope = if scope.is_empty() { "the whole registry" } else { scope };
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let line = |name: &String| {
-        let [here, there] = [&ours, &theirs].map(|it| it.get(name).map_or_else(|| "unset".to_owned(), text));
-        (here != there).then(|| format!("{scope}: {name} stays {here}, but is {there} in the source"))
+        let [in_target, in_source] =
+            [&merged_values, &source_values].map(|it| it.get(name).map_or_else(|| "unset".to_owned(), text));
+        (in_target != in_source)
+            .then(|| format!("{scope}: {name} stays {in_target}, but is {in_source} in the source"))
     };
-    BTreeSet::from_iter(ours.keys().chain(theirs.keys())).into_iter().filter_map(line).collect()
+    BTreeSet::from_iter(merged_values.keys().chain(source_values.keys()))
+        .into_iter()
+        .filter_map(line)
+        .collect()
 }
 
 fn copy_of<'a>(placement: &'a Placement, name: &str, original: &Version) -> &'a Version {
     placement.version(name, placement.numbers[&(name.to_owned(), original.version)])
 }
 
-fn on_version(placement: &Placement, name: &str, original: &Version) -> Vec<String> {
+fn describe_version(placement: &Placement, name: &str, original: &Version) -> Vec<String> {
     let copy = copy_of(placement, name, original);
-    let [here, there] = [copy, original]
+    let [in_target, in_source] = [copy, original]
         .map(|it| format!("{} version {}", if it.deleted { "soft-deleted" } else { "live" }, it.version));
     let mut lines = Vec::new();
-    if here != there {
-        lines.push(format!("{name}: id {} is {here} here, and {there} in the source", copy.id));
+    if in_target != in_source {
+        lines.push(format!("{name}: id {} is {in_target} here, and {in_source} in the source", copy.id));
     }
     if placement.kept_live.contains(&(name.to_owned(), copy.version)) {
         let is_latest = latest(&placement.merged, name) == Some(copy);
@@ -67,20 +74,20 @@ fn latest<'a>(contents: &'a Contents, name: &str) -> Option<&'a Version> {
     contents.subjects[name].versions.iter().rfind(|it| !it.deleted)
 }
 
-fn on_latest(source: &Contents, placement: &Placement, name: &str) -> Option<String> {
+fn describe_latest(source: &Contents, placement: &Placement, name: &str) -> Option<String> {
     let copy = copy_of(placement, name, latest(source, name)?);
     let at = |version: &Version| (&placement.merged, (name.to_owned(), version.version));
     if latest(&placement.merged, name).is_some_and(|it| resolves_alike(at(it), at(copy))) {
         return None;
     }
-    let subject = shell_word(name);
+    let subject = shell_quote(name);
     let number = copy.version;
     if !copy.deleted {
         return Some(format!(
             "{name}: the source's latest schema is version {number}, and newer versions follow it here"
         ));
     }
-    let mut flags = vec![format!("--type {}", shell_word(&copy.definition.type_name().to_lowercase()))];
+    let mut flags = vec![format!("--type {}", shell_quote(&copy.definition.type_name().to_lowercase()))];
     let mut first = Vec::new();
     for (it, (used, version)) in copy.definition.references.iter().zip(copy.definition.uses(name)) {
         let mut reference = format!("{}={}", it.name, it.subject);
@@ -90,7 +97,7 @@ fn on_latest(source: &Contents, placement: &Placement, name: &str) -> Option<Str
         } else {
             reference = format!("{reference}:{version}");
         }
-        flags.push(format!("--reference {}", shell_word(&reference)));
+        flags.push(format!("--reference {}", shell_quote(&reference)));
     }
     Some(format!(
         "{name}: to make the source's latest schema the latest here, {}run \
@@ -98,9 +105,4 @@ fn on_latest(source: &Contents, placement: &Placement, name: &str) -> Option<Str
         first.concat(),
         flags.join(" ")
     ))
-}
-
-fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:=".contains(it));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
