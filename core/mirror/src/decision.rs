@@ -6,7 +6,8 @@ pub enum Decision {
     /// Access differs between the clusters, or the target blocks a client that the source may have meant to move.
     /// After a rollback, this also covers quotas and group settings.
     Acls,
-    /// A group's offsets in the target are ahead of the source's, and may be those of a trial.
+    /// A group's offsets in the target are ahead of the source's, and may be those of a trial. Also covers the
+    /// offsets of a deleted copy that could not be saved or restored.
     Offsets,
     /// No mirror copies the source's schema registry, or the target has subjects, versions or compatibility levels
     /// that may be those of a trial.

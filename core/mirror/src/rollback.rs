@@ -4,7 +4,7 @@
 //! 2. Before a copy is deleted, [`save_target_offsets`] records the groups' own offsets in it.
 //! 3. Once a new copy has those records, [`plan_restore`] returns the offsets to commit.
 //!
-//! A group that has since committed at the source gets the source's offsets instead, but only in that topic.
+//! A group that has provably returned to the source gets the source's offsets instead, but only in that topic.
 //! Restored offsets may be those of a trial, so `promote` asks for a decision if they are ahead of the source's.
 
 use crate::message::GroupOffsets;
@@ -24,8 +24,8 @@ use std::cmp::Reverse;
 /// The maximum encoded size of the saved offsets of all sources together.
 const SAVED_BYTES_MAX: usize = 4 << 20;
 
-/// The time of a source entry that was saved before the group was seen to move. The oldest possible time keeps such
-/// entries from evicting offsets that await a restore.
+/// The time of a source entry that may predate the group's last move, so that a later commit proves no return. The
+/// oldest possible time keeps such entries from evicting offsets that await a restore.
 const BEFORE_MOVE: Timestamp = Timestamp(0);
 
 /// Whether the groups' offsets in a topic must be saved before the topic is deleted.
@@ -49,16 +49,12 @@ fn key_for(image: &MetadataImage, id: TopicId, group: &str, origin: CommitOrigin
     Some(SavedOffsetsKey { cluster_id: cluster_id.to_owned(), source_id, group: group.to_owned(), origin })
 }
 
-/// Whether there is evidence against the group's offsets in the copy `id`. A mere suspicion is left to the
-/// decision about the restored offsets.
-fn has_conflict(image: &MetadataImage, id: TopicId, group: &str) -> bool {
-    image.mirrors().topic(id).zip(image.topic_by_id(id)).is_some_and(|(copy, topic)| {
-        image
-            .mirrors()
-            .offset_conflicts(&copy.mirror)
-            .get(&(group.to_owned(), topic.name.to_string()))
-            .is_some_and(|it| !matches!(it, OffsetConflict::Unobserved | OffsetConflict::LastSeenAtSource))
-    })
+/// Returns the evidence against the group's offsets in the copy `id`. A mere suspicion is left to the decision about
+/// the restored offsets.
+fn conflict_in(image: &MetadataImage, id: TopicId, group: &str) -> Option<OffsetConflict> {
+    let conflicts = image.mirrors().offset_conflicts(&image.mirrors().topic(id)?.mirror);
+    let conflict = *conflicts.get(&(group.to_owned(), image.topic_by_id(id)?.name.to_string()))?;
+    (!matches!(conflict, OffsetConflict::Unobserved | OffsetConflict::LastSeenAtSource)).then_some(conflict)
 }
 
 /// Returns a pending entry without offsets, for a consumer group.
@@ -108,7 +104,7 @@ pub fn save_source_offsets(
             let is_informative = !offsets.is_empty() || image.mirrors().role_of(copy_id).is_none();
             let is_needed = is_ahead(image, copy_id, &target.offsets, &offsets)
                 || is_deletion_prepared(image, copy_id, &group.id);
-            if is_needed && !is_saved && is_informative && !has_conflict(image, copy_id, &group.id) {
+            if is_needed && !is_saved && is_informative && conflict_in(image, copy_id, &group.id).is_none() {
                 entries.push((
                     key,
                     SavedOffsets { is_share: group.is_share, offsets, ..empty_entry(topic, now) },
@@ -178,7 +174,7 @@ pub fn record_source_commits(target: TargetOffsets<'_>, groups: &[SourceGroup]) 
     let image = target.image;
     let mut records = discard_unused_source_entries(target);
     for (key, saved) in pending_of_source(image, target.mirror) {
-        if offsets_left_at_source(image, key).is_some() && has_returned(image, key, saved, groups) {
+        if offsets_left_at_source(image, key).is_some() && should_follow_source(image, key, saved, groups) {
             let entry = SavedOffsets { state: SavedOffsetsState::GroupReturned, ..saved.clone() };
             records.push(source_record(SourceRecord::Offsets(key.clone(), Some(entry))));
         }
@@ -264,7 +260,7 @@ pub(crate) fn outdated_source_entry(
     image.mirrors().history().topic(id)?;
     let key = key_for(image, id, &group.id, CommitOrigin::Source)?;
     let left = offsets_left_at_source(image, &key)?;
-    has_returned(image, &key, left, std::slice::from_ref(group)).then_some(key)
+    has_source_changed(image, &key, left, std::slice::from_ref(group)).then_some(key)
 }
 
 /// Returns the conflict that only the history reveals for a group that has been active in the topic `id`.
@@ -305,8 +301,16 @@ pub fn save_target_offsets(
             let Some((key, topic)) = key.zip(image.topic_by_id(copy_id)) else { continue };
             // Even without offsets, the entry identifies a migrated consumer and lets the next copy report the loss.
             let mut saved = SavedOffsets { is_share: group.is_share, ..empty_entry(topic, now) };
-            if !has_conflict(image, copy_id, &group.id) {
+            let conflict = conflict_in(image, copy_id, &group.id);
+            let is_order_unknown = conflict == Some(OffsetConflict::BothSides);
+            if conflict.is_none() || is_order_unknown {
                 saved.offsets = shared_offsets(image, copy_id, &target.offsets);
+            }
+            // In both cases, no round has kept the source entry up to date.
+            if (is_order_unknown || image.mirrors().topic(copy_id).is_none())
+                && let Some(left) = offsets_left_at_source(image, &key)
+            {
+                entries.push((source_key(&key), SavedOffsets { saved_at: BEFORE_MOVE, ..left.clone() }));
             }
             entries.push((key, saved));
         }
@@ -412,6 +416,8 @@ pub struct OffsetRestore<'a> {
     /// What the controller must do with the offsets.
     pub action: RestoreAction,
     saved: &'a SavedOffsets,
+    /// The group's current offsets at the source.
+    source: PartitionOffsets,
 }
 
 /// The decision about a group's saved offsets.
@@ -427,16 +433,26 @@ pub enum RestoreAction {
 
 impl OffsetRestore<'_> {
     /// Plans to record the final `state`, unless another deletion has replaced the offsets or still needs them.
-    pub fn complete(&self, image: &MetadataImage, state: SavedOffsetsState) -> Option<Record> {
+    pub fn complete(&self, image: &MetadataImage, state: SavedOffsetsState) -> Vec<Record> {
         let is_current = image.mirrors().history().offsets(self.key) == Some(self.saved);
+        if !is_current || image.topic_by_id(self.topic.id).is_none() {
+            return Vec::new();
+        }
         let entry = SavedOffsets {
             state,
             is_share: self.saved.is_share,
             offsets: self.saved.offsets.clone(),
             ..empty_entry(self.topic, self.saved.saved_at)
         };
-        let record = source_record(SourceRecord::Offsets(self.key.clone(), Some(entry)));
-        (is_current && image.topic_by_id(self.topic.id).is_some()).then_some(record)
+        let mut records = Vec::new();
+        // Only commits at the source after the restore count as a return from the new copy.
+        if state == SavedOffsetsState::Restored && !self.source.is_empty() {
+            let offsets = self.source.iter().map(|(index, it)| (*index, (it.0, String::new()))).collect();
+            let left = SavedOffsets { state: SavedOffsetsState::Pending, offsets, ..entry.clone() };
+            records.push(source_record(SourceRecord::Offsets(source_key(self.key), Some(left))));
+        }
+        records.push(source_record(SourceRecord::Offsets(self.key.clone(), Some(entry))));
+        records
     }
 }
 
@@ -480,15 +496,19 @@ pub fn plan_restore<'a>(
         if !has_returned_earlier && !is_awaiting_restore(key, saved, topic) {
             continue;
         }
+        let source = current_source_offsets(key, saved, source_groups.unwrap_or_default());
         let action = match source_groups {
             _ if has_returned_earlier => RestoreAction::Discard(SavedOffsetsState::GroupReturned),
             None => RestoreAction::Wait,
-            Some(groups) if has_returned(image, key, saved, groups) => {
+            Some(groups) if should_follow_source(image, key, saved, groups) => {
                 RestoreAction::Discard(SavedOffsetsState::GroupReturned)
+            }
+            Some(groups) if !saved.offsets.is_empty() && has_source_changed(image, key, saved, groups) => {
+                restore_action(target, topic.id, &key.group, &raise_to_source(target, topic, saved, &source))
             }
             Some(_) => restore_action(target, topic.id, &key.group, saved),
         };
-        restores.push(OffsetRestore { key, topic, action, saved });
+        restores.push(OffsetRestore { key, topic, action, saved, source });
     }
     restores
 }
@@ -513,12 +533,63 @@ pub(crate) fn offsets_left_at_source<'a>(
     image: &'a MetadataImage,
     key: &SavedOffsetsKey,
 ) -> Option<&'a SavedOffsets> {
-    image.mirrors().history().offsets(&SavedOffsetsKey { origin: CommitOrigin::Source, ..key.clone() })
+    image.mirrors().history().offsets(&source_key(key))
 }
 
-/// Whether the group has an offset at the source other than those that it left there when it migrated. If
-/// those are unknown, only a saved offset beyond the source's counts, because a lower one cannot skip records.
-fn has_returned(
+fn source_key(key: &SavedOffsetsKey) -> SavedOffsetsKey {
+    SavedOffsetsKey { origin: CommitOrigin::Source, ..key.clone() }
+}
+
+fn current_source_offsets(
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+    groups: &[SourceGroup],
+) -> PartitionOffsets {
+    let offsets = groups.iter().filter(|group| group.id == key.group).flat_map(|group| &group.offsets);
+    offsets
+        .filter(|it| it.topic == saved.topic)
+        .map(|it| (it.partition, (it.offset, it.metadata.clone())))
+        .collect()
+}
+
+/// Whether the source's offsets replace the saved ones: the group has provably returned to the source, or has
+/// reached all saved offsets there.
+fn should_follow_source(
+    image: &MetadataImage,
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+    groups: &[SourceGroup],
+) -> bool {
+    let is_recorded_after_move = offsets_left_at_source(image, key)
+        .is_some_and(|left| left.saved_at != BEFORE_MOVE && left.copy_id == saved.copy_id);
+    let source = current_source_offsets(key, saved, groups);
+    let has_reached_saved = !saved.offsets.is_empty()
+        && saved.offsets.iter().all(|(index, it)| it.0 <= source.get(index).map_or(Offset::ZERO, |it| it.0));
+    (is_recorded_after_move || has_reached_saved) && has_source_changed(image, key, saved, groups)
+}
+
+/// Returns `saved` with the group's offset at the `source` in each partition in which that is higher.
+fn raise_to_source(
+    target: TargetOffsets<'_>,
+    topic: &Topic,
+    saved: &SavedOffsets,
+    source: &PartitionOffsets,
+) -> SavedOffsets {
+    let mut raised = saved.clone();
+    for (&partition, (offset, metadata)) in source.iter().filter(|it| topic.partitions.get(it.0).is_some()) {
+        // The report may be older than the commit, which must not count as missing records.
+        let report = target.reports.get(&TopicPartition { topic_id: topic.id, partition });
+        let offset = report.and_then(|it| it.source).map_or(*offset, |log| log.end.min(*offset));
+        if saved.offsets.get(&partition).is_none_or(|it| it.0 < offset) {
+            raised.offsets.insert(partition, (offset, metadata.clone()));
+        }
+    }
+    raised
+}
+
+/// Whether the group has an offset at the source other than the recorded ones. If none are recorded, only an offset
+/// beyond the saved one counts.
+fn has_source_changed(
     image: &MetadataImage,
     key: &SavedOffsetsKey,
     saved: &SavedOffsets,
@@ -531,7 +602,7 @@ fn has_returned(
             .offsets
             .get(&current.partition)
             .is_none_or(|(previous, _)| group.is_new_commit(*previous, current.offset)),
-        None => saved.offsets.get(&current.partition).is_some_and(|(offset, _)| *offset > current.offset),
+        None => saved.offsets.get(&current.partition).is_some_and(|(offset, _)| *offset < current.offset),
     })
 }
 

@@ -13,9 +13,11 @@ use crate::selection::{TopicDecision, selection_of};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{
-    CommitOrigin, MetadataImage, MirrorPhase, Record, SavedOffsets, SavedOffsetsKey, SavedOffsetsState, Topic,
+    CommitOrigin, CopiedRule, MetadataImage, MirrorPhase, Record, SavedOffsets, SavedOffsetsKey,
+    SavedOffsetsState, Topic,
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::text::shell_quote;
 
 /// The start of the note in which `delete` names the groups whose offsets it saves.
 pub const SAVED_GROUPS_PREFIX: &str = "The offsets of these groups are saved for the next copy: ";
@@ -51,21 +53,26 @@ pub fn findings_for_groups(
             if state == SavedOffsetsState::Pending { pending_verdict } else { FindingVerdict::Note };
         let finding =
             MirrorFinding::for_topic(verdict, &topic.name, describe(image, mirror, key, saved, state));
-        let may_skip_records = is_copying(image, topic)
+        let needs_decision = is_copying(image, topic)
             && match state {
                 SavedOffsetsState::Pending | SavedOffsetsState::Restored => {
                     !offsets_ahead(image, key, saved).is_empty()
                 }
-                SavedOffsetsState::GroupActive => has_passed_saved_offsets(key, saved, groups),
-                _ => false,
+                SavedOffsetsState::GroupActive => differs_from_saved_offsets(key, saved, groups),
+                SavedOffsetsState::RecordsMissing | SavedOffsetsState::Unusable => {
+                    is_migrating(image, mirror, topic) && own_offsets(key, saved, groups).is_none()
+                }
+                SavedOffsetsState::GroupReturned | SavedOffsetsState::TopicWritable => false,
             };
-        findings.push(if may_skip_records { finding.needing(Decision::Offsets) } else { finding });
+        findings.push(if needs_decision { finding.needing(Decision::Offsets) } else { finding });
     }
     for topic in unsaved_topics(image, mirror) {
         let text = format!(
             "the offsets in the deleted copy are lost, because a coordinator did not answer. {RESET_REMEDY}"
         );
-        findings.push(MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text));
+        let finding = MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text);
+        let needs_decision = is_migrating(image, mirror, topic);
+        findings.push(if needs_decision { finding.needing(Decision::Offsets) } else { finding });
     }
     findings.extend(unselected_findings(image, mirror));
     findings
@@ -114,15 +121,15 @@ fn own_offsets<'a>(
     topic.is_active_locally.then_some(&topic.offsets)
 }
 
-/// Whether a group that started in the new copy without its saved offsets is now beyond one of them. It may have
-/// started at the end of the log.
-fn has_passed_saved_offsets(
+/// Whether a group that started in the new copy without its saved offsets now has others, so that it may
+/// have skipped or repeated records.
+fn differs_from_saved_offsets(
     key: &SavedOffsetsKey,
     saved: &SavedOffsets,
     groups: &SortedMap<String, MirroredGroupStatus>,
 ) -> bool {
     let Some(current) = own_offsets(key, saved, groups) else { return false };
-    saved.offsets.iter().any(|(index, (offset, _))| current.get(index).is_some_and(|it| it.0 > *offset))
+    saved.offsets.iter().any(|(index, (offset, _))| current.get(index).is_none_or(|it| it.0 != *offset))
 }
 
 /// Whether the group has committed in the new copy, and has no restored offset left that could skip records. Until
@@ -145,6 +152,7 @@ fn is_superseded(
 }
 
 fn forget_remedy(cluster_id: &str, group: &str) -> String {
+    let group = shell_quote(group);
     format!("After a trial, `highwater mirror forget {cluster_id} --group {group} --execute` discards them.")
 }
 
@@ -176,6 +184,7 @@ fn pending_remedy(
             reset_advice(group, &saved.topic, &left)
         );
     }
+    let group = shell_quote(group);
     let command = if !left.is_empty() && !saved.is_share {
         format!("mirror attach {mirror} {group} --execute")
     } else {
@@ -191,6 +200,7 @@ fn pending_remedy(
 fn restored_remedy(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> String {
     let group = &key.group;
     let left = offsets_left_at_source(image, key).map(|left| left.offsets.clone()).unwrap_or_default();
+    let quoted = shell_quote(group);
     match image.mirrors().topic(saved.copy_id) {
         Some(copy) if is_group_unmatched(image, &copy.mirror, group) => select_advice(&copy.mirror),
         Some(copy)
@@ -198,7 +208,7 @@ fn restored_remedy(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOf
                 && is_group_selected(image, &copy.mirror, group)
                 && copy.phase == MirrorPhase::Copying =>
         {
-            let command = format!("highwater group delete-offsets {group} --topic {}", saved.topic);
+            let command = format!("highwater group delete-offsets {quoted} --topic {}", saved.topic);
             format!("After a trial, `{command}` gives it the source's offsets.")
         }
         Some(copy)
@@ -207,7 +217,7 @@ fn restored_remedy(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOf
                 && !left.is_empty() =>
         {
             format!(
-                "After a trial, `highwater mirror attach {} {group} --execute` gives it the source's offsets.",
+                "After a trial, `highwater mirror attach {} {quoted} --execute` gives it the source's offsets.",
                 copy.mirror
             )
         }
@@ -217,6 +227,7 @@ fn restored_remedy(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOf
 
 /// Returns the end of a sentence that says how to reset a group to its offsets at the `source`.
 pub(crate) fn reset_advice(group: &str, topic: &str, source: &PartitionOffsets) -> String {
+    let group = shell_quote(group);
     let reset = format!("highwater group reset-offsets {group} --topic {topic}");
     match source.iter().next() {
         Some((index, (offset, _))) => {
@@ -279,6 +290,16 @@ fn describe(
 
 fn is_copying(image: &MetadataImage, topic: &Topic) -> bool {
     image.mirrors().role_of(topic.id).is_some()
+}
+
+/// Whether a copy awaits a promotion. On a standby or after a rehearsed failover, groups are meant to follow the source.
+fn is_migrating(image: &MetadataImage, mirror: &str, topic: &Topic) -> bool {
+    let mirrors = image.mirrors();
+    is_copying(image, topic)
+        && !mirrors.rules_of(mirror).any(|rule| *rule == CopiedRule::Standby)
+        && mirrors
+            .get(mirror)
+            .is_some_and(|it| !mirrors.history().has_failed_over_name(&it.cluster_id, &topic.name))
 }
 
 fn unsaved_topics<'a>(image: &'a MetadataImage, mirror: &'a str) -> impl Iterator<Item = &'a Topic> {

@@ -237,7 +237,7 @@ pub(crate) async fn sync_saved_offsets(
     let committed = mirrors.commit(|image| {
         let mut records = rollback::save_source_offsets(image, source_groups, target.groups, now);
         records.extend(rollback::record_source_commits(TargetOffsets { image, ..target }, source_groups));
-        records.extend(completed.iter().filter_map(|(restore, state)| restore.complete(image, *state)));
+        records.extend(completed.iter().flat_map(|(restore, state)| restore.complete(image, *state)));
         records.extend(reverted(image));
         Ok((records, ()))
     });

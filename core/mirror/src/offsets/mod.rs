@@ -29,6 +29,7 @@ use highwater_core::metadata::{
     MetadataImage, MirrorPhase, MirrorTopic, OffsetConflict, OffsetConflicts, Record,
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::text::shell_quote;
 
 /// The committed offsets of a group at the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -574,7 +575,7 @@ impl<'a> TargetOffsets<'a> {
     }
 
     fn exclusion_advice(&self, pair: &GroupTopicOffsets<'_>) -> String {
-        let id = &pair.group.id;
+        let id = shell_quote(&pair.group.id);
         let mut keep =
             format!("`highwater mirror create {} --exclude-groups {id}` keeps these.", self.mirror);
         if pair.is_writable() {
@@ -602,12 +603,14 @@ impl<'a> TargetOffsets<'a> {
             return format!("{} {keep}", self.share_remedy(id, pair.topic_name));
         }
         format!(
-            "`highwater mirror attach {} {id} --execute` gives it the source's offsets, and {keep}",
-            self.mirror
+            "`highwater mirror attach {} {} --execute` gives it the source's offsets, and {keep}",
+            self.mirror,
+            shell_quote(id)
         )
     }
 
     fn share_remedy(&self, id: &str, topic: &str) -> String {
+        let id = shell_quote(id);
         let condition =
             if self.image.supports_redundancy() { "" } else { " after `highwater cluster features upgrade`" };
         format!(
@@ -685,9 +688,9 @@ fn expired_offsets_error(pair: &GroupTopicOffsets<'_>) -> MirrorRejection {
     let topic = pair.topic_name;
     MirrorRejection::invalid(format!(
         "Nothing is attached, because the source no longer has offsets of the group {id} in {topic}, so the group would \
-         lose its position.{} If that is from a trial, discard it here with `highwater group delete-offsets {id} --topic \
-         {topic}`. To keep it, set it at the source: {}",
+         lose its position.{} If that is from a trial, discard it here with {}. To keep it, set it at the source: {}",
         list_offsets("Here it has", &pair.target.offsets),
+        pair.discard_command(),
         reset_advice(id, topic, &pair.target.offsets)
     ))
 }
@@ -709,7 +712,11 @@ impl GroupTopicOffsets<'_> {
     }
 
     fn discard_command(&self) -> String {
-        format!("`highwater group delete-offsets {} --topic {}`", self.group.id, self.topic_name)
+        format!(
+            "`highwater group delete-offsets {} --topic {}`",
+            shell_quote(&self.group.id),
+            self.topic_name
+        )
     }
 
     /// Whether the group has committed at the source since it had the offsets `previous` there.

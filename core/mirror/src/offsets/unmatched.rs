@@ -9,6 +9,7 @@ use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::plan::format_name_list;
 use crate::selection::MirrorSelection;
 use highwater_core::metadata::CopiedRule;
+use highwater_core::text::shell_quote;
 
 impl TargetOffsets<'_> {
     /// Returns the ids of the unmatched groups that still have copied offsets, which are going stale.
@@ -54,9 +55,10 @@ impl TargetOffsets<'_> {
                 if may_differ && !pair.is_writable() {
                     let text = format!(
                         "--groups does not match the group {id}, so it does not get the source's offsets and may skip or \
-                         reread records. {} `highwater mirror create {} --exclude-groups {id}` leaves it out.",
+                         reread records. {} `highwater mirror create {} --exclude-groups {}` leaves it out.",
                         select_advice(self.mirror),
                         self.mirror,
+                        shell_quote(&group.id),
                         id = group.id
                     );
                     findings.push(MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text));

@@ -13,7 +13,7 @@ use highwater_core::metadata::{
 use highwater_core::sorted::SortedMap;
 use highwater_mirror::copy::MirrorCopier;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
-use highwater_mirror::offsets::{SourceGroup, TargetOffsets};
+use highwater_mirror::offsets::{SourceGroup, SourceOffset, TargetOffsets};
 use highwater_mirror::plan;
 use highwater_mirror::rollback::{self, RestoreAction};
 use highwater_mirror::saved_offsets;
@@ -108,6 +108,26 @@ fn a_saved_offset_beyond_the_source_is_discarded() {
 }
 
 #[test]
+fn the_higher_offset_wins_if_none_was_recorded_at_the_source() {
+    let mut fixture = rolled_back_at(20);
+    fixture.run(500);
+    let reports = &fixture.reports();
+    let target =
+        TargetOffsets { image: &fixture.image, mirror: MIRROR_NAME, reports, groups: &SortedMap::new() };
+    for (offset, is_restored) in [(Offset(5), true), (Offset(25), false)] {
+        let offsets = vec![SourceOffset {
+            topic: TOPIC.to_owned(),
+            partition: PartitionIndex(0),
+            offset,
+            metadata: String::new(),
+        }];
+        let group = SourceGroup { id: "workers".to_owned(), offsets, ..SourceGroup::default() };
+        let action = rollback::plan_restore(target, Some(&[group])).remove(0).action;
+        assert_eq!(matches!(action, RestoreAction::Commit(_)), is_restored, "{action:?}");
+    }
+}
+
+#[test]
 fn attach_and_failover_cancel_a_pending_restore() {
     let image = rolled_back_at(20).image;
     let pending = saved_offsets::findings(&image, MIRROR_NAME, FindingVerdict::Pending).remove(0);
@@ -130,6 +150,7 @@ fn the_deletion_and_the_next_copy_report_unsaved_offsets() {
     fixture.follow(&fixture.source.catalog());
     let findings = saved_offsets::findings(&fixture.image, MIRROR_NAME, FindingVerdict::Pending);
     assert!(findings[0].to_string().contains("are lost"));
+    assert!(findings[0].decision().is_some());
 }
 
 #[test]
@@ -159,8 +180,8 @@ fn a_deletion_mentions_neither_an_empty_history_nor_commands_for_the_mirror() {
 }
 
 #[test]
-fn a_commit_before_the_recorded_restore_needs_a_decision_unless_it_is_lower() {
-    for (offset, needs_decision) in [(10, false), (20, true), (30, true)] {
+fn a_commit_before_the_recorded_restore_needs_a_decision() {
+    for offset in [10, 20, 30] {
         let mut fixture = rolled_back_at(20);
         fixture.run(500);
         let reports = &fixture.reports();
@@ -175,7 +196,7 @@ fn a_commit_before_the_recorded_restore_needs_a_decision_unless_it_is_lower() {
         let image = fixture.image.replayed(restore.complete(&fixture.image, state).as_slice());
         let findings =
             saved_offsets::findings_for_groups(&image, MIRROR_NAME, FindingVerdict::Pending, groups);
-        assert_eq!(findings[0].decision().is_some(), needs_decision, "at offset {offset}");
+        assert!(findings[0].decision().is_some(), "at offset {offset}");
     }
 }
 
