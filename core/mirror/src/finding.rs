@@ -26,14 +26,13 @@ pub(crate) const RECREATED_AT_SOURCE: &str = "deleted and created again at the s
 pub(crate) const IN_OTHER_MIRROR: &str = " has it.";
 
 /// The part of a finding that follows the name of a group whose saved offsets wait for a new copy.
-pub(crate) const RESTORE_PENDING: &str =
-    "gets its offsets from the deleted copy back once this copy has caught up";
+pub const RESTORE_PENDING: &str = "gets its offsets from the deleted copy back once this copy has caught up";
 
 /// The text of the finding for a selected topic that a deleted mirror has made writable.
 pub(crate) const MOVED_EARLIER: &str = "an earlier mirror has moved it here.";
 
-/// The end of the finding for a selected topic whose migrated copy was replaced by another topic.
-pub(crate) const REPLACED_HERE: &str = " A mirror had moved an earlier topic of that name here.";
+/// The start of the finding for a selected topic whose name another topic has in the target.
+pub(crate) const NAME_TAKEN: &str = "not copied, because a topic of that name exists here already.";
 
 /// The text of the finding for a source whose registry the mirror does not copy.
 pub const REGISTRY_NOT_COPIED: &str =
@@ -178,9 +177,9 @@ impl MirrorFinding {
         self.text.ends_with(ONLY_COPY_WARNING)
     }
 
-    /// Whether this finding names migrated topics that were deleted and created again in the target.
-    pub(crate) fn is_replaced_here(&self) -> bool {
-        self.text.ends_with(REPLACED_HERE)
+    /// Whether this finding names topics that are not copied because their names are taken in the target.
+    pub(crate) fn is_name_taken(&self) -> bool {
+        self.text.starts_with(NAME_TAKEN)
     }
 
     /// Returns this finding as it applies after its topics have failed over. The report that a topic was

@@ -107,7 +107,7 @@ impl MirrorSelection {
     }
 
     /// Returns the findings that keep the mirror from catching up: a topic that `--topics` names literally cannot be
-    /// copied, or a selected topic is already writable and lacks records, or was recreated here after its migration.
+    /// copied, or a selected topic is already writable and lacks records, or its name is taken here.
     pub fn uncopied_topics(&self, status: &MirrorStatus) -> Vec<MirrorFinding> {
         let findings = status.findings();
         let is_selected = |name: &String| self.decide_topic(name, false) == TopicDecision::Copied;
@@ -121,8 +121,7 @@ impl MirrorSelection {
         let is_obstacle = |it: &&MirrorFinding| {
             it.verdict == FindingVerdict::Differs
                 && it.topics.iter().any(|name| {
-                    is_selected(name)
-                        && (it.is_missing_records() || it.is_replaced_here() || is_missing(name))
+                    is_selected(name) && (it.is_missing_records() || it.is_name_taken() || is_missing(name))
                 })
         };
         findings.iter().filter(is_obstacle).cloned().collect()

@@ -6,8 +6,8 @@
 use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{
-    DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding, RECREATED_AT_SOURCE,
-    REGISTRY_TOPIC_UNUSED, REPLACED_HERE, STANDBY_NOT_COPYING, STANDBY_NOTE, STANDBY_SUSPENDED,
+    DELETED_AT_SOURCE, FindingVerdict, IN_OTHER_MIRROR, MOVED_EARLIER, MirrorFinding, NAME_TAKEN,
+    RECREATED_AT_SOURCE, REGISTRY_TOPIC_UNUSED, STANDBY_NOT_COPYING, STANDBY_NOTE, STANDBY_SUSPENDED,
     merge_findings,
 };
 use crate::ownership::TargetTopics;
@@ -318,13 +318,7 @@ impl SyncDraft<'_> {
         } else {
             "Delete it here if nobody needs its records, or leave"
         };
-        let mut text = format!(
-            "not copied, because a topic of that name exists here already. {advice} it out with {}.",
-            self.exclude_command()
-        );
-        if self.image().mirrors().history().has_migrated_name(&self.mirror.cluster_id, name) {
-            text.push_str(REPLACED_HERE);
-        }
+        let text = format!("{NAME_TAKEN} {advice} it out with {}.", self.exclude_command());
         self.add_topic_finding(FindingVerdict::Differs, name, text);
     }
 

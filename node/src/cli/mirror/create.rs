@@ -10,7 +10,9 @@ use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_input::datetime::parse_positive_duration;
-use highwater_mirror::finding::{FindingVerdict, MirrorFinding, escalate_for_standby, format_findings};
+use highwater_mirror::finding::{
+    FindingVerdict, MirrorFinding, RESTORE_PENDING, escalate_for_standby, format_findings,
+};
 use highwater_mirror::message::{DryRunRequest, MirrorControlRequest, MirrorScope, encode_client_settings};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::selection::MirrorSelection;
@@ -22,6 +24,9 @@ use highwater_registry_client::Remote;
 use serde::Serialize;
 use std::fmt;
 use std::time::Duration;
+
+/// The maximum number of notes in one list.
+const NOTES_MAX: usize = 15;
 
 /// Flags of `highwater mirror create`.
 #[derive(Debug, Args)]
@@ -166,20 +171,24 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         } else {
             MirrorControlRequest::Define { name, mirror, options: Box::new(options) }
         };
-        let notes = controller::notes(controller::send(&client, &command).await?)?;
+        let mut notes = controller::notes(controller::send(&client, &command).await?)?;
+        if args.wait {
+            // The wait ends with the outcome of each restore.
+            notes.retain(|note| !note.contains(RESTORE_PENDING));
+        }
         let scope = MirrorScope { mirror: args.name.clone(), topics: Vec::new() };
         let view = MirrorView::of(&controller::status(&client, "status", &scope).await?);
         let topics = view.topics.into_iter().map(|topic| topic.name).collect();
         let created = Created { mirror: view.name, source: view.source, topics, notes };
         output.print(&created, human)?;
         if args.wait {
-            wait_for_copy(&client, &scope, &created.notes).await?;
+            wait_for_copy(&client, &scope, &created.notes[..created.notes.len().min(NOTES_MAX)]).await?;
         }
         Ok(())
     })
 }
 
-/// Waits until the mirror has caught up, and prints the remaining differences that are not `reported` yet.
+/// Waits until the mirror has caught up, and prints the final findings that are not `reported` yet.
 async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]) -> Result<(), CliError> {
     // Copying can take hours, so check before the wait, too.
     let status = controller::compared(client, "status", scope).await?;
@@ -202,8 +211,25 @@ async fn wait_for_copy(client: &Client, scope: &MirrorScope, reported: &[String]
     }
     differences.retain(|difference| !reported.contains(difference));
     let differences = findings::section("differences", &differences);
-    note(format!("the copied topics have caught up with the source{}", differences.trim_end()));
+    found.sort_by_key(|finding| finding.decision().is_none());
+    let mut notes =
+        format_findings(&found, |it| !matches!(it, FindingVerdict::Excluded | FindingVerdict::Differs));
+    notes.retain(|note| !reported.contains(note));
+    let notes = findings::section("notes", &truncate_notes(&scope.mirror, notes));
+    note(format!(
+        "the copied topics have caught up with the source{}{}",
+        differences.trim_end(),
+        notes.trim_end()
+    ));
     Ok(())
+}
+
+fn truncate_notes(mirror: &str, mut notes: Vec<String>) -> Vec<String> {
+    if notes.len() > NOTES_MAX {
+        let omitted = notes.split_off(NOTES_MAX).len();
+        notes.push(format!("and {omitted} more, which `highwater mirror status {mirror} --json` shows"));
+    }
+    notes
 }
 
 /// Fails if the mirror cannot copy schemas that its records may need.
@@ -221,7 +247,7 @@ async fn check_schemas(client: &Client, mirror: &str) -> Result<(), CliError> {
     )))
 }
 
-/// Fails if the mirror cannot copy a topic that `--topics` names, or if a selected, writable topic lacks records.
+/// Fails if the mirror cannot copy a selected topic, or if a selected, writable topic lacks records.
 fn check_selected_topics(status: &MirrorStatus) -> Result<(), CliError> {
     let selection =
         MirrorSelection::compile(&status.mirror, &status.details.options).map_err(CliError::new)?;
@@ -251,7 +277,10 @@ fn human(created: &Created) -> String {
     let Created { mirror, source, topics, notes } = created;
     let names = if topics.is_empty() { String::new() } else { format!(": {}", format_name_list(topics)) };
     let topics = count(topics.len() as u64, "topic", "topics");
-    format!("mirror {mirror} has {topics} of {source}{names}\n{}", lines(notes))
+    format!(
+        "mirror {mirror} has {topics} of {source}{names}\n{}",
+        lines(&truncate_notes(mirror, notes.clone()))
+    )
 }
 
 #[cfg(test)]

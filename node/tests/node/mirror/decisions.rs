@@ -67,7 +67,8 @@ fn restored_offsets_need_a_decision_even_after_the_group_advances() {
         new.mirror(old);
         commit(new, 6);
         new.run_ok("mirror delete old --delete-topics --execute");
-        assert!(new.mirror(old).contains("mirror attach old billing --execute"));
+        let create = format!("mirror create old --from {} --interval 100ms --wait", old.address);
+        new.assert_output(&create, 0, "mirror attach old billing --execute");
         new.assert_output("mirror promote old", 1, "--accept offsets");
         commit(new, 7);
         new.assert_output("mirror promote old", 1, "--accept offsets");

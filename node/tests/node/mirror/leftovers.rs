@@ -212,7 +212,7 @@ fn forget_explains_its_effects_on_a_rollback() {
         let forget = format!("mirror forget {}", source["source_cluster_id"].as_str().unwrap());
         new.assert_output(&forget, 0, "Finish any rollback");
         new.run_ok(&format!("{forget} --execute"));
-        new.mirror(old);
+        new.assert_output(&format!("mirror create old --from {} --wait", old.address), 1, "--exclude-topics");
         new.assert_output("mirror promote old", 1, "delete the topic here");
     });
 }

@@ -49,6 +49,19 @@ fn a_group_that_returned_to_the_source_follows_it() {
 }
 
 #[test]
+fn commits_in_an_unknown_order_leave_the_saved_offsets_to_a_decision() {
+    check_rollback(8, |old, new| {
+        new.run_ok("mirror promote old");
+        new.run_ok("mirror delete old");
+        commit(old, 7);
+        commit(new, 8);
+        new.run_ok("topic delete orders");
+        assert!(!new.mirror(old).contains("mirror forget"));
+        new.assert_output("mirror promote old", 1, "They were 8 in partition 0. The source had 7");
+    });
+}
+
+#[test]
 fn saved_offsets_do_not_apply_to_a_recreated_topic() {
     check_rollback(2, |old, new| {
         new.run_ok("mirror delete old --delete-topics --execute");

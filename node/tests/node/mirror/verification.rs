@@ -9,7 +9,8 @@ fn a_topic_name_conflict_blocks_promotion_unless_other_topics_are_selected() {
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     old.run_ok("topic create orders payments refunds __amazon_msk_canary");
     new.run_ok("topic create refunds");
-    assert!(new.mirror(&old).contains("__amazon_msk_canary: left behind as a part of Amazon MSK"));
+    let create = format!("mirror create old --from {} --interval 100ms --wait", old.address);
+    new.assert_output(&create, 1, "__amazon_msk_canary: left behind as a part of Amazon MSK");
     for verb in ["verify", "promote"] {
         new.assert_output(&format!("mirror {verb} old"), 1, "refunds: not copied");
     }
