@@ -10,10 +10,12 @@ use highwater_core::replica::Isolation;
 use highwater_core::sorted::SortedMap;
 use highwater_core::text::format_name_list;
 use highwater_protocol::ErrorCode;
-use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupOverview, BackupRequest};
+use highwater_tier::control::{
+    BackupControlReply, BackupControlRequest, BackupOverview, BackupRequest, MissingObject,
+};
 use serde::Serialize;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// The longest that each step of the search delays a deletion.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,6 +36,7 @@ enum Cause {
     OtherOwner,
     UploadIncomplete,
     Unauthorized,
+    ObjectsLost,
 }
 
 impl Cause {
@@ -49,6 +52,9 @@ impl Cause {
             }
             Self::OtherOwner => "another cluster owns the object store; see `highwater backup reclaim`",
             Self::UploadIncomplete => "the last upload did not finish in time",
+            Self::ObjectsLost => {
+                "the object store has lost objects of the partition that could not be uploaded again"
+            }
             Self::Unauthorized => "you lack the permission on the cluster to check the last upload",
         }
     }
@@ -121,17 +127,30 @@ pub async fn find(cluster: &Client, topics: &[String]) -> Vec<UnsavedRange> {
 }
 
 /// Like [`find`], but first backs up the pending records, and so also finds the failures that only an upload reveals.
+/// In the time that the upload leaves, the cluster replaces the objects that the store has lost.
 pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> Vec<UnsavedRange> {
     let Ok(Some(logs)) = timeout(SEARCH_TIMEOUT, query_logs(cluster, topics)).await else {
         return Vec::new();
     };
     let mut status = query_status(cluster).await;
     let mut failure = None;
+    let started_at = Instant::now();
     if status.as_ref().is_ok_and(|status| logs.iter().any(|log| log.pending_from(status).is_some())) {
-        failure = timeout(SEARCH_TIMEOUT, back_up(cluster, topics)).await.ok().and_then(Result::err);
+        failure = timeout(SEARCH_TIMEOUT, back_up(cluster, topics, false)).await.ok().and_then(Result::err);
         status = query_status(cluster).await;
     }
+    let mut missing = Vec::new();
+    if status.is_ok()
+        && let Some(remaining) = SEARCH_TIMEOUT.checked_sub(started_at.elapsed())
+        && let Ok(Ok(unrepaired)) = timeout(remaining, back_up(cluster, topics, true)).await
+    {
+        missing = unrepaired;
+    }
     Vec::from_iter(logs.iter().filter_map(|log| {
+        let name = log.partition.to_string();
+        if missing.iter().any(|object| object.partition == name) {
+            return log.unsaved_from(log.start, Cause::ObjectsLost);
+        }
         match status.as_ref().ok().and_then(|status| log.pending_from(status)) {
             Some(offset) => log.unsaved_from(offset, failure.unwrap_or(Cause::UploadIncomplete)),
             None => log.predict(&status),
@@ -180,17 +199,24 @@ async fn query_status(cluster: &Client) -> Result<BackupOverview, Cause> {
     if status.may_write && status.fault.is_none() { Ok(status) } else { Err(Cause::StoreUnavailable) }
 }
 
-async fn back_up(cluster: &Client, topics: &[String]) -> Result<(), Cause> {
+/// Returns the lost objects that an `audit` could not replace.
+async fn back_up(cluster: &Client, topics: &[String], audit: bool) -> Result<Vec<MissingObject>, Cause> {
     let id = u64::from_le_bytes(random().map_err(|_| Cause::UploadIncomplete)?);
     let request = BackupControlRequest::BackUp(BackupRequest {
         id,
         topics: topics.to_vec(),
+        audit,
         ..BackupRequest::default()
     });
-    while let BackupControlReply::InProgress(_) = send(cluster, &request).await? {
-        tokio::time::sleep(POLL_INTERVAL).await;
+    loop {
+        match send(cluster, &request).await? {
+            BackupControlReply::InProgress(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            BackupControlReply::BackedUp(gaps) => return Ok(gaps.missing),
+            BackupControlReply::Status(_) | BackupControlReply::Owner(_) => {
+                return Err(Cause::UploadIncomplete);
+            }
+        }
     }
-    Ok(())
 }
 
 async fn send(cluster: &Client, command: &BackupControlRequest) -> Result<BackupControlReply, Cause> {

@@ -176,20 +176,28 @@ async fn back_up(
     }
 }
 
-/// Runs one backup of `topic` without checking the store. Returns whether it has saved all committed records in time,
+/// Backs up `topic`, and replaces its lost objects. Returns whether it has saved all committed records in time,
 /// except those behind an open transaction. That transaction may be newer than the records that the caller needs, so
 /// the caller compares offsets.
 pub(in crate::cli) async fn try_back_up(client: &Client, topic: &str) -> bool {
-    let Ok(id) = random() else { return false };
-    let request = BackupRequest {
-        id: u64::from_le_bytes(id),
-        topics: vec![topic.to_owned()],
-        ..BackupRequest::default()
-    };
+    let deadline = tokio::time::Instant::now() + SINGLE_BACKUP_TIMEOUT;
+    let Some(gaps) = back_up_until(client, topic, false, deadline).await else { return false };
+    // The audit comes second, so that a slow one cannot delay the upload. The caller finds what it leaves unrepaired.
+    back_up_until(client, topic, true, deadline).await;
+    partitions_with(&gaps, UploadShortfall::OpenTransaction).len() == gaps.shortfalls.len()
+}
+
+async fn back_up_until(
+    client: &Client,
+    topic: &str,
+    audit: bool,
+    deadline: tokio::time::Instant,
+) -> Option<BackupGaps> {
+    let id = u64::from_le_bytes(random().ok()?);
+    let request = BackupRequest { id, topics: vec![topic.to_owned()], audit, ..BackupRequest::default() };
     let reason = RefCell::new(format!("the cluster uploads the latest records of {topic}"));
     let backup = with_progress(|| reason.borrow().clone(), run_backup(client, request, &reason));
-    let Ok(Ok(gaps)) = tokio::time::timeout(SINGLE_BACKUP_TIMEOUT, backup).await else { return false };
-    partitions_with(&gaps, UploadShortfall::OpenTransaction).len() == gaps.shortfalls.len()
+    tokio::time::timeout_at(deadline, backup).await.ok()?.ok()
 }
 
 /// Describes what has blocked the uploads, if waiting can resolve it.

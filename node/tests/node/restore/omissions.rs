@@ -241,6 +241,22 @@ fn each_attempt_under_one_name_has_a_higher_leader_epoch() {
 }
 
 #[test]
+fn a_copy_and_a_deletion_replace_lost_chunks() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    for command in ["restore URL --topic orders --as copy --skip-schemas", "topic delete orders"] {
+        for chunk in fixture.objects_named(".piece") {
+            std::fs::remove_file(chunk).unwrap();
+        }
+        fixture.run_ok(&bootstrap, command);
+    }
+    fixture.run_ok(&bootstrap, "restore URL --topic orders --skip-schemas");
+    assert_eq!(fixture.run_ok(&bootstrap, "consume orders"), numbers(0..10));
+}
+
+#[test]
 fn the_advice_fits_a_damaged_or_trimmed_original() {
     let fixture = Fixture::new();
     let broker = fixture.idle_broker("data");
