@@ -102,6 +102,13 @@ pub(super) fn describe(error: RestoreError) -> CliError {
              the gaps; --skip-damaged alone accepts that they stop",
             indented(gaps.iter())
         )),
+        RecordsDropped { selected, earlier } => refusal(format!(
+            "the topic's last backup has none of its records, as happens when backups or tiering are turned off\n  \
+             `--at {}` restores an earlier backup that has records\n  \
+             `--at {}` restores the empty topic",
+            datetime::format(earlier),
+            datetime::format(selected)
+        )),
         LossDuringCopy(loss) => CliError::new(format!(
             "{}\n  if objects are missing because retention deleted them during the copy, run the command again",
             describe(*loss)

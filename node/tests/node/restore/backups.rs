@@ -21,7 +21,7 @@ impl Fixture {
 
     /// Repeats a command until its output contains `expected`.
     #[track_caller]
-    fn until(&self, bootstrap: &str, args: &str, expected: &str) {
+    pub(super) fn until(&self, bootstrap: &str, args: &str, expected: &str) {
         Retry::within(TEST_TIMEOUT).interval_ms(100).run(|| {
             let (_, stdout, stderr) = self.run(bootstrap, args);
             ensure(stdout.contains(expected) || stderr.contains(expected), || {
@@ -360,6 +360,14 @@ fn backup_status_fails_before_a_topic_leaves_the_newest_backup() {
     fixture.until(&bootstrap, "backup status", "these topics are not uploaded: orders");
     let (_, report, _) = fixture.run(&bootstrap, "backup status --json");
     assert!(report.contains("\"unsaved_records\":0"), "the newest backup has changed: {report}");
+
+    fixture.run_ok(&bootstrap, "config set highwater.tiering.metadata.interval.ms=50");
+    fixture.until(&bootstrap, "restore URL --dry-run", "EMPTY: orders");
+    fixture.run_ok(&bootstrap, "topic delete orders");
+    let (_, _, refusal) = fixture.run(&bootstrap, "restore URL --topic orders");
+    let flag = refusal.split('`').nth(1).expect("the refusal names an earlier backup");
+    fixture.run_ok(&bootstrap, &format!("restore URL --topic orders {flag}"));
+    assert_ne!(fixture.run_ok(&bootstrap, "consume orders"), "");
 }
 
 #[test]

@@ -49,6 +49,8 @@ pub enum RestoreError {
     DownloadedGaps(Vec<LostOffsetRange>),
     /// Partitions that an earlier restore downloaded lack these records, and would now become tiered.
     TieredGaps(Vec<LostOffsetRange>),
+    /// The `selected` backup has no records of the topic, but an `earlier` one has some that were not trimmed.
+    RecordsDropped { selected: Timestamp, earlier: Timestamp },
     /// Copying found the loss that the inner error describes.
     LossDuringCopy(Box<Self>),
     /// A dry run found this number of damaged or missing objects, including newer backups.

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::backup::BackupName;
 use crate::garbage::RestoreHold;
-use crate::history::{CopiedPartition, NameUsage, RestoreReceipt, find_name_usage};
+use crate::history::{CopiedPartition, NameUsage, RestoreReceipt, find_name_usage, load_backup};
 use crate::restore::access::{may_change_access, removed_denials};
 use crate::restore::schemas::{BackupSchemas, is_own_subject, other_schema_topics};
 use crate::restore::{AclChanges, RemovedDenials, RestoreOptions, RestorePlan};
@@ -199,6 +199,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let (mut plan, schemas) = self.plan(&selection, options).await?;
         let origin =
             Box::pin(self.find_origin(home, summary, &selection, usages, options.generation)).await?;
+        if !(needs_upload && origin == TopicOrigin::Live) {
+            Box::pin(self.check_no_dropped_records(&selection, &plan)).await?;
+        }
         let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
         // This cluster cannot have written records before it was restored.
         let precedes_cluster =
@@ -239,6 +242,40 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 .extend(["key", "value"].map(|part| (format!("{new_name}-{part}"), Vec::new())));
         }
         Ok((selection, plan, schemas))
+    }
+
+    /// Fails if the operator has named no time, and the topic would be empty although a recent backup has records from
+    /// its log start on.
+    async fn check_no_dropped_records(
+        &self,
+        selection: &Selection,
+        plan: &RestorePlan,
+    ) -> Result<(), RestoreError> {
+        let mut pending =
+            Vec::from_iter(plan.partitions.iter().filter_map(|end| Some((end.partition, end.saved?))));
+        if self.params.at.is_some() || pending.iter().any(|(_, saved)| saved.has_records()) {
+            return Ok(());
+        }
+        let selected = selection.selected.backup.name;
+        let Some(branch) = selection.history.branch_of(selected) else { return Ok(()) };
+        let mut found = None;
+        for &name in branch.backups.iter().rev().filter(|name| **name < selected).take(RECENT_BACKUPS) {
+            if pending.is_empty() {
+                break;
+            }
+            let reading = load_backup(&*self.source.store, name);
+            let Ok(earlier) = self.request(self.source, "reading an earlier backup", reading).await? else {
+                continue;
+            };
+            pending.retain(|(partition, saved)| {
+                let Some(pointer) = earlier.image.pointer(*partition) else { return false };
+                if pointer.has_records() && pointer.end > saved.start {
+                    found = Some(name.time);
+                }
+                !pointer.has_records()
+            });
+        }
+        found.map_or(Ok(()), |earlier| Err(RestoreError::RecordsDropped { selected: selected.time, earlier }))
     }
 
     /// Applies the operator's decision to the removed denials of a deleted topic. Without a decision, fails if they
