@@ -4,6 +4,7 @@
 //! entire cluster. A backup includes user credentials and all dynamic configuration, except the credentials for
 //! the object store and for mirror sources.
 
+use crate::history::partitions_of;
 use crate::sealed::{self, EnvelopeTag, FormatError};
 use crate::store::{Store, StoreError, list_parsed};
 use bytes::Bytes;
@@ -238,11 +239,24 @@ pub fn has_added_partitions(saved: &MetadataImage, current: &MetadataImage) -> b
     })
 }
 
+/// Whether a trim or retention has raised the start of a user topic's uploaded log since the `saved` metadata. Only a
+/// backup tells a restore to a point in time that those records were already deleted.
+pub fn has_deleted_records(saved: &MetadataImage, current: &MetadataImage) -> bool {
+    let start =
+        |image: &MetadataImage, partition| image.pointer(partition).map_or(Offset::ZERO, |it| it.start);
+    let topics = current.topics().filter(|topic| !topic.is_internal());
+    topics
+        .flat_map(|topic| partitions_of(topic))
+        .any(|partition| start(current, partition) > start(saved, partition))
+}
+
 /// Decides when the active controller writes a metadata backup. A new controller starts with an empty schedule,
 /// so its first backup is due immediately.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BackupSchedule {
     last: Option<(BackupName, Instant)>,
+    /// When the last backup that followed a deletion of records started.
+    deletion_saved_at: Option<Instant>,
 }
 
 impl BackupSchedule {
@@ -272,6 +286,17 @@ impl BackupSchedule {
         has_interval_elapsed
             && !self.is_current(now, generation, image)
             && !is_restore_pending(image, generation)
+    }
+
+    /// Whether a [deletion of records](has_deleted_records) may be backed up at once. That is allowed once per
+    /// `interval`, because applications such as Kafka Streams delete records constantly.
+    pub fn may_save_deletion(&self, now: Instant, interval: Duration) -> bool {
+        self.deletion_saved_at.is_none_or(|saved_at| now.since(saved_at) >= interval)
+    }
+
+    /// Records that a deletion of records has caused the backup whose upload started at `started_at`.
+    pub const fn record_deletion_saved(&mut self, started_at: Instant) {
+        self.deletion_saved_at = Some(started_at);
     }
 
     /// Records that the backup `name`, whose upload started at `started_at`, is now in the store.

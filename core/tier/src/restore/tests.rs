@@ -72,16 +72,29 @@ impl LostCluster {
     /// Uploads the first `saved` batches of `log`, one chunk per batch, with two entries per manifest page.
     /// Returns the chunks' manifest entries.
     fn save(&mut self, partition: TopicPartition, log: &[ValidBatch], saved: usize) -> Vec<ManifestEntry> {
+        self.save_range(partition, log, 0..saved)
+    }
+
+    /// Like [`Self::save`], for a log whose batches before `saved` were deleted.
+    fn save_range(
+        &mut self,
+        partition: TopicPartition,
+        log: &[ValidBatch],
+        saved: Range<usize>,
+    ) -> Vec<ManifestEntry> {
         let mut producers = Producers::new();
         let mut stamped = Vec::new();
         let mut next = Offset::ZERO;
+        let mut manifest = Manifest::empty(Offset::ZERO);
         for batch in log {
+            if stamped.len() == saved.start {
+                manifest = Manifest::empty(next);
+            }
             let batch = stamp(batch, next, LeaderEpoch(4), None);
             producers.observe(&batch.header, batch.content);
             next = batch.header.next_offset();
             stamped.push(Bytes::from([batch.head(), &batch.rest()[..]].concat()));
         }
-        let mut manifest = Manifest::empty(Offset::ZERO);
         let mut entries = Vec::new();
         let version = self.image.pointer(partition).map_or(5, |pointer| pointer.version + 1);
         let mut new_id = || {
@@ -95,7 +108,7 @@ impl LostCluster {
             }
         };
         let put = |name: ObjectName, parts| run_ready(self.store.put(&name.to_string(), parts)).unwrap();
-        for bytes in &stamped[..saved] {
+        for bytes in &stamped[saved] {
             let start = manifest.producer_snapshot.end;
             let observe = |header: &_, batch: &_| {
                 assert!(manifest.producer_snapshot.observe(header, BatchContent::from_batch(header, batch)));

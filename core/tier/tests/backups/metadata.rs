@@ -140,4 +140,8 @@ fn a_backup_is_due_each_interval_in_which_the_metadata_changed() {
     );
     cluster.image.replay(&Record::Restored { generation: 1 });
     assert!(schedule.is_due(time_at(60), MINUTE, 1, &cluster.image));
+
+    assert!(schedule.may_save_deletion(time_at(1).mono, MINUTE));
+    schedule.record_deletion_saved(time_at(1).mono);
+    assert_eq!([60, 61].map(|at| schedule.may_save_deletion(time_at(at).mono, MINUTE)), [false, true]);
 }

@@ -108,7 +108,12 @@ impl BackupWriter<'_> {
             }
         }
         bucket.backups.lock().stale_since.get_or_insert(now.mono);
-        let skips_interval = is_urgent || backup::has_added_partitions(&self.state.saved, &image);
+        let saves_deletion = !is_urgent
+            && self.state.schedule.last().is_some()
+            && self.state.schedule.may_save_deletion(now.mono, config.tiering.backup_interval)
+            && backup::has_deleted_records(&self.state.saved, &image);
+        let skips_interval =
+            is_urgent || saves_deletion || backup::has_added_partitions(&self.state.saved, &image);
         let interval = if skips_interval { Duration::ZERO } else { config.tiering.backup_interval };
         if !self.state.schedule.is_due(now, interval, generation, &image) {
             return false;
@@ -117,6 +122,9 @@ impl BackupWriter<'_> {
         if let Ok(Some(name)) = self.write(&*store, generation, image.clone(), now.wall).await {
             tracing::debug!(%name, "wrote a metadata backup");
             self.state.schedule.record_written(now.mono, name);
+            if saves_deletion {
+                self.state.schedule.record_deletion_saved(now.mono);
+            }
             self.state.saved = image;
             self.state.checked_at = now.mono;
             *bucket.backups.lock() = BackupStatus { written_at: Some(name.time), stale_since: None };

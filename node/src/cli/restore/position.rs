@@ -35,6 +35,10 @@ struct CutRow {
     uses_producer_clocks: bool,
     was_compacted: bool,
     omits_earlier_records: bool,
+    /// The first and last offset of each range that was deleted before its upload.
+    deleted_offsets: Vec<[i64; 2]>,
+    /// The offset before which the next backup lacks the restored records. Null if it lacks none.
+    later_start_offset: Option<i64>,
 }
 
 impl CutRow {
@@ -81,6 +85,8 @@ impl Position {
                 uses_producer_clocks: cut.uses_producer_clocks && !end.is_internal,
                 was_compacted: cut.was_compacted,
                 omits_earlier_records: cut.omits_earlier_records,
+                deleted_offsets: cut.deleted_offsets.iter().map(|gap| [gap.start.0, gap.end.0 - 1]).collect(),
+                later_start_offset: cut.later_start.map(|start| start.0),
             });
         }
         let aborted = aborted.into_iter().map(|(producer_id, partitions)| AbortedRow {
@@ -156,6 +162,7 @@ pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<St
         notes.push("Warning: the time is in the future. A time without an offset is in UTC.".to_owned());
     }
     notes.extend(warnings_on_cuts(plan));
+    notes.extend(warnings_on_deletions(plan));
     let is_cluster = plan.restoration.generation.is_some();
     if is_cluster && let Some(next) = &point.next {
         notes.extend(warning_on_topics(plan, next));
@@ -203,7 +210,7 @@ fn warnings_on_cuts(plan: &RestorePlan) -> Vec<String> {
         ),
         warn(
             |cut| cut.reason == CutReason::Discontinuity,
-            "records were deleted or truncated before their upload, so later ones are not restored",
+            "the log was truncated between two uploads, so later records are not restored",
         ),
         warn(
             |cut| cut.omits_earlier_records,
@@ -211,6 +218,36 @@ fn warnings_on_cuts(plan: &RestorePlan) -> Vec<String> {
         ),
     ];
     warnings.into_iter().flatten().collect()
+}
+
+/// Names the deleted records that the store never had, and those that are restored although they may have been deleted.
+fn warnings_on_deletions(plan: &RestorePlan) -> Vec<String> {
+    let mut gaps = Vec::new();
+    let mut trims = Vec::new();
+    for end in &plan.partitions {
+        let Some(cut) = &end.cut else { continue };
+        for gap in &cut.deleted_offsets {
+            gaps.push(format!("{} (offsets {} to {})", partition_name(end), gap.start, gap.end.plus(-1)));
+        }
+        if let Some(start) = cut.later_start.filter(|_| !end.is_internal) {
+            trims.push(format!("{}:{} before offset {start}", end.topic, end.partition.partition));
+        }
+    }
+    let mut warnings = Vec::new();
+    if !gaps.is_empty() {
+        warnings.push(format!(
+            "Warning: a trim or retention deleted these records before their upload, so they are not restored: {}.",
+            format_name_list(&gaps)
+        ));
+    }
+    if !trims.is_empty() {
+        warnings.push(format!(
+            "Warning: these records are restored, but a trim or retention deleted them before the next backup, perhaps \
+             before that time: {}. `highwater topic trim TOPIC:N --before-offset OFFSET --execute` deletes them again.",
+            format_name_list(&trims)
+        ));
+    }
+    warnings
 }
 
 /// Names the topics in which the restored cluster differs from the `next` backup. No object records when exactly a topic

@@ -98,6 +98,8 @@ fn a_trim_saves_the_last_records() {
     run(PRODUCE);
     let before = jiff::Timestamp::now().as_millisecond();
     run("topic trim orders --all --execute");
+    // The trim causes a backup.
+    fixture.until(&address(&broker), "restore URL --dry-run", "EMPTY: orders");
     run(&format!("restore URL --topic orders --as copy --at @{before}"));
     assert_eq!(run("consume copy"), numbers(0..10).repeat(2));
 }

@@ -61,6 +61,8 @@ pub(super) struct LogExtension<'a> {
     reader: PartitionObjectReader<'a>,
     point: &'a PointInTime,
     saved: ManifestPointer,
+    /// The highest log start offset that is known to have applied at the point in time.
+    start: Offset,
     /// The log's chunks. Empty until a later manifest has been found.
     chunks: Vec<ChunkExcerpt>,
     /// The state at the end of `chunks`.
@@ -98,6 +100,7 @@ impl<'a> LogExtension<'a> {
             reader,
             point,
             saved,
+            start: saved.start,
             chunks: Vec::new(),
             snapshot: ProducerSnapshot::empty(saved.end),
             cut: PartitionCut { backup_end: saved.end, ..PartitionCut::default() },
@@ -137,13 +140,26 @@ impl<'a> LogExtension<'a> {
 
     /// Adds the records of `manifests` up to the cut, or up to the gap that it returns.
     async fn append_all(&mut self, manifests: &[ObjectId]) -> Result<Option<Gap>, StoreError> {
-        let mut gap = None;
+        let mut gap: Option<Gap> = None;
         self.cut.reason = CutReason::EndOfStore;
         for (position, &id) in manifests.iter().enumerate() {
             let end = self.snapshot.end;
             let Some(manifest) = self.reader.unreferenced_manifest(id, end).await? else { continue };
+            let first = manifest.entries[0];
+            let follows_deletion = !self.chunks.is_empty() && first.start > end;
+            if follows_deletion {
+                // Neither this manifest nor a later one can replace the damaged objects before its start.
+                match &gap {
+                    Some(gap) if gap.entry.start < first.start => break,
+                    Some(_) => {}
+                    None => self.skipped.append(&mut self.reader.damage),
+                }
+            }
             let earlier_damage = std::mem::take(&mut self.reader.damage);
             let stop = self.append(&manifest).await?;
+            if follows_deletion && self.snapshot.end > first.start && self.was_uploaded_in_time(id, &first) {
+                self.start = first.start;
+            }
             if self.snapshot.end > end || matches!(stop, Stop::Cut(CutReason::LaterRecord)) {
                 // This manifest has the records that an earlier one could not provide.
                 gap = None;
@@ -162,6 +178,21 @@ impl<'a> LogExtension<'a> {
             }
         }
         Ok(gap)
+    }
+
+    /// Returns the partition's pointer in the next backup.
+    fn next_pointer(&self) -> Option<&ManifestPointer> {
+        self.point.next.as_ref()?.pointer(self.reader.partition)
+    }
+
+    /// Whether one upload, which began by the point in time, wrote both `manifest` and its `first` chunk. The log then
+    /// already started at that chunk.
+    fn was_uploaded_in_time(&self, manifest: ObjectId, first: &ManifestEntry) -> bool {
+        first.id.version == manifest.version
+            && self.skipped.is_empty()
+            && self.next_pointer().is_some_and(|next| {
+                next.has_records() && next.version >= manifest.version && next.uploaded_at <= self.point.at
+            })
     }
 
     /// Moves the end of the log past a gap. The search that follows finds any other damage again.
@@ -189,6 +220,7 @@ impl<'a> LogExtension<'a> {
             && self.snapshot.end >= end
             && self.snapshot.epochs.epoch_of(end.plus(-1)) == Some(last_epoch)
             && !self.cut.was_compacted
+            && self.cut.deleted_offsets.iter().all(|deleted| deleted.start >= end)
     }
 
     /// Loads the chunks of the backup. Returns `false` if their manifest or one of its pages is unreadable.
@@ -263,17 +295,18 @@ impl<'a> LogExtension<'a> {
         let epochs = &manifest.producer_snapshot.epochs;
         if self.chunks.is_empty() {
             self.snapshot.end = self.snapshot.end.max(start);
-        } else if start > self.snapshot.end
-            || epochs.epoch_of(self.snapshot.end.plus(-1)) > Some(self.snapshot.last_epoch())
-        {
+        } else if epochs.epoch_of(self.snapshot.end.plus(-1)) > Some(self.snapshot.last_epoch()) {
             return Ok(Stop::Cut(CutReason::Discontinuity));
         }
         for entry in self.reader.flatten(&manifest.entries, self.snapshot.end).await? {
-            let from = self.snapshot.end;
             let batches = if entry.is_chunk() { self.reader.verified_batches(&entry).await? } else { None };
             let Some(batches) = batches else { return Ok(Stop::Unreadable(entry)) };
-            let cut = find_cut(&batches, from.max(self.saved.end), self.point.at);
+            let cut = find_cut(&batches, self.snapshot.end.max(self.saved.end), self.point.at);
             let until = cut.map_or(entry.end, |(offset, _)| offset);
+            if entry.start > self.snapshot.end && !self.pass_deleted_records(entry, &batches, until) {
+                return Ok(Stop::Cut(CutReason::Discontinuity));
+            }
+            let from = self.snapshot.end;
             self.observe(&slice_batches(&batches, &(from..until)));
             if batches.is_empty() {
                 // The cluster had already lost these records. The restore reports the placeholder.
@@ -290,6 +323,27 @@ impl<'a> LogExtension<'a> {
             }
         }
         Ok(Stop::Cut(CutReason::EndOfStore))
+    }
+
+    /// Prepares the log to continue up to `until` with the `batches` of `entry`, which starts after the log's end.
+    /// Returns `false` if they overlap the log.
+    ///
+    /// The offsets in between stay unused, as after compaction. If they may have held the marker of an open
+    /// transaction, they are marked as lost instead, so that the plan replaces the marker.
+    fn pass_deleted_records(&mut self, entry: ManifestEntry, batches: &Bytes, until: Offset) -> bool {
+        // A log may start inside a batch, which is uploaded in full.
+        let first = complete_batches(batches.clone()).next();
+        let next = first.map_or(entry.start, |(header, _)| header.base_offset.min(entry.start));
+        let offsets = self.snapshot.end..next;
+        if offsets.is_empty() {
+            return next == self.snapshot.end;
+        }
+        self.cut.deleted_offsets.push(offsets.clone());
+        if until > next && self.snapshot.producers.first_unstable_offset().is_some() {
+            self.chunks.push(ChunkExcerpt { offsets, ..ChunkExcerpt::entire(entry) });
+            self.snapshot.end = next;
+        }
+        true
     }
 
     fn observe(&mut self, batches: &Bytes) {
@@ -309,8 +363,9 @@ impl<'a> LogExtension<'a> {
         let attributes = header.attributes;
         self.cut.uses_producer_clocks |=
             attributes.timestamp_type() == TimestampType::CreateTime && !attributes.is_control();
-        self.cut.was_compacted |=
-            header.base_offset > self.snapshot.end || header.record_count <= header.last_offset_delta;
+        let deleted_end = self.cut.deleted_offsets.last().map_or(Offset::ZERO, |deleted| deleted.end);
+        self.cut.was_compacted |= header.base_offset > self.snapshot.end.max(deleted_end)
+            || header.record_count <= header.last_offset_delta;
     }
 
     /// Inspects the `batches` that follow the cut in its chunk.
@@ -360,12 +415,17 @@ impl<'a> LogExtension<'a> {
         if matches!(self.cut.reason, CutReason::LaterRecord | CutReason::DamagedObject) {
             self.abort_incomplete_transactions(commits);
         }
+        self.chunks.retain(|chunk| chunk.offsets.end > self.start);
         let has_changed = !self.chunks.is_empty()
             && (self.snapshot.end > self.saved.end
                 || !self.cut.aborted.is_empty()
                 || self.has_replaced_chunks);
         let mut objects = RepairObjects::new();
         let pointer = if has_changed { Some(self.plan_objects(&mut objects, options).await?) } else { None };
+        let ManifestPointer { start, end, .. } = pointer.unwrap_or(self.saved);
+        self.cut.deleted_offsets.retain(|deleted| deleted.end > start);
+        self.cut.later_start =
+            self.next_pointer().map(|next| next.start.min(end)).filter(|later| *later > start);
         Ok(ExtendedLog {
             partition: self.reader.partition,
             pointer,
@@ -413,8 +473,7 @@ impl<'a> LogExtension<'a> {
         );
         let id = new_id();
         objects.insert(ObjectName::manifest(partition, id), PlannedObject::Encoded(vec![manifest.encode()]));
-        let mut pointer =
-            manifest.pointer(id, self.saved.kind, self.saved.start, self.point.at.min(options.now));
+        let mut pointer = manifest.pointer(id, self.saved.kind, self.start, self.point.at.min(options.now));
         if self.cut.reason != CutReason::LaterRecord {
             // A manifest does not record when it was uploaded.
             pointer.uploaded_at = pointer.uploaded_at.min(pointer.max_timestamp.max(self.saved.uploaded_at));

@@ -32,6 +32,7 @@ use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 use log::{ExtendedLog, LogExtension};
 use settings::SettingChange;
+use std::ops::Range;
 
 /// A time after a backup, and the sources of the records in between.
 #[derive(Clone, Debug)]
@@ -51,7 +52,7 @@ pub enum CutReason {
     /// The store has no further record.
     #[default]
     EndOfStore,
-    /// The next upload does not continue the log, because records were deleted before it or the log was truncated.
+    /// The next upload does not continue the log, because the log was truncated.
     Discontinuity,
     /// The next object is unreadable, and may have the first record that is stamped after the point in time.
     DamagedObject,
@@ -71,6 +72,11 @@ pub struct PartitionCut {
     pub omits_earlier_records: bool,
     /// The producers whose transactions are incomplete at the cut, and are aborted.
     pub aborted: Vec<ProducerId>,
+    /// The offsets whose records were deleted before their upload, in ascending order.
+    pub deleted_offsets: Vec<Range<Offset>>,
+    /// The offset before which the next backup lacks the restored records, if it lacks any. Their deletion may have
+    /// preceded the point in time.
+    pub later_start: Option<Offset>,
 }
 
 /// The state of a cluster that a restore brings back: a backup, which may be advanced to a point in time.

@@ -112,9 +112,39 @@ impl LostCluster {
             }
         }
         let point = PointInTime { at: Timestamp(at), generations: [0].into_iter().collect(), next: None };
-        let (scope, progress) =
-            (RestoreScope::Topic(partitions[0].topic_id, "copy"), RestoreProgress::default());
-        run_ready(state.advance(&self.store, &point, scope, options, &progress)).unwrap();
+        self.plan_copy(state, &point, options)
+    }
+
+    /// Plans a restore to `at` of a log whose `deleted` writes follow the backup, and were never uploaded.
+    fn plan_across(
+        &mut self,
+        log: &[Write],
+        deleted: Range<usize>,
+        at: i64,
+        options: RestoreOptions,
+    ) -> RestorePlan {
+        let partition = self.topic("orders", 1, &[])[0];
+        let batches = Vec::from_iter(log.iter().zip(0..).map(|(write, number)| write.to_batch(number)));
+        self.save(partition, &batches, deleted.start);
+        let state = RestoreState { image: self.image.clone(), ..RestoreState::default() };
+        self.save_range(partition, &batches, deleted.end..log.len());
+        let next = Some(self.image.clone());
+        self.plan_copy(
+            state,
+            &PointInTime { at: Timestamp(at), generations: [0].into_iter().collect(), next },
+            options,
+        )
+    }
+
+    fn plan_copy(
+        &self,
+        mut state: RestoreState,
+        point: &PointInTime,
+        options: RestoreOptions,
+    ) -> RestorePlan {
+        let scope = RestoreScope::Topic(self.image.topic("orders").unwrap().id, "copy");
+        let progress = RestoreProgress::default();
+        run_ready(state.advance(&self.store, point, scope, options, &progress)).unwrap();
         let plan = run_ready(plan(&self.store, &state, scope, options, &progress)).unwrap();
         assert_eq!(plan.damage, []);
         run_ready(plan.write_repairs(&self.store)).unwrap();
@@ -188,6 +218,46 @@ proptest! {
         let (visible, producers) = lost.read_committed(&plan, 0);
         prop_assert_eq!(visible, expected);
         prop_assert!(producers.iter().all(|id| id.0 >= RETIRED_PRODUCER_BIT), "{producers:?}");
+    }
+
+    #[test]
+    fn a_restore_continues_after_records_that_were_deleted_before_their_upload(
+        before in logs(), count in 1..4i64, after in logs(), at in 0..200i64, download_all: bool,
+    ) {
+        let start = before.iter().map(|write| write.times().len() as i64).sum::<i64>();
+        let deleted = before.len()..before.len() + 1;
+        let log = [before, vec![Write::Records { producer: None, times: vec![0; count as usize] }], after].concat();
+        // The time of the upload proves that the deletion preceded `WRITE_TIME`.
+        for (at, missing) in [(at, start..start + count), (WRITE_TIME.0, 0..start + count)] {
+            let mut lost = LostCluster::default();
+            let plan = lost.plan_across(&log, deleted.clone(), at, RestoreOptions { download_all, ..OPTIONS });
+            let mut expected = model(&log, deleted.start, at);
+            expected.retain(|offset| !missing.contains(offset));
+            prop_assert_eq!(lost.read_committed(&plan, 0).0, expected);
+
+            let cut = plan.partitions[0].cut.as_ref().unwrap();
+            let gap = (missing.start > 0).then_some(Offset(missing.start)..Offset(missing.end));
+            prop_assert_eq!(cut.deleted_offsets.first(), gap.as_ref());
+            prop_assert_eq!(cut.later_start.is_some(), gap.is_some());
+            prop_assert!(!cut.was_compacted && plan.partitions[0].gaps.is_empty());
+        }
+    }
+}
+
+#[test]
+fn a_transaction_keeps_its_outcome_if_its_marker_was_deleted_before_the_upload() {
+    use TransactionMarker::{Abort, Commit};
+    for (outcomes, expected) in [([Abort, Commit], [2]), ([Commit, Abort], [0])] {
+        let log = outcomes.map(|marker| {
+            [
+                Write::Records { producer: Some(1), times: vec![10] },
+                Write::Marker { producer: 1, marker, time: 10 },
+            ]
+        });
+        let mut lost = LostCluster::default();
+        let plan =
+            lost.plan_across(&log.concat(), 1..2, 20, RestoreOptions { download_all: true, ..OPTIONS });
+        assert_eq!(lost.read_committed(&plan, 0).0, expected);
     }
 }
 

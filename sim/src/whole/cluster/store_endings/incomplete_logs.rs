@@ -7,8 +7,8 @@ use crate::shared::tier::BucketObjects;
 use crate::whole::workload::tiers::{Ledger, LedgerCheckpoint, RestoreJob};
 use highwater_core::metadata::resource_type::TOPIC;
 use highwater_tier::control::BackupRequest;
+use highwater_tier::restore::PartitionCut;
 use highwater_tier::restore::command::RestoreParams;
-use highwater_tier::restore::{CutReason, PartitionCut};
 
 const TRIMMED: &str = "trimmed";
 const COMPACTED: &str = "compacted";
@@ -39,7 +39,7 @@ impl StoreRun<'_> {
             let ends = plan.partitions.iter().filter(|end| end.cut.as_ref().is_some_and(predicate));
             Vec::from_iter(ends.map(|end| end.topic.as_str()).filter(|name| !name.starts_with("__")))
         };
-        let discontinuous = topics_with(|cut| cut.reason == CutReason::Discontinuity);
+        let discontinuous = topics_with(|cut| !cut.deleted_offsets.is_empty());
         run.expect_equal("the discontinuous logs", &discontinuous, &vec![TRIMMED])?;
         run.expect_equal("the compacted logs", &topics_with(|cut| cut.was_compacted), &vec![COMPACTED])?;
         run.expect_equal(
@@ -60,7 +60,7 @@ impl StoreRun<'_> {
     async fn write_incomplete_logs(&mut self) -> Option<(LedgerCheckpoint, Vec<Ledger>)> {
         let bucket = self.bucket();
         let count = self.rng.within(2, 12) as usize;
-        let trimmed = self.create_timed_ledger(TRIMMED, count).await?;
+        let mut trimmed = self.create_timed_ledger(TRIMMED, count).await?;
         let mut compacted = self.create_ledger(COMPACTED, &COMPACTION, 0).await?;
         compacted.uses_node_clock = true;
         let ledgers = [
@@ -71,8 +71,10 @@ impl StoreRun<'_> {
         let base = self.expect_backup_in(&bucket, &trimmed, BackupRequest::default()).await?;
 
         self.set_uploads_disabled("true").await?;
-        self.write(&mut trimmed.clone(), 2 * count).await?;
-        self.trim_topic(TRIMMED, trimmed.end + count as i64).await?;
+        let never_uploaded = trimmed.end..trimmed.end + count as i64;
+        self.write(&mut trimmed, 2 * count).await?;
+        self.trim_topic(TRIMMED, never_uploaded.end).await?;
+        trimmed.remove(&never_uploaded);
         let mut client = self.client();
         let writing = async move {
             let ledgers = Ledger::commit_across(ledgers, &mut client).await?;

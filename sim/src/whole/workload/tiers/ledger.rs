@@ -79,6 +79,11 @@ impl Ledger {
         copy
     }
 
+    /// Removes the records at `offsets` from the model.
+    pub(crate) fn remove(&mut self, offsets: &Range<i64>) {
+        self.records.retain(|offset, _| !offsets.contains(offset));
+    }
+
     /// Writes `count` records with acks=all, `pause_ms` milliseconds apart.
     pub(crate) async fn write(&mut self, client: &mut SimClient, count: usize, pause_ms: u64) -> Option<()> {
         let mut retries = Retries::new("O88");
