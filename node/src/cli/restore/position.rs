@@ -229,7 +229,9 @@ fn warnings_on_deletions(plan: &RestorePlan) -> Vec<String> {
         for gap in &cut.deleted_offsets {
             gaps.push(format!("{} (offsets {} to {})", partition_name(end), gap.start, gap.end.plus(-1)));
         }
-        if let Some(start) = cut.later_start.filter(|_| !end.is_internal) {
+        if !end.is_internal
+            && let Some(start) = cut.later_start
+        {
             trims.push(format!("{}:{} before offset {start}", end.topic, end.partition.partition));
         }
     }
