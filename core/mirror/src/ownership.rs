@@ -1,9 +1,9 @@
 //! Decides which cluster controls an ACL or a schema subject, from the topics that it concerns.
 
 use crate::catalog::SourceCatalog;
-use highwater_core::metadata::MetadataImage;
+use highwater_core::metadata::{CopiedRule, MetadataImage};
 use highwater_core::replica::is_promoted;
-use highwater_core::security::{Acl, PatternType, ResourceType, WILDCARD};
+use highwater_core::security::{Acl, Operation, PatternType, Permission, ResourceType, WILDCARD};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// How a topic name in the target relates to a source cluster.
@@ -30,6 +30,44 @@ struct FailoverTraces {
     is_declared_standby: bool,
 }
 
+/// What the target has from the other source clusters.
+#[derive(Debug, Default)]
+struct OtherSources {
+    /// Whether a copied or promoted topic exists. A standby's copies have no applications, and do not count.
+    has_topic: bool,
+    /// The ACLs that their mirrors and histories record.
+    acls: SortedSet<Acl>,
+}
+
+impl OtherSources {
+    fn new(image: &MetadataImage, cluster_id: &str) -> Self {
+        let mirrors = image.mirrors();
+        let history = mirrors.history();
+        let mut has_topic = false;
+        let mut rules = Vec::new();
+        for (name, _) in mirrors.iter().filter(|(_, mirror)| mirror.cluster_id != cluster_id) {
+            let is_standby = mirrors.is_standby(name);
+            has_topic |= mirrors.topics_of(name).any(|(_, copy)| !is_standby || copy.phase.is_writable());
+            rules.extend(mirrors.rules_of(name));
+        }
+        for id in history.cluster_ids().into_iter().filter(|id| *id != cluster_id) {
+            let is_recreated = |name: &str| {
+                image
+                    .topic(name)
+                    .is_some_and(|it| mirrors.topic(it.id).is_none() && history.topic(it.id).is_none())
+            };
+            has_topic |=
+                history.topics_of(id).next().is_some() || history.migrated_names(id).any(is_recreated);
+            rules.extend(history.rules_of(id));
+        }
+        let acls = rules.into_iter().filter_map(|rule| match rule {
+            CopiedRule::Acl(acl) | CopiedRule::ReleasedAcl(acl) => Some(acl.clone()),
+            _ => None,
+        });
+        Self { has_topic, acls: acls.collect() }
+    }
+}
+
 /// The cluster that controls an ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AclOwner {
@@ -54,6 +92,7 @@ pub struct TargetTopics {
     /// Whether a topic was promoted from a source that the metadata no longer names.
     has_unattributed_promotion: bool,
     traces: FailoverTraces,
+    other_sources: OtherSources,
 }
 
 impl TargetTopics {
@@ -91,6 +130,7 @@ impl TargetTopics {
             has_migrated: mirrors.has_migrated_from(cluster_id),
             has_unattributed_promotion,
             traces: FailoverTraces::default(),
+            other_sources: OtherSources::new(image, cluster_id),
         }
     }
 
@@ -166,18 +206,64 @@ impl TargetTopics {
 
     /// Whether the registry's own settings, and the subjects that name no topic, follow the source.
     pub const fn is_registry_following(&self) -> bool {
-        !self.has_migrated && !self.has_unattributed_promotion
+        !self.has_migrated && !self.has_unattributed_promotion && !self.serves_other_source()
+    }
+
+    /// Whether the applications of another source may depend on subjects, quotas and settings that belong to no topic.
+    pub(crate) const fn serves_other_source(&self) -> bool {
+        self.other_sources.has_topic
+    }
+
+    pub(crate) fn is_recorded_by_other_source(&self, acl: &Acl) -> bool {
+        self.other_sources.acls.contains(acl)
+    }
+
+    /// Says why topics that did not come from this source may depend on `acl`.
+    pub(crate) fn unrelated_use(&self, image: &MetadataImage, acl: &Acl) -> Option<&'static str> {
+        self.names(TopicOrigin::Unrelated).next()?;
+        if self.is_recorded_by_other_source(acl) {
+            return Some("another source has had it too");
+        }
+        let operation = match acl.resource_type {
+            ResourceType::Group => Operation::Read,
+            ResourceType::TransactionalId => Operation::Write,
+            _ => return None,
+        };
+        let is_grant = |it: &Acl| {
+            it.permission == Permission::Allow && [operation, Operation::All].contains(&it.operation)
+        };
+        let mut grants =
+            image.security().acls.iter().filter(|it| it.principal == acl.principal && is_grant(it));
+        let is_used = is_grant(acl)
+            && !self.is_declared_standby()
+            && grants
+                .any(|it| self.is_covered(it, TopicOrigin::Unrelated) && self.owner(it) == AclOwner::Target);
+        is_used.then_some("its user has a grant on a topic that did not come from this source")
     }
 
     /// Whether all topics that were promoted from the source have been deleted since. The registry then keeps its
     /// shared subjects and settings, because an operator may be about to recreate a topic, but they may be a trial's.
+    /// Returns `false` if they may be another source's.
     pub const fn is_rolled_back(&self) -> bool {
+        self.has_only_deleted_promotions() && !self.serves_other_source()
+    }
+
+    const fn has_only_deleted_promotions(&self) -> bool {
         self.has_migrated && !self.has_promoted_topic && !self.has_unattributed_promotion
     }
 
     /// Whether a subject names no topic, and may have a trial's changes. `subject` has no context prefix.
     pub fn is_subject_left_by_rollback(&self, subject: &str) -> bool {
         self.is_rolled_back() && self.origin_of_subject(subject).is_none()
+    }
+
+    /// Whether a version that the target lacks may have been permanently deleted after a promotion from this source.
+    /// `subject` has no context prefix.
+    pub fn may_have_purged(&self, subject: &str) -> bool {
+        if self.origin_of_subject(subject).is_some() {
+            return !self.is_subject_following(subject);
+        }
+        self.has_promoted_topic || self.has_unattributed_promotion
     }
 
     fn origin_of_subject(&self, subject: &str) -> Option<TopicOrigin> {
@@ -225,6 +311,12 @@ impl TargetTopics {
             && self.covered_by(acl, TopicOrigin::Promoted).into_iter().all(|name| image.topic(name).is_none())
     }
 
+    /// Whether `acl` applies to topics, none of which exists.
+    pub(crate) fn covers_only_missing_topics(&self, image: &MetadataImage, acl: &Acl) -> bool {
+        acl.resource_type == ResourceType::Topic
+            && self.covered(acl).all(|(name, _)| image.topic(name).is_none())
+    }
+
     pub(crate) fn owner(&self, acl: &Acl) -> AclOwner {
         let is_used_at_source = acl.resource_type != ResourceType::Topic
             || self.is_covered(acl, TopicOrigin::Copied)
@@ -255,7 +347,7 @@ impl TargetTopics {
     /// Whether a copy is about to start after a complete rollback. Until then, a promoted topic may be missing only
     /// because an operator is recreating it.
     pub(crate) fn is_restarting(&self) -> bool {
-        self.is_rolled_back() && self.names(TopicOrigin::Planned).next().is_some()
+        self.has_only_deleted_promotions() && self.names(TopicOrigin::Planned).next().is_some()
     }
 
     /// Whether the mirror is about to copy a promoted topic again.
@@ -294,8 +386,12 @@ impl TargetTopics {
         if acl.resource_type != ResourceType::Topic {
             return Vec::new();
         }
+        self.covered(acl).filter(|(_, other)| *other == origin).map(|(name, _)| name).collect()
+    }
+
+    fn covered(&self, acl: &Acl) -> impl Iterator<Item = (&str, TopicOrigin)> {
         let first = if acl.pattern == PatternType::Literal && acl.name == WILDCARD { "" } else { &acl.name };
         let covered = self.origins.range(first.to_owned()..).take_while(|(name, _)| acl.covers_name(name));
-        covered.filter(|(_, other)| **other == origin).map(|(name, _)| name.as_str()).collect()
+        covered.map(|(name, origin)| (name.as_str(), *origin))
     }
 }

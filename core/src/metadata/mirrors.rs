@@ -183,7 +183,7 @@ pub enum CopiedRule {
     UnsavedOffsets(String),
     /// A grant of the source that may be this cluster's own: `mirror forget` has left it to this cluster, or both
     /// clusters had it without a mirror copying it. No mirror removes it, but it blocks a promotion if the source has
-    /// revoked it. Requires metadata format level 8.
+    /// revoked it. Also marks a denial that this source shares with another. Requires metadata format level 8.
     ReleasedAcl(Acl),
     /// The description of a schema conflict that remained when the operator ended the copying of schemas.
     SchemaConflict(String),

@@ -91,13 +91,25 @@ impl SyncDraft<'_> {
     ) -> Vec<Acl> {
         let exclusion = compile_exclusion(&self.options.excluded_acls);
         removed.retain(|acl| {
+            if !self.image().security().acls.contains(acl) {
+                return true;
+            }
+            if let Some(reason) = topics.unrelated_use(self.image(), acl) {
+                let sentence = format!(
+                    "This ACL no longer follows the source, and stays because {reason}: {acl}. \
+                     If no application here depends on it, `highwater acl remove` ends it."
+                );
+                self.findings
+                    .push(MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls));
+                return false;
+            }
             let is_excluded = exclusion.as_ref().is_some_and(|pattern| matches_acl(pattern, acl));
             let should_stay = if is_excluded {
                 topics.is_used_after_migration(acl)
             } else {
                 topics.owner(acl) != AclOwner::Source
             };
-            if !should_stay || !self.image().security().acls.contains(acl) {
+            if !should_stay {
                 return true;
             }
             let is_revoked = acl.permission == Permission::Allow && !excluded.contains(acl);
@@ -132,6 +144,13 @@ impl SyncDraft<'_> {
         {
             return finding;
         }
+        if acl.permission == Permission::Allow && topics.covers_only_missing_topics(self.image(), acl) {
+            let sentence = format!(
+                "The source has removed this ACL, and its promoted topics have been deleted here: {acl}. \
+                 Unless you are recreating one of them, run `highwater acl remove`."
+            );
+            return MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls);
+        }
         let exposed = topics.exposed_by(self.image(), acl);
         let sentence = format!("{CAUSE}: {acl}. If none of them needs it, `highwater acl remove` ends it.");
         if acl.permission != Permission::Allow || exposed.is_empty() {
@@ -146,20 +165,23 @@ impl SyncDraft<'_> {
 
     /// Plans to remember the grants that both clusters have although no mirror copied them, so that a revocation at the
     /// source needs a decision. In a failback and on a standby, `failback_finding` asks for it without an entry.
-    pub(super) fn track_common_grants(&mut self, source_acls: &SortedSet<Acl>) {
+    /// An ACL that another source records always gets an entry, so that the other source's mirrors do not remove it.
+    pub(super) fn track_common_acls(&mut self, source_acls: &SortedSet<Acl>, topics: &TargetTopics) {
         let image = self.image().clone();
         if !image.supports_redundancy() || self.mirror.is_paused {
             return;
         }
         let needs_entries = !self.is_source_promoted && !image.mirrors().is_standby(self.name);
-        for acl in image.security().acls.iter().filter(|acl| acl.permission == Permission::Allow) {
+        for acl in image.security().acls.iter() {
             let rule = CopiedRule::ReleasedAcl(acl.clone());
             if self.is_full() || self.inherited_rules.contains(&rule) {
                 continue;
             }
             let is_recorded = self.copied_rules.contains(&rule);
             let is_common = source_acls.contains(acl) || self.copied_by_siblings.contains(&rule);
-            let should_record = needs_entries
+            let needs_entry = (needs_entries && acl.permission == Permission::Allow)
+                || topics.is_recorded_by_other_source(acl);
+            let should_record = needs_entry
                 && (is_recorded || is_common)
                 && !self.was_copied(acl)
                 && !self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()));

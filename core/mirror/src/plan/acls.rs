@@ -196,7 +196,7 @@ impl SyncDraft<'_> {
         let changes = guard.admit(self, new, removed);
         self.track_blocks(&changes, source_acls, excluded, topics);
         self.change_acls(changes, excluded);
-        self.track_common_grants(source_acls);
+        self.track_common_acls(source_acls, topics);
         self.report_acl_effects(&desired, topics);
         self.report_untracked_acls(source_acls, excluded, topics, &access);
         self.report_target_only_acls(source_acls, topics, &access);
@@ -291,7 +291,7 @@ impl SyncDraft<'_> {
             let is_removed = !source_acls.contains(acl)
                 && !excluded.contains(acl)
                 && self.image().security().acls.contains(acl);
-            if !is_removed || !can_narrow(acl, topics) {
+            if !is_removed || !can_narrow(acl, topics) || topics.unrelated_use(self.image(), acl).is_some() {
                 continue;
             }
             if consumers.is_grant_needed(acl, source_acls) {

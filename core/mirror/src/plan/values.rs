@@ -155,6 +155,7 @@ impl SyncDraft<'_> {
             text(target_value.as_ref()),
             text(source_value)
         );
+        let may_be_in_use = topics.serves_other_source() || (self.is_add_only && !topics.is_restarting());
         let (verdict, sentence) = if target_value.as_ref() != copied.map(|copied| &copied.value) {
             if topics.is_declared_standby() {
                 let sentence = format!(
@@ -166,7 +167,7 @@ impl SyncDraft<'_> {
                     .push(MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls));
             }
             (FindingVerdict::Excluded, format!("{difference}. What is set here wins."))
-        } else if self.is_add_only && !topics.is_restarting() && target_value.is_some() {
+        } else if may_be_in_use && target_value.is_some() {
             return self.findings.push(withheld_change_finding(&difference, topics));
         } else if self.mirror.is_paused {
             (FindingVerdict::Differs, self.paused_text(&difference))
@@ -257,6 +258,13 @@ impl SyncDraft<'_> {
 
 /// Reports a value that stays for migrated applications. After a complete rollback, there may be none.
 fn withheld_change_finding(difference: &str, topics: &TargetTopics) -> MirrorFinding {
+    if topics.serves_other_source() {
+        let sentence = format!(
+            "{difference}. Clients of another source's topics may depend on it. If none does, make the same change here."
+        );
+        let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
+        return if topics.is_declared_standby() { finding.needing(Decision::Acls) } else { finding };
+    }
     let sentence = format!("{difference}. From the first promotion on, the mirror only adds.");
     if !topics.is_rolled_back() {
         return MirrorFinding::new(FindingVerdict::Note, sentence);

@@ -5,7 +5,9 @@ use crate::fixture::{MIRROR_NAME, MirrorFixture, all_topics, mirror};
 use crate::following::commit_records;
 use crate::history::replace_mirror;
 use crate::source::{CLUSTER, TOPIC};
-use highwater_core::metadata::{CopiedRule, MirrorOptions, MirrorRecord, Record, SourceRecord};
+use highwater_core::metadata::{
+    CopiedRule, Mirror, MirrorOptions, MirrorRecord, QuotaEntity, Record, SourceRecord,
+};
 use highwater_core::security::{Acl, Operation, Permission, ResourceType, SecurityRecord};
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic, fence_acl};
 use highwater_mirror::message::MirrorScope;
@@ -62,7 +64,8 @@ fn revocations_spare_only_the_promoted_topic_even_while_it_is_recreated() {
     let mut fixture = completed_stage(&[grant(TOPIC), grant(LATER)]);
     for records in [Vec::new(), vec![Record::RemoveTopic { id: fixture.id(0).topic_id }]] {
         commit_records(&mut fixture, records);
-        check_later_stage(&mut fixture, &[], &[grant(TOPIC)]);
+        let findings = check_later_stage(&mut fixture, &[], &[grant(TOPIC)]);
+        assert_eq!(findings.contains("--accept acls"), fixture.image.topic(TOPIC).is_none(), "{findings}");
         check_only_later_subject_follows(&fixture);
     }
 }
@@ -156,4 +159,59 @@ fn a_standby_follows_the_source_unless_a_failed_over_topic_may_be_in_use() {
         commit_records(&mut fixture, vec![Record::RemoveTopic { id }]);
         check_later_stage(&mut fixture, &[], &[]);
     }
+}
+
+/// Deletes the first source's copies, migrates the topic `pay` from a source with `acls`, and returns to the first.
+fn migrate_other_source(fixture: &mut MirrorFixture, acls: &[Acl]) {
+    let cluster_id = "other".to_owned();
+    replace_mirror(fixture, &Mirror { cluster_id: cluster_id.clone(), ..mirror() });
+    let topics = vec![SourceTopic { name: "pay".to_owned(), partitions: 1, ..SourceTopic::default() }];
+    let acls = Some(acls.iter().cloned().collect());
+    fixture.follow(&SourceCatalog { cluster_id, topics, acls, ..fixture.source.catalog() });
+    assert!(!TargetTopics::new(&fixture.image, CLUSTER).is_registry_following());
+    fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
+    replace_mirror(fixture, &mirror());
+}
+
+#[test]
+fn an_acl_that_another_source_has_too_stays_and_needs_a_decision() {
+    let readers = Acl { resource_type: ResourceType::Group, ..grant("readers") };
+    let unshared = Acl { principal: "User:ada".to_owned(), ..grant("*") };
+    for acl in [grant("*"), Acl { permission: Permission::Deny, ..readers.clone() }, readers] {
+        let mut fixture = first_stage(&[acl.clone(), unshared.clone()]);
+        let shared = [acl];
+        migrate_other_source(&mut fixture, &shared);
+        let findings = check_later_stage(&mut fixture, &[], &shared);
+        assert!(findings.contains("--accept acls"), "{findings}");
+    }
+}
+
+#[test]
+fn shared_subjects_and_quotas_stay_while_another_source_has_a_topic() {
+    let user = QuotaEntity(vec![("user".to_owned(), Some("ada".to_owned()))]);
+    let mut fixture = first_stage(&[]);
+    let quotas = Some([((user.clone(), "producer_byte_rate".to_owned()), 10.0)].into_iter().collect());
+    fixture.follow(&SourceCatalog { quotas, ..fixture.source.catalog() });
+    migrate_other_source(&mut fixture, &[]);
+    let id = fixture.image.topic("pay").unwrap().id;
+    for (records, is_following) in [(Vec::new(), false), (vec![Record::RemoveTopic { id }], true)] {
+        commit_records(&mut fixture, records);
+        let quotas = Some(Default::default());
+        fixture.follow(&SourceCatalog { topics: Vec::new(), quotas, ..fixture.source.catalog() });
+        assert_eq!(fixture.image.quota(&user).is_none(), is_following);
+        let topics = TargetTopics::new(&fixture.image, CLUSTER);
+        assert_eq!(topics.is_subject_following("common"), is_following);
+        assert!(!topics.may_have_purged("common"));
+    }
+}
+
+#[test]
+fn a_revoked_group_grant_stays_only_for_a_reader_of_an_unrelated_topic() {
+    let readers = Acl { resource_type: ResourceType::Group, ..grant("readers") };
+    let [own, needed, unused] = [("ada", grant("pay")), ("ada", readers.clone()), ("bob", readers)]
+        .map(|(user, acl)| Acl { principal: format!("User:{user}"), ..acl });
+    let mut fixture = first_stage(&[needed.clone(), unused]);
+    migrate_other_source(&mut fixture, std::slice::from_ref(&own));
+    let findings = check_later_stage(&mut fixture, &[], &[own, needed]);
+    assert!(findings.contains("--accept acls"), "{findings}");
 }

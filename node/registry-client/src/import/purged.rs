@@ -27,8 +27,7 @@ impl Import {
         for (name, version) in versions {
             let (context, unqualified) = subject::split(name);
             let local = self.present.subjects.get(name);
-            if self.is_following(name)
-                || self.topics.is_subject_left_by_rollback(unqualified)
+            if !self.topics.may_have_purged(unqualified)
                 || local.is_some_and(|it| it.version(version.version).is_some())
                 || !self
                     .preserve_id_if_purged(name, version, present_ids.contains(&(context, version.id)))
