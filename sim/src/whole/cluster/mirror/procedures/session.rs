@@ -33,12 +33,11 @@ pub(super) struct ExpectedLog {
     pub(super) end: i64,
 }
 
-/// The controller's final response to a command.
+/// The controller's final response to a command: its reply, or the message of its refusal.
+type CommandOutcome = Result<MirrorControlReply, Refusal>;
+
 #[derive(Debug)]
-enum CommandOutcome {
-    Reply(MirrorControlReply),
-    Refused(String),
-}
+struct Refusal(String);
 
 pub(super) struct OperatorSession {
     pub(super) migration: Arc<MigrationContext>,
@@ -142,7 +141,7 @@ impl OperatorSession {
     pub(super) async fn forget_source(&mut self) -> Checked {
         let cluster_id = self.source_cluster_id().await;
         match self.send(&MirrorControlRequest::Forget { cluster_id, execute: true }).await? {
-            CommandOutcome::Refused(message) if !message.contains("has no history") => Err(Mismatch(message)),
+            Err(Refusal(message)) if !message.contains("has no history") => Err(Mismatch(message)),
             _ => {
                 self.image(ClusterSide::Target).await;
                 Ok(())
@@ -186,9 +185,9 @@ impl OperatorSession {
             let mut reason = "no node is reachable".to_owned();
             if let Some(connection) = Box::pin(self.target.connection(RequestTarget::Any)).await {
                 match Box::pin(highwater_mirror_link::send_command(&connection, command)).await {
-                    Ok(reply) => return Ok(CommandOutcome::Reply(reply)),
+                    Ok(reply) => return Ok(Ok(reply)),
                     Err(ClientError::Kafka(code, message)) if !code.is_retriable() => {
-                        return Ok(CommandOutcome::Refused(message.unwrap_or_default()));
+                        return Ok(Err(Refusal(message.unwrap_or_default())));
                     }
                     Err(error) => reason = error.to_string(),
                 }
@@ -200,11 +199,11 @@ impl OperatorSession {
     /// Sends a command that must succeed, and waits until all of the target's nodes know its effects.
     pub(super) async fn command(&mut self, command: MirrorControlRequest) -> Checked<MirrorControlReply> {
         match self.send(&command).await? {
-            CommandOutcome::Reply(reply) => {
+            Ok(reply) => {
                 self.image(ClusterSide::Target).await;
                 Ok(reply)
             }
-            CommandOutcome::Refused(message) => Err(Mismatch(format!("the command is refused: {message}"))),
+            Err(Refusal(message)) => Err(Mismatch(format!("the command is refused: {message}"))),
         }
     }
 
@@ -227,8 +226,8 @@ impl OperatorSession {
         let deadline = RetryDeadline::start();
         loop {
             match self.send(&command).await? {
-                CommandOutcome::Refused(message) if matches_pattern(&message, pattern) => break,
-                CommandOutcome::Reply(MirrorControlReply::Waiting(reasons)) => {
+                Err(Refusal(message)) if matches_pattern(&message, pattern) => break,
+                Ok(MirrorControlReply::Waiting(reasons)) => {
                     deadline.back_off(format!("the promotion waits: {reasons:?}")).await?;
                 }
                 other => {
