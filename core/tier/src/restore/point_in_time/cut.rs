@@ -23,6 +23,15 @@ pub(in crate::restore) fn find_cut(
     Some((last_kept.map_or(header.base_offset, |record| record.offset.plus(1)).max(from), header))
 }
 
+/// Whether a record from the offset `cut` on is stamped at or before `at`. A batch's header has only its latest
+/// timestamp, so this reads the records.
+pub(super) fn has_earlier_record(batches: &Bytes, cut: Offset, at: Timestamp) -> bool {
+    complete_batches(batches.clone()).filter(|(header, _)| header.next_offset() > cut).any(|(_, batch)| {
+        let mut readable = records(&batch).into_iter().flatten().map_while(Result::ok);
+        readable.any(|record| record.offset >= cut && record.timestamp <= at)
+    })
+}
+
 /// Returns the batches that overlap `offsets`. A batch that extends beyond them is rebuilt without its later records.
 pub(in crate::restore) fn slice_batches(batches: &Bytes, offsets: &Range<Offset>) -> Bytes {
     let mut sliced = BytesMut::new();
@@ -78,5 +87,25 @@ impl ChunkExcerpt {
         aborted.retain(|range| range.first_offset < end && range.last_offset >= start);
         aborted.sort_by_key(|range| range.last_offset);
         chunk
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use highwater_core::batch::Codec;
+
+    #[test]
+    fn an_earlier_record_is_found_in_the_batch_of_the_cut() {
+        let at = Timestamp(5);
+        for (times, expected) in [([1, 9, 5], true), ([9, 1, 9], true), ([1, 9, 6], false)] {
+            let mut builder = BatchBuilder::new(Codec::Lz4);
+            for time in times {
+                builder.push(Timestamp(time), None, Some(b"value"), &[]);
+            }
+            let batches = Bytes::copy_from_slice(builder.build().bytes());
+            let (cut, _) = find_cut(&batches, Offset::ZERO, at).unwrap();
+            assert_eq!(has_earlier_record(&batches, cut, at), expected, "{times:?}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Extends the log of one partition from a backup to a point in time.
 
-use super::cut::{ChunkExcerpt, find_cut, slice_batches};
+use super::cut::{ChunkExcerpt, find_cut, has_earlier_record, slice_batches};
 use super::{CutReason, PartitionCut, PointInTime};
 use crate::chunk::AbortedRange;
 use crate::manifest::{Manifest, ManifestEntry};
@@ -370,10 +370,10 @@ impl<'a> LogExtension<'a> {
 
     /// Inspects the `batches` that follow the cut in its chunk.
     fn inspect_omitted(&mut self, batches: &Bytes, cut: Offset) {
+        self.cut.omits_earlier_records |= has_earlier_record(batches, cut, self.point.at);
         for (header, batch) in
             complete_batches(batches.clone()).filter(|(header, _)| header.next_offset() > cut)
         {
-            self.cut.omits_earlier_records |= header.max_timestamp <= self.point.at;
             let commit = CommitId::from_batch(&header, BatchContent::from_batch(&header, &batch));
             self.next_commits.entry(header.producer_id).or_insert(commit);
         }
