@@ -4,7 +4,7 @@ use super::controller;
 use super::findings::{complete_stop_advice, section, within};
 use highwater_command_support::output::{note, progress};
 use highwater_command_support::waiting::ReportBackoff;
-use highwater_mirror::finding::{FindingVerdict, format_findings};
+use highwater_mirror::finding::{FindingVerdict, RESTORE_PENDING, format_findings};
 use highwater_mirror::message::MirrorScope;
 use highwater_mirror::status::MirrorStatus;
 use highwater_operations::CliError;
@@ -83,7 +83,9 @@ async fn until_offsets_copied(client: &Client, scope: &MirrorScope) -> Result<Mi
         );
         let findings = within(&status.findings(), &scope.topics);
         let pending = format_findings(&findings, |verdict| verdict == FindingVerdict::Pending);
-        if unknown.is_empty() && (pending.is_empty() || !status.has_uncopied_offsets()) {
+        let is_restoring = pending.iter().any(|finding| finding.contains(RESTORE_PENDING));
+        let is_copying = !pending.is_empty() && status.has_uncopied_offsets();
+        if unknown.is_empty() && !is_restoring && !is_copying {
             return Ok(status);
         }
         if started.elapsed() >= OFFSETS_TIMEOUT {
