@@ -29,6 +29,7 @@ pub mod decision;
 pub mod deletion;
 pub mod error;
 pub mod finding;
+pub mod idle_groups;
 pub mod message;
 pub mod offsets;
 pub mod ownership;

@@ -44,7 +44,12 @@ pub(crate) fn source_topic(image: &MetadataImage, id: TopicId) -> Option<(&str, 
     (image.supports_redundancy() && source_id != TopicId::ZERO).then_some((cluster_id.as_str(), source_id))
 }
 
-fn key_for(image: &MetadataImage, id: TopicId, group: &str, origin: CommitOrigin) -> Option<SavedOffsetsKey> {
+pub(crate) fn key_for(
+    image: &MetadataImage,
+    id: TopicId,
+    group: &str,
+    origin: CommitOrigin,
+) -> Option<SavedOffsetsKey> {
     let (cluster_id, source_id) = source_topic(image, id)?;
     Some(SavedOffsetsKey { cluster_id: cluster_id.to_owned(), source_id, group: group.to_owned(), origin })
 }
@@ -197,7 +202,8 @@ fn unpaired_source_entries<'a>(
     let Some(mirror) = image.mirrors().get(mirror) else { return Vec::new() };
     let history = image.mirrors().history();
     let is_unpaired = |key: &SavedOffsetsKey| {
-        history.offsets(&SavedOffsetsKey { origin: CommitOrigin::Target, ..key.clone() }).is_none()
+        key.origin == CommitOrigin::Source
+            && history.offsets(&SavedOffsetsKey { origin: CommitOrigin::Target, ..key.clone() }).is_none()
     };
     history.all_offsets().filter(|(key, _)| key.cluster_id == mirror.cluster_id && is_unpaired(key)).collect()
 }
@@ -280,7 +286,7 @@ pub(crate) fn conflict_from_history(
     Some(if left.saved_at == BEFORE_MOVE { OffsetConflict::BothSides } else { OffsetConflict::Returned })
 }
 
-/// Plans to record the offsets that `groups` have committed in the target, in `topics` that are about to be deleted.
+/// Plans to record the offsets that `groups` have in the target, in `topics` that are about to be deleted.
 pub fn save_target_offsets(
     image: &MetadataImage,
     topics: &[TopicId],
@@ -289,7 +295,7 @@ pub fn save_target_offsets(
 ) -> Vec<Record> {
     // An earlier attempt may have saved offsets, and then failed to delete the topic.
     let outdated = image.mirrors().history().all_offsets().filter(|(key, saved)| {
-        key.origin == CommitOrigin::Target
+        key.origin != CommitOrigin::Source
             && topics.contains(&saved.copy_id)
             && image.topic_by_id(saved.copy_id).is_some()
     });
@@ -314,6 +320,7 @@ pub fn save_target_offsets(
             }
             entries.push((key, saved));
         }
+        entries.extend(copied_offsets_in_promoted_topics(image, group));
     }
     records.extend(save_within_limit(image, &entries));
     for (cluster_id, name) in topics.iter().filter_map(|id| source_and_name(image, *id)) {
@@ -326,6 +333,24 @@ pub fn save_target_offsets(
         }
     }
     records
+}
+
+/// Returns the entries that [`idle_groups`](crate::idle_groups) resolves in the next copy.
+fn copied_offsets_in_promoted_topics(
+    image: &MetadataImage,
+    group: &MirroredGroupStatus,
+) -> Vec<(SavedOffsetsKey, SavedOffsets)> {
+    let mut entries = Vec::new();
+    for (&id, target) in group.topics.iter().filter(|(_, target)| !target.is_active_locally) {
+        let key = key_for(image, id, &group.id, CommitOrigin::Copied);
+        let Some((key, topic)) = key.zip(image.topic_by_id(id)) else { continue };
+        let offsets = shared_offsets(image, id, &target.offsets);
+        if image.mirrors().role_of(id).is_none() && !offsets.is_empty() {
+            let entry = SavedOffsets { is_share: group.is_share, offsets, ..empty_entry(topic, BEFORE_MOVE) };
+            entries.push((key, entry));
+        }
+    }
+    entries
 }
 
 /// Plans to record that `topics` are about to be deleted although their groups' offsets cannot be read.
@@ -536,11 +561,11 @@ pub(crate) fn offsets_left_at_source<'a>(
     image.mirrors().history().offsets(&source_key(key))
 }
 
-fn source_key(key: &SavedOffsetsKey) -> SavedOffsetsKey {
+pub(crate) fn source_key(key: &SavedOffsetsKey) -> SavedOffsetsKey {
     SavedOffsetsKey { origin: CommitOrigin::Source, ..key.clone() }
 }
 
-fn current_source_offsets(
+pub(crate) fn current_source_offsets(
     key: &SavedOffsetsKey,
     saved: &SavedOffsets,
     groups: &[SourceGroup],

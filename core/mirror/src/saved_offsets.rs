@@ -3,9 +3,10 @@
 
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
+use crate::idle_groups;
 use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection};
 use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets, select_advice};
-use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
+use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics, source_record};
 use crate::rollback::{
     entries_of, is_awaiting_restore, offsets_left_at_source, pending_of_source, removal_record, source_topic,
 };
@@ -13,8 +14,8 @@ use crate::selection::{TopicDecision, selection_of};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{
-    CommitOrigin, CopiedRule, MetadataImage, MirrorPhase, Record, SavedOffsets, SavedOffsetsKey,
-    SavedOffsetsState, Topic,
+    CommitOrigin, MetadataImage, MirrorPhase, Record, SavedOffsets, SavedOffsetsKey, SavedOffsetsState,
+    SourceRecord, Topic,
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::text::shell_quote;
@@ -62,7 +63,9 @@ pub fn findings_for_groups(
                 SavedOffsetsState::RecordsMissing | SavedOffsetsState::Unusable => {
                     is_migrating(image, mirror, topic) && own_offsets(key, saved, groups).is_none()
                 }
-                SavedOffsetsState::GroupReturned | SavedOffsetsState::TopicWritable => false,
+                SavedOffsetsState::GroupReturned
+                | SavedOffsetsState::TopicWritable
+                | SavedOffsetsState::GroupDeleted => false,
             };
         findings.push(if needs_decision { finding.needing(Decision::Offsets) } else { finding });
     }
@@ -75,6 +78,7 @@ pub fn findings_for_groups(
         findings.push(if needs_decision { finding.needing(Decision::Offsets) } else { finding });
     }
     findings.extend(unselected_findings(image, mirror));
+    findings.extend(idle_groups::unmatched_findings(image, mirror));
     findings
 }
 
@@ -278,6 +282,7 @@ fn describe(
             );
         }
         SavedOffsetsState::GroupReturned => RETURNED_REASON,
+        SavedOffsetsState::GroupDeleted => "it was deleted here",
         SavedOffsetsState::GroupActive => "it was already in use here",
         SavedOffsetsState::TopicWritable => "this copy became writable first",
         SavedOffsetsState::RecordsMissing => "the source lacks records that it has read",
@@ -296,7 +301,7 @@ fn is_copying(image: &MetadataImage, topic: &Topic) -> bool {
 fn is_migrating(image: &MetadataImage, mirror: &str, topic: &Topic) -> bool {
     let mirrors = image.mirrors();
     is_copying(image, topic)
-        && !mirrors.rules_of(mirror).any(|rule| *rule == CopiedRule::Standby)
+        && !mirrors.is_standby(mirror)
         && mirrors
             .get(mirror)
             .is_some_and(|it| !mirrors.history().has_failed_over_name(&it.cluster_id, &topic.name))
@@ -351,9 +356,18 @@ pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str, cluster_id: &s
     notes
 }
 
-/// Returns those of `groups` that have an entry from a deleted copy.
+/// Whether an entry holds the offsets that a group left at the source in an existing topic of an earlier stage.
+fn is_left_in_earlier_stage(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> bool {
+    key.origin == CommitOrigin::Source && image.mirrors().history().topic(saved.copy_id).is_some()
+}
+
+/// Returns those of `groups` that a mirror could recreate after their deletion, unless [`discard_deleted`] is applied.
 pub fn filter_saved(image: &MetadataImage, groups: &[String]) -> SortedSet<String> {
-    let saved = SortedSet::from_iter(image.mirrors().history().target_offsets().map(|(key, _)| &key.group));
+    let entries = image.mirrors().history().all_offsets().filter(|(key, saved)| {
+        key.origin != CommitOrigin::Source
+            || (is_left_in_earlier_stage(image, key, saved) && saved.state != SavedOffsetsState::GroupDeleted)
+    });
+    let saved = SortedSet::from_iter(entries.map(|(key, _)| &key.group));
     groups.iter().filter(|group| saved.contains(group)).cloned().collect()
 }
 
@@ -364,7 +378,8 @@ fn entries_in_state<'a>(
     group: &str,
     state: SavedOffsetsState,
 ) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets)> {
-    let entries = image.mirrors().history().target_offsets();
+    let entries =
+        image.mirrors().history().all_offsets().filter(|(key, _)| key.origin != CommitOrigin::Source);
     entries
         .filter(|(key, saved)| key.cluster_id == cluster_id && key.group == group && saved.state == state)
         .collect()
@@ -411,10 +426,16 @@ pub fn forget_group(image: &MetadataImage, cluster_id: &str, group: &str) -> Mir
     Ok((pending.into_iter().map(|(key, _)| removal_record(key)).collect(), notes))
 }
 
-/// Plans to discard all saved offsets of groups that a client has deleted.
+/// Plans to discard all saved offsets of groups that a client has deleted. The offsets that they left at the source in
+/// earlier stages are marked instead, so that a later stage does not copy them again.
 pub fn discard_deleted(image: &MetadataImage, groups: &[String]) -> Vec<Record> {
-    let keys = image.mirrors().history().all_offsets().map(|(key, _)| key);
-    keys.filter(|key| groups.contains(&key.group)).map(removal_record).collect()
+    let entries = image.mirrors().history().all_offsets().filter(|(key, _)| groups.contains(&key.group));
+    let records = entries.map(|(key, saved)| {
+        let marker = is_left_in_earlier_stage(image, key, saved)
+            .then(|| SavedOffsets { state: SavedOffsetsState::GroupDeleted, ..saved.clone() });
+        source_record(SourceRecord::Offsets(key.clone(), marker))
+    });
+    records.collect()
 }
 
 /// Plans to remove the entries of restored offsets that a client has since deleted or reset in the copy. After a
@@ -457,7 +478,9 @@ fn pending_entries<'a>(
     group: &str,
 ) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets)> {
     let Some(mirror) = image.mirrors().get(mirror) else { return Vec::new() };
-    entries_in_state(image, &mirror.cluster_id, group, SavedOffsetsState::Pending)
+    let mut entries = entries_in_state(image, &mirror.cluster_id, group, SavedOffsetsState::Pending);
+    entries.retain(|(key, _)| key.origin == CommitOrigin::Target);
+    entries
 }
 
 /// Plans to discard the saved offsets of `groups` for `mirror attach`.

@@ -30,6 +30,8 @@ pub enum CommitOrigin {
     Source,
     /// The offsets that a migrated group had in a copy when that copy was deleted.
     Target,
+    /// The copied offsets of a group that had not run in a promoted topic when that topic was deleted.
+    Copied,
 }
 
 /// Identifies the saved offsets of one group in one topic of a source cluster.
@@ -62,6 +64,8 @@ pub enum SavedOffsetsState {
     RecordsMissing,
     /// The group consumed the deleted copy, but had no offsets that were safe to keep.
     Unusable,
+    /// The group left these offsets at the source in an earlier stage, and was then deleted in this cluster.
+    GroupDeleted,
 }
 
 /// The saved offsets of one group in one topic.

@@ -8,6 +8,7 @@ use highwater_core::ids::TopicId;
 use highwater_core::metadata::{MetadataImage, Record, SavedOffsetsState};
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::error::SourceError;
+use highwater_mirror::idle_groups::resolve_copied_offsets;
 use highwater_mirror::message::{
     GroupCommitOutcome, MirrorBrokerReply, MirrorBrokerRequest, MirrorControlReply, MirrorRejection,
 };
@@ -196,6 +197,21 @@ impl MirrorService {
 /// Records where migrated groups stopped at the source, and restores the offsets of deleted copies.
 /// `source_groups` is `None` if either cluster's groups are incomplete.
 pub(crate) async fn sync_saved_offsets(
+    mirrors: &Arc<MirrorService>,
+    target: TargetOffsets<'_>,
+    source_groups: Option<&[SourceGroup]>,
+) -> Result<(), SourceError> {
+    let now = mirrors.host.now().wall;
+    if let Some(groups) = source_groups {
+        let resolve = |image: &MetadataImage| resolve_copied_offsets(image, target.mirror, groups, now);
+        if !resolve(target.image).is_empty() {
+            mirrors.commit(|image| Ok((resolve(image), ()))).await.map_err(commit_error)?;
+        }
+    }
+    restore_saved_offsets(mirrors, target, source_groups).await
+}
+
+async fn restore_saved_offsets(
     mirrors: &Arc<MirrorService>,
     target: TargetOffsets<'_>,
     source_groups: Option<&[SourceGroup]>,

@@ -6,6 +6,7 @@
 //! target may be wrong. The active controller calls `TargetOffsets::compare` periodically.
 
 mod activity;
+mod deleted;
 mod standby;
 mod unmatched;
 
@@ -190,6 +191,8 @@ impl<'a> TargetOffsets<'a> {
                     let finding = self.standby_finding(&pair, &comparison.findings[start..]);
                     comparison.findings.extend(finding);
                     rewound.extend(self.is_rewound(&pair, activity).then_some(pair));
+                } else if self.is_deleted_in_target(&pair) {
+                    comparison.findings.push(pair.deletion_note());
                 } else {
                     changed.extend(self.follow_source(&pair, &mut comparison));
                     let has_read_late_records =
@@ -244,7 +247,7 @@ impl<'a> TargetOffsets<'a> {
         let pairs = self.topic_offsets(group);
         let is_following =
             pairs.iter().any(|it| !it.is_writable() && !it.target.is_active_locally && !it.source.is_empty());
-        for pair in pairs.iter().filter(|pair| pair.target.is_active_locally) {
+        for pair in pairs.iter().filter(|it| it.target.is_active_locally || self.is_deleted_in_target(it)) {
             // A mere presence at the source says nothing about a promoted topic, or one without offsets there.
             let is_presence_relevant = !pair.is_writable() && !pair.source.is_empty();
             let has_conflict = conflicts
@@ -276,6 +279,9 @@ impl<'a> TargetOffsets<'a> {
             (Some(target_group), _) if target_group.is_share => {
                 Some(format!("{id} is a share group. {}", self.share_remedy(id, "TOPIC")))
             }
+            _ if group.is_share => Some(format!(
+                "{id} is a share group. `highwater group reset-offsets --share` sets its offsets."
+            )),
             (_, Some(_)) => Some(format!(
                 "Not all partitions of the group {id} are being copied. `highwater mirror status` says why."
             )),

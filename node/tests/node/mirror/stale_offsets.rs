@@ -159,3 +159,49 @@ fn delete_names_a_group_only_with_its_affected_topics() {
         new.assert_output("mirror delete old", 0, "no longer follow: billing in refunds.");
     });
 }
+
+#[test]
+fn a_rollback_keeps_the_copied_offsets_that_the_source_has_lost() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 7);
+        reset_workers(old, 4);
+        new.mirror(old);
+        new.run_ok("mirror promote old");
+        old.run_ok("group delete billing");
+        old.run_ok("group delete workers");
+        new.run_ok("topic delete orders");
+        new.mirror(old);
+        assert_eq!(committed(new), 7);
+        new.assert_output(
+            "mirror promote old",
+            1,
+            "workers got its offsets from the deleted copy back. They were 4",
+        );
+        new.run_ok("mirror promote old --accept offsets");
+    });
+}
+
+#[test]
+fn a_later_stage_recreates_a_deleted_group_only_on_request_or_after_a_source_commit() {
+    for (is_attached, expected) in [(true, 2), (false, 3)] {
+        with_pair(start_broker, |old, new| {
+            create_orders(old, 2);
+            new.mirror(old);
+            commit(new, 6);
+            new.run_ok("mirror promote old");
+            new.run_ok("mirror delete old");
+            new.run_ok("group delete billing");
+            old.run_ok("topic create refunds");
+            start_stage(old, new, "refunds");
+            new.assert_output("mirror verify old", 0, "billing was deleted here");
+            assert!(!new.run_ok("group list").contains("billing"));
+            if is_attached {
+                new.run_ok("mirror attach old billing --execute");
+            } else {
+                commit(old, 3);
+            }
+            new.run_ok("mirror promote old");
+            assert_eq!(committed(new), expected);
+        });
+    }
+}

@@ -1,0 +1,84 @@
+//! Keeps the position of a group that never ran in a promoted topic across a rollback.
+//!
+//! After a promotion, the source may drop a group's offsets, so the copied offsets can be the only ones. They are saved
+//! when the topic is deleted, and the next copy uses them only if the source no longer has its own.
+
+use crate::decision::Decision;
+use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::offsets::{SourceGroup, select_advice};
+use crate::plan::source_record;
+use crate::rollback::{current_source_offsets, entries_of, removal_record, source_key};
+use crate::saved_offsets::list_offsets;
+use crate::selection::selection_of;
+use highwater_core::metadata::{
+    CommitOrigin, MetadataImage, Record, SavedOffsets, SavedOffsetsKey, SourceRecord, Topic,
+};
+use highwater_core::time::Timestamp;
+
+/// Returns the copied offsets from deleted topics that the mirror copies again, each with the new copy.
+fn copied_entries<'a>(
+    image: &'a MetadataImage,
+    mirror: &'a str,
+) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets, &'a Topic)> {
+    let mut entries = entries_of(image, mirror);
+    entries.retain(|(key, saved, topic)| key.origin == CommitOrigin::Copied && saved.copy_id != topic.id);
+    entries
+}
+
+/// Plans to turn the copied offsets that the source has lost into the group's own saved offsets, and to discard the
+/// others. `source_groups` must contain all groups that the mirror selects.
+pub fn resolve_copied_offsets(
+    image: &MetadataImage,
+    mirror: &str,
+    source_groups: &[SourceGroup],
+    now: Timestamp,
+) -> Vec<Record> {
+    let entries = copied_entries(image, mirror);
+    let mut records = Vec::new();
+    let Some(selection) = entries.first().and_then(|_| selection_of(image, mirror)) else { return records };
+    for (key, saved, topic) in entries {
+        if !selection.is_group_selected(&key.group) {
+            // The operator can still select the group until the promotion.
+            records.extend(image.mirrors().role_of(topic.id).is_none().then(|| removal_record(key)));
+            continue;
+        }
+        records.push(removal_record(key));
+        if is_lost_at_source(key, saved, source_groups) {
+            let own_key = SavedOffsetsKey { origin: CommitOrigin::Target, ..key.clone() };
+            let entry = SavedOffsets { saved_at: now, ..saved.clone() };
+            records.push(removal_record(&source_key(key)));
+            records.push(source_record(SourceRecord::Offsets(own_key, Some(entry))));
+        }
+    }
+    records
+}
+
+/// Whether the source lacks one of the saved offsets, and the group has not committed in the topic there since.
+fn is_lost_at_source(key: &SavedOffsetsKey, saved: &SavedOffsets, groups: &[SourceGroup]) -> bool {
+    let source = current_source_offsets(key, saved, groups);
+    let is_committing =
+        groups.iter().any(|it| it.id == key.group && it.unstable_topics.contains(&saved.topic));
+    let has_committed =
+        source.iter().any(|(index, (offset, _))| saved.offsets.get(index).is_none_or(|it| it.0 != *offset));
+    source.len() < saved.offsets.len() && !has_committed && !is_committing
+}
+
+/// Reports the groups that had copied offsets in a deleted topic, and that `--groups` no longer matches.
+pub(crate) fn unmatched_findings(image: &MetadataImage, mirror: &str) -> Vec<MirrorFinding> {
+    let entries = copied_entries(image, mirror);
+    let mut findings = Vec::new();
+    let Some(selection) = entries.first().and_then(|_| selection_of(image, mirror)) else { return findings };
+    for (key, saved, topic) in entries {
+        if selection.is_group_unmatched(&key.group) && image.mirrors().role_of(topic.id).is_some() {
+            let text = format!(
+                "the group {} had offsets in the deleted copy, and gets none in this one.{} {}",
+                key.group,
+                list_offsets("They were", &saved.offsets),
+                select_advice(mirror)
+            );
+            let finding = MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text);
+            findings.push(finding.needing(Decision::Offsets));
+        }
+    }
+    findings
+}
