@@ -3,7 +3,7 @@
 //! Schema ids are easy to guess, so a client may see a schema only if it may read at least one subject that
 //! uses the schema.
 
-use crate::output::{JsonObjectWriter, json_string};
+use crate::output::{JsonObjectWriter, json_array, json_string};
 use crate::request::VersionSelector;
 use crate::task::RequestContext;
 use crate::{RegistryApiError, RegistryErrorCode, RegistryResponse};
@@ -83,6 +83,7 @@ impl RequestContext {
         let next_version = self.catalog.basis(subject, &[]).next_version;
         let usage = JsonObjectWriter::new()
             .value("isIdRetired", self.catalog.is_assigned(&id) && self.catalog.schema(&id).is_none())
+            .value("purgedVersions", json_array(self.catalog.purged_versions(subject, number)))
             .value("maxVersion", next_version.map_or(i32::MAX, |next| next - 1));
         Ok(RegistryResponse::ok(usage.finish()))
     }

@@ -397,3 +397,17 @@ fn the_stored_record_format_is_stable() {
     ];
     assert_eq!(harness.log.iter().map(show).collect::<Vec<_>>(), expected);
 }
+
+#[test]
+fn the_purge_of_a_shared_id_leaves_a_trace_that_outlives_the_subject() {
+    let mut harness = RegistryHarness::new();
+    for (subject, text) in [("a", "x"), ("a", "y"), ("a", "z"), ("b", "x"), ("b", "z")] {
+        harness.register(subject, text).unwrap();
+    }
+    harness.delete_permanently("a", Some(3));
+    assert_eq!(harness.register("a", "w"), Ok((4, 4)));
+    harness.delete_permanently("a", None);
+    assert_eq!(harness.register("a", "v"), Ok((5, 1)));
+    let purged = [1, 2, 3].map(|id| harness.catalog().purged_versions(&Subject::parse("a"), id));
+    assert_eq!(purged, [vec![1], vec![], vec![3]]);
+}

@@ -54,6 +54,9 @@ pub(crate) struct SchemaUsage {
     pub(crate) is_id_retired: bool,
     /// The highest version number that the subject has had, or 0 if it has no versions now.
     pub(crate) max_version: i32,
+    /// The subject's versions with the id that were permanently deleted while the id remained in use.
+    #[serde(default)]
+    pub(crate) purged_versions: Vec<i32>,
 }
 
 impl Deleted {

@@ -67,6 +67,9 @@ pub struct SubjectVersions {
     /// The highest version number that was permanently deleted while it was the subject's latest, or `None` if
     /// there is none. It prevents the reuse of that number for as long as the subject has other versions.
     pub(super) highest_removed: Option<i32>,
+    /// The number and schema id of each version that was permanently deleted while its id remained in use. Such a
+    /// deletion retires no id, so this is its only trace. It outlives the subject.
+    pub(super) purged: Vec<(i32, i32)>,
 }
 
 /// A subject version that uses a given schema id.
@@ -269,6 +272,12 @@ impl Catalog {
         self.bindings.contains_key(id)
     }
 
+    /// Returns the versions of `subject` that were permanently deleted while their schema `id` remained in use.
+    pub fn purged_versions(&self, subject: &Subject, id: i32) -> Vec<i32> {
+        let purged = self.subjects.get(subject).into_iter().flat_map(|versions| &versions.purged);
+        purged.filter(|(_, purged_id)| *purged_id == id).map(|(number, _)| *number).collect()
+    }
+
     /// Whether any schema was permanently deleted.
     pub fn has_retired_ids(&self) -> bool {
         self.bindings.values().any(|binding| matches!(binding, IdBinding::Retired(_)))
@@ -443,8 +452,11 @@ impl Catalog {
         }
     }
 
-    pub(super) fn set_highest_version(&mut self, subject: Subject, number: Option<i32>) {
-        self.change_versions(subject, |versions| versions.highest_removed = number);
+    pub(super) fn set_removals(&mut self, subject: Subject, highest: Option<i32>, purged: Vec<(i32, i32)>) {
+        self.change_versions(subject, |versions| {
+            versions.highest_removed = highest;
+            versions.purged = purged;
+        });
     }
 
     fn change_versions(&mut self, subject: Subject, change: impl FnOnce(&mut SubjectVersions)) {
@@ -456,7 +468,7 @@ impl Catalog {
         self.counts.subjects += usize::from(versions.has_live());
         self.counts.versions += versions.live.len();
         self.counts.deleted_versions += versions.deleted.len();
-        if versions.count() > 0 || versions.highest_removed.is_some() {
+        if versions.count() > 0 || versions.highest_removed.is_some() || !versions.purged.is_empty() {
             self.subjects.insert(subject, versions);
         }
     }

@@ -398,11 +398,13 @@ fn delete(
     }
     let records = if is_permanent {
         let ids: SortedSet<SchemaId> = targets.iter().map(|(_, version)| subject.id(version.id)).collect();
-        let unused = ids.iter().filter(|id| !has_remaining_use(id));
-        let retired = unused.filter_map(|id| {
+        let unused = SortedSet::from_iter(ids.into_iter().filter(|id| !has_remaining_use(id)));
+        let shared = targets.iter().filter(|(_, version)| !unused.contains(&subject.id(version.id)));
+        let shared = Vec::from_iter(shared.map(|(number, version)| (*number, version.id)));
+        let retired = unused.iter().filter_map(|id| {
             Some(records::retired(id, fingerprint(catalog, &id.context, catalog.schema(id)?)))
         });
-        removal_records(catalog, subject, &numbers).into_iter().chain(retired).collect()
+        removal_records(catalog, subject, &numbers, &shared).into_iter().chain(retired).collect()
     } else {
         let soft_delete = |(number, version): &(i32, SubjectVersion)| {
             records::version(subject, *number, Some(SubjectVersion { is_deleted: true, ..*version }))
@@ -414,18 +416,28 @@ fn delete(
 
 /// Returns the records that permanently delete the versions `numbers` of `subject`. If no version remains, they
 /// also delete the subject's settings and mode. Otherwise they record a deleted highest version number, so that
-/// it is not reused.
-fn removal_records(catalog: &Catalog, subject: &Subject, numbers: &[i32]) -> Vec<CoordinatorRecord> {
+/// it is not reused. `shared` has the number and id of each deleted version whose id remains in use.
+fn removal_records(
+    catalog: &Catalog,
+    subject: &Subject,
+    numbers: &[i32],
+    shared: &[(i32, i32)],
+) -> Vec<CoordinatorRecord> {
     let versions = catalog.versions(subject).expect("the caller found the versions in this subject");
     let removes_subject = numbers.len() == versions.count();
     let highest = versions.latest(true).map(|(number, _)| number);
     let mut records = Vec::new();
+    let mut purged = [versions.purged.as_slice(), shared].concat();
+    purged.sort_unstable();
+    purged.dedup();
     if !removes_subject && numbers.last().copied() == highest && highest > versions.highest_removed {
-        records.push(records::highest_version(subject, highest));
+        records.push(records::removals(subject, highest, &purged));
+    } else if purged != versions.purged {
+        records.push(records::removals(subject, versions.highest_removed, &purged));
     }
     records.extend(numbers.iter().map(|number| records::version(subject, *number, None)));
     if removes_subject {
-        records.extend(versions.highest_removed.map(|_| records::highest_version(subject, None)));
+        records.extend(versions.highest_removed.map(|_| records::removals(subject, None, &purged)));
         records.extend(catalog.own_settings(subject).map(|_| records::settings(subject, None)));
         records.extend(catalog.own_mode(subject).map(|_| records::mode(subject, None)));
     }

@@ -6,7 +6,7 @@
 //! | 1 | context | the next id |
 //! | 2 | context, id | the schema, or only its fingerprint after permanent deletion |
 //! | 3 | context, subject, version | the id, and whether the version is soft-deleted |
-//! | 4 | context, subject | the highest version, if it was permanently deleted and others remain |
+//! | 4 | context, subject | the highest version, if it was permanently deleted and others remain; then any purged versions whose ids stayed in use |
 //! | 5 | context, subject | settings |
 //! | 6 | context, subject | the mode |
 //!
@@ -29,7 +29,7 @@ use crate::time::Timestamp;
 const NEXT_ID: i16 = 1;
 const SCHEMA: i16 = 2;
 const VERSION: i16 = 3;
-const HIGHEST_VERSION: i16 = 4;
+const REMOVALS: i16 = 4;
 const SETTINGS: i16 = 5;
 const MODE: i16 = 6;
 
@@ -67,8 +67,15 @@ pub(super) fn version(subject: &Subject, number: i32, version: Option<SubjectVer
     CoordinatorRecord { key: key(VERSION, &(names(subject), number)), value: version.as_ref().map(value) }
 }
 
-pub(super) fn highest_version(subject: &Subject, number: Option<i32>) -> CoordinatorRecord {
-    CoordinatorRecord { key: key(HIGHEST_VERSION, &names(subject)), value: number.as_ref().map(value) }
+/// Builds the record of a subject's permanent deletions. Older nodes ignore the trailing list, and treat a highest
+/// version of 0 like none.
+pub(super) fn removals(subject: &Subject, highest: Option<i32>, purged: &[(i32, i32)]) -> CoordinatorRecord {
+    let value = if purged.is_empty() {
+        highest.as_ref().map(value)
+    } else {
+        Some(value(&(highest.unwrap_or(0), purged)))
+    };
+    CoordinatorRecord { key: key(REMOVALS, &names(subject)), value }
 }
 
 pub(super) fn settings(scope: &Subject, settings: Option<&SubjectSettings>) -> CoordinatorRecord {
@@ -108,7 +115,13 @@ pub(super) fn replay(catalog: &mut Catalog, record: &CoordinatorRecord) -> Resul
             let (names, number) = read(key)?;
             catalog.set_version(subject(names), number, read_value(value)?);
         }
-        HIGHEST_VERSION => catalog.set_highest_version(subject(read(key)?), read_value(value)?),
+        REMOVALS => {
+            let highest = read_value::<i32>(value)?;
+            let has_list = highest.as_ref().map(self::value).as_deref() != value;
+            let extended = if has_list { read_value::<(i32, Vec<(i32, i32)>)>(value)? } else { None };
+            let purged = extended.map(|(_, purged)| purged).unwrap_or_default();
+            catalog.set_removals(subject(read(key)?), highest.filter(|number| *number != 0), purged);
+        }
         SETTINGS => catalog.set_settings(subject(read(key)?), read_value(value)?),
         MODE if value == Some(FORWARD) => catalog.set_mode(subject(read(key)?), Some(RegistryMode::Forward)),
         MODE => catalog.set_mode(subject(read(key)?), read_value(value)?),

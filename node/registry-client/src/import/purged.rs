@@ -63,11 +63,9 @@ impl Import {
             try_import_deleted(&self.target, &holder, version, None).await?;
             return Ok(true);
         }
-        // An id is not retired while another subject uses it, and a subject without versions leaves no trace. An
-        // earlier stage has normally copied its own subjects, so their absence counts as a deletion.
-        let was_number_used = version.version <= usage.max_version
-            || (usage.max_version == 0 && self.is_of_earlier_stage(name));
-        Ok((is_id_shared && was_number_used)
+        // An id is not retired while another subject uses it. Earlier releases record only the highest number.
+        Ok(usage.purged_versions.contains(&version.version)
+            || (is_id_shared && version.version <= usage.max_version)
             || !self.target.versions(&holder, Deleted::Included).await?.is_empty())
     }
 }
