@@ -72,6 +72,17 @@ impl StagedDeletions {
     }
 }
 
+/// Returns the note about a `conflict` in a subject of `topic`, which the mirror leaves out. If copied records might
+/// not decode as a result, [`unresolved_ids_finding`] asks for a decision.
+pub fn deferred_conflict_finding(conflict: &str, topic: &str) -> MirrorFinding {
+    MirrorFinding::new(
+        FindingVerdict::Note,
+        format!(
+            "{conflict} Resolve this before you migrate the topic {topic}, which this mirror leaves out."
+        ),
+    )
+}
+
 /// Returns the decision about the source's schema `ids` that do not resolve in the target. It affects all topics,
 /// because a subject's name does not show which records use it.
 pub fn unresolved_ids_finding(ids: &[String]) -> Option<MirrorFinding> {

@@ -1,6 +1,7 @@
 //! Decides which topics, groups and ACLs of the source a mirror copies, from the patterns in the mirror's
 //! definition.
 
+use crate::catalog::SourceCatalog;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::MirrorRejection;
 use crate::status::MirrorStatus;
@@ -192,6 +193,14 @@ impl MirrorSelection {
 /// Compiles the selection of the mirror `name`, if that mirror exists.
 pub(crate) fn selection_of(image: &MetadataImage, name: &str) -> Option<MirrorSelection> {
     MirrorSelection::compile(image.mirrors().get(name)?, &image.mirrors().options(name)).ok()
+}
+
+/// Whether the source has `topic`, and `mirror` neither selects it nor has a copy of it.
+pub fn is_topic_left_out(image: &MetadataImage, mirror: &str, catalog: &SourceCatalog, topic: &str) -> bool {
+    let copy = image.topic(topic).and_then(|it| image.mirrors().topic(it.id));
+    let exclusion = TopicDecision::Excluded.finding(topic);
+    copy.is_none_or(|it| it.mirror != mirror)
+        && catalog.findings.iter().any(|it| it.restricted_to(|name| name == topic) == exclusion)
 }
 
 /// Explains why the missing topic `name` must not be created automatically, if a mirror selects it and it was migrated

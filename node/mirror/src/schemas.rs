@@ -17,8 +17,9 @@ pub use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan::{format_name_list, mirrored_topics};
 use highwater_mirror::promotion::registry_mode_finding;
 pub use highwater_mirror::promotion::{LeftoverLevel, NewerVersions};
-use highwater_mirror::schema_deletions::unresolved_ids_finding;
 pub use highwater_mirror::schema_deletions::{LeftoverDeletion, StagedDeletions};
+use highwater_mirror::schema_deletions::{deferred_conflict_finding, unresolved_ids_finding};
+use highwater_mirror::selection::is_topic_left_out;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,6 +75,8 @@ pub struct SchemaReport {
 pub struct SchemaConflict {
     /// The topic that the subject names. `None` if the records of any topic may depend on it.
     pub topic: Option<String>,
+    /// The topic that the subject's name suggests, even if the target has no such topic.
+    pub named_topic: Option<String>,
     /// A sentence for the operator.
     pub description: String,
 }
@@ -140,8 +143,9 @@ impl SchemaTaskHandle {
     }
 
     /// Returns findings (messages for the operator) for the differences between the source and target schema
-    /// registries as of the last copy, and for a current failure to copy.
-    fn findings(&self, mirror: &str) -> Vec<MirrorFinding> {
+    /// registries as of the last copy, and for a current failure to copy. `is_left_out` accepts the source's topics
+    /// that are not part of the stage.
+    fn findings(&self, mirror: &str, is_left_out: impl Fn(&str) -> bool) -> Vec<MirrorFinding> {
         let remedy = format!(
             "If the version's number is taken here, delete that version permanently with `highwater schema delete`, unless \
              records use it. An id stays taken. `highwater mirror create {mirror} --schemas none` leaves the registry \
@@ -152,6 +156,9 @@ impl SchemaTaskHandle {
             MirrorFinding::new(FindingVerdict::Unknown, format!("Schemas cannot be copied now: {error}."))
         });
         let conflicts = state.conflicts.iter().map(|conflict| {
+            if let Some(topic) = conflict.named_topic.as_deref().filter(|topic| is_left_out(topic)) {
+                return deferred_conflict_finding(&conflict.description, topic);
+            }
             MirrorFinding::new(FindingVerdict::Differs, format!("{} {remedy}", conflict.description))
                 .with_topics(&conflict.topic)
         });
@@ -180,8 +187,12 @@ impl MirrorService {
     /// Returns the schema differences and copy failures that affect the mirror `run`. Another mirror of the
     /// same source may be the one that copies the schemas.
     pub(crate) fn schema_findings(&self, run: &MirrorRun) -> Vec<MirrorFinding> {
+        let image = self.host.image();
+        let catalog = run.syncing.last_round.lock().catalog.clone();
+        let is_left_out =
+            |topic: &str| catalog.as_ref().is_some_and(|it| is_topic_left_out(&image, &run.name, it, topic));
         self.schema_copying_run(run)
-            .map(|copying_run| copying_run.schemas.findings(&copying_run.name))
+            .map(|copying_run| copying_run.schemas.findings(&copying_run.name, is_left_out))
             .unwrap_or_default()
     }
 
@@ -340,6 +351,7 @@ async fn run_round(
         let more = conflicts.split_off(CONFLICTS_LISTED_MAX).len();
         conflicts.push(SchemaConflict {
             topic: None,
+            named_topic: None,
             description: format!("{more} more subjects are not copied."),
         });
     }

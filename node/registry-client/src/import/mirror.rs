@@ -2,7 +2,7 @@
 
 use super::gap::GAP_SUBJECT;
 use super::ids::try_import_id;
-use super::pass::{Effect, Pass, is_identical};
+use super::pass::{Effect, Pass, guid_of, is_identical};
 use super::plan::IMPORT;
 use super::settings::Settings;
 use super::{Contents, Import};
@@ -90,9 +90,9 @@ impl Copier {
         let failed =
             pass.keeping_referenced(&mut referenced).run(&mut self.import.gaps, &|_, _| {}).await?.failed;
         self.import_conflicting_ids(&failed).await?;
-        // A conflict in a subject of no topic already blocks all topics.
+        // A conflict in a subject that cannot name a topic already blocks all topics.
         let mut incomplete = purged.clone();
-        incomplete.extend(failed.keys().filter(|name| self.topic_of(name).is_some()).cloned());
+        incomplete.extend(failed.keys().filter(|name| named_topic(name).is_some()).cloned());
         let unresolved_ids = self.unresolved_ids(&incomplete).await?;
         let mut followed = self.followed_deletions();
         followed.retain(|name| !referenced.contains(name) && !failed.contains_key(name));
@@ -101,6 +101,7 @@ impl Copier {
         self.copied = Some(self.seen.clone());
         let conflict = |(name, reason): (&String, &String)| SchemaConflict {
             topic: self.topic_of(name),
+            named_topic: named_topic(name).map(str::to_owned),
             description: match name.as_str() {
                 "" => format!("The settings of the schema registry are not copied: {reason}."),
                 _ => format!("The subject {name} is not copied whole: {reason}."),
@@ -130,17 +131,23 @@ impl Copier {
         })
     }
 
-    /// Lists the source's ids in `subjects` that the target lacks, or has given to another schema.
+    /// Lists the source's ids and GUIDs in `subjects` that the target lacks, or has given to another schema.
     async fn unresolved_ids(&self, subjects: &BTreeSet<String>) -> Result<Vec<String>, RegistryError> {
         let source = &self.contents;
         let mut unresolved = Vec::new();
         for name in subjects {
             let Some(remote) = source.subjects.get(name) else { continue };
-            for Version { id, definition, .. } in &remote.versions {
-                let local = self.import.target.find_schema(subject::split(name).0, SchemaId::Id(*id)).await?;
-                if !local.is_some_and(|it| is_identical(name, (source, definition), (source, &it.definition)))
-                {
-                    unresolved.push(format!("{id} ({name})"));
+            for version in &remote.versions {
+                let by_id = (subject::split(name).0, SchemaId::Id(version.id));
+                let by_guid = guid_of(version).map(|guid| ("", guid));
+                for (context, id) in std::iter::once(by_id).chain(by_guid) {
+                    let local = self.import.target.find_schema(context, id).await?;
+                    if !local.is_some_and(|it| {
+                        is_identical(name, (source, &version.definition), (source, &it.definition))
+                    }) {
+                        unresolved.push(format!("{id} ({name})"));
+                        break;
+                    }
                 }
             }
         }
@@ -299,6 +306,11 @@ impl Copier {
         }
         names
     }
+}
+
+/// Returns the topic to which a subject belongs if that topic exists.
+fn named_topic(name: &str) -> Option<&str> {
+    Some(subject::split(name).1.rsplit_once('-')?.0)
 }
 
 fn level(settings: &Settings) -> Option<&str> {

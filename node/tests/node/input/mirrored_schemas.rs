@@ -244,6 +244,26 @@ fn a_version_conflict_blocks_only_its_topic_and_keeps_the_sources_id() {
     );
 }
 
+#[test]
+fn a_conflict_of_an_unselected_topic_blocks_only_its_own_stage() {
+    let source = broker();
+    let target = broker();
+    source.run("topic create orders other pay").ok();
+    let from = &source.address;
+    let registry = url(&source);
+    target.run(&format!("mirror create old --from {from} --schemas {registry} --topics orders,other")).ok();
+    target.run("mirror verify old").ok();
+    register(&target, "pay-value", "\"long\"");
+    register(&source, "pay-value", &order(&[ITEM]));
+    assert!(target.run("mirror promote old orders").ok().contains("before you migrate the topic pay"));
+
+    register_referrer(&source, "pay-events", "pay-value");
+    target.run("mirror promote old").assert_exit(1, &["correctly: 2 (pay-events).", "--accept schemas"]);
+    target.run("mirror promote old --accept schemas").ok();
+    target.run("mirror create old --topics pay --wait").assert_exit(1, &["pay-value is not copied whole"]);
+    target.run("mirror promote old --accept schemas").assert_exit(1, &["delete that version permanently"]);
+}
+
 /// Promotes `orders` and deletes its mirror. The source then has the topic `other` for the next stage.
 fn complete_first_stage(source: &Broker, target: &Broker) {
     source.run("topic create orders").ok();
@@ -266,22 +286,28 @@ fn a_later_stage_copies_every_id_and_undoes_no_permanent_deletion() {
     register(&source, "shared", &order(&[ITEM]));
     register(&source, "shared", &order(&[ITEM, TIP]));
     register(&source, "used", &order(&[TIP]));
+    register(&source, "twin", &order(&[ITEM]));
     complete_first_stage(&source, &target);
-    for deleted in ["orders-key", "shared 2", "used"] {
+    for deleted in ["orders-key", "shared 2", "twin", "used"] {
         purge(&target, deleted);
     }
     register(&target, "orders-value", "\"long\"");
     register(&source, "orders-value", "\"float\"");
     register(&source, "orders-events", "\"double\"");
+    register(&source, "orders-new", "\"int\"");
     register_referrer(&source, "other-value", "used");
     mirror(&source, &target, "1h");
     target.run("mirror verify old").ok();
     let report = target.run("mirror promote old").ok().to_owned();
     assert!(
-        report.contains("decode: orders-key, shared.") && report.contains("source: used, orders-value."),
+        report.contains("decode: orders-key, shared, twin.")
+            && report.contains("source: used, orders-value."),
         "{report}"
     );
-    assert!(ids(&target, "orders-key").is_empty());
+    assert!(ids(&target, "orders-key").is_empty() && ids(&target, "twin").is_empty());
+    assert_eq!(ids(&target, "orders-new"), [1]);
+    register(&target, "twin", "\"int\"");
+    assert_eq!(export(&target)["subjects"]["twin"]["versions"][0]["version"], 1);
     let subjects = ["shared", "__highwater_mirror_purged_3", "__highwater_mirror_id_5", "orders-events"];
     assert_eq!(subjects.map(|name| ids(&target, name)), [[2], [3], [5], [6]]);
     assert_eq!(export(&target)["subjects"]["used"]["versions"][0]["deleted"], true);
