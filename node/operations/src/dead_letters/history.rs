@@ -271,7 +271,8 @@ impl EntryWriter {
     }
 }
 
-/// Creates the redrives topic with the replication factor of the dead-letter topic.
+/// Creates the redrives topic with the replication factor of the dead-letter topic, or else the highest factor that
+/// the controller accepts. Only the controller knows which brokers may receive replicas, including offline ones.
 async fn create(cluster: &Client, dead_letter_topic: &str) -> Result<(), CliError> {
     let failed = |error| CliError::call(UNWRITTEN, &error);
     let found = cluster.refresh(Some(&[dead_letter_topic])).await.map_err(failed)?;
@@ -282,7 +283,7 @@ async fn create(cluster: &Client, dead_letter_topic: &str) -> Result<(), CliErro
     let topic = CreatableTopic {
         name: REDRIVES_TOPIC.to_owned(),
         num_partitions: 1,
-        replication_factor: i16::try_from(replicas.min(found.brokers.len())).unwrap_or(1),
+        replication_factor: i16::try_from(replicas).unwrap_or(1),
         assignments: Vec::new(),
         configs: [
             ("cleanup.policy", "compact"),
@@ -293,8 +294,16 @@ async fn create(cluster: &Client, dead_letter_topic: &str) -> Result<(), CliErro
         .map(config)
         .into(),
     };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
-    let response = cluster.send_to_controller(&request).await.map_err(failed)?;
+    let mut request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
+    let response = loop {
+        let response = cluster.send_to_controller(&request).await.map_err(failed)?;
+        let is_too_high =
+            response.topics.iter().any(|it| it.error_code == ErrorCode::InvalidReplicationFactor);
+        if !is_too_high || request.topics[0].replication_factor <= 1 {
+            break response;
+        }
+        request.topics[0].replication_factor -= 1;
+    };
     match response.topics.first() {
         Some(topic) if topic.error_code.is_error() && topic.error_code != ErrorCode::TopicAlreadyExists => {
             let message = topic.error_message.clone();

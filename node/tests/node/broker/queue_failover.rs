@@ -91,7 +91,7 @@ fn every_record_is_processed_or_dead_lettered_despite_worker_and_broker_kills() 
 }
 
 #[test]
-fn a_dead_letter_topic_gets_a_replica_on_a_stopped_broker() {
+fn a_dead_letter_topic_and_the_redrive_history_get_a_replica_on_a_stopped_broker() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().expect("a directory"));
     let [one, _two, three] = start_three_voters(&dirs);
     one.command("topic create orders --partitions 1 --replication-factor 3");
@@ -105,7 +105,11 @@ fn a_dead_letter_topic_gets_a_replica_on_a_stopped_broker() {
     wait_for_output(&one, &["dlq", "show", "dlq.kitchen", "--json"], |output| output.contains("poison"));
     worker.kill().expect("the process is running");
     worker.wait().expect("the process is a child of the test");
-    let described: serde_json::Value =
-        serde_json::from_str(&one.command("topic describe dlq.kitchen --json")).expect("one JSON document");
-    assert_eq!(described["topics"][0]["partitions"][0]["replicas"].as_array().map(Vec::len), Some(3));
+    one.command("dlq redrive dlq.kitchen");
+    for topic in ["dlq.kitchen", "__dlq_redrives"] {
+        let described = one.command(&format!("topic describe {topic} --json"));
+        let described: serde_json::Value = serde_json::from_str(&described).expect("one JSON document");
+        let replicas = &described["topics"][0]["partitions"][0]["replicas"];
+        assert_eq!(replicas.as_array().map(Vec::len), Some(3), "{topic}");
+    }
 }
