@@ -33,6 +33,7 @@ pub mod rescue;
 pub mod restoration;
 mod store_lease;
 pub mod strays;
+mod topic_defaults;
 pub(crate) mod topic_name;
 pub mod voting;
 
@@ -73,6 +74,7 @@ pub use records::{
     Record, RecordError,
 };
 pub use store_lease::{CHECKS_ACLS, DENIES_WITHOUT_ACL, HAS_STORE, StoreLease};
+pub use topic_defaults::announce_topic_defaults;
 pub use topic_name::{
     InvalidTopicName, METADATA_TOPIC, REDRIVES_TOPIC, is_internal, is_read_only,
     validate as validate_topic_name,

@@ -154,7 +154,7 @@ pub struct OriginalTopic {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreConditions {
     /// The broker defaults of the backed-up cluster, as far as the backup records them. See
-    /// [`MetadataImage::known_defaults`].
+    /// [`MetadataImage::known_defaults`] and [`MetadataImage::topic_defaults`].
     pub old_defaults: ConfigMap,
     /// The current time, from which the controller determines whether retention would immediately delete
     /// restored records. `None` skips this check.

@@ -4,9 +4,10 @@
 
 use super::{ApiError, Controller, PlanContext};
 use crate::config::agreed::{AGREED_SETTINGS, AgreedSetting};
-use crate::config::{ConfigLayers, ConfigMap, TopicConfig, validate_topic};
+use crate::config::{ConfigLayers, ConfigMap, TopicConfig, parse_long, validate_topic};
 use crate::ids::TopicId;
 use crate::metadata::restoration::{RestoreConditions, RestorePayload, RestoredTopic};
+use crate::metadata::topic_defaults::inherited_settings;
 use crate::metadata::{ConfigResource, MetadataImage, topic_name};
 use crate::tier::ManifestPointer;
 use highwater_protocol::ErrorCode;
@@ -21,6 +22,17 @@ const RETENTION_SETTINGS: [(&str, &str); 5] = [
     ("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms"),
 ];
 
+/// The topic settings that limit which records producers may write. A larger value accepts more.
+const RECORD_LIMITS: [&str; 4] = [
+    "max.message.bytes",
+    "max.decompressed.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+];
+
+/// The topic settings that change the records which consumers receive.
+const RECORD_FORMATS: [&str; 2] = ["message.timestamp.type", "compression.type"];
+
 /// The name of the broker setting for the retention of committed offsets. A lower value in the new cluster
 /// makes restored groups lose their offsets, and no topic setting can override it.
 const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
@@ -34,11 +46,11 @@ struct WeakerSetting {
 }
 
 /// The result of comparing the backed-up cluster's broker defaults with the new cluster's. It holds notes for
-/// the operator, and the defaults that are now less safe, such as a shorter retention, or that select another
-/// cleanup policy.
+/// the operator, and the old defaults that restored topics keep.
 #[derive(Default)]
 pub(super) struct SettingsComparison {
-    weaker: Vec<WeakerSetting>,
+    /// The old defaults to keep, under their topic-level names.
+    pinned: Vec<(&'static str, String)>,
     pub(super) notes: Vec<String>,
 }
 
@@ -58,6 +70,7 @@ impl Controller {
         let static_config = self.latest.with_agreed_values(context.static_config);
         let layers = self.latest.layers(context.node, &static_config);
         let mut comparison = SettingsComparison::default();
+        let mut weaker = Vec::new();
         for setting in AGREED_SETTINGS {
             let Some(old) = old_defaults.get(setting.name).filter(|old| setting.is_valid_value(old)) else {
                 continue;
@@ -65,13 +78,18 @@ impl Controller {
             let (old, new) = (setting.safer_value(old, old), setting.effective_value(&layers));
             let is_other_policy = setting.name == "log.cleanup.policy" && old != new;
             if is_other_policy || setting.safer_value(&old, &new) != new {
-                comparison.weaker.push(WeakerSetting { name: setting.name, old, new });
+                let retention = RETENTION_SETTINGS.iter().find(|(name, _)| *name == setting.name);
+                comparison.pinned.extend(retention.map(|(_, name)| (*name, old.clone())));
+                weaker.push(WeakerSetting { name: setting.name, old, new });
             }
         }
+        if restoration.generation.is_some() {
+            comparison.compare_topic_defaults(old_defaults, &self.latest.topic_defaults());
+        }
         let mut blocking = weaknesses;
-        let cluster_wide = if restoration.generation.is_some() { &comparison.weaker[..] } else { &[] };
+        let cluster_wide = if restoration.generation.is_some() { &weaker[..] } else { &[] };
         for WeakerSetting { name, old, new } in cluster_wide {
-            let difference = format!("The old cluster had {name}={old}, and this one has {new}.");
+            let difference = describe_difference(name, old, new);
             if *name == OFFSETS_RETENTION {
                 blocking.push(format!("{difference} Idle groups would lose their offsets."));
             } else if RETENTION_SETTINGS.iter().all(|(broker_name, _)| broker_name != name) {
@@ -90,6 +108,10 @@ impl Controller {
         comparison.notes.extend(blocking);
         Ok(comparison)
     }
+}
+
+fn describe_difference(name: &str, old: &str, new: &str) -> String {
+    format!("The old cluster had {name}={old}, and this one has {new}.")
 }
 
 impl MetadataImage {
@@ -137,20 +159,28 @@ pub(super) enum RetentionOutcome {
 }
 
 impl SettingsComparison {
-    /// Adds the backed-up cluster's retention defaults to a restored topic's `settings`, so that this cluster's
-    /// defaults do not delete its records sooner. Adds a setting only if the topic does not override it, and
-    /// this cluster's default retains less or selects another cleanup policy. Returns the added settings as
-    /// `name=value`. Internal topics are left unchanged.
-    pub(super) fn pin_old_defaults(&self, topic: &RestoredTopic, settings: &mut ConfigMap) -> Vec<String> {
-        let mut added = Vec::new();
-        for WeakerSetting { name, old, .. } in
-            self.weaker.iter().filter(|_| !topic_name::is_internal(&topic.name))
-        {
-            let Some((_, topic_setting)) =
-                RETENTION_SETTINGS.iter().find(|(broker_name, _)| broker_name == name)
-            else {
+    /// Pins the old defaults on which clients depend. Only reports the other differences, because a setting such as
+    /// the segment size may have been chosen for the new machines.
+    fn compare_topic_defaults(&mut self, old: &ConfigMap, new: &ConfigMap) {
+        for (name, definition) in inherited_settings() {
+            let Some((old, new)) = old.get(name).zip(new.get(name)).filter(|(old, new)| old != new) else {
                 continue;
             };
+            let is_stricter = RECORD_LIMITS.contains(&definition.name) && parse_long(new) < parse_long(old);
+            if is_stricter || RECORD_FORMATS.contains(&definition.name) {
+                self.pinned.push((definition.name, old.clone()));
+            } else {
+                self.notes.push(describe_difference(name, old, new));
+            }
+        }
+    }
+
+    /// Adds the backed-up cluster's defaults to a restored topic's `settings`, where this cluster's defaults would
+    /// delete records sooner, reject them or change them. Skips the settings that the topic overrides. Returns the
+    /// added settings as `name=value`. Internal topics are left unchanged.
+    pub(super) fn pin_old_defaults(&self, topic: &RestoredTopic, settings: &mut ConfigMap) -> Vec<String> {
+        let mut added = Vec::new();
+        for (topic_setting, old) in self.pinned.iter().filter(|_| !topic_name::is_internal(&topic.name)) {
             if !settings.contains_key(*topic_setting) {
                 settings.insert((*topic_setting).to_owned(), old.clone());
                 added.push(format!("{topic_setting}={old}"));

@@ -426,6 +426,7 @@ impl RestorePlan {
     ) {
         let restoration = &mut self.restoration;
         restoration.conditions.old_defaults = image.known_defaults();
+        restoration.conditions.old_defaults.extend(image.topic_defaults());
         restoration.conditions.now = Some(options.now);
         restoration.protection.default_access = image.default_access();
         if let RestoreScope::Topic(id, _) = scope {

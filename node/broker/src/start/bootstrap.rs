@@ -19,7 +19,7 @@ use highwater_core::ids::{BrokerEpoch, DirectoryId};
 use highwater_core::metadata::peer::RegisterBroker;
 use highwater_core::metadata::{
     BrokerRegistrationAttempt, Controller, Endpoint, FeatureRange, HAS_STORE, UNCLEAN_START,
-    announce_settings,
+    announce_settings, announce_topic_defaults,
 };
 use highwater_core::quorum::ReplicaKey;
 use highwater_core::registration::{self, LifecycleConfig};
@@ -419,6 +419,7 @@ fn prepare_registration(
         crate::start::features::supported(config.roles, Authorizer::from_config(&config.fixed).as_ref());
     features.extend(crate::start::features::anonymous_restrictions(&config.fixed, &config.endpoints));
     features.extend(crate::security::announce_authentication(&config.fixed, &config.endpoints));
+    features.push(announce_topic_defaults(&config.fixed));
     features.extend(announce_settings(&config.fixed, config.roles.controller));
     if static_broker_config(&config.fixed).tiering.store.is_some() {
         features.push(FeatureRange { name: HAS_STORE.to_owned(), min: 0, max: 0 });
