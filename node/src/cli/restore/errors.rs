@@ -323,6 +323,9 @@ fn describe_search(BackupSearch { url, params, branches, other_topics }: &Backup
     if available.is_empty() {
         available.push("the cluster that owns it has not written one".to_owned());
     }
+    if let Some(name) = &params.topic {
+        available.push(format!("if the topic is newer than the last backup, run `highwater backup now {name}` on its cluster first"));
+    }
     if params.topic.is_some() && params.at.is_some() {
         available
             .push("if the topic or its first record is newer than that time, choose a later one".to_owned());

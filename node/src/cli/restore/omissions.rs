@@ -95,8 +95,15 @@ pub(super) fn note_on_tiering(
     if !params.download_all || params.settings.iter().any(|(name, _)| name == REMOTE_STORAGE) {
         return None;
     }
+    let default_policy = plan.restoration.conditions.old_defaults.get("log.cleanup.policy");
     let tiered = plan.restoration.topics.iter().filter(|topic| {
-        topic.settings.get(REMOTE_STORAGE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        // A compacted topic keeps all records on the disks, whatever this setting says.
+        let policy = topic.settings.get("cleanup.policy").or(default_policy);
+        !policy.is_some_and(|policy| policy.contains("compact"))
+            && topic
+                .settings
+                .get(REMOTE_STORAGE)
+                .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     });
     let tiered = Vec::from_iter(tiered.map(|topic| topic.name.clone()));
     (!tiered.is_empty()).then(|| {
