@@ -142,6 +142,39 @@ fn a_backdated_record_is_restored_with_its_later_schema() {
 }
 
 #[test]
+fn a_later_schema_is_restored_with_the_schemas_that_it_references() {
+    let fixtures = [Fixture::new(), Fixture::new(), Fixture::new()];
+    let brokers = fixtures.each_ref().map(|fixture| fixture.idle_broker("data"));
+    let [source, rescue, clone] = brokers.each_ref().map(address);
+    let fixture = &fixtures[0];
+    let write = |name: &str, text: &str| std::fs::write(fixture.dir.path().join(name), text).unwrap();
+    write("inner.avsc", r#"{"type":"record","name":"C","fields":[{"name":"cents","type":"int"}]}"#);
+    write("outer.avsc", r#"{"type":"record","name":"R","fields":[{"name":"c","type":"C"}]}"#);
+    write("old.json", r#"{"partition":0,"timestamp":1000,"value":"\u0000\u0000\u0000\u0000\u0003\u0004"}"#);
+    fixture.run_ok(&source, "topic create orders --partitions 1 --config retention.ms=-1");
+    fixture.run_all(&source, &["schema register shared order.avsc", "backup now"]);
+    let restore = format!("restore URL --read-only {}", at_now());
+    // The referenced schema takes a version number that another schema has at the restored time.
+    fixture.run_all(
+        &source,
+        &[
+            "schema delete shared --permanent",
+            "schema register shared inner.avsc",
+            "schema register orders-value outer.avsc --reference C=shared:1",
+            "produce orders --from-json --file old.json",
+            "backup now",
+        ],
+    );
+
+    fixture.run_ok(&rescue, &format!("{restore} --topic orders"));
+    fixture.run_ok(&clone, &restore);
+    for target in [&rescue, &clone] {
+        assert!(fixture.run_ok(target, "consume orders --decode").contains(r#"{"c":{"cents":2}}"#));
+    }
+    assert!(fixture.run_ok(&clone, "schema show shared").contains("Order"));
+}
+
+#[test]
 fn records_keep_their_schemas_if_a_shared_subject_has_diverged() {
     let fixtures = [Fixture::new(), Fixture::new()];
     let brokers = fixtures.each_ref().map(|fixture| fixture.idle_broker("data"));
