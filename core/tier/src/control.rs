@@ -16,6 +16,9 @@ use std::ops::Range;
 /// therefore reject the request.
 const REQUEST_TAG: u8 = 0xff;
 
+/// The encoding of [`BackupControlRequest::AuditedStatus`]: that of `Status`, and a byte that older releases ignore.
+const AUDITED_STATUS: &[u8] = &[REQUEST_TAG, 0, 1];
+
 /// A request from `highwater backup` to the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupControlRequest {
@@ -34,6 +37,15 @@ pub enum BackupControlRequest {
         /// the current owner.
         execute: bool,
     },
+    /// Like `Status`, but also checks that the store has the objects of the newest backup.
+    AuditedStatus,
+}
+
+/// Whether a backup first checks the store for lost objects, and replaces them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupMode {
+    UploadOnly,
+    AuditAndUpload,
 }
 
 /// An operator's request for an immediate backup.
@@ -55,6 +67,13 @@ pub struct BackupRequest {
     /// that are no longer on its local disk. Takes effect only with `audit`, which detects the loss.
     #[serde(rename = "gives_up_lost")]
     pub abandon_lost: bool,
+}
+
+impl BackupRequest {
+    /// Creates a request that replaces no intact objects and abandons no records.
+    pub fn new(id: u64, topics: Vec<String>, mode: BackupMode) -> Self {
+        Self { id, topics, audit: mode == BackupMode::AuditAndUpload, ..Self::default() }
+    }
 }
 
 /// The active controller's reply to a [`BackupControlRequest`].
@@ -152,6 +171,10 @@ pub struct BackupOverview {
     /// [`BackupControlReply::encode`].
     #[serde(skip)]
     pub lost_ranges: Vec<LostOffsetRange>,
+    /// The milliseconds since the controller checked the objects of the newest backup. Only the reply to
+    /// [`BackupControlRequest::AuditedStatus`] has it. Encoded after `lost_ranges`.
+    #[serde(skip)]
+    pub audit_age_ms: Option<u64>,
 }
 
 /// The backup and upload progress of one topic, as part of a [`BackupOverview`].
@@ -204,19 +227,30 @@ impl BackupOverview {
 }
 
 impl BackupControlRequest {
+    /// Whether the request only queries the status, and so needs no permission to alter the cluster.
+    pub const fn is_status(&self) -> bool {
+        matches!(self, Self::Status | Self::AuditedStatus)
+    }
+
     /// Encodes the request as the payload of a Restore request.
     pub fn encode(&self) -> Bytes {
+        if *self == Self::AuditedStatus {
+            return Bytes::from_static(AUDITED_STATUS);
+        }
         postcard::to_extend(self, vec![REQUEST_TAG]).expect("postcard can serialize every field").into()
     }
 
     /// Returns the Restore request that carries this request.
     pub fn to_restore_request(&self) -> RestoreRequest {
-        RestoreRequest { restoration: self.encode(), validate_only: *self == Self::Status }
+        RestoreRequest { restoration: self.encode(), validate_only: self.is_status() }
     }
 
     /// Decodes the output of [`BackupControlRequest::encode`]. Returns `None` if the bytes are malformed or are
     /// not a `highwater backup` request.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
+        if bytes == AUDITED_STATUS {
+            return Some(Self::AuditedStatus);
+        }
         postcard::from_bytes(bytes.strip_prefix(&[REQUEST_TAG])?).ok()
     }
 }
@@ -230,7 +264,9 @@ impl BackupControlReply {
             | Self::BackedUp(BackupGaps { lost_ranges, .. }) => &lost_ranges[..],
             Self::InProgress(_) | Self::Owner(_) => &[],
         };
-        let bytes = if lost_ranges.is_empty() {
+        let bytes = if let Self::Status(BackupOverview { audit_age_ms: Some(age), .. }) = self {
+            postcard::to_allocvec(&(self, lost_ranges, age))
+        } else if lost_ranges.is_empty() {
             postcard::to_allocvec(self)
         } else {
             postcard::to_allocvec(&(self, lost_ranges))
@@ -240,12 +276,17 @@ impl BackupControlReply {
 
     /// Decodes the output of [`BackupControlReply::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (mut reply, rest) = postcard::take_from_bytes(bytes).ok()?;
+        let (mut reply, mut rest) = postcard::take_from_bytes(bytes).ok()?;
         if let Self::Status(BackupOverview { lost_ranges, .. })
         | Self::BackedUp(BackupGaps { lost_ranges, .. }) = &mut reply
             && !rest.is_empty()
         {
-            *lost_ranges = postcard::from_bytes(rest).ok()?;
+            (*lost_ranges, rest) = postcard::take_from_bytes(rest).ok()?;
+        }
+        if let Self::Status(status) = &mut reply
+            && !rest.is_empty()
+        {
+            status.audit_age_ms = Some(postcard::from_bytes(rest).ok()?);
         }
         Some(reply)
     }
@@ -263,6 +304,13 @@ mod tests {
             }),
             BackupControlReply::Status(BackupOverview { lost_ranges, ..Default::default() }),
         ]
+    }
+
+    #[test]
+    fn older_releases_read_an_audited_status_as_a_plain_one() {
+        let bytes = BackupControlRequest::AuditedStatus.encode();
+        assert_eq!(BackupControlRequest::decode(&bytes), Some(BackupControlRequest::AuditedStatus));
+        assert_eq!(postcard::from_bytes(&bytes[1..]), Ok(BackupControlRequest::Status));
     }
 
     #[test]

@@ -1,14 +1,24 @@
 //! Audits the stored objects of partitions. An idle partition would not otherwise detect the loss of an object.
 
 use super::referenced::{ManifestLoadError, ReferencedObjects};
-use crate::manifest::ManifestEntry;
-use crate::names::{ObjectKind, ObjectName, topic_prefix};
+use crate::manifest::{Manifest, ManifestEntry};
+use crate::names::{ObjectKind, ObjectName, partition_prefix, topic_prefix};
 use crate::parallel;
-use crate::store::{ListedObject, Store, StoreError, StoreErrorKind, list_mapped};
+use crate::store::{ListedObject, Store, StoreError, StoreErrorKind, list_mapped, list_parsed};
 use highwater_core::ids::{Offset, PartitionIndex, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::ManifestPointer;
 use std::ops::Range;
+use std::time::Duration;
+
+/// The number of objects that one listing request returns.
+const OBJECTS_PER_LISTING: u64 = 1000;
+
+/// An audit of at most this many requests is cheap enough to repeat for every status query.
+const CHEAP_AUDIT_REQUESTS: u64 = 100;
+
+/// The longest time for which status queries reuse an audit.
+const REUSE_PERIOD_MAX: Duration = Duration::from_secs(1800);
 
 /// The number of missing chunks of one partition that an audit confirms with a request each. If that many are gone,
 /// it trusts the listing for the others.
@@ -71,6 +81,42 @@ pub async fn audit(
         audits.push(Box::pin(audit_partition(store, listing, partition, pointer)));
     }
     parallel::try_join_all(parallel::SMALL_OBJECTS, audits).await
+}
+
+/// Returns for how long status queries reuse an audit of `pointers`: one second for each of its estimated requests
+/// beyond those of a cheap audit. This bounds the load that a monitor puts on the store.
+pub fn audit_reuse_period(pointers: &[(TopicPartition, ManifestPointer)]) -> Duration {
+    let stored = pointers.iter().filter(|(_, pointer)| pointer.has_records());
+    let requests: u64 = stored.map(|(_, pointer)| 1 + pointer.chunks / OBJECTS_PER_LISTING).sum();
+    Duration::from_secs(requests.saturating_sub(CHEAP_AUDIT_REQUESTS)).min(REUSE_PERIOD_MAX)
+}
+
+/// Returns a pointer to the newest manifest before the lost one of `pointer`, if it lists the partition's first records
+/// and all its objects exist. Ignores other generations, whose manifests may belong to another branch.
+pub async fn find_predecessor(
+    store: &dyn Store,
+    partition: TopicPartition,
+    pointer: &ManifestPointer,
+) -> Result<Option<ManifestPointer>, StoreError> {
+    let Some(lost) = pointer.manifest else { return Ok(None) };
+    let parse = |name: &str| {
+        ObjectName::parse(name).filter(|name| name.kind == ObjectKind::Manifest).map(|name| name.id)
+    };
+    let ids = list_parsed(store, &partition_prefix(partition), parse).await?;
+    let earlier = ids.into_iter().filter(|id| id.generation == lost.generation && id.version < lost.version);
+    let Some(id) = earlier.max() else { return Ok(None) };
+    let bytes = match store.get(&ObjectName::manifest(partition, id).to_string(), None).await {
+        Err(error) if error.kind == StoreErrorKind::NotFound => return Ok(None),
+        read => read?,
+    };
+    let Ok(manifest) = Manifest::decode_unreferenced(&bytes) else { return Ok(None) };
+    let end = manifest.producer_snapshot.end;
+    if manifest.entries[0].start > pointer.start || end <= pointer.start || end > pointer.end {
+        return Ok(None);
+    }
+    let predecessor = manifest.pointer(id, pointer.kind, pointer.start, pointer.uploaded_at);
+    let audits = audit(store, &[(partition, predecessor)]).await?;
+    Ok(audits.iter().all(|audit| audit.lost.is_empty()).then_some(predecessor))
 }
 
 async fn audit_partition(

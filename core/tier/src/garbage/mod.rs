@@ -13,7 +13,8 @@
 //!   - the basis has a later leader epoch.
 //!
 //! This is safe because a manifest references only objects that the previous manifest referenced and objects
-//! created for its own version.
+//! created for its own version. A lost manifest may be [skipped](find_predecessor), because a basis that names it
+//! deletes nothing of its partition.
 //!
 //! # Restores
 //!
@@ -45,7 +46,7 @@ mod hold;
 mod referenced;
 
 pub(crate) use audit::{ChunkListing, exists};
-pub use audit::{LostObject, PartitionAudit, audit};
+pub use audit::{LostObject, PartitionAudit, audit, audit_reuse_period, find_predecessor};
 pub use hold::RestoreHold;
 
 use crate::backup::{self, BackupError, BackupName, MetadataBackup};

@@ -349,7 +349,11 @@ impl JobSelector<'_> {
         if should_repair || (pointer.has_records() && !pointer.is_tiered() && self.is_backup_outdated()) {
             let mut plan = UploadPlan::full(self.context, until);
             plan.preserve_uploaded = should_repair && !is_abandoned;
-            return Some(Box::new(UploadJob::new(self.now, self.context, writer, plan)));
+            let mut job = UploadJob::new(self.now, self.context, writer, plan);
+            if let Some(predecessor) = self.overrides.repair.usable_predecessor(replica) {
+                job.resume_from(predecessor);
+            }
+            return Some(Box::new(job));
         }
         let (from, until) = (
             first_offset_to_upload(replica),

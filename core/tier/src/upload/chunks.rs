@@ -77,6 +77,8 @@ impl UploadPlan {
 pub(super) struct UploadJob {
     writer: VersionWriter,
     plan: UploadPlan,
+    /// Names the manifest that the job loads, if its plan extends one.
+    extended: ManifestPointer,
     /// The manifest under construction. The next chunk starts at the end of its producer snapshot.
     manifest: Manifest,
     stage: UploadStage,
@@ -119,6 +121,7 @@ impl UploadJob {
         plan: UploadPlan,
     ) -> Self {
         Self {
+            extended: writer.base,
             writer,
             plan,
             manifest: Manifest::empty(plan.from),
@@ -129,6 +132,13 @@ impl UploadJob {
             compaction_count: context.log.compaction_count(),
             block_bytes: context.settings.block_bytes,
         }
+    }
+
+    /// Makes a new job extend the manifest of `predecessor`, because the current manifest is lost.
+    pub(super) fn resume_from(&mut self, predecessor: ManifestPointer) {
+        self.extended = predecessor;
+        self.plan.extend_manifest = true;
+        self.stage = UploadStage::Loading;
     }
 
     /// Starts reading the next chunk from the local log, or finishes the upload by writing the manifest.
@@ -311,7 +321,7 @@ impl UploaderJob for UploadJob {
         match std::mem::replace(&mut self.stage, UploadStage::BetweenChunks) {
             UploadStage::Loading => {
                 self.stage = UploadStage::Loading;
-                JobStep::Execute(manifest_read_task(self.writer.partition, &self.writer.base))
+                JobStep::Execute(manifest_read_task(self.writer.partition, &self.extended))
             }
             UploadStage::BetweenChunks => self.advance(context),
             UploadStage::Read { chunk, is_cleaned } => self.handle_chunk(context, chunk, is_cleaned),
@@ -335,7 +345,7 @@ impl UploaderJob for UploadJob {
     fn complete_task(&mut self, bytes: Bytes) -> Result<(), UploaderError> {
         match self.stage {
             UploadStage::Loading => {
-                self.manifest = decode_manifest(self.writer.partition, &self.writer.base, &bytes)?;
+                self.manifest = decode_manifest(self.writer.partition, &self.extended, &bytes)?;
                 self.stage = UploadStage::BetweenChunks;
             }
             UploadStage::Reading => self.build_chunk(&bytes)?,

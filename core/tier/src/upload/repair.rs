@@ -7,6 +7,7 @@ use super::UploaderContext;
 use super::request::has_all_uploaded_records;
 use super::rewrite::RewriteGoal;
 use highwater_core::ids::Offset;
+use highwater_core::replica::Replica;
 use highwater_core::tier::{ManifestPointer, ObjectId};
 use std::ops::Range;
 
@@ -19,6 +20,8 @@ pub enum RepairRequest {
     Everything,
     /// This lost manifest, even if the records that are not on the disk are lost with it.
     AbandonManifest(ObjectId),
+    /// Like `AbandonManifest`, but keeps the records of an earlier manifest if the local log continues them.
+    RebuildManifest { lost: ObjectId, predecessor: Box<ManifestPointer> },
 }
 
 /// The progress of the repairs that were requested from an uploader.
@@ -43,6 +46,8 @@ pub(super) struct PendingRepair {
     is_full_upload: bool,
     /// The manifest that the operator has given up.
     abandoned: Option<ObjectId>,
+    /// The intact manifest that precedes `abandoned`.
+    predecessor: Option<Box<ManifestPointer>>,
     /// The last manifest that a full upload has written. The repair is complete when the pointer names it.
     pub(super) replacement: Option<ObjectId>,
     outcome: RepairState,
@@ -54,8 +59,16 @@ impl PendingRepair {
         self.outcome = RepairState::Complete;
         // A full upload that was committed before this request does not satisfy it.
         self.replacement = None;
-        if let RepairRequest::AbandonManifest(manifest) = request {
-            self.abandoned = Some(manifest);
+        match &request {
+            RepairRequest::AbandonManifest(lost) => {
+                self.abandoned = Some(*lost);
+                self.predecessor = None;
+            }
+            RepairRequest::RebuildManifest { lost, predecessor } => {
+                self.abandoned = Some(*lost);
+                self.predecessor = Some(predecessor.clone());
+            }
+            RepairRequest::Offsets(_) | RepairRequest::Everything => {}
         }
         if let RepairRequest::Offsets(offsets) = request {
             self.offsets.extend(offsets);
@@ -114,6 +127,17 @@ impl PendingRepair {
     /// Whether a full upload may replace the manifest of `pointer` although the disk lacks some of its records.
     pub(super) fn is_abandoned(&self, pointer: &ManifestPointer) -> bool {
         self.abandoned.is_some() && self.abandoned == pointer.manifest
+    }
+
+    /// Returns the predecessor of the abandoned manifest, if the local log lacks records and continues its history.
+    pub(super) fn usable_predecessor(&self, replica: &Replica) -> Option<ManifestPointer> {
+        let predecessor = *self.predecessor.as_deref()?;
+        let pointer = replica.pointer();
+        let is_needed =
+            self.is_abandoned(pointer) && pointer.is_tiered() && !has_all_uploaded_records(replica);
+        let is_continued = replica.local_start() <= predecessor.end
+            && replica.epochs().epoch_of(predecessor.end.plus(-1)) == Some(predecessor.last_epoch);
+        (is_needed && is_continued).then_some(predecessor)
     }
 
     /// Returns the goal of the job that replaces the next chunk of `pointer`.

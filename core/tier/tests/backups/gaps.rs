@@ -2,8 +2,18 @@
 
 use crate::fixtures::{ModelCluster, partition};
 use highwater_core::ids::Offset;
-use highwater_tier::garbage::audit;
+use highwater_tier::garbage::{audit, audit_reuse_period};
 use highwater_tier::memory::run_ready;
+
+#[test]
+fn only_an_expensive_audit_is_reused() {
+    let mut cluster = ModelCluster::owning_new_store();
+    cluster.create_topic(1);
+    cluster.upload(1, false);
+    let pointer = (partition(1), *cluster.image.pointer(partition(1)).unwrap());
+    let seconds = [100, 160, 5000].map(|partitions| audit_reuse_period(&vec![pointer; partitions]).as_secs());
+    assert_eq!(seconds, [0, 60, 1800]);
+}
 
 #[test]
 fn a_gap_is_found_although_the_first_read_of_its_manifest_is_corrupt() {

@@ -57,7 +57,7 @@ pub(super) fn handle(call: RequestCall<'_>) {
         Err(error) => return call.responder.reject(format!("Restore: {error}")),
     };
     let command = BackupControlRequest::decode(&request.restoration);
-    let is_read_only = command == Some(BackupControlRequest::Status);
+    let is_read_only = command.as_ref().is_some_and(BackupControlRequest::is_status);
     let cluster = match if is_read_only {
         authorize(Describe)
     } else {

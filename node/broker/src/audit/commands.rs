@@ -92,7 +92,7 @@ pub(super) fn describe_restore_request(body: &Bytes) -> Option<Value> {
     }
     let request = RestoreRequest::from_bytes(body, RestoreRequest::VERSION).ok()?;
     match backup::BackupControlRequest::decode(&request.restoration) {
-        Some(Status | Reclaim { execute: false, .. }) => None,
+        Some(Status | AuditedStatus | Reclaim { execute: false, .. }) => None,
         Some(BackUp(backup_request)) => Some(json!({ "backup": backup_request })),
         Some(Reclaim { expected_generation, .. }) => {
             Some(json!({ "reclaim": { "after_generation": expected_generation } }))

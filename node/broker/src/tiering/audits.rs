@@ -3,12 +3,14 @@
 use super::store_maintenance::StoreMaintenance;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
 use highwater_core::tier::ManifestPointer;
-use highwater_tier::control::{LostOffsetRange, MissingObject};
-use highwater_tier::garbage::{self, PartitionAudit};
+use highwater_core::time::Instant;
+use highwater_tier::control::{BackupOverview, LostOffsetRange, MissingObject};
+use highwater_tier::garbage::{self, LostObject, PartitionAudit};
 use highwater_tier::names::ObjectKind;
+use highwater_tier::store::{Store, StoreError};
 use std::ops::Range;
 
 /// The maximum number of one partition's missing objects that a reply lists.
@@ -22,9 +24,55 @@ pub(super) struct AuditResults(pub(super) SortedMap<TopicPartition, PartitionAud
 #[derive(Debug, Default)]
 pub(super) struct StoreAuditor {
     findings: Mutex<AuditResults>,
+    /// Locked during the audit, so that concurrent status requests share one.
+    backup_audit: tokio::sync::Mutex<Option<BackupAudit>>,
+}
+
+/// The last complete audit that a status request has caused.
+#[derive(Debug)]
+struct BackupAudit {
+    started_at: Instant,
+    reusable_until: Instant,
+    broken: SortedSet<TopicPartition>,
 }
 
 impl StoreAuditor {
+    /// Adds to `status` the lost objects of the newest backup's `pointers`. That backup may still need objects which
+    /// the current pointers have replaced. While an earlier audit is reusable, checks only its broken partitions.
+    pub(super) async fn audit_backup(
+        &self,
+        maintenance: &StoreMaintenance,
+        store: &dyn Store,
+        mut pointers: Vec<(TopicPartition, ManifestPointer)>,
+        status: &mut BackupOverview,
+    ) -> Result<(), StoreError> {
+        let clock = maintenance.clock().steady();
+        let requested_at = clock.mono();
+        let mut last = self.backup_audit.lock().await;
+        last.take_if(|last| last.reusable_until <= requested_at);
+        pointers.retain(|(partition, _)| last.as_ref().is_none_or(|last| last.broken.contains(partition)));
+        let mut audits = garbage::audit(store, &pointers).await?;
+        audits.retain(|audit| !audit.lost.is_empty());
+        let last = last.get_or_insert_with(|| BackupAudit {
+            started_at: requested_at,
+            reusable_until: clock.mono() + garbage::audit_reuse_period(&pointers),
+            broken: SortedSet::new(),
+        });
+        last.broken = audits.iter().map(|audit| audit.partition).collect();
+        status.audit_age_ms = u64::try_from(clock.mono().since(last.started_at).as_millis()).ok();
+
+        let image = maintenance.view.image();
+        let reported = SortedSet::from_iter(status.missing.iter().map(|object| object.partition.clone()));
+        for audit in &audits {
+            if let Some(name) =
+                partition_name(&image, audit.partition).filter(|name| !reported.contains(name))
+            {
+                status.missing.extend(describe_lost(&name, audit.lost.iter()));
+            }
+        }
+        Ok(())
+    }
+
     /// Audits the partitions for which `is_selected` returns `true`, and updates `results`. Skips a partition whose
     /// current pointer has a result there. Returns `None` if the store fails.
     pub(super) async fn audit(
@@ -89,11 +137,7 @@ impl AuditResults {
             else {
                 continue;
             };
-            missing.extend(audit.still_lost(pointer).take(LISTED_OBJECTS_MAX).map(|object| MissingObject {
-                partition: name.clone(),
-                object: object.name.to_string(),
-                is_manifest: object.name.kind == ObjectKind::Manifest,
-            }));
+            missing.extend(describe_lost(&name, audit.still_lost(pointer)));
         }
         missing
     }
@@ -110,6 +154,14 @@ impl AuditResults {
             .flat_map(|audit| audit.gaps.iter().filter_map(|gap| describe(audit.partition, gap)))
             .collect()
     }
+}
+
+fn describe_lost<'a>(partition: &str, lost: impl Iterator<Item = &'a LostObject>) -> Vec<MissingObject> {
+    Vec::from_iter(lost.take(LISTED_OBJECTS_MAX).map(|object| MissingObject {
+        partition: partition.to_owned(),
+        object: object.name.to_string(),
+        is_manifest: object.name.kind == ObjectKind::Manifest,
+    }))
 }
 
 /// Formats a partition as `topic-number`. Returns `None` if the topic was deleted.

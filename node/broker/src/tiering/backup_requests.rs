@@ -20,11 +20,11 @@ use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::random::SplitMix64;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
-use highwater_core::tier::ObjectId;
+use highwater_core::tier::{ManifestPointer, ObjectId};
 use highwater_core::time::Instant;
 use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
 use highwater_tier::control::{BackupControlReply, BackupGaps, BackupRequest};
-use highwater_tier::garbage::PartitionAudit;
+use highwater_tier::garbage::{PartitionAudit, find_predecessor};
 use highwater_tier::names::ObjectKind;
 use highwater_tier::upload::{FinalUpload, RepairRequest, UploadRequest, UploadShortfall, UploaderSettings};
 use serde::{Deserialize, Serialize};
@@ -82,6 +82,9 @@ struct UploadCommand {
     /// Follows `missing_offsets`. Older releases ignore it, and upload without blocking writes.
     #[serde(skip)]
     deletion: PendingDeletion,
+    /// The intact manifests that precede abandoned ones. Follows `deletion`, and older releases ignore it.
+    #[serde(skip)]
+    predecessors: Vec<(TopicPartition, ManifestPointer)>,
 }
 
 /// The topics that are deleted after a backup, and must therefore accept no more records.
@@ -128,9 +131,12 @@ impl UploadCommand {
     fn repairs(&self) -> SortedMap<TopicPartition, RepairRequest> {
         let mut repairs = SortedMap::new();
         for &(partition, manifest, accepts_loss) in &self.broken_manifests {
+            let predecessor = self.predecessors.iter().find(|(id, _)| *id == partition);
             repairs.insert(
                 partition,
-                if accepts_loss {
+                if let Some((_, predecessor)) = predecessor {
+                    RepairRequest::RebuildManifest { lost: manifest, predecessor: Box::new(*predecessor) }
+                } else if accepts_loss {
                     RepairRequest::AbandonManifest(manifest)
                 } else {
                     RepairRequest::Everything
@@ -166,7 +172,12 @@ enum BackupMessage {
 impl BackupMessage {
     fn encode(&self) -> Vec<u8> {
         let bytes = match self {
-            Self::Upload(upload) => postcard::to_allocvec(&(self, &upload.missing_offsets, &upload.deletion)),
+            Self::Upload(upload) => postcard::to_allocvec(&(
+                self,
+                &upload.missing_offsets,
+                &upload.deletion,
+                &upload.predecessors,
+            )),
             _ => postcard::to_allocvec(self),
         };
         bytes.expect("postcard can encode every backup message")
@@ -177,10 +188,13 @@ impl BackupMessage {
         if let Self::Upload(upload) = &mut message
             && !rest.is_empty()
         {
-            let (missing_offsets, rest) = postcard::take_from_bytes(rest)?;
+            let (missing_offsets, mut rest) = postcard::take_from_bytes(rest)?;
             upload.missing_offsets = missing_offsets;
             if !rest.is_empty() {
-                upload.deletion = postcard::from_bytes(rest)?;
+                (upload.deletion, rest) = postcard::take_from_bytes(rest)?;
+            }
+            if !rest.is_empty() {
+                upload.predecessors = postcard::from_bytes(rest)?;
             }
         }
         Ok(message)
@@ -453,6 +467,7 @@ impl BackupRequests {
         };
         upload.add_schemas(&image);
         upload.add_repairs(&audits, request);
+        self.add_predecessors(&mut upload, &audits).await?;
         let shortfalls = self.upload_on_all_brokers(request.id, &upload, deadline).await?;
         backups::await_pointers(&self.maintenance).await?;
         // Only the store shows whether a repair has succeeded, and whether the uploads have found damage.
@@ -484,6 +499,19 @@ impl BackupRequests {
             shortfalls: named.collect(),
             lost_ranges: audits.lost_ranges(&image),
         })
+    }
+
+    /// Searches the store for the predecessors of the manifests that `upload` abandons. Returns `None` if it fails.
+    async fn add_predecessors(&self, upload: &mut UploadCommand, audits: &AuditResults) -> Option<()> {
+        let store = self.maintenance.bucket.store()?;
+        for &(partition, _, is_abandoned) in &upload.broken_manifests {
+            let pointer = audits.0.get(&partition)?.pointer;
+            if is_abandoned && pointer.is_tiered() {
+                let found = find_predecessor(&*store, partition, &pointer).await.ok()?;
+                upload.predecessors.extend(found.map(|predecessor| (partition, predecessor)));
+            }
+        }
+        Some(())
     }
 
     /// Delays the repetition of a backup whose repair of `partition` was interrupted, until the partition has a leader.

@@ -4,6 +4,7 @@ use super::backup_requests::BackupRequests;
 use super::store_maintenance::StoreMaintenance;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::metadata::{FORMAT_FEATURE, MetadataImage, Topic};
+use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 use highwater_tier::control::{
     BackupControlReply, BackupControlRequest, BackupOverview, OwnershipReport, TopicBackupStatus,
@@ -30,28 +31,38 @@ impl BackupRequests {
                 "the active controller has no object store: set highwater.tiering.url on every node".into()
             );
         }
-        if command != BackupControlRequest::Status && !image.supports_store_lease() {
+        if !command.is_status() && !image.supports_store_lease() {
             let reason = format!(
                 "this needs level 7 of {FORMAT_FEATURE}; `highwater cluster features upgrade` raises it"
             );
             return Err(reason.into());
         }
         match command {
-            BackupControlRequest::Status => {
+            BackupControlRequest::Status | BackupControlRequest::AuditedStatus => {
                 // Serialize status requests: each loads a complete backup, and any principal that may describe
                 // the cluster can send one.
-                let _guard = self.status_lock.lock().await;
-                let status = status(&self.maintenance, &image).await?;
+                let guard = self.status_lock.lock().await;
+                let (mut status, pointers) = status(&self.maintenance, &image).await?;
+                drop(guard);
                 let findings = self.auditor.findings();
-                Ok(BackupControlReply::Status(BackupOverview {
-                    missing: findings.missing_objects(&image),
-                    lost_ranges: findings.lost_ranges(&image),
-                    ..status
-                }))
+                status.missing = findings.missing_objects(&image);
+                status.lost_ranges = findings.lost_ranges(&image);
+                if command == BackupControlRequest::AuditedStatus
+                    && status.fault.is_none()
+                    && !status.backups.is_empty()
+                {
+                    let store = bucket.store().ok_or("the object store has changed; try again")?;
+                    let audit =
+                        self.auditor.audit_backup(&self.maintenance, &*store, pointers, &mut status).await;
+                    status.fault = audit.err().map(|error| format!("its objects cannot be checked: {error}"));
+                }
+                Ok(BackupControlReply::Status(status))
             }
             BackupControlRequest::BackUp(request) => match bucket.fault_message() {
                 // Waiting is futile, because only an operator can resolve this.
-                Some(reason) if bucket.is_owned_elsewhere() => Err(reason.into()),
+                Some(reason) if bucket.is_owned_elsewhere() || bucket.is_acquisition_refused() => {
+                    Err(reason.into())
+                }
                 Some(reason) if !bucket.is_usable() => Ok(BackupControlReply::InProgress(reason)),
                 _ if bucket.generation().is_none() => Ok(BackupControlReply::InProgress(
                     "the controller does not hold the lease on the store yet".to_owned(),
@@ -65,10 +76,11 @@ impl BackupRequests {
     }
 }
 
+/// Returns the status without the findings of audits, and the pointers of the newest backup.
 async fn status(
     maintenance: &StoreMaintenance,
     image: &MetadataImage,
-) -> Result<BackupOverview, CommandError> {
+) -> Result<(BackupOverview, Vec<(TopicPartition, ManifestPointer)>), CommandError> {
     let (bucket, config) = (&maintenance.bucket, maintenance.view.broker_config());
     let store = bucket.store().ok_or_else(|| bucket.fault_message().unwrap_or_default())?;
     let mut backups = backup::list(&*store).await?;
@@ -93,7 +105,7 @@ async fn status(
     };
     let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let staleness = bucket.backup_status().stale_since.map(|since| maintenance.clock().mono().since(since));
-    Ok(BackupOverview {
+    let overview = BackupOverview {
         url: config.tiering.store.as_ref().map(|store| store.url.clone()).unwrap_or_default(),
         backups,
         lag_ms: staleness.map_or(0, millis),
@@ -103,7 +115,10 @@ async fn status(
         missing: Vec::new(),
         lost_ranges: Vec::new(),
         topics: image.topics().map(|topic| topic_status(topic)).collect(),
-    })
+        audit_age_ms: None,
+    };
+    let pointers = newest.iter().flat_map(|newest| newest.image.pointers());
+    Ok((overview, pointers.map(|(partition, pointer)| (partition, *pointer)).collect()))
 }
 
 /// Returns, for each partition of `topic`, the end offset and time of its last upload according to `image`, or

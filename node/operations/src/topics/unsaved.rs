@@ -11,7 +11,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::text::format_name_list;
 use highwater_protocol::ErrorCode;
 use highwater_tier::control::{
-    BackupControlReply, BackupControlRequest, BackupOverview, BackupRequest, MissingObject,
+    BackupControlReply, BackupControlRequest, BackupMode, BackupOverview, BackupRequest, MissingObject,
 };
 use serde::Serialize;
 use std::time::Duration;
@@ -136,13 +136,17 @@ pub async fn find_after_upload(cluster: &Client, topics: &[String]) -> Vec<Unsav
     let mut failure = None;
     let started_at = Instant::now();
     if status.as_ref().is_ok_and(|status| logs.iter().any(|log| log.pending_from(status).is_some())) {
-        failure = timeout(SEARCH_TIMEOUT, back_up(cluster, topics, false)).await.ok().and_then(Result::err);
+        failure = timeout(SEARCH_TIMEOUT, back_up(cluster, topics, BackupMode::UploadOnly))
+            .await
+            .ok()
+            .and_then(Result::err);
         status = query_status(cluster).await;
     }
     let mut missing = Vec::new();
     if status.is_ok()
         && let Some(remaining) = SEARCH_TIMEOUT.checked_sub(started_at.elapsed())
-        && let Ok(Ok(unrepaired)) = timeout(remaining, back_up(cluster, topics, true)).await
+        && let Ok(Ok(unrepaired)) =
+            timeout(remaining, back_up(cluster, topics, BackupMode::AuditAndUpload)).await
     {
         missing = unrepaired;
     }
@@ -199,15 +203,10 @@ async fn query_status(cluster: &Client) -> Result<BackupOverview, Cause> {
     if status.may_write && status.fault.is_none() { Ok(status) } else { Err(Cause::StoreUnavailable) }
 }
 
-/// Returns the lost objects that an `audit` could not replace.
-async fn back_up(cluster: &Client, topics: &[String], audit: bool) -> Result<Vec<MissingObject>, Cause> {
+/// Returns the lost objects that an audit could not replace.
+async fn back_up(cluster: &Client, topics: &[String], mode: BackupMode) -> Result<Vec<MissingObject>, Cause> {
     let id = u64::from_le_bytes(random().map_err(|_| Cause::UploadIncomplete)?);
-    let request = BackupControlRequest::BackUp(BackupRequest {
-        id,
-        topics: topics.to_vec(),
-        audit,
-        ..BackupRequest::default()
-    });
+    let request = BackupControlRequest::BackUp(BackupRequest::new(id, topics.to_vec(), mode));
     loop {
         match send(cluster, &request).await? {
             BackupControlReply::InProgress(_) => tokio::time::sleep(POLL_INTERVAL).await,

@@ -14,7 +14,7 @@ use highwater_operations::client::Client;
 use highwater_operations::random::random;
 use highwater_operations::tiers;
 use highwater_tier::control::{
-    BackupControlReply, BackupControlRequest, BackupGaps, BackupRequest, MissingObject,
+    BackupControlReply, BackupControlRequest, BackupGaps, BackupMode, BackupRequest, MissingObject,
 };
 use highwater_tier::upload::UploadShortfall;
 use serde::Serialize;
@@ -40,7 +40,7 @@ pub(in crate::cli) struct NowArgs {
     #[arg(long)]
     anew: bool,
     /// Continue even if the object store has lost the manifest that lists a partition's objects. That partition then
-    /// loses the records that exist only in the store
+    /// loses the records that exist only in the store, unless an earlier manifest lists them all
     #[arg(long)]
     force: bool,
     /// Do not fail if records are missing from the backup because the cluster had already lost them
@@ -100,9 +100,9 @@ impl BackupPreview {
         });
         if !self.would_give_up.is_empty() {
             let partitions = format_name_list(&self.would_give_up);
-            lines.push(format!("--force would give up the records of {partitions} that no disk has."));
+            lines.push(format!("--force would give up the records of {partitions} that no disk has, unless an earlier manifest lists them all."));
         }
-        lines.push("A dry run does not search the store for lost objects. Nothing was changed.".to_owned());
+        lines.push("Nothing was changed.".to_owned());
         lines.join("\n")
     }
 }
@@ -181,20 +181,22 @@ async fn back_up(
 /// the caller compares offsets.
 pub(in crate::cli) async fn try_back_up(client: &Client, topic: &str) -> bool {
     let deadline = tokio::time::Instant::now() + SINGLE_BACKUP_TIMEOUT;
-    let Some(gaps) = back_up_until(client, topic, false, deadline).await else { return false };
+    let Some(gaps) = back_up_until(client, topic, BackupMode::UploadOnly, deadline).await else {
+        return false;
+    };
     // The audit comes second, so that a slow one cannot delay the upload. The caller finds what it leaves unrepaired.
-    back_up_until(client, topic, true, deadline).await;
+    back_up_until(client, topic, BackupMode::AuditAndUpload, deadline).await;
     partitions_with(&gaps, UploadShortfall::OpenTransaction).len() == gaps.shortfalls.len()
 }
 
 async fn back_up_until(
     client: &Client,
     topic: &str,
-    audit: bool,
+    mode: BackupMode,
     deadline: tokio::time::Instant,
 ) -> Option<BackupGaps> {
     let id = u64::from_le_bytes(random().ok()?);
-    let request = BackupRequest { id, topics: vec![topic.to_owned()], audit, ..BackupRequest::default() };
+    let request = BackupRequest::new(id, vec![topic.to_owned()], mode);
     let reason = RefCell::new(format!("the cluster uploads the latest records of {topic}"));
     let backup = with_progress(|| reason.borrow().clone(), run_backup(client, request, &reason));
     tokio::time::timeout_at(deadline, backup).await.ok()?.ok()
@@ -279,7 +281,8 @@ async fn run_backup(
                 reason.replace(format!("{cause}{fault}"));
                 // The controller knows which broker it waits for, but not why that broker cannot upload.
                 if fault_checks.is_due(started_at.elapsed()) {
-                    fault = broker_fault(client).await.map(|fault| format!("; {fault}")).unwrap_or_default();
+                    let other = broker_fault(client).await.filter(|fault| !fault.ends_with(&cause));
+                    fault = other.map(|fault| format!("; {fault}")).unwrap_or_default();
                 }
             }
             BackupControlReply::BackedUp(gaps) => return Ok(gaps),
@@ -295,7 +298,7 @@ fn check_missing(missing: &[MissingObject]) -> Result<(), CliError> {
     }
     let lines: String = missing.iter().map(|it| format!("\n  {}: {}", it.partition, it.object)).collect();
     let remedy = if missing.iter().any(|it| it.is_manifest) {
-        "--force gives their records up"
+        "--force gives their records up, unless an earlier manifest lists all that the disk lacks"
     } else {
         "a tiered topic still refers to them after a restore with --skip-damaged\n  \
          to keep all other records, copy the topic with `highwater restore URL --topic TOPIC --as NEW --skip-damaged` \

@@ -59,6 +59,9 @@ pub(super) struct Report {
     /// For how long the metadata have had changes that no backup has.
     metadata_behind_ms: u64,
     fault: Option<String>,
+    /// The time since the controller checked that the store has the backup's objects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    audit_age_ms: Option<i64>,
     /// The objects that the store is known to have lost.
     missing_objects: Vec<String>,
     /// The offsets that the store is known to mark as lost.
@@ -98,8 +101,16 @@ pub(super) fn run(args: &StatusArgs, output: Output) -> Result<(), CliError> {
 
 /// Fetches the backup status of the topics in `names`, or of all topics if `names` is empty.
 pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<BackupOverview, CliError> {
+    query_status(client, &BackupControlRequest::Status, names).await
+}
+
+async fn query_status(
+    client: &Client,
+    request: &BackupControlRequest,
+    names: &[String],
+) -> Result<BackupOverview, CliError> {
     let BackupControlReply::Status(mut status) =
-        send_command(client, &BackupControlRequest::Status, "the backups cannot be listed").await?
+        send_command(client, request, "the backups cannot be listed").await?
     else {
         return Err(unreadable());
     };
@@ -110,12 +121,12 @@ pub(in crate::cli) async fn status(client: &Client, names: &[String]) -> Result<
     Ok(status)
 }
 
-/// Like [`status`], but also reports the faults of [`find_fault`].
+/// Like [`status`], but also searches the store for lost objects, and reports the faults of [`find_fault`].
 pub(super) async fn status_with_faults(
     client: &Client,
     names: &[String],
 ) -> Result<BackupOverview, CliError> {
-    let mut overview = status(client, names).await?;
+    let mut overview = query_status(client, &BackupControlRequest::AuditedStatus, names).await?;
     find_fault(client, &mut overview).await;
     Ok(overview)
 }
@@ -217,6 +228,7 @@ impl Report {
             newest_age_ms: newest.map(|name| now.ms_since(name.time).max(0)),
             metadata_behind_ms: status.lag_ms,
             fault: status.fault.clone(),
+            audit_age_ms: status.audit_age_ms.and_then(|ms| i64::try_from(ms).ok()),
             missing_objects: status.missing.iter().map(|it| it.object.clone()).collect(),
             lost_before_backup: status.lost_ranges.clone(),
             topics: status.topics.iter().map(|topic| TopicRow::of(topic, status, logs, now)).collect(),
@@ -253,7 +265,11 @@ impl Report {
             rows.add_row([row.topic.clone(), uploaded.to_owned(), lost, waited]);
         }
         align_right(&mut rows, &[2, 3]);
-        format!("{head}\n\n{}{}", text(&rows), format_lost_ranges(&self.lost_before_backup))
+        let audit = self
+            .audit_age_ms
+            .map(|ms| format!("\nThe store was checked for lost objects {} ago.", span(Some(ms))));
+        let audit = audit.unwrap_or_default();
+        format!("{head}{audit}\n\n{}{}", text(&rows), format_lost_ranges(&self.lost_before_backup))
     }
 
     /// Fails if some topics have records, and are not uploaded at all.

@@ -251,21 +251,36 @@ fn an_ambiguous_topic_name_needs_a_choice_and_a_repeated_restore_needs_the_same_
 #[test]
 fn weaker_defaults_keep_restored_records_and_shorter_offset_retention_needs_a_flag() {
     let fixture = Fixture::new();
-    let old =
-        fixture.broker("old").args(["--set", "log.retention.ms=-1", "--schemas", "127.0.0.1:0"]).start();
+    let old = fixture
+        .broker("old")
+        .args(["--set", "log.retention.ms=-1", "--schemas", "127.0.0.1:0"])
+        .set("message.max.bytes=5000000")
+        .set("log.message.timestamp.after.max.ms=7200000")
+        .set("log.roll.hours=1")
+        .start();
     fixture.fill(&address(&old), "orders");
     fixture.run_ok(&address(&old), "schema register orders-value order.avsc");
     fixture.run_ok(&address(&old), "backup now");
     old.kill();
 
     let weaker = ["--set", "log.retention.ms=1", "--set", "offsets.retention.minutes=1"];
-    let new = fixture.broker("new").args(weaker).args(["--schemas", "127.0.0.1:0"]).start();
+    let new = fixture
+        .broker("new")
+        .args(weaker)
+        .set("log.message.timestamp.type=LogAppendTime")
+        .args(["--schemas", "127.0.0.1:0"])
+        .start();
     let bootstrap = address(&new);
     fixture.assert_fails(&bootstrap, "restore URL", "--allow-weaker-settings");
     let report =
         fixture.run_ok(&bootstrap, "restore URL --allow-weaker-settings --set max.message.bytes=77777");
     assert!(report.contains("old cluster's default retention.ms=-1"), "{report}");
-    assert!(fixture.run_ok(&bootstrap, "topic describe orders").contains("77777"));
+    assert!(report.contains("The old cluster had log.roll.ms=3600000"), "{report}");
+    let described = fixture.run_ok(&bootstrap, "topic describe orders");
+    for setting in ["max.message.bytes=77777", "timestamp.after.max.ms=7200000", "timestamp.type=CreateTime"]
+    {
+        assert!(described.contains(setting), "{described}");
+    }
     assert_eq!(fixture.run_ok(&bootstrap, "consume orders"), numbers(0..10));
     fixture.assert_fails(&bootstrap, "restore URL", "other values of --set");
 
@@ -342,6 +357,59 @@ fn backup_status_and_backup_now_fail_if_a_restore_would_be_incomplete() {
     for args in ["backup now", "backup status --max-records 0"] {
         fixture.assert_fails(&bootstrap, args, "these topics are not uploaded: orders");
         fixture.run_ok(&bootstrap, &format!("{args} rides"));
+    }
+}
+
+#[test]
+fn backup_status_finds_lost_objects_and_backup_now_does_not_wait_for_a_foreign_store() {
+    let fixture = Fixture::new();
+    let remove = |part: &str| {
+        let mut objects = fixture.objects();
+        objects.retain(|path| path.to_string_lossy().contains(part));
+        objects.iter().try_for_each(std::fs::remove_file).unwrap();
+    };
+    let old = fixture.idle_broker("old");
+    let bootstrap = address(&old);
+    fixture.fill(&bootstrap, "orders");
+    fixture.run_ok(&bootstrap, "backup now");
+    assert!(fixture.run_ok(&bootstrap, "backup status").contains("was checked for lost objects"));
+    remove(".piece");
+    fixture.assert_fails(&bootstrap, "backup status", "the store has lost");
+    fixture.run_all(&bootstrap, &["backup now", "backup status"]);
+
+    fixture.assert_fails("", "restore URL --topic young --dry-run", "highwater backup now young");
+    fixture.run_all(&bootstrap, &["restore URL --topic orders --as tiered", "backup now"]);
+    let download = "restore URL --topic tiered --download --dry-run";
+    for (flags, has_advice) in [("", true), (" --set cleanup.policy=compact", false)] {
+        assert_eq!(
+            fixture.run_ok("", &format!("{download}{flags}")).contains("turns tiering off"),
+            has_advice
+        );
+    }
+
+    old.kill();
+    remove("/claims/");
+    let new = fixture.idle_broker("new");
+    fixture.assert_fails(&address(&new), "backup now --timeout 30s", "nothing is backed up");
+}
+
+#[test]
+fn a_forced_backup_keeps_the_records_that_an_earlier_manifest_lists() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.fill(&bootstrap, "orders");
+    fixture.run_all(&bootstrap, &["backup now", "restore URL --topic orders --as copy", "backup now"]);
+    let before = fixture.objects();
+    fixture.run_all(&bootstrap, &["produce copy --file ten.txt", "backup now"]);
+    let mut lost = fixture.objects();
+    lost.retain(|path| !before.contains(path) && path.extension().is_some_and(|it| it == "list"));
+    lost.iter().try_for_each(std::fs::remove_file).unwrap();
+
+    fixture.assert_fails(&bootstrap, "backup now", "--force");
+    fixture.run_all(&bootstrap, &["backup now --force", "restore URL --topic copy --as check --download"]);
+    for args in ["consume copy", "consume check"] {
+        assert_eq!(fixture.run_ok(&bootstrap, args), numbers(0..10).repeat(2));
     }
 }
 

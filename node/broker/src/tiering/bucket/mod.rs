@@ -283,6 +283,17 @@ impl Bucket {
         self.changed.send_replace(());
     }
 
+    /// Whether the store has no owner, and this cluster can never acquire it as it is. A store that may only be
+    /// unmounted or partly copied does not count.
+    pub(in crate::tiering) fn is_acquisition_refused(&self) -> bool {
+        let state = self.state.lock();
+        state.ownership == Some(OwnershipStatus::Unowned)
+            && matches!(
+                state.acquisition_error,
+                Some(OwnershipError::ForeignBackup(_) | OwnershipError::ConditionIgnored)
+            )
+    }
+
     /// Records why this cluster cannot acquire `store`, or clears the reason with `None`.
     fn set_acquisition_error(&self, store: &Arc<MeteredStore>, error: Option<OwnershipError>) {
         let mut state = self.state.lock();

@@ -131,7 +131,7 @@ fn accept_tiered_loss(drill: &mut Drill, is_lost: impl Fn(&str) -> bool) {
 /// Recovers the cluster, and waits until it has uploaded the lost objects again.
 fn reupload(drill: &mut Drill, rng: &mut Rng) -> DrillResult {
     recovery::recover(drill)?;
-    // `backup status` does not scan for lost objects, but it must report those that the cluster has already found.
+    // `backup status` must report the lost objects that the cluster has already found.
     let has_found_loss = drill.store.has_lost_tiered_records
         && drill.run(&highwater("backup now --timeout 3s")).combined().contains("has lost objects");
     if has_found_loss {
