@@ -20,13 +20,15 @@ pub enum FindingKind {
     LostRecords,
     /// The node accepts OAuth tokens of any issuer, and the operator has not confirmed that.
     UnverifiedIssuer,
+    /// The node has started on an older copy of its data directory, and partitions wait for their other replicas.
+    RolledBack,
     /// A command cannot reach the node at its advertised client address.
     ClientAddressUnreachable,
 }
 
 impl FindingKind {
     /// The kinds that nodes detect. They cannot test a client address, which may belong to another network.
-    pub const DETECTED_BY_NODES: [Self; 7] = [
+    pub const DETECTED_BY_NODES: [Self; 8] = [
         Self::ClockSkew,
         Self::PeerAddressUnreachable,
         Self::DuplicateNode,
@@ -34,6 +36,7 @@ impl FindingKind {
         Self::HistoryRefused,
         Self::LostRecords,
         Self::UnverifiedIssuer,
+        Self::RolledBack,
     ];
 
     /// Returns the stable name that JSON and metric labels use.
@@ -46,6 +49,7 @@ impl FindingKind {
             Self::HistoryRefused => "history_refused",
             Self::LostRecords => "lost_records",
             Self::UnverifiedIssuer => "unverified_issuer",
+            Self::RolledBack => "rolled_back",
             Self::ClientAddressUnreachable => "client_address_unreachable",
         }
     }

@@ -8,6 +8,7 @@ use super::image::MetadataImage;
 use super::peer::LogEndReport;
 use super::records::{PartitionState, Record, topic_partition};
 use crate::ids::{BrokerEpoch, BrokerId, TopicPartition};
+use crate::registration::persisted_epoch_of;
 use crate::replica::LogSummary;
 use crate::sorted::SortedSet;
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,8 @@ pub struct ElectionEvidence {
     pub logs: Vec<ReportedLog>,
     /// The last eligible replica, if its broker has changed its data directory and no replica has led since.
     pub absent_copy: Option<AbsentCopy>,
+    /// The unverified replicas whose data directories are known to be [rolled back](MetadataImage::is_rollback).
+    pub outdated: Vec<BrokerId>,
 }
 
 /// Identifies a data directory that has all committed records of a partition, but is not in use.
@@ -59,6 +62,33 @@ impl MetadataImage {
     /// Whether `broker` is in the partition's ELR, but may have lost records in a restart.
     pub fn is_unverified(&self, partition: TopicPartition, broker: BrokerId) -> bool {
         self.evidence.get(&partition).is_some_and(|evidence| evidence.unverified.contains(&broker))
+    }
+
+    /// Whether `broker` is in the partition's ELR, but has returned with an older copy of its data directory.
+    pub fn is_outdated(&self, partition: TopicPartition, broker: BrokerId) -> bool {
+        self.evidence.get(&partition).is_some_and(|evidence| evidence.outdated.contains(&broker))
+    }
+
+    /// Whether a new process of `broker` has started on a copy of its data directory that predates the broker's
+    /// last active registration. A broker persists its epoch before it becomes active, so no crash explains an
+    /// older one. A missing epoch proves nothing, because a power cut clears it.
+    pub fn is_rollback(&self, broker: BrokerId, incarnation: &[u8; 16], directory_id: &[u8; 16]) -> bool {
+        let is_restart = self
+            .broker(broker)
+            .is_some_and(|before| before.directory_id == *directory_id && before.incarnation != *incarnation);
+        let epochs = persisted_epoch_of(incarnation).zip(self.last_active_epoch(broker));
+        is_restart && epochs.is_some_and(|(persisted, last_active)| (0..last_active.0).contains(&persisted.0))
+    }
+
+    /// Returns the other replicas that are offline in the leaderless partitions in which `broker` is outdated.
+    pub fn replicas_awaited_by(&self, broker: BrokerId) -> SortedSet<BrokerId> {
+        let outdated = self.evidence.iter().filter(|(_, evidence)| evidence.outdated.contains(&broker));
+        outdated
+            .filter_map(|(partition, _)| self.partition(*partition))
+            .filter(|state| state.leader.is_none())
+            .flat_map(|state| state.replicas.iter().copied())
+            .filter(|id| *id != broker && !self.broker(*id).is_some_and(|other| other.is_active()))
+            .collect()
     }
 
     /// Returns what the current process of `broker` has reported since the partition lost its leader.
@@ -125,6 +155,7 @@ impl MetadataImage {
     pub(super) fn replay_evidence(&mut self, partition: TopicPartition, mut evidence: ElectionEvidence) {
         let Some(state) = self.partition(partition) else { return };
         evidence.unverified.retain(|broker| state.elr.contains(broker));
+        evidence.outdated.retain(|broker| state.elr.contains(broker));
         evidence.logs.retain(|log| {
             log.report.leader_epoch == state.leader_epoch && state.replicas.contains(&log.broker)
         });

@@ -190,7 +190,8 @@ impl Controller {
         }
         let is_unclean_start = request.features.iter().any(|range| range.name == UNCLEAN_START);
         if is_unclean_start || data_loss.is_some() {
-            records.extend(mark_unverified(&self.latest.replayed(records.iter()), *id));
+            let is_outdated = self.latest.is_rollback(*id, &registration.incarnation, &request.directory_id);
+            records.extend(mark_unverified(&self.latest.replayed(records.iter()), *id, is_outdated));
         }
     }
 

@@ -7,6 +7,8 @@
 //!
 //! The wait for offline replicas ends after `highwater.election.wait.ms`, or when an operator requests an unclean
 //! election. The brokers measure that time, so a change of controller does not restart it.
+//! If the eligible replicas are known to be rolled back, the time limit applies only where unclean elections are
+//! allowed.
 
 use super::election::ElectionMode;
 use crate::guard;
@@ -41,7 +43,7 @@ impl<'a> LogComparison<'a> {
 
     /// Returns the new leader, or `None` if no replica is available or the election must wait. If no eligible
     /// replica is available, the caller must have checked that an unclean election is allowed.
-    pub(super) fn choose(&self, mode: ElectionMode) -> Option<BrokerId> {
+    pub(super) fn choose(&self, mode: ElectionMode, is_unclean_allowed: bool) -> Option<BrokerId> {
         let eligible: Vec<_> =
             self.available.iter().copied().filter(|id| self.state.elr.contains(id)).collect();
         if eligible.is_empty() {
@@ -49,12 +51,25 @@ impl<'a> LogComparison<'a> {
         }
         let is_complete =
             |id: &BrokerId| guard!(EligibleLogVerified, !self.image.is_unverified(self.partition, *id));
-        eligible.iter().copied().find(is_complete).or_else(|| self.choose_unverified(&eligible, mode))
+        eligible
+            .iter()
+            .copied()
+            .find(is_complete)
+            .or_else(|| self.choose_unverified(&eligible, mode, is_unclean_allowed))
     }
 
-    fn choose_unverified(&self, eligible: &[BrokerId], mode: ElectionMode) -> Option<BrokerId> {
+    fn choose_unverified(
+        &self,
+        eligible: &[BrokerId],
+        mode: ElectionMode,
+        is_unclean_allowed: bool,
+    ) -> Option<BrokerId> {
         let awaits_offline = mode != ElectionMode::Unclean && !self.offline.is_empty();
-        if (awaits_offline || self.awaits_reports()) && !self.has_any_waited(eligible) {
+        let may_be_complete =
+            |id: &BrokerId| guard!(EligibleLogVerified, !self.image.is_outdated(self.partition, *id));
+        let has_time_limit = is_unclean_allowed || eligible.iter().any(may_be_complete);
+        let has_timed_out = has_time_limit && self.has_any_waited(eligible);
+        if (awaits_offline || self.awaits_reports()) && !has_timed_out {
             return None;
         }
         let Some((best, best_log)) = LogSummary::longest(self.logs(eligible)) else {

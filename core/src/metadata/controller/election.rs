@@ -376,7 +376,7 @@ impl<'a> PartitionChange<'a> {
         if let Some((brokers, partition)) = self.reported_logs
             && let Some(comparison) = brokers.compare_logs(partition, after)
         {
-            return comparison.choose(self.election);
+            return comparison.choose(self.election, is_unclean_allowed);
         }
         let electable = if has_eligible { &after.elr } else { &after.replicas };
         let mut in_order = after.last_leader.iter().chain(&after.replicas).copied();

@@ -62,19 +62,22 @@ impl Controller {
     }
 }
 
-/// Returns the records that mark `broker` as unverified in every ELR of `image` that contains it. A sole replica
-/// needs no mark, because there is nothing to compare it with.
-pub(super) fn mark_unverified(image: &MetadataImage, broker: BrokerId) -> Vec<Record> {
+/// Returns the records that mark `broker` as unverified, and possibly as outdated, in every ELR of `image` that
+/// contains it. A sole replica needs no mark, because there is nothing to compare it with.
+pub(super) fn mark_unverified(image: &MetadataImage, broker: BrokerId, is_outdated: bool) -> Vec<Record> {
     let mut records = Vec::new();
     for topic in image.topics() {
         for (index, state) in topic.partitions.iter() {
             let partition = topic_partition(topic.id, index.0);
-            if state.elr.contains(&broker)
-                && state.replicas.len() > 1
-                && !image.is_unverified(partition, broker)
-            {
+            if !state.elr.contains(&broker) || state.replicas.len() == 1 {
+                continue;
+            }
+            let becomes_unverified = !image.is_unverified(partition, broker);
+            let becomes_outdated = is_outdated && !image.is_outdated(partition, broker);
+            if becomes_unverified || becomes_outdated {
                 let mut evidence = image.election_evidence(partition);
-                evidence.unverified.push(broker);
+                evidence.unverified.extend(becomes_unverified.then_some(broker));
+                evidence.outdated.extend(becomes_outdated.then_some(broker));
                 records.push(Record::ElectionEvidence { partition, evidence });
             }
         }
@@ -107,6 +110,8 @@ pub struct ElectionPreview {
     pub unreported: Vec<BrokerId>,
     /// The replica that would lead, or `None` if the election would fail.
     pub winner: Option<BrokerId>,
+    /// The eligible replicas that have returned with older copies of their data directories.
+    pub outdated: Vec<BrokerId>,
 }
 
 /// Previews an unclean election of every leaderless partition. The result is empty below metadata level 8.
@@ -119,7 +124,8 @@ pub fn preview_elections(image: &MetadataImage) -> Vec<ElectionPreview> {
             partition: partition.partition,
             logs: state.replicas.iter().map(|id| (*id, comparison.log(*id).cloned())).collect(),
             unreported: comparison.unreported().collect(),
-            winner: comparison.choose(ElectionMode::Unclean),
+            winner: comparison.choose(ElectionMode::Unclean, true),
+            outdated: image.election_evidence(partition).outdated,
         })
     };
     image.leaderless_partitions().filter_map(preview).collect()

@@ -5,6 +5,7 @@ use super::*;
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::peer::{BrokerRejection, BrokerRequest, BrokerRequestBody, LogEndReport};
 use highwater_core::metadata::{DiskFault, ElectionEvidence, ReportedLog, UNCLEAN_START, preview_elections};
+use highwater_core::registration::incarnation;
 use highwater_core::replica::{EpochStart, LogSummary};
 
 const PARTITION: TopicPartition = TopicPartition { topic_id: TOPIC_ID, partition: PartitionIndex(0) };
@@ -263,6 +264,48 @@ fn a_copy_from_an_earlier_clean_stop_is_compared() {
     assert_eq!(cluster.leader(), Some(2));
 }
 
+/// Runs the only eligible broker twice, and starts it again with the epoch of the run with this index on its disk.
+/// Returns after a further, clean restart and the end of `highwater.election.wait.ms`.
+fn restart_with_epoch_of(run: Option<usize>) -> ClusterHarness {
+    let mut cluster = ClusterHarness::offline();
+    let epochs = [cluster.epoch(1), cluster.register(1, 2, PreviousShutdown::Clean, false).unwrap()];
+    cluster.send_heartbeat(1).unwrap();
+    let mut attempt = cluster.registration(1, 3, PreviousShutdown::Unclean);
+    attempt.incarnation = incarnation(run.map(|run| epochs[run]), [3; 8]);
+    let plan = cluster.harness.controller.plan_register_broker(cluster.harness.context(), &attempt, false);
+    cluster.harness.commit(plan).unwrap();
+    cluster.send_heartbeat(1).unwrap();
+    cluster.register(1, 4, PreviousShutdown::Clean, false).unwrap();
+    cluster.return_with(1, log(&[(0, 0)], 10));
+    cluster.finish_waiting(1);
+    cluster
+}
+
+#[test]
+fn only_a_proven_rollback_waits_without_a_time_limit() {
+    assert_eq!(restart_with_epoch_of(Some(1)).leader(), Some(1), "one power cut");
+    assert_eq!(restart_with_epoch_of(None).leader(), Some(1), "two power cuts");
+
+    let mut cluster = restart_with_epoch_of(Some(0));
+    cluster.return_with(2, log(&[(0, 0)], 15));
+    assert_eq!(cluster.leader(), None);
+    assert_eq!(preview_elections(cluster.harness.image())[0].outdated, [BrokerId(1)]);
+    assert_eq!(Vec::from_iter(cluster.harness.image().replicas_awaited_by(BrokerId(1))), [BrokerId(3)]);
+    cluster.return_with(3, log(&[(0, 0)], 20));
+    assert_eq!(cluster.leader(), Some(3));
+}
+
+#[test]
+fn an_unclean_election_ends_the_wait_after_a_rollback() {
+    let mut cluster = restart_with_epoch_of(Some(0));
+    assert_eq!(cluster.elect(UNCLEAN), ErrorCode::None);
+    assert!(!cluster.harness.image().is_outdated(PARTITION, BrokerId(1)));
+
+    let mut cluster = restart_with_epoch_of(Some(0));
+    cluster.harness.alter(TOPIC, "t", &[("unclean.leader.election.enable", 0, Some("true"))]);
+    assert_eq!(cluster.leader(), Some(1));
+}
+
 #[test]
 fn a_killed_sole_replica_leads_immediately() {
     let mut cluster = ClusterHarness::new(2, &[]);
@@ -300,10 +343,15 @@ fn the_encodings_of_reports_and_evidence_are_pinned() {
     assert_eq!(request.encode(), [&[9; 16][..], &[3, 8, 14, 1], &report_bytes].concat());
 
     let logs = vec![ReportedLog { broker: BrokerId(3), broker_epoch, report }];
-    let evidence = ElectionEvidence { unverified: vec![BrokerId(1)], logs, absent_copy: None };
+    let evidence = ElectionEvidence {
+        unverified: vec![BrokerId(1)],
+        logs,
+        absent_copy: None,
+        outdated: vec![BrokerId(1)],
+    };
     let record = Record::ElectionEvidence { partition: PARTITION, evidence };
     assert_eq!(
         record.encode(),
-        [&[1, 22][..], &TOPIC_ID.0, &[0, 1, 2, 1, 6, 14], &report_bytes, &[0]].concat()
+        [&[1, 22][..], &TOPIC_ID.0, &[0, 1, 2, 1, 6, 14], &report_bytes, &[0, 1, 2]].concat()
     );
 }

@@ -64,6 +64,22 @@ pub(super) fn log_elections(before: &MetadataImage, committed: &CommittedMetadat
     }
 }
 
+/// Warns about each broker that registers in `committed` with an older copy of its data directory.
+pub(super) fn log_rollbacks(before: &MetadataImage, committed: &CommittedMetadata) {
+    for record in &committed.records {
+        if let Record::RegisterBroker { id, registration } = record
+            && before.is_rollback(*id, &registration.incarnation, &registration.directory_id)
+        {
+            tracing::warn!(
+                broker = id.0,
+                "a broker has started on an older copy of its data directory. Its partitions without another replica \
+                 have lost the records that were written since, and reuse their offsets. See \"A data directory that \
+                 was rolled back\" in docs/guarantees.md"
+            );
+        }
+    }
+}
+
 /// Logs the changes of disk and replica health in `committed`, including partitions that a failed log leaves
 /// offline.
 pub(super) fn log_failures(committed: &CommittedMetadata) {

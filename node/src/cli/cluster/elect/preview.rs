@@ -6,7 +6,7 @@ use highwater_command_support::output::{align_right, table, text};
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::PreviewElections;
 use highwater_core::replica::LogSummary;
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_protocol::ErrorCode;
@@ -39,7 +39,8 @@ impl ReplicaEnd {
     }
 }
 
-/// Adds the log ends and the winner to each election. Returns advice if the cluster does not provide them.
+/// Adds the log ends and the winner to each election. Returns advice if the cluster does not provide them, or if
+/// a replica was rolled back.
 pub(super) async fn add_log_ends(
     client: &Client,
     elections: &mut [Election],
@@ -60,14 +61,22 @@ pub(super) async fn add_log_ends(
     };
     let previews: SortedMap<_, _> =
         previews.into_iter().map(|preview| ((preview.topic.clone(), preview.partition.0), preview)).collect();
+    let mut outdated = SortedSet::new();
     for election in elections {
         if let Some(preview) = previews.get(&(election.topic.clone(), election.partition)) {
+            outdated.extend(preview.outdated.iter().copied());
             election.would_lead = preview.winner.map(|winner| winner.0);
             election.log_ends =
                 preview.logs.iter().map(|(id, log)| ReplicaEnd::new(*id, log.as_ref())).collect();
         }
     }
-    Ok(None)
+    let nodes = Vec::from_iter(outdated.iter().map(|id| format!("node {id}"))).join(" and ");
+    Ok((!outdated.is_empty()).then(|| {
+        format!(
+            "{nodes} had all records, but then started on an older copy of the data directory. Start the replicas \
+             whose ends are unknown: the controller then compares the logs and elects a leader"
+        )
+    }))
 }
 
 /// Formats a table with one row for each replica, or nothing if the cluster has provided no log ends.
