@@ -4,6 +4,9 @@
 //! so that a later record must have removed the replica. It sets any other log aside as a *stray*, and also
 //! a log that [may be the last copy](last_copy_epoch).
 //!
+//! The metadata that a returning broker finds can name a leader that is already dead. The log of a replica that has
+//! moved away in its absence therefore becomes a *provisional* stray, which a [`LeaderWatch`] releases for deletion.
+//!
 //! An operator adopts the stray logs of a topic in these steps, each of which can be repeated:
 //!
 //! 1. [`ListStrays`] collects the logs of all brokers, and [`StrayTopic::group`] groups them.
@@ -16,9 +19,11 @@ use crate::cluster_control::{ControlOperation, ControlTarget};
 use crate::guard;
 use crate::ids::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use crate::sorted::{SortedMap, SortedSet};
+use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::ops::Range;
+use std::time::Duration;
 
 /// The distance between the last epoch in an adopted log and the partition's new leader epoch. It skips the
 /// epochs without records, which clients may have seen.
@@ -27,6 +32,10 @@ const ADOPTION_EPOCH_JUMP: i32 = 10_000;
 /// The largest lead of a log's epoch over the metadata that elections explain. A larger lead stems from the epoch
 /// jump of a rival quorum recovery, which the operator has abandoned.
 const ELECTION_EPOCH_LEAD_MAX: i32 = 5_000;
+
+/// The duration of a [`LeaderWatch`], in session timeouts. One suffices to fence a dead broker, and the others let
+/// that change reach this broker.
+const WATCHED_SESSION_TIMEOUTS: u32 = 3;
 
 /// The replicas that one uninterrupted history of the metadata has ever assigned to a broker, since the snapshot
 /// from which the broker started.
@@ -113,6 +122,53 @@ pub fn last_copy_epoch(
         provenance.is_some_and(|provenance| provenance.uncleanly_elected.contains(&partition));
     let is_redundant = guard!(FormerReplicaRedundant, state.leader.is_some() && !was_overruled);
     (!is_redundant).then_some(state.leader_epoch)
+}
+
+/// What the current metadata imply for a provisional stray.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StrayVerdict {
+    /// The partition has a leader, or was deleted.
+    Redundant,
+    /// The log is the last copy unless a complete replica returns.
+    Leaderless,
+    /// The partition may have had an unclean election, so only an operator may delete the log.
+    Permanent,
+}
+
+impl StrayVerdict {
+    pub fn new(image: &MetadataImage, provenance: Option<&LogProvenance>, partition: TopicPartition) -> Self {
+        let was_overruled =
+            provenance.is_some_and(|provenance| provenance.uncleanly_elected.contains(&partition));
+        if was_overruled || !can_delete_unassigned_log(provenance, partition) {
+            Self::Permanent
+        } else if last_copy_epoch(image, provenance, partition).is_some() {
+            Self::Leaderless
+        } else {
+            Self::Redundant
+        }
+    }
+}
+
+/// Confirms that a partition's leader is alive, by waiting until one controller has had the time to fence it.
+#[derive(Debug, Default)]
+pub struct LeaderWatch {
+    /// The controller's epoch, and the time since which it has continuously responded to this broker.
+    contact: Option<(LeaderEpoch, Instant)>,
+}
+
+impl LeaderWatch {
+    /// Returns whether the leader is confirmed. `controller_epoch` is `None` while this broker has no lease.
+    pub fn poll(
+        &mut self,
+        now: Instant,
+        controller_epoch: Option<LeaderEpoch>,
+        session_timeout: Duration,
+    ) -> bool {
+        if self.contact.map(|(epoch, _)| epoch) != controller_epoch {
+            self.contact = controller_epoch.map(|epoch| (epoch, now));
+        }
+        self.contact.is_some_and(|(_, since)| now.since(since) >= session_timeout * WATCHED_SESSION_TIMEOUTS)
+    }
 }
 
 /// Whether a partition with the leader epoch `current` stems from the adoption that started at `first`. An
@@ -333,6 +389,17 @@ mod tests {
         };
         let topics = StrayTopic::group((1..).map(BrokerId).zip(copies.iter().map(|copy| vec![log(copy)])));
         topics[0].adoption("orders").holders[&PartitionIndex(index)][0].0
+    }
+
+    #[test]
+    fn a_new_controller_or_a_lost_lease_restarts_the_watch() {
+        let mut watch = LeaderWatch::default();
+        let polls =
+            [(0, Some(1)), (3, Some(2)), (6, None), (9, None), (10, Some(2)), (12, Some(2)), (13, Some(2))];
+        for (second, epoch) in polls {
+            let now = Instant::default() + Duration::from_secs(second);
+            assert_eq!(watch.poll(now, epoch.map(LeaderEpoch), Duration::from_secs(1)), second == 13);
+        }
     }
 
     #[test]

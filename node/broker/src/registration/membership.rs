@@ -11,7 +11,7 @@ use crate::runtime::cell::CellLock;
 use crate::runtime::timers::DeadlineHandler;
 use crate::storage::log::DataDir;
 use crate::view::{NodeView, UNREGISTERED};
-use highwater_core::ids::{BrokerEpoch, BrokerId, TopicPartition};
+use highwater_core::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::metadata::peer::{
     AlterPartition, BROKER_MESSAGE_VERSION, BrokerReply, BrokerRequest, BrokerRequestBody, DiskReport,
@@ -159,6 +159,11 @@ impl BrokerMembership {
         let now = self.shell.control_clock().mono();
         let is_disk_stalled = self.data_dir.spare_space().in_flight_ops().is_stalling_node();
         !is_disk_stalled && self.cell.lock().is_ok_and(|state| state.machine.has_lease(now))
+    }
+
+    /// Returns the epoch of the active controller, or `None` unless it has recently responded to a heartbeat.
+    pub(crate) fn controller_epoch(&self) -> Option<LeaderEpoch> {
+        if self.has_lease() { self.controller.inspect(|quorum, _| quorum.epoch()) } else { None }
     }
 
     /// Returns a receiver for changes of this process's registration state.

@@ -116,6 +116,11 @@ impl LocalReplicas {
         if !self.membership.is_broker() {
             // A node without the broker role hosts no partitions.
         } else if self.is_open() {
+            let mut provenance = self.data_dir.log_provenance().take();
+            if let Some(provenance) = &mut provenance {
+                provenance.observe(records);
+            }
+            self.review_provisional_strays(image, provenance);
             if self.data_dir.is_history_interrupted() {
                 self.set_unassigned_logs_aside(image)?;
             }

@@ -9,13 +9,17 @@
 use super::LocalReplicas;
 use crate::partition_table::PartitionEntry;
 use crate::requests::listing::PartitionSummary;
-use crate::storage::log::{LogError, RecoveryPoint, dir_name};
+use crate::storage::log::{LogDirEntry, LogError, RecoveryPoint, dir_name};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::metadata::strays::{
-    LogProvenance, can_delete_unassigned_log, is_log_ahead_of_metadata, last_copy_epoch,
+    LogProvenance, StrayVerdict, can_delete_unassigned_log, is_log_ahead_of_metadata, last_copy_epoch,
 };
 use highwater_core::metadata::{METADATA_TOPIC, MetadataImage, PartitionState, Topic};
 use std::io;
+
+const LAST_COPY_WARNING: &str = "this replica was moved away, but its partition has no leader or has had an unclean \
+    election, so the log may be the last copy and is set aside. See \"Use the log of a former replica\" in \
+    docs/lost-metadata.md";
 
 impl LocalReplicas {
     /// Reconciles the local logs with `image`, the first metadata after a lost controller quorum was recovered,
@@ -97,11 +101,8 @@ impl LocalReplicas {
                 if self.retain_last_copy(image, provenance.as_ref(), &log_dir.topic, id) {
                     continue;
                 }
-                if image.partition(id).is_some() {
-                    self.retain_truncated_records(&log_dir.topic, id);
-                }
                 summary.add(&log_dir.topic, id.partition);
-                if let Err(error) = self.data_dir.delete_stray(&log_dir) {
+                if let Err(error) = self.schedule_deletion(image, &log_dir, id) {
                     tracing::error!(topic = %log_dir.topic, partition = id.partition.0, %error, "failed to delete a stray log");
                 }
             } else if let Err(error) = self.set_log_aside(&log_dir.topic, id, None) {
@@ -115,7 +116,51 @@ impl LocalReplicas {
                 tracing::warn!("removing stray logs of {strays}: their {reason} while this node was offline");
             }
         }
+        self.review_provisional_strays(image, provenance);
         Ok(())
+    }
+
+    /// Deletes an unopened log whose removal the metadata explain. The log of a former replica first becomes a
+    /// provisional stray, unless the disk has no space for that.
+    fn schedule_deletion(
+        &self,
+        image: &MetadataImage,
+        log_dir: &LogDirEntry,
+        id: TopicPartition,
+    ) -> Result<(), LogError> {
+        if let Some(state) = image.partition(id) {
+            self.retain_truncated_records(&log_dir.topic, id);
+            if self.data_dir.has_records(&log_dir.topic, id.partition).unwrap_or(true) {
+                match self.data_dir.set_stray_aside(&log_dir.topic, id, Some(state.leader_epoch), true, None)
+                {
+                    Err(error) if error.is_disk_full() => {}
+                    result => return result.map(drop),
+                }
+            }
+        }
+        self.data_dir.delete_stray(log_dir)
+    }
+
+    /// Decides which provisional strays `image` makes redundant. Retains `provenance` while there are any.
+    pub(super) fn review_provisional_strays(&self, image: &MetadataImage, provenance: Option<LogProvenance>) {
+        let provisional = self.data_dir.provisional_strays();
+        if provisional.is_empty() {
+            return;
+        }
+        let provenance = if self.data_dir.is_history_interrupted() { None } else { provenance };
+        let redundant = self.data_dir.redundant_strays();
+        for id in provisional {
+            let verdict = StrayVerdict::new(image, provenance.as_ref(), id.partition);
+            if let Err(error) = self.data_dir.apply_stray_verdict(id, verdict) {
+                tracing::error!(%error, "failed to record that a former replica's log must be retained");
+            }
+            if verdict != StrayVerdict::Redundant && redundant.contains(&id) {
+                let topic = self.data_dir.stray_topic(id).unwrap_or_default();
+                tracing::warn!(%topic, partition = id.partition.partition.0, "{LAST_COPY_WARNING}");
+            }
+        }
+        *self.data_dir.log_provenance() = provenance;
+        self.shell.rolled.notifier().notify();
     }
 
     /// Fails if an open log has a leader epoch that `image` has not reached, which proves that the controllers
@@ -182,16 +227,15 @@ impl LocalReplicas {
             Some(PartitionEntry::Online(partition) | PartitionEntry::Corrupt(_, Some(partition))) => {
                 partition.remove();
                 let moved = partition
-                    .with_log(|log| self.data_dir.set_stray_aside(topic, id, reuse_epoch, Some(log)));
+                    .with_log(|log| self.data_dir.set_stray_aside(topic, id, reuse_epoch, false, Some(log)));
                 moved.unwrap_or_else(|broken| Err(LogError::Poisoned { cause: broken.to_string() }))?
             }
-            _ => self.data_dir.set_stray_aside(topic, id, reuse_epoch, None)?,
+            _ => self.data_dir.set_stray_aside(topic, id, reuse_epoch, false, None)?,
         };
         if reuse_epoch.is_some() {
             tracing::warn!(
                 %topic, partition = id.partition.0, dir = %dir.display(),
-                "this replica was moved away, but its partition has no leader or has had an unclean election, so the log \
-                 may be the last copy and is set aside. See \"Use the log of a former replica\" in docs/lost-metadata.md"
+                "{LAST_COPY_WARNING}"
             );
             return Ok(());
         }

@@ -102,6 +102,21 @@ fn a_former_replica_keeps_its_log_if_it_has_missed_an_unclean_election() {
     assert!(cluster.run(&split_args("cluster strays"), "").contains("-stray"));
 }
 
+#[test]
+fn a_former_replica_keeps_its_log_if_the_listed_leader_is_dead() {
+    let (mut cluster, commands, controller) = cluster_with_former_replica();
+    controller.kill();
+    cluster.nodes[1].take().unwrap().kill();
+    let _controller = commands[0].start();
+    cluster.nodes[2] = Some(commands[2].start());
+    cluster.wait_logged(3, "may be the last copy");
+    std::fs::remove_dir_all(cluster.dir.path().join("2")).unwrap();
+    cluster.nodes[1] = Some(commands[1].start());
+    Retry::within(TEST_TIMEOUT).run(|| cluster.try_run(&split_args(REASSIGN), ""));
+    cluster.run(&split_args(ELECT), "");
+    assert_eq!(cluster.consume("orders"), Vec::from_iter(0..10));
+}
+
 const REASSIGN: &str = "cluster reassign orders --partition 0 --to 2,3 --replication-factor 2 --no-wait";
 const ELECT: &str = "cluster elect orders:0 --unclean --execute";
 
@@ -109,9 +124,8 @@ fn split_args(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-/// Moves a replica off node 3 while it is down, and then empties the disk of the remaining replica. Runs the
-/// `missed_commands` before node 3 returns.
-fn cluster_with_last_copy_set_aside(missed_commands: &[&str]) -> (super::Cluster, Broker) {
+/// Moves a replica off node 3 while it is down. Also returns the nodes' commands and the controller.
+fn cluster_with_former_replica() -> (super::Cluster, Vec<Serve>, Broker) {
     let (mut cluster, commands) = dedicated_cluster();
     let controller = commands[0].start();
     for index in [1, 2] {
@@ -121,6 +135,13 @@ fn cluster_with_last_copy_set_aside(missed_commands: &[&str]) -> (super::Cluster
     cluster.produce("orders", 0..10);
     cluster.nodes[2].take().unwrap().stop_cleanly();
     cluster.run(&split_args("cluster reassign orders --to 2 --replication-factor 1"), "");
+    (cluster, commands, controller)
+}
+
+/// Moves a replica off node 3 while it is down, and then empties the disk of the remaining replica. Runs the
+/// `missed_commands` before node 3 returns.
+fn cluster_with_last_copy_set_aside(missed_commands: &[&str]) -> (super::Cluster, Broker) {
+    let (mut cluster, commands, controller) = cluster_with_former_replica();
     cluster.nodes[1].take().unwrap().stop_cleanly();
     std::fs::remove_dir_all(cluster.dir.path().join("2")).unwrap();
     cluster.nodes[1] = Some(commands[1].start());

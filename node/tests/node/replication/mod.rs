@@ -188,7 +188,7 @@ impl Cluster {
             let names = std::fs::read_dir(self.dir.path().join(node.to_string())).expect("a directory");
             let names = names.map(|entry| entry.expect("an entry").file_name().into_string().expect("text"));
             let left = names
-                .filter(|name| name.contains("gone") || name.contains("moved") || name.contains("-delete"))
+                .filter(|name| ["gone", "moved", "-delete", "-stray"].iter().any(|part| name.contains(part)))
                 .collect::<Vec<_>>();
             ensure(left.is_empty(), || format!("remaining directories: {left:?}\n{}", self.log_of(node)))
         });

@@ -77,7 +77,12 @@ impl DataDir {
     /// Renames a log's directory to mark it as deleted, and queues it for removal. Returns the new path. If
     /// `may_have_readers` is set, the files stay for `file.delete.delay.ms` so that reads in progress can
     /// finish.
-    fn rename_deleted(&self, from: &Path, tp: TopicPartition, may_have_readers: bool) -> io::Result<PathBuf> {
+    pub(super) fn rename_deleted(
+        &self,
+        from: &Path,
+        tp: TopicPartition,
+        may_have_readers: bool,
+    ) -> io::Result<PathBuf> {
         let to = self.path().join(deleted_dir_name(tp));
         self.disk().rename(from, &to)?;
         self.newly_deleted().push(DeletedLog { dir: to.clone(), may_have_readers });
@@ -134,7 +139,12 @@ impl DataDir {
     /// Copies a damaged log's files from the directory `from`, which cannot be renamed, to the directory `to`,
     /// and then deletes the originals. Until the copy is complete it has the name of a deleted log, so that the
     /// next start removes it after a crash.
-    fn copy_to_quarantine(&self, from: &Path, to: &Path, tp: TopicPartition) -> Result<(), LogError> {
+    pub(crate) fn copy_to_quarantine(
+        &self,
+        from: &Path,
+        to: &Path,
+        tp: TopicPartition,
+    ) -> Result<(), LogError> {
         let disk = self.disk();
         let copy = self.path().join(unfinished_copy_name(tp));
         disk.create_dir(&copy).map_err(LogError::io("create", &copy))?;

@@ -1,8 +1,8 @@
 //! Stray logs: the logs that a broker sets aside because the metadata do not explain them.
 //!
 //! A stray log's directory is named `<partition>.<topic id>.<copy>-stray`, and has a file `stray.json` with
-//! everything that an adoption needs. Only an operator's order deletes the log. Changes to the
-//! strays of one partition never overlap, because the node's jobs worker runs them or waits for them.
+//! everything that an adoption needs. Only an operator's order deletes the log, unless it is provisional.
+//! Changes to the strays of one partition never overlap, because the node's jobs worker runs them or waits for them.
 
 use super::checkpoint::RecoveryPoint;
 use super::file::SegmentFile;
@@ -16,7 +16,9 @@ use crate::storage::disk::{OpenMode, read_all, replace_file};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::journal::LogPosition;
 use highwater_core::metadata::PartitionState;
-use highwater_core::metadata::strays::{LogProvenance, StrayId, StrayLog, is_adopted_in};
+use highwater_core::metadata::strays::{
+    LeaderWatch, LogProvenance, StrayId, StrayLog, StrayVerdict, is_adopted_in,
+};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -44,12 +46,17 @@ struct StrayDescription {
     /// Whether the log returns only for an election. Under a leader it would be truncated as a follower's.
     #[serde(default)]
     is_for_election: bool,
+    /// Whether the log is deleted once its partition's leader is known to be alive.
+    #[serde(default)]
+    is_provisional: bool,
 }
 
 /// A data directory's stray logs, and the state that decides which other logs become strays.
 #[derive(Debug, Default)]
 pub(super) struct StrayState {
     logs: Mutex<SortedMap<StrayId, StrayDescription>>,
+    /// The provisional strays that only await their deletion. They are not reported to operators.
+    redundant: Mutex<SortedMap<StrayId, LeaderWatch>>,
     /// The logs that were moved back, and have not been opened since.
     pub(super) adopted: Mutex<SortedSet<TopicPartition>>,
     provenance: Mutex<Option<LogProvenance>>,
@@ -57,7 +64,8 @@ pub(super) struct StrayState {
 }
 
 impl DataDir {
-    /// Locks the replicas that this node's metadata have assigned to it. `None` once the logs are open.
+    /// Locks the replicas that this node's metadata have assigned to it. `None` once the logs are open and no
+    /// stray is provisional.
     pub(crate) fn log_provenance(&self) -> MutexGuard<'_, Option<LogProvenance>> {
         self.strays.provenance.lock()
     }
@@ -108,7 +116,8 @@ impl DataDir {
 
     /// Returns the number of logs that are set aside as strays. Does not access the disk.
     pub fn stray_count(&self) -> usize {
-        self.strays.logs.lock().len()
+        let redundant = self.redundant_strays();
+        self.strays.logs.lock().keys().filter(|id| !redundant.contains(*id)).count()
     }
 
     /// Returns the name of a stray log's topic, if the log exists and the name is known.
@@ -119,15 +128,17 @@ impl DataDir {
     /// Lists the stray logs. Reads the disk, because an operator may have moved directories.
     pub(crate) fn list_strays(&self) -> Result<Vec<StrayLog>, LogError> {
         self.load_strays()?;
+        let redundant = self.redundant_strays();
         let logs = self.strays.logs.lock();
-        let listed = logs.iter().map(|(id, description)| StrayLog {
-            id: *id,
-            topic: description.topic.clone(),
-            last_epoch: description.last_epoch,
-            end: description.end,
-            bytes: description.bytes,
-            directory: self.stray_dir(*id).display().to_string(),
-        });
+        let listed =
+            logs.iter().filter(|(id, _)| !redundant.contains(*id)).map(|(id, description)| StrayLog {
+                id: *id,
+                topic: description.topic.clone(),
+                last_epoch: description.last_epoch,
+                end: description.end,
+                bytes: description.bytes,
+                directory: self.stray_dir(*id).display().to_string(),
+            });
         Ok(listed.collect())
     }
 
@@ -137,6 +148,7 @@ impl DataDir {
         topic: &str,
         partition: TopicPartition,
         adoption_epoch: Option<LeaderEpoch>,
+        is_provisional: bool,
         open_log: Option<&mut Log>,
     ) -> Result<PathBuf, LogError> {
         let from = self.path().join(dir_name(topic, partition.partition));
@@ -155,6 +167,7 @@ impl DataDir {
             topic: Some(topic.to_owned()),
             adoption_epoch,
             is_for_election: adoption_epoch.is_some(),
+            is_provisional,
             ..self.describe_segments(&from, point)?
         };
         self.write_description(&from, &description)?;
@@ -162,8 +175,60 @@ impl DataDir {
         let id = StrayId { partition, copy };
         let to = self.stray_dir(id);
         self.move_aside(&from, &to, partition, open_log)?;
+        if is_provisional {
+            self.strays.redundant.lock().insert(id, LeaderWatch::default());
+        }
         self.strays.logs.lock().insert(id, description);
         Ok(to)
+    }
+
+    /// Returns the provisional strays whose partitions have a leader.
+    pub(crate) fn redundant_strays(&self) -> SortedSet<StrayId> {
+        self.strays.redundant.lock().keys().copied().collect()
+    }
+
+    /// Returns the strays that are deleted once their partitions' leaders are known to be alive.
+    pub(crate) fn provisional_strays(&self) -> Vec<StrayId> {
+        let logs = self.strays.logs.lock();
+        logs.iter().filter(|(_, description)| description.is_provisional).map(|(id, _)| *id).collect()
+    }
+
+    /// Starts, suspends or durably cancels the deletion of a provisional stray.
+    pub(crate) fn apply_stray_verdict(&self, id: StrayId, verdict: StrayVerdict) -> Result<(), LogError> {
+        if verdict == StrayVerdict::Redundant {
+            self.strays.redundant.lock().entry(id).or_default();
+            return Ok(());
+        }
+        self.strays.redundant.lock().remove(&id);
+        let known = self.strays.logs.lock().get(&id).cloned();
+        if let (StrayVerdict::Permanent, Some(mut description)) = (verdict, known) {
+            description.is_provisional = false;
+            self.strays.logs.lock().insert(id, description.clone());
+            self.write_description(&self.stray_dir(id), &description)?;
+        }
+        Ok(())
+    }
+
+    /// Schedules the removal of the redundant strays for which `is_confirmed` returns `true`. After a failure, the
+    /// log is reported like any other stray.
+    pub(crate) fn delete_redundant_strays(&self, is_confirmed: impl Fn(&mut LeaderWatch) -> bool) {
+        for id in self.redundant_strays() {
+            let is_due = self.strays.redundant.lock().get_mut(&id).is_some_and(&is_confirmed);
+            if !is_due || self.is_history_interrupted() {
+                continue;
+            }
+            let is_provisional = self.strays.logs.lock().get(&id).is_some_and(|log| log.is_provisional);
+            if is_provisional {
+                let dir = self.stray_dir(id);
+                let renamed = self.rename_deleted(&dir, id.partition, false);
+                if let Err(error) = renamed.map(drop).or_else(|_| remove_dir(self.disk(), &dir)) {
+                    tracing::error!(%error, "failed to delete the log of a former replica");
+                } else {
+                    self.strays.logs.lock().remove(&id);
+                }
+            }
+            self.strays.redundant.lock().remove(&id);
+        }
     }
 
     /// Durably marks a stray log, so that [`DataDir::restore_adopted_stray`] moves it back once the controller
@@ -175,6 +240,7 @@ impl DataDir {
             known.ok_or_else(|| LogError::io("find", &dir)(io::ErrorKind::NotFound.into()))?;
         description.adoption_epoch = Some(epoch);
         description.is_for_election = false;
+        description.is_provisional = false;
         self.write_description(&dir, &description)?;
         self.strays.logs.lock().insert(id, description);
         Ok(())
@@ -282,6 +348,7 @@ impl DataDir {
             recovery_point,
             adoption_epoch: None,
             is_for_election: false,
+            is_provisional: false,
         })
     }
 
