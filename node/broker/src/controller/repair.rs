@@ -77,9 +77,14 @@ pub(super) fn set_aside(data_dir: &DataDir) -> Result<PathBuf, MetadataError> {
     let to =
         names.find(|name| !existing.contains(name)).expect("there are more candidates than existing names");
     match disk.rename(&log_dir(path), &to) {
+        // A directory that is part of a container image cannot be renamed.
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+            data_dir.copy_to_quarantine(&log_dir(path), &to, METADATA_PARTITION)?;
+        }
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error).into()),
-        _ => disk.sync_dir(path).now().map_err(failed)?,
+        _ => {}
     }
+    disk.sync_dir(path).now().map_err(failed)?;
     // Forget the recovery point only after the rename. Without it, the damaged log would look like one with a
     // torn tail, and would be truncated.
     data_dir.recovery_points().remove(METADATA_PARTITION);
