@@ -14,6 +14,9 @@ const NAMED_TOPICS_MAX: usize = 10;
 /// The smallest quorum that survives the loss of a voter.
 const REDUNDANT_VOTERS_MIN: usize = 3;
 
+/// The smallest number of racks with which a majority survives the loss of any rack.
+pub const REDUNDANT_RACKS_MIN: usize = 3;
+
 /// The result of [`assess`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assessment {
@@ -114,6 +117,15 @@ struct ClusterView<'a> {
     quorum: &'a QuorumHealth,
     /// The brokers and the voters.
     nodes: SortedMap<BrokerId, NodeView<'a>>,
+    broker_rack_count: usize,
+}
+
+/// Counts the racks of those `nodes` that stay in the cluster. A node without a rack counts as its own rack.
+fn count_racks(image: &MetadataImage, nodes: impl Iterator<Item = BrokerId>) -> usize {
+    let staying = nodes.filter(|id| !image.is_decommissioning(*id));
+    let racks: SortedSet<_> =
+        staying.map(|id| image.node_rack(id).map_or(Failure::Node(id), Failure::Rack)).collect();
+    racks.len()
 }
 
 impl<'a> ClusterView<'a> {
@@ -134,7 +146,8 @@ impl<'a> ClusterView<'a> {
             };
             (id, node)
         });
-        Self { image, quorum, nodes: nodes.collect() }
+        let broker_rack_count = count_racks(image, image.brokers().map(|(id, _)| id));
+        Self { image, quorum, nodes: nodes.collect(), broker_rack_count }
     }
 
     /// Also accepts an unregistered broker, which may still have replicas.
@@ -159,6 +172,21 @@ impl<'a> ClusterView<'a> {
             || (is_inactive && partitions.any(|partition| partition.replicas.contains(&voter)))
     }
 
+    /// Explains why one failure would stop the quorum even if all voters were running.
+    fn voter_placement_cause(&self) -> Cause {
+        let voters = &self.quorum.voters;
+        if voters.len() < REDUNDANT_VOTERS_MIN {
+            let reserved = Vec::from_iter(self.image.pending_voters().filter(|id| !voters.contains(id)));
+            return if reserved.is_empty() { Cause::TooFewVoters } else { Cause::VotesReserved(reserved) };
+        }
+        let nodes = self.nodes.keys().chain(self.image.membership().controllers.keys()).copied();
+        if count_racks(self.image, nodes) < REDUNDANT_RACKS_MIN {
+            Cause::TooFewRacks
+        } else {
+            Cause::VotersShareRack
+        }
+    }
+
     fn quorum_risks(&self) -> Vec<Risk> {
         let voters = Vec::from_iter(self.quorum.voters.iter().map(|id| self.node(*id)));
         let (missing, available): (Vec<NodeView<'_>>, Vec<NodeView<'_>>) = voters
@@ -170,10 +198,8 @@ impl<'a> ClusterView<'a> {
         let risk = |failure: Failure<'_>| {
             let cause = if is_majority(&voters, failure) {
                 Cause::VotersMissing(missing.iter().map(|voter| voter.id).collect())
-            } else if voters.len() < REDUNDANT_VOTERS_MIN {
-                Cause::TooFewVoters
             } else {
-                Cause::VotersShareRack
+                self.voter_placement_cause()
             };
             failure.new_risk(Consequence::QuorumLost, cause)
         };
@@ -208,7 +234,12 @@ impl<'a> ClusterView<'a> {
                 if let Some(consequence) = partition.consequence_of(failure)
                     && Some(consequence) > present
                 {
-                    risks.add(failure, consequence, partition.cause(failure, topic), topic);
+                    risks.add(
+                        failure,
+                        consequence,
+                        partition.cause(failure, topic, self.broker_rack_count),
+                        topic,
+                    );
                 }
             }
         }
@@ -240,11 +271,13 @@ impl PartitionView<'_, '_> {
         }
     }
 
-    fn cause(&self, failure: Failure<'_>, topic: &Topic) -> Cause {
+    fn cause(&self, failure: Failure<'_>, topic: &Topic, rack_count: usize) -> Cause {
         if self.replicas.iter().filter(|node| failure.spares(node)).count() >= self.min_isr {
             Cause::ReplicasUnavailable
         } else if self.replicas.len() > self.min_isr {
-            Cause::ReplicasShareRack
+            let survivors_if_spread = self.replicas.len() - self.replicas.len().div_ceil(rack_count.max(1));
+            let needs_rack = rack_count < REDUNDANT_RACKS_MIN && survivors_if_spread < self.min_isr;
+            if needs_rack { Cause::TooFewRacks } else { Cause::ReplicasShareRack }
         } else if topic.is_internal() {
             Cause::TooFewInternalReplicas
         } else {

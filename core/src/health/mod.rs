@@ -11,7 +11,7 @@ mod operations;
 mod quorum;
 mod risk;
 
-pub use assessment::{Assessment, assess};
+pub use assessment::{Assessment, REDUNDANT_RACKS_MIN, assess};
 pub use findings::{FindingKind, NodeFinding};
 pub use hidden::{CountHiddenReplicas, HiddenReplicas, count_hidden_replicas};
 pub use operations::{AssessRisks, DescribeControllerHealth, DescribeNodeHealth, NodeGauges, NodeHealth};

@@ -64,6 +64,10 @@ pub enum Cause {
     VotersMissing(Vec<BrokerId>),
     TooFewVoters,
     VotersShareRack,
+    /// No placement on the present racks survives the loss of a rack.
+    TooFewRacks,
+    /// The quorum is too small, and does not grow because it waits for these former voters.
+    VotesReserved(Vec<BrokerId>),
 }
 
 impl Cause {
@@ -91,6 +95,17 @@ impl Cause {
                 let names = Vec::from_iter(voters.iter().map(|id| format!("node {id}")));
                 format!(
                     "Start the missing voters ({}), or wait until they have caught up.",
+                    format_name_list(&names)
+                )
+            }
+            Self::TooFewRacks => "Add nodes until there are three racks (broker.rack). \
+                 `highwater cluster healing` then shows the moves that spread the replicas and the voters."
+                .to_owned(),
+            Self::VotesReserved(voters) => {
+                let names = Vec::from_iter(voters.iter().map(|id| format!("node {id}")));
+                format!(
+                    "Votes are reserved for former voters ({}), so no other node gets them yet. Start those nodes, \
+                     or run `highwater cluster remove-voter NODE` for each that will not return.",
                     format_name_list(&names)
                 )
             }

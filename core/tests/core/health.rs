@@ -7,6 +7,7 @@ use highwater_core::health::{Assessment, QuorumHealth, assess};
 use highwater_core::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId, TopicPartition,
 };
+use highwater_core::metadata::rescue::SurvivingNode;
 use highwater_core::metadata::{
     BrokerRegistration, BrokerState, ConfigResource, DiskFault, Endpoint, MetadataImage, PartitionState,
     Record,
@@ -134,9 +135,24 @@ fn a_fenced_voter_counts_only_if_it_may_be_a_dedicated_controller() {
 
 #[test]
 fn a_rack_with_two_voters_or_two_replicas_is_a_risk() {
-    let mut cluster = Cluster::new("aabb", &[1, 2, 3]);
+    let mut cluster = Cluster::new("aabbc", &[1, 2, 3]);
     cluster.add_topic("orders", 2, &[partition(&[1, 3, 4], &[1, 3, 4])]);
     cluster.expect(&[("rack a", QuorumLost, VotersShareRack), ("rack b", WritesStop, ReplicasShareRack)]);
+
+    let mut membership = Membership::default();
+    membership.decommissioning.insert(BrokerId(5));
+    cluster.image.replay(&Record::Membership(Box::new(membership)));
+    cluster.expect(&[("rack a", QuorumLost, TooFewRacks), ("rack b", WritesStop, TooFewRacks)]);
+}
+
+#[test]
+fn a_recovered_quorum_names_the_former_voters_that_it_waits_for() {
+    let mut cluster = Cluster::new("-----", &[3]);
+    let lost_voters = ids(&[1, 2]);
+    let survivor =
+        SurvivingNode { id: BrokerId(3), lost_voters: &lost_voters, logs: &[], history_lost_at: None };
+    cluster.image = survivor.rescue(&cluster.image).image;
+    cluster.expect(&[("node 3", QuorumLost, VotesReserved(lost_voters))]);
 }
 
 #[test]

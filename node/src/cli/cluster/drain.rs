@@ -13,6 +13,7 @@ use highwater_command_support::alter;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note};
+use highwater_core::health::REDUNDANT_RACKS_MIN;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
 use highwater_core::voters::{IsVoteMoving, MembershipAction};
@@ -99,6 +100,9 @@ struct Decommissioned {
     dry_run: bool,
     /// Whether the cluster has forgotten the node.
     unregistered: bool,
+    /// Whether the cluster did not know the node even before the command.
+    #[serde(skip)]
+    was_unknown: bool,
 }
 
 /// Marks the node as drained, and waits until other replicas lead its partitions.
@@ -190,6 +194,7 @@ pub(super) fn run_decommission(args: &DecommissionArgs, output: Output) -> Resul
         let partitions = count(done.partitions as u64, "partition", "partitions");
         match (done.dry_run, done.unregistered) {
             (true, _) => format!("{partitions} would move away from node {node}\n"),
+            (false, true) if done.was_unknown => "nothing was changed\n".to_owned(),
             (false, true) => format!("node {node} is forgotten\n"),
             (false, false) => format!(
                 "{partitions} moved; node {node} holds nothing any more: stop it, and repeat this command to forget it\n"
@@ -226,7 +231,9 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     hidden::check_none_on(client, node).await?;
     let assigned = placement.partitions.iter().filter(|partition| placement.is_on(partition, node));
     let assigned: SortedSet<PartitionName> = assigned.map(Partition::name).collect();
-    let is_broker = state::brokers(client).await?.brokers.iter().any(|broker| broker.broker_id == node);
+    let brokers = state::brokers(client).await?.brokers.into_iter();
+    let racks: spread::BrokerRacks = brokers.map(|broker| (broker.broker_id, broker.rack)).collect();
+    let is_broker = racks.contains_key(&node);
     if assigned.is_empty() && !is_broker {
         return decommission_controller(client, node, args.dry_run.mode()).await;
     }
@@ -235,9 +242,13 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     }
     strays::check_none_on(client, node).await?;
     warn_about_loss(client, node).await;
+    if let Some(warning) = last_of_rack_warning(&racks, node) {
+        note(warning);
+    }
     let moves = plan_evacuation(client, node, &mut placement, &assigned).await?;
     moving::check_no_empty_leader(client, &placement, &moves).await?;
-    let done = Decommissioned { node, partitions: moves.len(), dry_run, unregistered: false };
+    let done =
+        Decommissioned { node, partitions: moves.len(), dry_run, unregistered: false, was_unknown: false };
     permissions::check_alter_cluster(client).await?;
     if dry_run {
         check_configurable(client, node).await?;
@@ -304,14 +315,14 @@ async fn decommission_controller(
     if had_vote {
         warn_about_loss(client, node).await;
     }
-    let done = Decommissioned { node, partitions: 0, dry_run, unregistered: false };
+    let done = Decommissioned { node, partitions: 0, dry_run, unregistered: false, was_unknown: false };
     if dry_run && (had_vote || follows_quorum(quorum.as_ref(), node)) {
         return Ok(done);
     }
     let is_marked = !dry_run && alter_membership(client, node, MembershipAction::Decommission).await?;
     if !had_vote && !is_marked {
         note(format!("no node {node} is in the cluster, so nothing is left to do"));
-        return Ok(Decommissioned { unregistered: true, ..done });
+        return Ok(Decommissioned { unregistered: true, was_unknown: true, ..done });
     }
     await_handover(client, node).await?;
     // The removal of the vote may cause an election, after which the leader knows no nodes at first.
@@ -375,6 +386,20 @@ async fn warn_about_loss(client: &Client, node: i32) {
     }
 }
 
+/// Returns a warning if the removal of `node` removes its rack, and leaves too few racks to survive the loss of one.
+fn last_of_rack_warning(racks: &spread::BrokerRacks, node: i32) -> Option<String> {
+    let rack = racks.get(&node)?.as_deref()?;
+    let others = racks.iter().filter(|(id, _)| **id != node);
+    let remaining: SortedSet<&str> = others.map(|(_, rack)| rack.as_deref()).collect::<Option<_>>()?;
+    (!remaining.contains(&rack) && remaining.len() < REDUNDANT_RACKS_MIN).then(|| {
+        format!(
+            "node {node} is the last broker of rack {rack}: with only {} left, the failure of one rack can stop \
+             the quorum and writes with acks=all\n  Add nodes so that three racks remain.",
+            count(remaining.len() as u64, "rack", "racks")
+        )
+    })
+}
+
 async fn unregister(client: &Client, node: i32) -> Result<(), CliError> {
     let what = format!("node {node} is not forgotten");
     let failed = |error| CliError::call(&what, &error);
@@ -419,4 +444,21 @@ async fn hand_over(client: &Client, node: i32, time_limit: Duration) -> bool {
         Ok(pending)
     };
     until_none_left(client, "leaders handed over", time_limit, left).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removing_the_third_rack_causes_a_warning() {
+        let warns = |racks: &str, node| {
+            let racks = (1..).zip(racks.chars().map(|rack| (rack != '-').then(|| rack.to_string())));
+            last_of_rack_warning(&racks.collect(), node).is_some()
+        };
+        assert!(warns("aabc", 3));
+        assert!(!warns("aabb", 1));
+        assert!(!warns("abcd", 3));
+        assert!(!warns("----", 3));
+    }
 }

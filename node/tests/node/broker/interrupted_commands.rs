@@ -236,7 +236,7 @@ async fn a_node_leaves(one: &Broker, three: Broker) {
     });
     three.stop_cleanly();
     wait_for_json(one, "cluster nodes", |report| report["nodes"][2]["state"] == "fenced");
-    assert_eq!(run_with_interruptions(one, "cluster decommission 3"), "node 3 is forgotten\n");
+    assert_eq!(run_with_interruptions(one, "cluster decommission 3"), "nothing was changed\n");
     assert!(try_run(one, &["cluster", "drain", "3"]).is_err_and(|output| output.contains("no broker 3")));
 }
 
