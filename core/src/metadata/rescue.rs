@@ -7,7 +7,7 @@
 //! quorum's own epoch ([`crate::quorum::recovery_epoch`]).
 //!
 //! Initially no partition has a leader. The replicas that were in sync stay eligible, so each partition gets a
-//! leader with all committed records as soon as such a replica's broker registers.
+//! leader when such a replica's broker registers. The survivor's own logs are first compared with the others.
 
 use super::image::MetadataImage;
 use super::records::{BrokerState, ConfigResource, PartitionState, Record, topic_partition};
@@ -35,6 +35,12 @@ const PARTITION_EPOCH_JUMP: i32 = 100_000;
 /// is lost, before multiplication by `jump_factor`. The jump skips all ids that the lost quorum may have
 /// allocated.
 const PRODUCER_ID_JUMP: i64 = 1 << 24;
+
+/// Whether two leader epochs of a partition are so far apart that a quorum recovery, or another rebuild of the
+/// partition's metadata, lies between them.
+pub(crate) const fn is_leader_epoch_jump(older: LeaderEpoch, newer: LeaderEpoch) -> bool {
+    newer.0.saturating_sub(older.0) >= LEADER_EPOCH_JUMP / 2
+}
 
 /// The node that starts a new metadata quorum after a majority of the voters is lost.
 #[derive(Clone, Debug)]
@@ -96,7 +102,10 @@ impl SurvivingNode<'_> {
         for topic in image.topics() {
             for (index, state) in topic.partitions.iter() {
                 let partition = topic_partition(topic.id, index.0);
-                records.push(Record::PartitionChange { partition, state: self.without_leader(state) });
+                let state = self.without_leader(state);
+                let mark = self.mark_unverified(&image, partition, &state);
+                records.push(Record::PartitionChange { partition, state });
+                records.extend(mark);
             }
         }
         records.extend(self.lost_voters.iter().map(|id| pending_voter_record(*id)));
@@ -114,6 +123,25 @@ impl SurvivingNode<'_> {
             "the offset jump must let nodes detect the quorum recovery"
         );
         RescuedMetadata { image, rebuilt_topics }
+    }
+
+    /// Returns the record that makes the election compare the survivor's log with the other replicas. Even a clean
+    /// shutdown does not prove the log complete: the lost quorum may have removed it from the ISR unnoticed.
+    fn mark_unverified(
+        &self,
+        image: &MetadataImage,
+        partition: TopicPartition,
+        state: &PartitionState,
+    ) -> Option<Record> {
+        let may_be_outdated =
+            !self.lost_voters.is_empty() && state.replicas.len() > 1 && state.elr.contains(&self.id);
+        (may_be_outdated && image.supports_redundancy() && !image.is_unverified(partition, self.id)).then(
+            || {
+                let mut evidence = image.election_evidence(partition);
+                evidence.unverified.push(self.id);
+                Record::ElectionEvidence { partition, evidence }
+            },
+        )
     }
 
     /// Returns `state` with no leader, an empty ISR, and epochs beyond any that the lost quorum may have
@@ -209,6 +237,7 @@ impl MetadataImage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::{FORMAT_FEATURE, FORMAT_REDUNDANCY};
 
     const ORDERS: TopicId = TopicId([1; 16]);
 
@@ -239,6 +268,18 @@ mod tests {
         assert_eq!(states.map(|state| state.elr.clone()), [ids(&[1]), ids(&[4]), ids(&[2, 3])]);
         assert!(states.iter().all(|state| state.leader.is_none() && state.isr.is_empty()));
         assert_eq!(image.pending_voters().collect::<Vec<_>>(), ids(&[2, 3]));
+    }
+
+    #[test]
+    fn the_survivors_log_is_compared_if_the_metadata_level_allows_it() {
+        let is_compared = |image: &MetadataImage| {
+            rescue(image, &[]).image.is_unverified(topic_partition(ORDERS, 0), BrokerId(1))
+        };
+        let image = image_with_isrs(&[&[1, 2, 3]]);
+        assert!(!is_compared(&image));
+        assert!(is_compared(
+            &image.replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_REDUNDANCY }])
+        ));
     }
 
     #[test]

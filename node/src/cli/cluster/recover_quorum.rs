@@ -239,8 +239,8 @@ impl Recovery {
         if !self.other_voters.is_empty() {
             losses.push(format!(
                 "Records and offsets that node {node} lacks: those acknowledged while it was away, and the last ones if its \
-                 machine lost power. Nodes that come back cut them off, and keep only 64 MiB of each partition in a \
-                 *.truncated file."
+                 machine lost power. Nodes that return after it has begun to lead truncate them, and keep at most \
+                 1 GiB of each partition in a *.truncated file."
             ));
         }
         if !self.rebuilt_topics.is_empty() {
@@ -259,6 +259,17 @@ impl Recovery {
         }
         losses
     }
+}
+
+/// Explains how long the survivor waits for replicas with newer records, and how to extend that time.
+fn election_wait_advice(node: i32) -> String {
+    format!(
+        "Other nodes keep their newer records only if they join within highwater.election.wait.ms (10 seconds by \
+         default) of the start of node {node}. If any will return with its disk, start node {node} with `--set \
+         highwater.election.wait.ms=3600000`: its partitions then stay offline until all their replicas are back, for \
+         at most an hour. `highwater cluster elect --all --unclean --execute` ends the wait. Below metadata level 8 \
+         there is no wait: copy the other nodes' data directories before you start them.\n\n"
+    )
 }
 
 fn human(recovery: &Recovery) -> String {
@@ -290,6 +301,9 @@ fn human(recovery: &Recovery) -> String {
         let _ = writeln!(out, "  - {loss}");
     }
     out.push_str("A backup in an object store may be newer than this node: `highwater restore URL --dry-run` shows what it has.\n\n");
+    if !recovery.other_voters.is_empty() {
+        out.push_str(&election_wait_advice(*node));
+    }
     if !recovery.executed {
         let _ = writeln!(
             out,
@@ -309,7 +323,8 @@ fn human(recovery: &Recovery) -> String {
             out,
             "Only then start or restart the former voters ({}), with empty or with their old disks, and with \
              --initial-controllers naming node {node}. Old ones that cannot reach node {node} would continue as a \
-             second cluster. Each gets its vote back when it has caught up. For one that is gone for good, run \
+             second cluster. Each gets its vote back when it has caught up. Until then, or until healing replaces \
+             it, no other node gets that vote. For one that is gone for good, run \
              `highwater cluster remove-voter NODE`.",
             ids(&recovery.other_voters)
         );
