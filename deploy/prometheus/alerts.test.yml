@@ -654,6 +654,20 @@ tests:
               summary: n1 has logs that the metadata do not explain.
               runbook_url: docs/health.md#logs-are-set-aside
 
+  - name: CommittedRecordsTruncated
+    interval: 1m
+    input_series:
+      - { series: 'highwater_committed_truncations{job="highwater",instance="n1"}', values: 0x30 1x60 }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: HighwaterCommittedRecordsTruncated, exp_alerts: [] }
+      - eval_time: 31m
+        alertname: HighwaterCommittedRecordsTruncated
+        exp_alerts:
+          - exp_labels: { severity: critical, job: highwater, instance: n1 }
+            exp_annotations:
+              summary: n1 has truncated records that may have been acknowledged.
+              runbook_url: docs/health.md#committed-records-were-truncated
+
   - name: UncleanElection
     interval: 1m
     input_series:

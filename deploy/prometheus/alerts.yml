@@ -158,6 +158,14 @@ groups:
           summary: "{{ $labels.instance }} has logs that the metadata do not explain."
           runbook_url: docs/health.md#logs-are-set-aside
 
+      - alert: HighwaterCommittedRecordsTruncated
+        expr: highwater_committed_truncations > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has truncated records that may have been acknowledged."
+          runbook_url: docs/health.md#committed-records-were-truncated
+
       - alert: HighwaterUncleanElection
         expr: increase(highwater_unclean_elections_total[1h]) > 0
         labels:

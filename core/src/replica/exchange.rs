@@ -310,6 +310,8 @@ pub enum TruncationReason {
     BehindLogStart,
     /// The follower's fetch offset is beyond the end of the leader's log.
     BeyondLogEnd,
+    /// Replaces `Diverged` and `BeyondLogEnd` if the removed records were committed, or may have been.
+    LeaderLacksCommitted,
     /// The local log is empty, and its start offset falls inside the leader's first batch.
     WithinBatch,
     /// The object store has records that the local log lacks, or that differ from the local ones.

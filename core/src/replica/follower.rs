@@ -18,6 +18,7 @@ use super::{EpochEnd, Replica, ReplicaEffect, ReplicaRole};
 use crate::batch::StampedBatch;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use crate::machine::Outbox;
+use crate::metadata::rescue::is_leader_epoch_jump;
 use crate::time::Now;
 use crate::{guard, planted};
 
@@ -283,10 +284,15 @@ impl Replica {
     /// next fetch detects that (KIP-279).
     fn truncate_diverged(&mut self, remote: EpochEnd, out: &mut Outbox<ReplicaEffect>) {
         let local = self.epochs.end_offset_for(remote.epoch, self.log.end);
+        // Retention and compaction can erase the common epoch. The follower then also removes records that have
+        // not diverged.
+        let is_exact = local != EpochEnd::UNDEFINED && self.settings.tombstone_retention_ms.is_none();
         let local = if local == EpochEnd::UNDEFINED { self.log.local_start } else { local.end };
         let to = planted!(DivergenceMinimum, remote.end.min(self.log.end), remote.end.min(local));
         let to = to.max(Offset::ZERO);
-        let reason = TruncationReason::Diverged { epoch: remote.epoch };
+        let missing_from = if is_exact { to } else { remote.end };
+        let reason =
+            self.classify_truncation(missing_from, TruncationReason::Diverged { epoch: remote.epoch });
         if to < self.log.local_start {
             self.reset_log(to, reason, out);
         } else {
@@ -294,19 +300,37 @@ impl Replica {
         }
     }
 
+    /// Returns the reason for removing the records from `missing_from` on, which the leader lacks. It is `ordinary`
+    /// unless they are below the high watermark, or precede a quorum recovery. A recovery can elect an outdated
+    /// replica, and the high watermark of a restarted follower is too old to reveal that.
+    fn classify_truncation(&self, missing_from: Offset, ordinary: TruncationReason) -> TruncationReason {
+        let Some((leader_epoch, _)) = self.role.epochs() else { return ordinary };
+        let from = missing_from.max(self.log.start);
+        if from >= self.log.end || self.is_empty() {
+            return ordinary;
+        }
+        let last_epoch = self.epochs.epoch_of(Offset(self.log.end.0 - 1)).unwrap_or(leader_epoch);
+        // An operator may truncate a mirror's committed records, and promote the topic before this replica returns.
+        let is_copy =
+            self.settings.is_mirror || (super::is_promoted(leader_epoch) && !super::is_promoted(last_epoch));
+        let may_be_committed = from < self.high_watermark || is_leader_epoch_jump(last_epoch, leader_epoch);
+        if may_be_committed && !is_copy { TruncationReason::LeaderLacksCommitted } else { ordinary }
+    }
+
     /// Truncates or resets the log after the leader rejected the fetch offset as out of range. Uses the log
     /// start and end that the leader had at the time of the rejection, because later values could lead to the
     /// opposite decision (PR-10).
     fn handle_out_of_range(&mut self, log_start: Offset, log_end: Offset, out: &mut Outbox<ReplicaEffect>) {
+        let beyond_end = self.classify_truncation(log_end, TruncationReason::BeyondLogEnd);
         if self.log.end < log_start {
             self.tier.deleted_before = self.tier.deleted_before.max(log_start);
             self.reset_log(log_start, TruncationReason::BehindLogStart, out);
         } else if (self.log.local_start..self.log.end).contains(&log_end) {
-            self.truncate(log_end, TruncationReason::BeyondLogEnd, out);
+            self.truncate(log_end, beyond_end, out);
         } else {
             // The local log shares no records with the leader's, so the follower must fetch the leader's entire
             // log.
-            self.reset_log(log_start, TruncationReason::BeyondLogEnd, out);
+            self.reset_log(log_start, beyond_end, out);
         }
     }
 

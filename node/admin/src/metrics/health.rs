@@ -1,6 +1,6 @@
 //! The metrics of the cluster's risks and of this node's findings.
 
-use super::MetricsWriter;
+use super::{MetricsWriter, as_gauge};
 use highwater_broker::node::Node;
 use highwater_core::health::{Consequence, FailureDomain, FindingKind};
 use std::fmt;
@@ -11,7 +11,14 @@ impl MetricsWriter<'_> {
         let counts = FindingKind::DETECTED_BY_NODES
             .map(|kind| (kind.name(), findings.iter().filter(|finding| finding.kind == kind.name()).count()));
         let help = "Problems that this node has detected in itself or in other nodes";
-        self.gauges("highwater_node_findings", help, "kind", counts)
+        self.gauges("highwater_node_findings", help, "kind", counts)?;
+        let help = "Truncations in which this node removed possibly acknowledged records. Each counts until \
+            you remove its copy from the data directory";
+        self.gauge(
+            "highwater_committed_truncations",
+            help,
+            as_gauge(node.data_dir().committed_truncations().count()),
+        )
     }
 
     pub(super) fn risks(&mut self, node: &Node) -> fmt::Result {

@@ -10,7 +10,7 @@ use crate::maintenance::clock_jumps::{ClockJumpMonitor, store_time};
 use crate::maintenance::recovery_points::RecoveryPointAdvancer;
 use crate::partition::checkpoints::Checkpoints;
 use crate::partition::{Partition, PartitionShell};
-use crate::registration::BrokerMembership;
+use crate::registration::{BrokerMembership, session_limits};
 use crate::runtime::background::BackgroundWorker;
 use crate::storage::log::{DataDir, DeletedLog, Log};
 use crate::view::NodeView;
@@ -71,6 +71,8 @@ struct MaintenanceState {
     is_notifier_registered: bool,
     /// The next time at which to check whether a full disk has free space again.
     restore_at: Instant,
+    /// The earliest time at which to check again whether the logs of former replicas can be deleted.
+    stray_check_at: Instant,
 }
 
 impl MaintenanceWorker {
@@ -98,6 +100,9 @@ fn delete_expired_tail_copies(context: &MaintenanceContext, partitions: &[Arc<Pa
     let retention_ms = |topic_id| context.view.topic_config(&image, topic_id).retention_ms;
     if let Err(error) = context.data_dir.delete_expired_tail_copies(now, retention_ms) {
         tracing::warn!(%error, "failed to delete the expired copies of truncated records");
+    }
+    if let Err(error) = context.data_dir.forget_removed_copies() {
+        tracing::warn!(%error, "failed to list the copies of truncated records");
     }
 }
 
@@ -146,6 +151,7 @@ impl MaintenanceState {
             write_recovery_points(context);
             write_due_checkpoints(context, &flushed);
         }
+        let stray_check_at = self.check_redundant_strays(context, now);
         self.deleted_logs.remove_due(context, now);
         self.expired_segments.remove_due(context, now);
         let restore_at = self.restore_spare_space(context, now);
@@ -154,11 +160,31 @@ impl MaintenanceState {
             .chain(self.deleted_logs.next_deadline())
             .chain(self.expired_segments.remove_at)
             .chain(restore_at)
+            .chain(stray_check_at)
             .chain(self.recovery_points.next_deadline(now))
             .chain(has_rolled.then_some(self.rolled_checkpoint_at));
         next.min()
             .map_or(checkpoint_interval, |at| at.since(context.shell.clock.mono()))
             .max(Duration::from_millis(1))
+    }
+
+    /// Lets the jobs worker delete the logs of former replicas whose leaders are known to be alive. Returns the
+    /// time of the next check, or `None` if no log awaits one.
+    fn check_redundant_strays(&mut self, context: &MaintenanceContext, now: Instant) -> Option<Instant> {
+        if context.data_dir.redundant_strays().is_empty() {
+            return None;
+        }
+        if self.stray_check_at <= now {
+            let limits = session_limits(&context.view.broker_config());
+            let epoch = context.membership.controller_epoch();
+            let data_dir = Arc::downgrade(&context.data_dir);
+            context.shell.jobs.submit(move || {
+                let Some(data_dir) = data_dir.upgrade() else { return };
+                data_dir.delete_redundant_strays(|watch| watch.poll(now, epoch, limits.session_timeout));
+            });
+            self.stray_check_at = now + limits.heartbeat_interval;
+        }
+        Some(self.stray_check_at)
     }
 
     /// While the disk is full, periodically tries to recreate the spare space: a reserve file that was removed

@@ -22,6 +22,9 @@ impl Node {
         findings.extend(self.missing_history_finding());
         findings.extend(self.stray_logs_finding());
         findings.extend(self.lost_records_finding());
+        findings.extend(self.rollback_finding());
+        findings.extend(self.truncated_records_finding());
+        findings.extend(self.unsaved_records_finding());
         findings.extend(self.security().findings());
         findings
     }
@@ -45,6 +48,50 @@ impl Node {
             let problem = format!("records in {count} of its partitions are damaged, and no replica can copy past them");
             let remedy = "Start any stopped replica. Otherwise save the readable records with `highwater consume TOPIC \
                           --skip-lost`, and then use `highwater topic trim`. The node's log names the offsets.";
+            NodeFinding::new(self.id(), FindingKind::LostRecords, problem, remedy)
+        })
+    }
+
+    fn rollback_finding(&self) -> Option<NodeFinding> {
+        let awaited = self.image().replicas_awaited_by(self.id());
+        (!awaited.is_empty()).then(|| {
+            let problem = "it has started on an older copy of its data directory, so partitions stay without a leader \
+                           until their other replicas return";
+            let remedy = format!(
+                "Start {}. If that is impossible, `highwater cluster elect --all --unclean` shows what an election \
+                 would lose.",
+                Vec::from_iter(awaited.iter().map(|id| format!("node {id}"))).join(" and ")
+            );
+            NodeFinding::new(self.id(), FindingKind::RolledBack, problem, remedy)
+        })
+    }
+
+    /// The file names contain topic ids, and so reveal no topic's name.
+    fn truncated_records_finding(&self) -> Option<NodeFinding> {
+        let copies = self.data_dir().committed_truncations().copies;
+        let file = copies.first()?.path.display();
+        let others = match copies.len() - 1 {
+            0 => String::new(),
+            count => format!(" and {count} more named *.committed*.truncated"),
+        };
+        let incomplete = match copies.iter().filter(|copy| !copy.is_complete).count() {
+            0 => String::new(),
+            count => format!("; incomplete copies (*.committed-partial.truncated): {count}"),
+        };
+        let problem = format!(
+            "it has truncated possibly acknowledged records that the leader lacks, and keeps them in the file {file}{others}{incomplete}"
+        );
+        let remedy = "Read each file with `highwater log dump --records FILE`, and produce again what you need. Then \
+                      delete the file, or move it out of the data directory. The next retention check (every five \
+                      minutes by default) clears this finding.";
+        Some(NodeFinding::new(self.id(), FindingKind::LostRecords, problem, remedy))
+    }
+
+    fn unsaved_records_finding(&self) -> Option<NodeFinding> {
+        (self.data_dir().committed_truncations().unsaved_count > 0).then(|| {
+            let problem = "it has truncated possibly acknowledged records that the leader lacks, and could not save a copy";
+            let remedy = "The node's log names the partitions and offsets. Look for a copy on the other replicas or in \
+                          a backup. Restart the node to clear this finding.";
             NodeFinding::new(self.id(), FindingKind::LostRecords, problem, remedy)
         })
     }

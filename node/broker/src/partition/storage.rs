@@ -226,6 +226,7 @@ impl PartitionStorage {
             TruncationReason::Diverged { .. } => "the leader's log diverges at this offset",
             TruncationReason::BehindLogStart => "the leader's log starts after the local log's end",
             TruncationReason::BeyondLogEnd => "the leader's log ends before the local log",
+            TruncationReason::LeaderLacksCommitted => "the leader lacks records that may have been committed",
             TruncationReason::WithinBatch => "the leader's log starts inside a batch",
             TruncationReason::BehindStore => "the log continues after the last record in the object store",
             TruncationReason::SourceStartsLater => {
@@ -241,6 +242,17 @@ impl PartitionStorage {
 
     /// Keeps a copy of the records from `from` on, if they are about to be removed because the leader lacks them.
     fn copy_diverged_tail(&mut self, now: Now, from: Offset, reason: TruncationReason) {
+        if reason == TruncationReason::LeaderLacksCommitted {
+            match self.log.copy_committed_tail(from, now.wall) {
+                Ok(copied) => tracing::warn!(
+                    dir = %self.log.dir().display(),
+                    file = %copied.path.display(),
+                    complete = copied.is_complete,
+                    "possibly acknowledged records are kept until you remove the file: `highwater log dump FILE` reads them"
+                ),
+                Err(error) => tracing::warn!(%error, "cannot keep a copy of possibly acknowledged records"),
+            }
+        }
         if !matches!(reason, TruncationReason::Diverged { .. } | TruncationReason::BeyondLogEnd) {
             return;
         }

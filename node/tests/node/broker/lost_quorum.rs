@@ -155,6 +155,7 @@ fn a_lost_quorum_is_recovered_from_the_survivor() {
     let mut two = cluster.serve(2).spawn();
     let plan = recover(&cluster.dir(1), &[]).unwrap();
     assert!(plan.contains("What may be lost") && plan.contains("Nothing was changed"), "{plan}");
+    assert!(plan.contains("--set highwater.election.wait.ms="), "{plan}");
     assert!(recover(&cluster.dir(1), &["--execute"]).unwrap().contains("is the only voter now"));
     assert!(recover(&cluster.dir(1), &["--execute"]).unwrap().contains("nothing to recover"));
 
@@ -163,12 +164,16 @@ fn a_lost_quorum_is_recovered_from_the_survivor() {
     wait_for_records(&one, "orders", "first\n");
     let [three] = cluster.start([3]);
     wait_in_sync(&[&one, &two, &three]);
-    assert!(truncated_records(&cluster.dir(3).join("orders-0")).contains("overruled"));
+    wait_for_output(&one, &["cluster", "nodes"], |output| output.contains(".committed.truncated"));
+    assert!(three.admin_get("/metrics").1.contains("highwater_committed_truncations 1\n"));
     assert_eq!(count_voters(&run_ok(&one, &["cluster", "quorum"])), 3);
     three.wait_for_log("its records are kept");
+    assert!(truncated_records(&cluster.dir(3)).contains("overruled"));
+    // The copy of an ordinary truncation is inside the log's directory, and must survive a reassignment too.
+    fs::write(cluster.dir(3).join("orders-0/00000000000000000001.1000.truncated"), "")
+        .expect("the path is writable");
     run_ok(&one, &["cluster", "reassign", "orders", "--to", "1,2", "--replication-factor", "2"]);
     three.wait_for_log("moved a copy of truncated records");
-    assert!(truncated_records(&cluster.dir(3)).contains("overruled"));
     run_ok(&one, &["cluster", "reassign", "orders", "--to", "1,2,3", "--replication-factor", "3"]);
     one.kill();
     write(&three, "orders", "second");

@@ -35,7 +35,10 @@ const CATEGORIES: Categories = &[
         "Security",
         "highwater_tls highwater_logins highwater_access highwater_certificate highwater_credential",
     ),
-    ("Health", "highwater_critical highwater_node_findings highwater_healing"),
+    (
+        "Health",
+        "highwater_critical highwater_node_findings highwater_healing highwater_committed_truncations",
+    ),
     ("Consumer groups", "highwater_group"),
     ("Transactions", "highwater_open_transactions highwater_oldest_open"),
     ("Share groups", "highwater_share highwater_dead"),

@@ -250,6 +250,7 @@ impl DataDir {
         data_dir.remove_stale_recovery_points().map_err(DataDirError::Corrupt)?;
         data_dir.recover_journal().map_err(io_error("replay the journal in", &data_dir.path))?;
         data_dir.load_strays().map_err(DataDirError::Corrupt)?;
+        data_dir.load_committed_copies().map_err(DataDirError::Corrupt)?;
         Ok(data_dir)
     }
 

@@ -105,7 +105,7 @@ pub use scan::{BatchFault, HeaderIter, LocatedBatch};
 pub(crate) use scrub::SegmentScrub;
 pub use search::{BatchSearch, BatchSearchResult};
 pub use segment::{LOG_EXTENSION, LogContext, SegmentStats, parse_file_name, parse_swap_name};
-pub use tail_copies::TailCopy;
+pub use tail_copies::{CommittedTruncations, TailCopy};
 pub(crate) use time_search::LogAccess;
 
 use crate::storage::disk::OpId;

@@ -6,11 +6,12 @@ use super::error::{Corruption, LogError};
 use super::file::{OpenFiles, SegmentFile};
 use super::index::{IndexIdentity, SegmentIndex, SpanCheck};
 use super::scan::{BatchReadError, HeaderIter, LocatedBatch};
-use super::{LogConfig, TxnIndexChecksum};
+use super::{CommittedTruncations, LogConfig, TxnIndexChecksum};
 use crate::runtime::background::Workers;
 use crate::storage::disk::{Disk, OpId, Submitted, WritebackWorker};
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -64,6 +65,7 @@ pub struct LogContext {
     pub writeback: Arc<WritebackWorker>,
     /// Whether work on many files may use threads. By default it runs on the caller's thread.
     pub workers: Workers,
+    pub(crate) committed_truncations: Arc<Mutex<CommittedTruncations>>,
 }
 
 impl LogContext {
@@ -74,6 +76,7 @@ impl LogContext {
             writeback: WritebackWorker::new(disk.clone()),
             disk,
             workers: Workers::Tasks,
+            committed_truncations: Arc::default(),
         }
     }
 
