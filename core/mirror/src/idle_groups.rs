@@ -9,7 +9,7 @@ use crate::offsets::{SourceGroup, select_advice};
 use crate::plan::source_record;
 use crate::rollback::{current_source_offsets, entries_of, removal_record, source_key};
 use crate::saved_offsets::list_offsets;
-use crate::selection::selection_of;
+use crate::selection::{MirrorSelection, selection_of};
 use highwater_core::metadata::{
     CommitOrigin, MetadataImage, Record, SavedOffsets, SavedOffsetsKey, SourceRecord, Topic,
 };
@@ -64,11 +64,13 @@ fn is_lost_at_source(key: &SavedOffsetsKey, saved: &SavedOffsets, groups: &[Sour
 }
 
 /// Reports the groups that had copied offsets in a deleted topic, and that `--groups` no longer matches.
-pub(crate) fn unmatched_findings(image: &MetadataImage, mirror: &str) -> Vec<MirrorFinding> {
-    let entries = copied_entries(image, mirror);
+pub(crate) fn unmatched_findings(
+    image: &MetadataImage,
+    mirror: &str,
+    selection: &MirrorSelection,
+) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
-    let Some(selection) = entries.first().and_then(|_| selection_of(image, mirror)) else { return findings };
-    for (key, saved, topic) in entries {
+    for (key, saved, topic) in copied_entries(image, mirror) {
         if selection.is_group_unmatched(&key.group) && image.mirrors().role_of(topic.id).is_some() {
             let text = format!(
                 "the group {} had offsets in the deleted copy, and gets none in this one.{} {}",

@@ -159,6 +159,8 @@ pub enum MirrorControlRequest {
     SchemaConflicts(String),
     /// Like `Define`, and also declares that the mirror keeps a standby cluster. Later definitions retain that.
     DefineStandby(String, Box<Mirror>, Box<MirrorOptions>),
+    /// Like `Attach`, but changes only the offsets in the topics of the scope.
+    AttachTopics { scope: MirrorScope, groups: Vec<String>, execute: bool },
 }
 
 /// The command that a [`MirrorControlRequest::DryRun`] checks. A separate type keeps requests from nesting.
@@ -207,6 +209,13 @@ pub struct MirrorScope {
     pub mirror: String,
     /// The names of the topics. An empty list means all topics of the mirror.
     pub topics: Vec<String>,
+}
+
+impl MirrorScope {
+    /// Whether the scope lists `topic`, or is not limited to any topics.
+    pub fn includes(&self, topic: &str) -> bool {
+        self.topics.is_empty() || self.topics.iter().any(|name| name == topic)
+    }
 }
 
 /// The active controller's reply to a [`MirrorControlRequest`].

@@ -4,13 +4,13 @@
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
 use crate::idle_groups;
-use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection};
+use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection, MirrorScope};
 use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets, select_advice};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics, source_record};
 use crate::rollback::{
     entries_of, is_awaiting_restore, offsets_left_at_source, pending_of_source, removal_record, source_topic,
 };
-use crate::selection::{TopicDecision, selection_of};
+use crate::selection::{MirrorSelection, TopicDecision, selection_of};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{
@@ -41,6 +41,11 @@ pub fn findings_for_groups(
     groups: &SortedMap<String, MirroredGroupStatus>,
 ) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
+    // Compiling the patterns is too slow to repeat for each group and topic.
+    let has_entries = image.mirrors().history().all_offsets().next().is_some();
+    let Some(selection) = &has_entries.then(|| selection_of(image, mirror)).flatten() else {
+        return unsaved_findings(image, mirror);
+    };
     for (key, saved, topic) in entries_of(image, mirror) {
         let state = match saved.state {
             SavedOffsetsState::Restored if is_superseded(image, key, saved, groups) => continue,
@@ -52,8 +57,11 @@ pub fn findings_for_groups(
         };
         let verdict =
             if state == SavedOffsetsState::Pending { pending_verdict } else { FindingVerdict::Note };
-        let finding =
-            MirrorFinding::for_topic(verdict, &topic.name, describe(image, mirror, key, saved, state));
+        let finding = MirrorFinding::for_topic(
+            verdict,
+            &topic.name,
+            describe(image, mirror, selection, key, saved, state),
+        );
         let needs_decision = is_copying(image, topic)
             && match state {
                 SavedOffsetsState::Pending | SavedOffsetsState::Restored => {
@@ -69,6 +77,15 @@ pub fn findings_for_groups(
             };
         findings.push(if needs_decision { finding.needing(Decision::Offsets) } else { finding });
     }
+    findings.extend(unsaved_findings(image, mirror));
+    findings.extend(unselected_findings(image, mirror, selection));
+    findings.extend(idle_groups::unmatched_findings(image, mirror, selection));
+    findings
+}
+
+/// Reports the topics whose earlier copies were deleted without saving any offsets.
+fn unsaved_findings(image: &MetadataImage, mirror: &str) -> Vec<MirrorFinding> {
+    let mut findings = Vec::new();
     for topic in unsaved_topics(image, mirror) {
         let text = format!(
             "the offsets in the deleted copy are lost, because a coordinator did not answer. {RESET_REMEDY}"
@@ -77,19 +94,17 @@ pub fn findings_for_groups(
         let needs_decision = is_migrating(image, mirror, topic);
         findings.push(if needs_decision { finding.needing(Decision::Offsets) } else { finding });
     }
-    findings.extend(unselected_findings(image, mirror));
-    findings.extend(idle_groups::unmatched_findings(image, mirror));
     findings
 }
 
 /// Reports the saved offsets in topics that the mirror does not select, which await a later copy.
-fn unselected_findings(image: &MetadataImage, mirror: &str) -> Vec<MirrorFinding> {
+fn unselected_findings(
+    image: &MetadataImage,
+    mirror: &str,
+    selection: &MirrorSelection,
+) -> Vec<MirrorFinding> {
     let mut pending = pending_of_source(image, mirror);
     pending.retain(|(_, saved)| !saved.offsets.is_empty() && image.topic(&saved.topic).is_none());
-    if pending.is_empty() {
-        return Vec::new();
-    }
-    let Some(selection) = selection_of(image, mirror) else { return Vec::new() };
     pending.retain(|(key, saved)| {
         selection.is_group_selected(&key.group)
             && selection.decide_topic(&saved.topic, false) != TopicDecision::Copied
@@ -160,29 +175,20 @@ fn forget_remedy(cluster_id: &str, group: &str) -> String {
     format!("After a trial, `highwater mirror forget {cluster_id} --group {group} --execute` discards them.")
 }
 
-/// Whether the mirror `name` can give the group the source's offsets.
-fn is_group_selected(image: &MetadataImage, name: &str, group: &str) -> bool {
-    selection_of(image, name).is_some_and(|it| it.is_group_selected(group))
-}
-
-/// Whether the mirror `name` ignores the group without an exclusion. Its recorded source offsets may be outdated.
-fn is_group_unmatched(image: &MetadataImage, name: &str, group: &str) -> bool {
-    selection_of(image, name).is_some_and(|it| it.is_group_unmatched(group))
-}
-
 /// The restore may happen before the operator reads this, and `forget` then fails.
 fn pending_remedy(
     image: &MetadataImage,
     mirror: &str,
+    selection: &MirrorSelection,
     key: &SavedOffsetsKey,
     saved: &SavedOffsets,
 ) -> String {
     let SavedOffsetsKey { cluster_id, group, .. } = key;
-    if is_group_unmatched(image, mirror, group) {
+    if selection.is_group_unmatched(group) {
         return select_advice(mirror);
     }
     let left = offsets_left_at_source(image, key).map(|left| left.offsets.clone()).unwrap_or_default();
-    if !is_group_selected(image, mirror, group) {
+    if !selection.is_group_selected(group) {
         return format!(
             "After a trial, wait for that, and then {}",
             reset_advice(group, &saved.topic, &left)
@@ -200,23 +206,27 @@ fn pending_remedy(
     )
 }
 
-/// Restored offsets are no longer saved ones: they are the group's committed offsets.
-fn restored_remedy(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> String {
+/// Restored offsets are no longer saved ones: they are the group's committed offsets. `selection` is that of the
+/// copy's mirror, if it still has one.
+fn restored_remedy(
+    image: &MetadataImage,
+    selection: Option<&MirrorSelection>,
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+) -> String {
     let group = &key.group;
     let left = offsets_left_at_source(image, key).map(|left| left.offsets.clone()).unwrap_or_default();
     let quoted = shell_quote(group);
-    match image.mirrors().topic(saved.copy_id) {
-        Some(copy) if is_group_unmatched(image, &copy.mirror, group) => select_advice(&copy.mirror),
-        Some(copy)
-            if saved.is_share
-                && is_group_selected(image, &copy.mirror, group)
-                && copy.phase == MirrorPhase::Copying =>
+    match image.mirrors().topic(saved.copy_id).zip(selection) {
+        Some((copy, selection)) if selection.is_group_unmatched(group) => select_advice(&copy.mirror),
+        Some((copy, selection))
+            if saved.is_share && selection.is_group_selected(group) && copy.phase == MirrorPhase::Copying =>
         {
             let command = format!("highwater group delete-offsets {quoted} --topic {}", saved.topic);
             format!("After a trial, `{command}` gives it the source's offsets.")
         }
-        Some(copy)
-            if is_group_selected(image, &copy.mirror, group)
+        Some((copy, selection))
+            if selection.is_group_selected(group)
                 && copy.phase == MirrorPhase::Copying
                 && !left.is_empty() =>
         {
@@ -253,6 +263,7 @@ pub(crate) fn list_offsets(introduction: &str, offsets: &PartitionOffsets) -> St
 fn describe(
     image: &MetadataImage,
     mirror: &str,
+    selection: &MirrorSelection,
     key: &SavedOffsetsKey,
     saved: &SavedOffsets,
     state: SavedOffsetsState,
@@ -261,13 +272,13 @@ fn describe(
     let offsets = list_offsets("They were", &saved.offsets);
     let reason = match state {
         SavedOffsetsState::Pending => {
-            let remedy = pending_remedy(image, mirror, key, saved);
+            let remedy = pending_remedy(image, mirror, selection, key, saved);
             return format!(
                 "the group {group} {RESTORE_PENDING}, unless it has returned to the source. {remedy}"
             );
         }
         SavedOffsetsState::Restored => {
-            let remedy = restored_remedy(image, key, saved);
+            let remedy = restored_remedy(image, Some(selection), key, saved);
             let source = offsets_left_at_source(image, key)
                 .map(|left| list_offsets("The source had", &left.offsets))
                 .unwrap_or_default();
@@ -275,7 +286,7 @@ fn describe(
                 "the group {group} got its offsets from the deleted copy back.{offsets}{source} {remedy}"
             );
         }
-        SavedOffsetsState::GroupReturned if is_group_selected(image, mirror, group) => {
+        SavedOffsetsState::GroupReturned if selection.is_group_selected(group) => {
             return format!(
                 "the group {group} gets the source's offsets instead of those from the deleted copy, because \
                  {RETURNED_REASON}.{offsets}"
@@ -410,10 +421,12 @@ pub fn forget_group(image: &MetadataImage, cluster_id: &str, group: &str) -> Mir
     let pending = entries_in_state(image, cluster_id, group, SavedOffsetsState::Pending);
     let restored = entries_in_state(image, cluster_id, group, SavedOffsetsState::Restored);
     let restored_note = restored.first().map(|(key, saved)| {
+        let selection =
+            image.mirrors().topic(saved.copy_id).and_then(|copy| selection_of(image, &copy.mirror));
         format!(
             "The offsets in {} are already restored. {}",
             topics(&restored),
-            restored_remedy(image, key, saved)
+            restored_remedy(image, selection.as_ref(), key, saved)
         )
     });
     if pending.is_empty() {
@@ -484,11 +497,12 @@ fn pending_entries<'a>(
 }
 
 /// Plans to discard the saved offsets of `groups` for `mirror attach`.
-pub fn discard_attached(image: &MetadataImage, mirror: &str, groups: &[String]) -> Vec<Record> {
-    let own = entries_of(image, mirror).into_iter().map(|(key, ..)| key);
-    let mut keys = SortedSet::from_iter(own.filter(|key| groups.contains(&key.group)));
-    keys.extend(groups.iter().flat_map(|group| pending_entries(image, mirror, group)).map(|(key, _)| key));
-    keys.into_iter().map(removal_record).collect()
+pub fn discard_attached(image: &MetadataImage, scope: &MirrorScope, groups: &[String]) -> Vec<Record> {
+    let own = entries_of(image, &scope.mirror).into_iter().map(|(key, saved, _)| (key, saved));
+    let pending = groups.iter().flat_map(|group| pending_entries(image, &scope.mirror, group));
+    let attached =
+        own.chain(pending).filter(|(key, saved)| groups.contains(&key.group) && scope.includes(&saved.topic));
+    SortedSet::from_iter(attached.map(|(key, _)| key)).into_iter().map(removal_record).collect()
 }
 
 /// Plans to discard a group's entries in those topics of earlier stages whose offsets `mirror attach` has replaced.
@@ -503,9 +517,14 @@ pub fn discard_replaced(image: &MetadataImage, replaced: &GroupOffsets) -> Vec<R
 }
 
 /// Returns the pending offsets that `mirror attach` discards, each with the source's offset.
-pub fn pending_replacements(image: &MetadataImage, mirror: &str, group: &SourceGroup) -> Vec<AttachedOffset> {
+pub fn pending_replacements(
+    image: &MetadataImage,
+    scope: &MirrorScope,
+    group: &SourceGroup,
+) -> Vec<AttachedOffset> {
     let mut replaced = Vec::new();
-    for (_, saved) in pending_entries(image, mirror, &group.id) {
+    let entries = pending_entries(image, &scope.mirror, &group.id);
+    for (_, saved) in entries.into_iter().filter(|(_, saved)| scope.includes(&saved.topic)) {
         for (&partition, (offset, _)) in saved.offsets.iter() {
             let source = group.offsets.iter().find(|it| it.topic == saved.topic && it.partition == partition);
             replaced.push(AttachedOffset {

@@ -153,13 +153,13 @@ impl MirrorService {
                 jobs.join(bytes, JobPriority::Low, this.assess_deletion(name, topics)).await
             }
             MirrorControlRequest::Attach { mirror, groups, execute } => {
-                let run = self.current_run(&mirror)?;
-                jobs.join(
-                    bytes,
-                    JobPriority::Normal,
-                    async move { this.attach(&run, &groups, execute).await },
-                )
-                .await
+                let scope = MirrorScope { mirror, topics: Vec::new() };
+                let attach = async move { this.attach(&scope, &groups, execute).await };
+                jobs.join(bytes, JobPriority::Normal, attach).await
+            }
+            MirrorControlRequest::AttachTopics { scope, groups, execute } => {
+                let attach = async move { this.attach(&scope, &groups, execute).await };
+                jobs.join(bytes, JobPriority::Normal, attach).await
             }
         }
     }

@@ -13,7 +13,7 @@ use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::{
     AttachedOffset, GroupCommitOutcome, GroupOffsets, MirrorBrokerReply, MirrorBrokerRequest,
-    MirrorControlReply, MirrorRejection,
+    MirrorControlReply, MirrorRejection, MirrorScope,
 };
 use highwater_mirror::offsets::{OffsetComparison, SourceGroup, TargetOffsets};
 use highwater_mirror::plan;
@@ -349,10 +349,11 @@ impl MirrorService {
     /// `should_execute` is false, only reports what would change.
     pub(crate) async fn attach(
         self: &Arc<Self>,
-        run: &MirrorRun,
+        scope: &MirrorScope,
         ids: &[String],
         should_execute: bool,
     ) -> Result<MirrorControlReply, MirrorRejection> {
+        let run = &self.current_run(&scope.mirror)?;
         let unreadable_error =
             |error: SourceError| MirrorRejection::invalid(format!("The source cannot be read: {error}"));
         plan::check_options_supported(&self.host.image(), "`attach`")?;
@@ -383,9 +384,10 @@ impl MirrorService {
                     &read.findings,
                 ));
             };
-            attached.extend(saved_offsets::pending_replacements(&image, &run.name, group));
-            changes.push(target.offsets_to_attach(group, &run.syncing.offset_tracker.lock())?);
+            attached.extend(saved_offsets::pending_replacements(&image, scope, group));
+            changes.push(target.offsets_to_attach(group, scope, &run.syncing.offset_tracker.lock())?);
         }
+        target.check_attach_scope(scope, &read.groups)?;
         changes.retain(|change| !change.offsets.is_empty());
         if let Some(lost) =
             preserve_offsets_of_lost_topics(self, run, &mut changes).await.map_err(unreadable_error)?.first()
@@ -407,25 +409,35 @@ impl MirrorService {
                     change.group
                 )));
             }
-            // Reset the groups' tracked offsets and conflicts now, because the groups may start on the target
-            // before the next round sees them follow the source.
-            let is_attached = |group: &str| ids.iter().any(|id| id == group);
-            for id in ids {
-                run.syncing.offset_tracker.lock().record_attach(id);
-            }
-            self.commit(|image| {
-                plan::find_mirror(image, &run.name)?;
-                let mut conflicts = (*image.mirrors().offset_conflicts(&run.name)).clone();
-                conflicts.retain(|(group, _), _| !is_attached(group));
-                let mut records = saved_offsets::discard_attached(image, &run.name, ids);
-                records
-                    .extend(changes.iter().flat_map(|change| saved_offsets::discard_replaced(image, change)));
-                records.push(Record::Mirror(MirrorRecord::OffsetConflicts(run.name.clone(), conflicts)));
-                Ok((records, ()))
-            })
-            .await?;
+            self.record_attach(run, scope, ids, &changes).await?;
         }
         Ok(MirrorControlReply::Attached(attached))
+    }
+
+    /// Resets the tracked offsets and conflicts of attached groups. That cannot wait, because the groups may start on
+    /// the target before the next round sees them follow the source.
+    async fn record_attach(
+        &self,
+        run: &MirrorRun,
+        scope: &MirrorScope,
+        ids: &[String],
+        changes: &[GroupOffsets],
+    ) -> Result<(), MirrorRejection> {
+        let image = self.host.image();
+        let is_in_scope = |id| image.topic_by_id(id).is_none_or(|topic| scope.includes(&topic.name));
+        for id in ids {
+            run.syncing.offset_tracker.lock().record_attach(id, is_in_scope);
+        }
+        self.commit(|image| {
+            plan::find_mirror(image, &run.name)?;
+            let mut conflicts = (*image.mirrors().offset_conflicts(&run.name)).clone();
+            conflicts.retain(|(group, topic), _| !(ids.contains(group) && scope.includes(topic)));
+            let mut records = saved_offsets::discard_attached(image, scope, ids);
+            records.extend(changes.iter().flat_map(|change| saved_offsets::discard_replaced(image, change)));
+            records.push(Record::Mirror(MirrorRecord::OffsetConflicts(run.name.clone(), conflicts)));
+            Ok((records, ()))
+        })
+        .await
     }
 }
 

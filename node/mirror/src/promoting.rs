@@ -117,7 +117,7 @@ impl MirrorService {
         findings.extend(pending.ids.iter().flat_map(|id| stop_findings(&image, *id, &reports)));
         if pending.ids.is_empty() {
             let late = run.syncing.last_round.lock().late_writes.findings(&image, &run.name);
-            let is_named = |name: &str| scope.topics.is_empty() || scope.topics.iter().any(|it| it == name);
+            let is_named = |name: &str| scope.includes(name);
             findings.extend(late.iter().filter_map(|finding| finding.restricted_to(is_named)));
         }
         let findings = merge_findings(findings);

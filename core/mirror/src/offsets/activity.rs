@@ -117,8 +117,10 @@ impl GroupOffsetTracker {
 
     /// Records that `mirror attach` has given a group the source's offsets. The group may start in the target
     /// before the next comparison sees it follow the source.
-    pub fn record_attach(&mut self, group: &str) {
-        self.groups.remove(group);
+    pub fn record_attach(&mut self, group: &str, is_attached: impl Fn(TopicId) -> bool) {
+        if let Some(topics) = self.groups.get_mut(group) {
+            topics.retain(|id, _| !is_attached(*id));
+        }
         self.attached.insert(group.to_owned());
     }
 

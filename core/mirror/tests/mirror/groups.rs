@@ -126,7 +126,10 @@ impl GroupFixture {
             reports: &reports,
             groups: &target_groups,
         };
-        target.offsets_to_attach(&group, &self.tracker).ok().map(|change| change.offsets[0].1.0)
+        target
+            .offsets_to_attach(&group, &all_topics(), &self.tracker)
+            .ok()
+            .map(|change| change.offsets[0].1.0)
     }
 
     fn promote(&mut self) {
@@ -267,7 +270,7 @@ fn an_unobserved_move_needs_a_decision_until_the_group_commits_in_the_target() {
 #[test]
 fn a_move_right_after_attach_needs_no_decision() {
     let mut fixture = GroupFixture::new(true);
-    fixture.tracker.record_attach(GROUP);
+    fixture.tracker.record_attach(GROUP, |_| true);
     fixture.compare(Some(3), Some(20));
     assert_eq!(fixture.decision, None);
 }

@@ -133,8 +133,8 @@ fn attach_and_failover_cancel_a_pending_restore() {
     let pending = saved_offsets::findings(&image, MIRROR_NAME, FindingVerdict::Pending).remove(0);
     assert!(pending.after_failover().to_string().contains("a failover discards them"));
     let group = SourceGroup { id: "workers".to_owned(), ..SourceGroup::default() };
-    assert_eq!(saved_offsets::pending_replacements(&image, MIRROR_NAME, &group)[0].from, Some(20));
-    let image = image.replayed(&saved_offsets::discard_attached(&image, MIRROR_NAME, &[group.id]));
+    assert_eq!(saved_offsets::pending_replacements(&image, &all_topics(), &group)[0].from, Some(20));
+    let image = image.replayed(&saved_offsets::discard_attached(&image, &all_topics(), &[group.id]));
     assert_eq!(image.mirrors().history().all_offsets().count(), 0);
 }
 
@@ -166,7 +166,7 @@ fn attach_discards_the_saved_offsets_of_later_stages() {
     let mut fixture = rolled_back_at(20);
     replace_mirror(&mut fixture, &mirror());
     assert_eq!(
-        saved_offsets::discard_attached(&fixture.image, MIRROR_NAME, &["workers".to_owned()]).len(),
+        saved_offsets::discard_attached(&fixture.image, &all_topics(), &["workers".to_owned()]).len(),
         1
     );
 }

@@ -34,6 +34,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         | Compare { .. }
         | Preview { .. }
         | Attach { execute: false, .. }
+        | AttachTopics { execute: false, .. }
         | Forget { execute: false, .. }
         | ForgetGroup { execute: false, .. }
         | AssessDeletion { .. }
@@ -58,6 +59,9 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
             json!({ "delete": { "mirror": name }, "delete_topics": delete_topics })
         }
         Attach { mirror, groups, .. } => json!({ "attach": { "mirror": mirror, "groups": groups } }),
+        AttachTopics { scope, groups, .. } => {
+            json!({ "attach": { "mirror": scope.mirror, "groups": groups, "topics": scope.topics } })
+        }
         AcceptMissed(scope) => json!({ "accept_missed": scope }),
         ForgetGroup { cluster_id, group, .. } => {
             json!({ "forget": { "cluster_id": cluster_id, "group": group } })

@@ -27,6 +27,9 @@ pub(in crate::cli) struct AttachArgs {
     /// Names of the groups
     #[arg(value_name = "GROUP", required = true)]
     groups: Vec<String>,
+    /// Attach the groups only in this topic, and keep their offsets in all others. Can be repeated
+    #[arg(long = "topic", value_name = "TOPIC", value_delimiter = ',')]
+    topics: Vec<String>,
     /// Replace the groups' committed offsets on this cluster with the offsets that they committed on the source
     /// cluster. Without this flag, the command only shows the offsets
     #[arg(long, conflicts_with = "dry_run")]
@@ -48,11 +51,13 @@ struct Attached<'a> {
 
 /// Lets groups follow the source again.
 pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
-    let scope = &MirrorScope { mirror: args.name.clone(), topics: Vec::new() };
-    let command = &MirrorControlRequest::Attach {
-        mirror: args.name.clone(),
-        groups: args.groups.clone(),
-        execute: args.execute,
+    let scope = &MirrorScope { mirror: args.name.clone(), topics: args.topics.clone() };
+    let groups = args.groups.clone();
+    // Prefer `Attach`, which controllers of earlier releases also support.
+    let command = &if scope.topics.is_empty() {
+        MirrorControlRequest::Attach { mirror: args.name.clone(), groups, execute: args.execute }
+    } else {
+        MirrorControlRequest::AttachTopics { scope: scope.clone(), groups, execute: args.execute }
     };
     let (offsets, points) = args.connect.run(|client| async move {
         let reply = controller::send_scoped(&client, "attach", scope, command).await?;
@@ -70,7 +75,9 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
     output.print(&attached, human)?;
     attached.offsets.iter().filter_map(|offset| points.attach_warning(offset)).for_each(note);
     if attached.dry_run && !attached.offsets.is_empty() {
-        note("nothing has changed yet; --execute replaces these offsets");
+        note(
+            "nothing has changed yet; --execute replaces these offsets, and --topic limits that to some topics",
+        );
     }
     if !attached.offsets.is_empty() {
         note("a group keeps its own position in any promoted topic that is not listed");
@@ -82,7 +89,7 @@ fn human(attached: &Attached<'_>) -> String {
     let groups = format_name_list(attached.groups);
     if attached.offsets.is_empty() {
         return format!(
-            "nothing to attach: each topic of {groups} follows the source already, or is writable here and keeps \
+            "nothing to attach: each selected topic of {groups} follows the source already, or is writable here and keeps \
              its position"
         );
     }

@@ -205,3 +205,25 @@ fn a_later_stage_recreates_a_deleted_group_only_on_request_or_after_a_source_com
         });
     }
 }
+
+#[test]
+fn attach_for_one_topic_keeps_the_committed_and_saved_offsets_in_the_others() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        old.produce("refunds", 0..5);
+        new.mirror(old);
+        commit(new, 6);
+        let attach_refunds = || {
+            new.run_ok(TRY_REFUNDS);
+            let report = new.run_ok("mirror attach old billing --topic refunds --execute");
+            assert!(report.contains("refunds") && !report.contains("orders"), "{report}");
+        };
+        new.assert_output("mirror attach old billing --topic refund --execute", 1, "Nothing is attached");
+        attach_refunds();
+        new.run_ok("mirror delete old --delete-topics --execute");
+        start_stage(old, new, "refunds");
+        attach_refunds();
+        start_stage(old, new, "orders,refunds");
+        assert_eq!(committed(new), 6);
+    });
+}
