@@ -134,7 +134,7 @@ impl fmt::Display for LostOffsetRange {
 /// An object that the cluster's metadata reference, but that is missing from the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingObject {
-    /// The object's partition, as `topic-number`.
+    /// The object's partition, as `topic-number`, or `metadata` for a metadata backup.
     pub partition: String,
     /// The object's name in the store.
     pub object: String,

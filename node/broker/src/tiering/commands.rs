@@ -7,7 +7,8 @@ use highwater_core::metadata::{FORMAT_FEATURE, MetadataImage, Topic};
 use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 use highwater_tier::control::{
-    BackupControlReply, BackupControlRequest, BackupOverview, OwnershipReport, TopicBackupStatus,
+    BackupControlReply, BackupControlRequest, BackupOverview, MissingObject, OwnershipReport,
+    TopicBackupStatus,
 };
 use highwater_tier::history::{self, RestoreReceipt, is_own_history};
 use highwater_tier::ownership::{self, OwnershipError, OwnershipStatus, StoreOwner};
@@ -45,7 +46,8 @@ impl BackupRequests {
                 let (mut status, pointers) = status(&self.maintenance, &image).await?;
                 drop(guard);
                 let findings = self.auditor.findings();
-                status.missing = findings.missing_objects(&image);
+                let damaged_backups =
+                    std::mem::replace(&mut status.missing, findings.missing_objects(&image));
                 status.lost_ranges = findings.lost_ranges(&image);
                 if command == BackupControlRequest::AuditedStatus
                     && status.fault.is_none()
@@ -55,6 +57,7 @@ impl BackupRequests {
                     let audit =
                         self.auditor.audit_backup(&self.maintenance, &*store, pointers, &mut status).await;
                     status.fault = audit.err().map(|error| format!("its objects cannot be checked: {error}"));
+                    status.missing.extend(damaged_backups);
                 }
                 Ok(BackupControlReply::Status(status))
             }
@@ -76,7 +79,8 @@ impl BackupRequests {
     }
 }
 
-/// Returns the status without the findings of audits, and the pointers of the newest backup.
+/// Returns the status without the findings of audits, and the pointers of the newest readable backup. The status lists
+/// the newer backups as missing.
 async fn status(
     maintenance: &StoreMaintenance,
     image: &MetadataImage,
@@ -91,7 +95,12 @@ async fn status(
             || (bucket.is_usable() && saved.image.store_mark() == image.store_mark())
     };
     let newest = newest.filter(is_own_backup);
-    backups.retain(|name| newest.as_ref().is_some_and(|newest| *name <= newest.name));
+    let usable = backups.partition_point(|name| newest.as_ref().is_some_and(|newest| *name <= newest.name));
+    let missing = Vec::from_iter(backups.drain(usable..).map(|name| MissingObject {
+        partition: "metadata".to_owned(),
+        object: name.to_string(),
+        is_manifest: false,
+    }));
     let topic_status = |topic: &Topic| TopicBackupStatus {
         name: topic.name.to_string(),
         is_upload_enabled: UploaderSettings::new(
@@ -112,7 +121,7 @@ async fn status(
         interval_ms: millis(config.tiering.upload_interval),
         fault: bucket.fault_message(),
         may_write: bucket.generation().is_some(),
-        missing: Vec::new(),
+        missing,
         lost_ranges: Vec::new(),
         topics: image.topics().map(|topic| topic_status(topic)).collect(),
         audit_age_ms: None,
