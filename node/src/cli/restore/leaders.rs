@@ -5,6 +5,7 @@
 
 use super::target::POLL_INTERVAL;
 use super::with_progress;
+use highwater_client::ClientError;
 use highwater_command_support::output::{count, note};
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::ids::{BrokerId, Offset};
@@ -82,10 +83,13 @@ async fn wait(client: &Client, awaited: PendingPartitions) {
         )
     };
     with_progress(describe_progress, polling).await;
-    note(format!("{} clients", count((all - unseen) as u64, "partition serves", "partitions serve")));
+    if all > unseen {
+        note(format!("{} clients", count((all - unseen) as u64, "partition serves", "partitions serve")));
+    }
     if unseen > 0 {
         note(format!(
-            "whether {unseen} more do is unknown: this user may not describe them, or they were deleted"
+            "whether {} clients is unknown: this user may not describe the topics, or they were deleted",
+            count(unseen as u64, "partition serves", "partitions serve")
         ));
     }
 }
@@ -195,15 +199,20 @@ async fn is_settled(client: &Client, awaited: &PendingPartitions) -> bool {
     if names.is_empty() {
         return true;
     }
-    let (Ok(survey), Ok(metadata)) =
-        (super::target::fetch_summary(client).await, client.refresh(Some(&names)).await)
-    else {
-        return false;
-    };
-    metadata.topics.iter().all(|topic| {
-        let exists = survey.topics.iter().any(|present| topic.name.as_ref() == Some(&present.name));
-        topic.error_code == ErrorCode::TopicAuthorizationFailed || !exists
-    })
+    let Ok(summary) = super::target::fetch_summary(client).await else { return false };
+    names.retain(|name| summary.topics.iter().any(|topic| topic.name == *name));
+    for name in names {
+        if !is_hidden(client, name).await {
+            return false;
+        }
+    }
+    true
+}
+
+/// Whether this user may not describe `topic`.
+async fn is_hidden(client: &Client, topic: &str) -> bool {
+    let response = client.refresh(Some(&[topic])).await;
+    matches!(response, Err(ClientError::Kafka(ErrorCode::TopicAuthorizationFailed, _)))
 }
 
 #[cfg(test)]
