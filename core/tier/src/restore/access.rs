@@ -1,6 +1,9 @@
 //! Compares the ACLs of a restored backup with those of its neighbours. No object records when or why an ACL changed
 //! between two backups, so a restore reports the difference. The operator decides on the removed denials of a deleted
 //! topic, if they affect anybody.
+//!
+//! With `allow.everyone.if.no.acl.found=true`, a resource's first grants lock everybody else out. These *protective
+//! grants* count as protection, like denials.
 
 use crate::backup::BackupName;
 use crate::history::{Branch, History, load_backup, newest_backup};
@@ -8,10 +11,10 @@ use crate::store::{Store, StoreError};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::metadata::restoration::{DefaultAccess, OriginalTopic};
 use highwater_core::security::scram::Hash;
-use highwater_core::security::{Acl, Operation, Permission, Resource};
+use highwater_core::security::{Acl, Operation, PatternType, Permission, Resource};
 use highwater_core::sorted::SortedSet;
 
-/// The number of preceding backups that [`find_earlier_acls`] reads before it starts to skip some.
+/// The number of preceding backups that [`read_acl_history`] reads before it starts to skip some.
 const CONSECUTIVE_BACKUPS: usize = 8;
 
 /// The operator's decision on the denials that a deleted topic once had, and that were removed since.
@@ -28,6 +31,10 @@ pub enum RemovedDenials {
 pub struct AclChanges {
     /// The denials that only the next backup has. The restore includes them.
     pub later_denials: Vec<Acl>,
+    /// The protective grants that only other backups have. The restore includes them.
+    pub protective_grants: Vec<Acl>,
+    /// The protective grants of a branch's newest backup that a restored cluster lacks.
+    pub missing_grants: Vec<Acl>,
     /// The grants that the next backup no longer has.
     pub revoked_grants: Vec<Acl>,
     /// The denials that only a topic's earlier backups have. See [`RemovedDenials`].
@@ -67,7 +74,10 @@ impl AclChanges {
             selected.retain(|acl| acl.permission == permission && !other.security().acls.contains(acl));
             selected
         };
+        // Under an unknown default, a later grant may widen access instead.
+        let is_open = [saved, next].iter().any(|image| image.default_access() == DefaultAccess::Allowed);
         Self {
+            protective_grants: if is_open { protective_grants(saved, next, topic) } else { Vec::new() },
             later_denials: only_in(next, saved, Permission::Deny),
             revoked_grants: only_in(saved, next, Permission::Allow),
             ..Self::default()
@@ -90,6 +100,7 @@ impl AclChanges {
             let users = users_with_revoked_credentials(restored, &newest.backup.image);
             self.add_outdated_users(users, &newest.backup.image);
             self.missing_denials = changes.later_denials;
+            self.missing_grants = protective_grants(restored, &newest.backup.image, None);
             self.outdated_grants = changes.revoked_grants;
         }
         for branch in &history.branches {
@@ -98,7 +109,7 @@ impl AclChanges {
             }
         }
         self.outdated_grants.retain(|grant| !self.revoked_grants.contains(grant));
-        for acls in [&mut self.outdated_grants, &mut self.missing_denials] {
+        for acls in [&mut self.outdated_grants, &mut self.missing_denials, &mut self.missing_grants] {
             acls.sort();
             acls.dedup();
         }
@@ -143,8 +154,41 @@ impl AclChanges {
             self.add_outdated_users(users.into_iter().filter(|user| revoked_users.contains(user)), newest);
         }
         self.missing_denials.extend(changes.later_denials);
+        self.missing_grants.extend(protective_grants(restored, newest, None));
         Ok(())
     }
+}
+
+/// Returns the grants of `later` for the resources that `saved` may leave open to everyone: for `topic`, or else for all.
+///
+/// A pattern that also covers a protected resource would widen access there, so it yields one grant per open topic.
+fn protective_grants(saved: &MetadataImage, later: &MetadataImage, topic: Option<&str>) -> Vec<Acl> {
+    if saved.default_access() == DefaultAccess::Denied || later.default_access() == DefaultAccess::Unchecked {
+        return Vec::new();
+    }
+    let [old, new] = [saved, later].map(|image| &image.security().acls);
+    let is_grant = |acl: &&Acl| acl.permission == Permission::Allow;
+    let is_open = |resource: Resource<'_>| old.for_resource(resource).next().is_none();
+    if let Some(topic) = topic.map(Resource::topic) {
+        return new.for_resource(topic).filter(|acl| is_grant(acl) && is_open(topic)).cloned().collect();
+    }
+    let covers_only_open = |grant: &&Acl| {
+        is_open(Resource(grant.resource_type, &grant.name))
+            && !old.iter().any(|acl| acl.resource_type == grant.resource_type && grant.covers_name(&acl.name))
+    };
+    let mut grants = SortedSet::from_iter(new.iter().filter(is_grant).filter(covers_only_open).cloned());
+    for topic in saved.topics().filter(|topic| is_open(Resource::topic(&topic.name))) {
+        for grant in new.for_resource(Resource::topic(&topic.name)).filter(is_grant) {
+            if !grants.contains(grant) {
+                grants.insert(Acl {
+                    pattern: PatternType::Literal,
+                    name: topic.name.to_string(),
+                    ..grant.clone()
+                });
+            }
+        }
+    }
+    grants.into_iter().collect()
 }
 
 /// Returns the keys of the SCRAM credentials of `saved` that `later` has removed or replaced.
@@ -165,17 +209,28 @@ pub(super) fn users_with_revoked_credentials(saved: &MetadataImage, later: &Meta
 }
 
 /// Returns the ACLs that `topic` had before `backup`, and lacks in it. A teardown often removes them first.
-///
-/// The search goes back to the topic's creation at doubling distances, so it reads 16 of a day's 1,440 backups.
 pub(super) async fn find_earlier_acls(
     store: &dyn Store,
     history: &History,
     backup: BackupName,
     topic: &OriginalTopic,
 ) -> Result<Vec<Acl>, StoreError> {
+    let earlier = read_acl_history(store, history, backup, topic).await?.into_iter().flatten();
+    Ok(SortedSet::from_iter(earlier.filter(|acl| !topic.acls.contains(acl))).into_iter().collect())
+}
+
+/// Returns the ACLs of `topic` in each of a sample of the backups before `backup`, newest first.
+///
+/// The search goes back to the topic's creation at doubling distances, so it reads 16 of a day's 1,440 backups.
+pub(super) async fn read_acl_history(
+    store: &dyn Store,
+    history: &History,
+    backup: BackupName,
+    topic: &OriginalTopic,
+) -> Result<Vec<Vec<Acl>>, StoreError> {
     let mut earlier = history.branch_of(backup).map(|branch| branch.backups.clone()).unwrap_or_default();
     earlier.retain(|name| *name < backup);
-    let mut removed = SortedSet::new();
+    let mut states = Vec::new();
     for distance in 1..=earlier.len() {
         if distance > CONSECUTIVE_BACKUPS && !distance.is_power_of_two() && distance < earlier.len() {
             continue;
@@ -185,29 +240,31 @@ pub(super) async fn find_earlier_acls(
             break;
         }
         let acls = saved.image.security().acls.for_resource(Resource::topic(&topic.name));
-        removed.extend(acls.filter(|acl| !topic.acls.contains(acl)).cloned());
+        states.push(acls.cloned().collect());
     }
-    Ok(removed.into_iter().collect())
+    Ok(states)
 }
 
-/// Returns the ACLs of `topic` in the last of the `later` backups that has it, or its own ACLs if none has.
+/// Returns the last of the `later` backups that has `topic` with its ACLs there, or its own ACLs if none has.
 pub(super) async fn find_last_acls(
     store: &dyn Store,
     mut later: Vec<BackupName>,
     topic: &OriginalTopic,
-) -> Result<Vec<Acl>, StoreError> {
+) -> Result<(Option<BackupName>, Vec<Acl>), StoreError> {
+    let mut last = None;
     let mut acls = topic.acls.clone();
     while !later.is_empty() {
         let middle = later.len() / 2;
         let Ok(saved) = load_backup(store, later.remove(middle)).await? else { continue };
         if saved.image.topic_by_id(topic.id).is_some() {
             acls = saved.image.security().acls.for_resource(Resource::topic(&topic.name)).cloned().collect();
+            last = Some(saved.name);
             later.drain(..middle);
         } else {
             later.truncate(middle);
         }
     }
-    Ok(acls)
+    Ok((last, acls))
 }
 
 /// Returns the denials of `saved` that the `current` ACLs of the same topic lack.

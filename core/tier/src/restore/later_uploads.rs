@@ -3,10 +3,10 @@
 use super::reader::PartitionObjectReader;
 use super::{PartitionEnd, RepairObjects, RestoreProgress, VERSION_LEAP};
 use crate::backup::MetadataBackup;
-use crate::names::{ObjectKind, ObjectName, partition_prefix};
+use crate::names::{ObjectKind, ObjectName, TOPICS_PREFIX, partition_prefix, split_topic, topic_prefix};
 use crate::parallel;
 use crate::store::{Store, StoreError, list_parsed};
-use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex};
+use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use highwater_core::sorted::SortedSet;
 use highwater_core::tier::{ManifestPointer, ObjectId};
 use highwater_core::time::Timestamp;
@@ -62,6 +62,31 @@ pub(super) async fn find_later_uploads(
         partitions.iter().map(|end| Box::pin(search_partition(store, backup, generations, end))),
     );
     Ok(parallel::try_join_all(parallel::SMALL_OBJECTS, searches).await?.into_iter().flatten().collect())
+}
+
+/// Returns the topics that were created after `backup`, and have uploaded records in `generations`.
+pub(super) async fn find_unsaved_topics(
+    store: &dyn Store,
+    backup: &MetadataBackup,
+    generations: &SortedSet<u32>,
+) -> Result<SortedSet<TopicId>, StoreError> {
+    let is_unsaved = |name: &ObjectName| {
+        name.kind == ObjectKind::Chunk
+            && generations.contains(&name.id.generation)
+            && name.id.metadata_offset > backup.name.offset
+            && backup.image.topic_by_id(name.partition.topic_id).is_none()
+    };
+    let mut topics = SortedSet::new();
+    let mut after: Option<String> = None;
+    loop {
+        let mut page = store.list(TOPICS_PREFIX, after.as_deref()).await?;
+        let names = page.iter().filter_map(|object| ObjectName::parse(&object.name));
+        topics.extend(names.filter(is_unsaved).map(|name| name.partition.topic_id));
+        let Some(last) = page.pop() else { return Ok(topics) };
+        // Skip the remaining objects of a known topic: a letter sorts after every partition number.
+        let known = split_topic(&last.name).filter(|(id, _)| backup.image.topic_by_id(*id).is_some());
+        after = known.map(|(id, _)| format!("{}z", topic_prefix(id))).max(Some(last.name));
+    }
 }
 
 async fn search_partition(

@@ -245,6 +245,10 @@ pub struct RestorePlan {
     pub transactional_ids: SortedMap<ProducerId, String>,
     /// Whether the original of a restored topic has records that its cluster could not upload.
     pub may_lack_latest_records: bool,
+    /// Whether the live original's offsets could not be queried, so that `uncopied` is unknown.
+    pub is_original_end_unknown: bool,
+    /// The topics that have records in the store, but were created after their cluster's last backup.
+    pub unsaved_topics: SortedSet<TopicId>,
     /// The offsets that the live original had when the restore began, and that the store lacks.
     pub uncopied: Vec<command::PartitionRange>,
     /// The records that a restore without a time omits, because they were uploaded after the backup.

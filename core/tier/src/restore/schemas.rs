@@ -214,6 +214,11 @@ pub(super) async fn highest_schemas_epoch(
 }
 
 impl RestorePlan {
+    /// Whether a part of the backup's registry is unreadable, so that records may use ids of unknown schemas.
+    pub fn has_damaged_schemas(&self) -> bool {
+        self.damage.iter().any(|damaged| damaged.object.partition == SCHEMAS_PARTITION)
+    }
+
     /// Starts the restored registry in a range of schema ids above the backup's, and above that of `highest_used`.
     /// Producers and copies of records still carry the ids of schemas that the backup lacks.
     pub(super) fn start_new_schema_ids(&mut self, highest_used: Option<LeaderEpoch>) {

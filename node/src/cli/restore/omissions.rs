@@ -8,6 +8,7 @@ use highwater_core::time::Timestamp;
 use highwater_input::datetime;
 use highwater_operations::client::Client;
 use highwater_registry_client::{Deleted, Registry};
+use highwater_tier::names::topic_prefix;
 use highwater_tier::restore::command::{PartitionRange, RestoreParams, Selection, TopicPresence};
 use highwater_tier::restore::{AclChanges, BranchAhead, ReplacedTopic, RestorePlan};
 use serde::Serialize;
@@ -122,6 +123,7 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
     notes.extend(notes_on_users(&plan.acl_changes));
     notes.extend(note_on_gaps(selection, plan));
     notes.extend(notes_on_uploads(plan));
+    notes.extend(notes_on_lost_metadata(plan));
     if !plan.deleted_subjects.is_empty() {
         notes.push(format!(
             "Warning: these subjects of the original were deleted, and the restore does not undelete them: {}. If \
@@ -151,6 +153,29 @@ pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> V
     }
     if let Some(later) = LaterUploads::new(selection, plan) {
         notes.push(format!("Warning: {} It needs {requirement}.", later.describe()));
+    }
+    notes
+}
+
+/// Warns of records whose topic or schema the backup lacks.
+fn notes_on_lost_metadata(plan: &RestorePlan) -> Vec<String> {
+    let mut notes = Vec::new();
+    if !plan.unsaved_topics.is_empty() {
+        let topics = plan.unsaved_topics.iter().map(|id| format!("id {id} in {}", topic_prefix(*id)));
+        notes.push(format!(
+            "Warning: the store has records of topics that were created after the last backup: {}. No backup has \
+             their names, settings or ACLs, so they do not come back. If the old cluster can still run, \
+             `highwater backup now` there saves them before a restore.",
+            format_name_list(&Vec::from_iter(topics))
+        ));
+    }
+    if plan.has_damaged_schemas() {
+        notes.push(
+            "Warning: the backup has lost schemas. Unless the registry has them, records that use their ids cannot be \
+             decoded, or decode wrongly once another schema has the id. `highwater schema import` adds them from \
+             another registry."
+                .to_owned(),
+        );
     }
     notes
 }
@@ -261,6 +286,13 @@ pub(super) fn note_on_ends(
              `highwater backup now {name}` names the cause; afterwards, delete the copy and restore it again. If \
              transactions are always open, add --at with a time before that backup.",
             format_ranges(name, &plan.uncopied)
+        ));
+    }
+    if plan.is_original_end_unknown && !plan.may_lack_latest_records {
+        return Some(format!(
+            "The copy was not compared with the original, because this user may not describe {name}, or a leader did \
+             not respond. An open transaction or paused uploads would leave records out; \
+             `highwater topic describe {name}` shows the original's end offsets."
         ));
     }
     // The notes on cuts and on later uploads already explain those ends.
@@ -414,6 +446,16 @@ fn notes_on_acls(plan: &RestorePlan, presence: TopicPresence) -> Vec<String> {
              `highwater acl remove` revokes them again",
         ),
         (&changes.earlier_denials, earlier),
+        (
+            &changes.protective_grants,
+            "The restore counts these grants of other backups as its own, because their resources would otherwise be \
+             open to everyone; `highwater acl remove` revokes them",
+        ),
+        (
+            &changes.missing_grants,
+            "Warning: the restore lacks these grants of a branch's newest backup, so with \
+             allow.everyone.if.no.acl.found=true their resources are open to everyone; `highwater acl allow` adds them",
+        ),
         (
             &changes.returning_grants,
             "Warning: these grants of the original had been removed from the restored name; `highwater acl remove` \

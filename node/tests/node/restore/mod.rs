@@ -2,6 +2,7 @@
 
 mod backups;
 mod omissions;
+mod open_cluster;
 mod second_attempts;
 mod settings;
 mod topics;

@@ -45,11 +45,16 @@ fn uploads_after_the_newest_backup_are_named_with_the_flag_that_restores_them() 
     fixture.run_all(&address(&old), SAVE_TEN_ORDERS);
     assert!(!fixture.run_ok("", "restore URL --dry-run").contains("omits"));
     let backups = fixture.objects_named("/metadata/");
-    fixture.run_all(&address(&old), &[PRODUCE, "backup now"]);
+    fixture.run_all(
+        &address(&old),
+        &[PRODUCE, "topic create late", "produce late --file ten.txt", "backup now"],
+    );
     old.kill();
     for later in fixture.objects_named("/metadata/").iter().filter(|path| !backups.contains(path)) {
         std::fs::remove_file(later).unwrap();
     }
+    let report = fixture.run_ok("", &format!("restore URL --dry-run {}", at_now()));
+    assert_line(&report, &["created after the last backup", "in topics/"]);
 
     let report: Value = serde_json::from_str(&fixture.run_ok("", "restore URL --dry-run --json")).unwrap();
     let flags = report["later_uploads"]["flags"].as_str().unwrap();
@@ -361,4 +366,29 @@ fn a_restore_to_a_time_continues_after_a_damaged_upload() {
     fixture.assert_fails(&address(&new), &restore, "offsets 10 to 19");
     fixture.run_ok(&address(&new), &format!("{restore} --skip-damaged"));
     assert_eq!(fixture.run_ok(&address(&new), "consume orders"), numbers(0..10).repeat(2));
+}
+
+#[test]
+fn damaged_metadata_and_schemas_do_not_pass_unnoticed() {
+    let source = Fixture::new();
+    let old = source.idle_broker("old");
+    let bootstrap = address(&old);
+    source.run_all(&bootstrap, &["schema register orders-value order.avsc", "backup now"]);
+    let schemas = source.objects_named(".piece");
+    source.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    super::corrupt(source.objects_named("/metadata/").pop().unwrap());
+    source.assert_fails(&bootstrap, "backup status", "such as metadata/");
+    source.run_all(&bootstrap, &["backup now", "backup status"]);
+    old.kill();
+    schemas.iter().for_each(super::corrupt);
+
+    let target = Fixture::new();
+    let new = target.idle_broker("new");
+    let bootstrap = address(&new);
+    let restore = format!("restore {} --topic orders --read-only --skip-damaged", source.url());
+    target.run_ok(&bootstrap, "backup now");
+    assert_line(&target.run_ok(&bootstrap, &format!("{restore} --as copy")), &["has lost schemas"]);
+    target.run_ok(&bootstrap, "schema register other order.avsc");
+    target.assert_fails(&bootstrap, &restore, "the wrong schema");
+    target.run_ok(&bootstrap, &format!("{restore} --skip-schemas"));
 }

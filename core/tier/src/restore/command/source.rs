@@ -5,9 +5,9 @@ use super::{
 };
 use crate::backup::{self, BackupName, MetadataBackup};
 use crate::ownership::{self, IdentifiedOwner, OwnershipMarker};
-use crate::restore::access::{find_earlier_acls, find_last_acls};
+use crate::restore::access::{find_earlier_acls, find_last_acls, read_acl_history};
 use crate::restore::expired_records::find_expired_records;
-use crate::restore::later_uploads::find_later_uploads;
+use crate::restore::later_uploads::{find_later_uploads, find_unsaved_topics};
 use crate::restore::other_branches::find_branches_ahead;
 use crate::restore::point_in_time::later_schemas::{LaterSchemas, schemas_pointer};
 use crate::restore::schemas::BackupSchemas;
@@ -18,7 +18,7 @@ use crate::store::StoreError;
 use highwater_core::coordinator::schemas::{Catalog, SchemaId};
 use highwater_core::metadata::is_internal;
 use highwater_core::metadata::restoration::DefaultAccess;
-use highwater_core::security::Permission;
+use highwater_core::security::{Acl, Permission, Resource};
 use highwater_core::sorted::SortedSet;
 use std::fmt::Display;
 
@@ -124,11 +124,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             .await?;
         }
         let mut plan = self.read_source(restore::plan(store, &state, scope, options, progress)).await?;
-        if self.params.at.is_none() {
-            let generations = selection.history.generations_from(selection.branch, backup.name);
-            plan.later_uploads =
-                self.read_source(find_later_uploads(store, backup, &generations, &plan.partitions)).await?;
-        }
+        self.read_source(self.add_omitted_uploads(selection, &mut plan)).await?;
         let search = find_expired_records(
             store,
             &selection.history,
@@ -138,6 +134,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         );
         plan.expired_records = self.read_source(search).await?;
         self.add_acls_of_other_backups(selection, &mut plan).await?;
+        Box::pin(self.add_last_protection(selection, &state, &mut plan)).await?;
         let mut registry = BackupSchemas::default();
         if matches!(scope, RestoreScope::Cluster) {
             if let Some(earlier) = selection.history.receipts.get(&backup.name.generation) {
@@ -175,6 +172,25 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             topic.settings.extend(self.params.settings.iter().cloned());
         }
         Ok((plan, registry))
+    }
+
+    /// Finds the uploads after the selected backup that `plan` omits.
+    async fn add_omitted_uploads(
+        &self,
+        selection: &Selection,
+        plan: &mut RestorePlan,
+    ) -> Result<(), StoreError> {
+        let store = &*self.source.store;
+        let backup = &selection.selected.backup;
+        let generations = selection.history.generations_from(selection.branch, backup.name);
+        if self.params.at.is_none() {
+            plan.later_uploads = find_later_uploads(store, backup, &generations, &plan.partitions).await?;
+        }
+        let is_last = selection.point.as_ref().map_or(self.params.at.is_none(), |point| point.next.is_none());
+        if is_last && selection.topic_id.is_none() {
+            plan.unsaved_topics = find_unsaved_topics(store, backup, &generations).await?;
+        }
+        Ok(())
     }
 
     /// Reads the schemas for the restore of a topic, and adds the findings to `plan`.
@@ -227,7 +243,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         denials.retain(|acl| acl.permission == Permission::Deny);
         if selection.presence == TopicPresence::Deleted {
             let later = selection.history.backups_after(selection.branch, backup);
-            let last = self.read_source(find_last_acls(store, later, original)).await?;
+            let (_, last) = self.read_source(find_last_acls(store, later, original)).await?;
             // Only the original's own cluster can check that those grants still apply.
             if !selection.is_foreign {
                 original.acls.extend_from_slice(&last);
@@ -241,6 +257,41 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         Ok(())
     }
 
+    /// Gives a topic that is open to everyone in `state` the grants that last protected it, and the denials beside them.
+    /// Removed grants count only for a deleted topic, whose teardown may have removed them.
+    async fn add_last_protection(
+        &self,
+        selection: &Selection,
+        state: &RestoreState,
+        plan: &mut RestorePlan,
+    ) -> Result<(), RestoreError> {
+        let protection = &mut plan.restoration.protection;
+        let Some(original) = &mut protection.topic else { return Ok(()) };
+        // Under an unknown default, the controller already treats a foreign topic as protected.
+        let may_be_open = protection.default_access == DefaultAccess::Allowed
+            || (protection.default_access == DefaultAccess::Unknown && !selection.is_foreign);
+        if !may_be_open
+            || state.image.security().acls.for_resource(Resource::topic(&original.name)).next().is_some()
+        {
+            return Ok(());
+        }
+        let store = &*self.source.store;
+        let backup = selection.selected.backup.name;
+        let is_grant = |acl: &Acl| acl.permission == Permission::Allow;
+        let later = selection.history.backups_after(selection.branch, backup);
+        let (last, acls) = self.read_source(find_last_acls(store, later, original)).await?;
+        let mut states = vec![acls];
+        if selection.presence == TopicPresence::Deleted {
+            let search = read_acl_history(store, &selection.history, last.unwrap_or(backup), original);
+            states.extend(self.read_source(search).await?);
+        }
+        let mut acls = states.into_iter().find(|acls| acls.iter().any(is_grant)).unwrap_or_default();
+        acls.retain(|acl| !original.acls.contains(acl));
+        original.acls.extend_from_slice(&acls);
+        plan.acl_changes.protective_grants.extend(acls.into_iter().filter(is_grant));
+        Ok(())
+    }
+
     /// Protects a topic from another branch with the denials that it last had there. This cluster may never have had them.
     pub(super) async fn add_denials_of_branch(
         &self,
@@ -249,7 +300,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
     ) -> Result<(), RestoreError> {
         let Some(original) = &mut plan.restoration.protection.topic else { return Ok(()) };
         let later = selection.history.backups_after(selection.branch, selection.selected.backup.name);
-        let mut last = self.read_source(find_last_acls(&*self.source.store, later, original)).await?;
+        let (_, mut last) = self.read_source(find_last_acls(&*self.source.store, later, original)).await?;
         last.retain(|acl| acl.permission == Permission::Deny && !original.acls.contains(acl));
         original.acls.extend(last);
         Ok(())

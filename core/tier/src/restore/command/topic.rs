@@ -105,6 +105,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 Box::pin(self.find_replaced_topic(home, &usages.restored, &selection, &lineage)).await?;
         }
         self.check_losses(&plan)?;
+        self.check_lost_schemas(&selection, &plan, &summary)?;
         self.check_protection_is_supported(&plan, &summary)?;
         let former =
             Box::pin(self.find_former_acls(home, &mut usages, &selection, &lineage, generation)).await?;
@@ -212,7 +213,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             && !precedes_cluster
             && !plan.is_cut_everywhere()
         {
-            plan.may_lack_latest_records = !is_saved || live_logs.is_none();
+            plan.may_lack_latest_records = !is_saved;
+            plan.is_original_end_unknown = live_logs.is_none();
             plan.uncopied = ranges::uncopied(&plan, &live_logs.unwrap_or_default());
         }
         match origin {
@@ -234,6 +236,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if origin != TopicOrigin::Foreign {
             // The controller omits and reports the grants that the cluster no longer has.
             plan.acl_changes.revoked_grants.clear();
+            plan.acl_changes.protective_grants.clear();
         }
         if !self.params.skip_schemas && summary.topics.iter().any(|topic| topic.id == SCHEMAS_TOPIC_ID) {
             // An earlier attempt may have left subjects that this backup lacks.
@@ -353,6 +356,22 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             }
         }
         import.write(target, &plan.schemas_used_by_guid).await
+    }
+
+    /// Fails if another cluster's backup has lost schemas, whose ids this cluster's registry may use for other ones.
+    fn check_lost_schemas(
+        &self,
+        selection: &Selection,
+        plan: &RestorePlan,
+        summary: &RestoreTargetSummary,
+    ) -> Result<(), RestoreError> {
+        let has_registry = summary.topics.iter().any(|topic| topic.id == SCHEMAS_TOPIC_ID);
+        if selection.is_foreign && has_registry && plan.has_damaged_schemas() && !self.params.skip_schemas {
+            let reason = "the backup has lost schemas; if their ids conflict with this registry's, consumers decode \
+                          records with the wrong schema";
+            return Err(RestoreError::SchemaConflicts(vec![reason.to_owned()]));
+        }
+        Ok(())
     }
 
     /// Fails if the topic needs the ACLs of its original, and the controller would ignore them. Under its own name and in

@@ -115,7 +115,7 @@ impl RestoreState {
     ) -> Result<(), StoreError> {
         let backup = self.image.clone();
         let next = point.next.as_ref().unwrap_or(&backup);
-        self.add_later_denials(next, scope);
+        self.add_later_protection(next, scope);
         self.reconcile_settings(&backup, next, scope);
         if matches!(scope, RestoreScope::Cluster) {
             self.revoke_credentials(next);
@@ -159,15 +159,15 @@ impl RestoreState {
         Ok(())
     }
 
-    /// Adds the denials of the `next` backup, which may already have protected the records that extend the logs.
-    fn add_later_denials(&mut self, next: &MetadataImage, scope: RestoreScope<'_>) {
+    /// Adds the denials and protective grants of the `next` backup, which may already have applied to the later records.
+    fn add_later_protection(&mut self, next: &MetadataImage, scope: RestoreScope<'_>) {
         let topic = match scope {
             RestoreScope::Cluster => None,
             RestoreScope::Topic(id, _) => self.image.topic_by_id(id).or(next.topic_by_id(id)),
         };
         self.acl_changes = AclChanges::between(&self.image, next, topic.map(|topic| &*topic.name));
-        for denial in &self.acl_changes.later_denials {
-            self.image.replay(&Record::Security(SecurityRecord::Acl(denial.clone(), true)));
+        for acl in self.acl_changes.later_denials.iter().chain(&self.acl_changes.protective_grants) {
+            self.image.replay(&Record::Security(SecurityRecord::Acl(acl.clone(), true)));
         }
     }
 
