@@ -83,6 +83,23 @@ impl MirrorStatus {
         unknown.filter_map(|it| it.restricted_to(is_awaited)).collect()
     }
 
+    /// Whether the source counts as gone for good. Only a failover says that of a source that cannot be read.
+    pub fn is_source_gone(&self) -> bool {
+        self.sync_failure.is_some()
+            && self.topics.iter().any(|it| matches!(it.phase, MirrorPhase::FailedOver(_)))
+    }
+
+    /// Returns the findings that leave it unknown whether the source has changed since the promotion of a topic.
+    pub fn promoted_comparison_failures(&self) -> Vec<MirrorFinding> {
+        let promoted = self.topics.iter().filter(|it| matches!(it.phase, MirrorPhase::Promoted(_)));
+        let promoted = SortedSet::from_iter(promoted.map(|it| it.name.clone()));
+        if promoted.is_empty() || self.is_source_gone() {
+            return Vec::new();
+        }
+        let unknown = self.findings().into_iter().filter(|it| it.verdict == FindingVerdict::Unknown);
+        unknown.filter_map(|it| it.restricted_to(|topic| promoted.contains(topic))).collect()
+    }
+
     /// Whether a group that follows the source in all its topics lacks some of the source's offsets.
     pub fn has_uncopied_offsets(&self) -> bool {
         self.details

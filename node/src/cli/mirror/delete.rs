@@ -48,8 +48,8 @@ pub(in crate::cli) struct DeleteArgs {
     /// With --delete-topics, carry out the deletion. Without this flag, --delete-topics only lists the topics
     #[arg(long, requires = "delete_topics", conflicts_with = "dry_run")]
     execute: bool,
-    /// Delete the mirror even if groups still consume at the source, writable topics have uncopied records there, or
-    /// --delete-topics would delete records that the source no longer has
+    /// Delete the mirror even if groups still consume at the source, writable topics have uncopied records there, the
+    /// source cannot be read after a promotion, or --delete-topics would delete records that the source no longer has
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -221,6 +221,7 @@ fn check_losses(args: &DeleteArgs, status: &MirrorStatus, impact: &DeletionImpac
     if status.topics.iter().any(|topic| topic.phase.is_writable()) {
         reasons.extend(group_reasons(status)?);
         reasons.extend(late_records_reason(status));
+        reasons.extend(not_compared_reason(status));
     }
     // The copies alone do not fail a preview, which names them in a note.
     if !impact.only_copies.is_empty() && (args.execute || !reasons.is_empty()) {
@@ -252,6 +253,18 @@ fn late_records_reason(status: &MirrorStatus) -> Option<String> {
         format_name_list(&late),
         status.name
     ))
+}
+
+/// Explains why records and commits that reached the source after a promotion cannot be ruled out.
+fn not_compared_reason(status: &MirrorStatus) -> Option<String> {
+    let causes = Vec::from_iter(status.promoted_comparison_failures().iter().map(MirrorFinding::to_string));
+    (!causes.is_empty()).then(|| {
+        format!(
+            "The source may have received records or commits since the promotion:\n    {}\n    \
+             repeat the command once the mirror can read the source, or add --force if the source is decommissioned",
+            causes.join("\n    ")
+        )
+    })
 }
 
 /// A controller that saves offsets reports precisely which ones it cannot save.
@@ -336,9 +349,7 @@ pub(super) fn only_copies_text(topics: &[String]) -> String {
 
 /// Explains why groups still need the mirror. Nothing copies their offsets after it is deleted.
 fn group_reasons(status: &MirrorStatus) -> Result<Vec<String>, CliError> {
-    // Treat an unreachable source and its groups as gone only after a failover.
-    let has_failed_over = status.topics.iter().any(|it| matches!(it.phase, MirrorPhase::FailedOver(_)));
-    if has_failed_over && status.sync_failure.is_some() {
+    if status.is_source_gone() {
         return Ok(Vec::new());
     }
     let MirrorDetails { active_groups, unsettled_groups, .. } = &status.details;

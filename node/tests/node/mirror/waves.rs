@@ -74,6 +74,24 @@ fn a_promoted_mirror_that_cannot_copy_offsets_alerts_and_is_not_deleted() {
 }
 
 #[test]
+fn an_unreadable_source_blocks_mirror_deletion_only_after_a_promotion() {
+    let (source, target) = (start_with_acls(), start_broker());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.run_ok("topic create orders payments");
+    for (name, topic) in [("old", "orders"), ("standby", "payments")] {
+        new.run_ok(&format!("mirror create {name} --from {} --topics {topic} --wait", old.address));
+    }
+    new.run_ok("mirror promote old");
+    new.run_ok("mirror failover standby");
+    old.run_ok("acl allow --user shop --operation write --topic orders");
+    new.assert_output("mirror delete old", 1, "needs the describe permission");
+    source.kill();
+    new.assert_output("mirror delete old", 1, "--force if the source is decommissioned");
+    new.run_ok("mirror delete standby");
+    new.assert_output("mirror delete old --force", 0, "not compared");
+}
+
+#[test]
 fn no_command_suggests_deleting_a_topic_of_an_earlier_wave() {
     let (source, target) = (start_broker(), start_broker());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
