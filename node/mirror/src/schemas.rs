@@ -191,9 +191,12 @@ impl MirrorService {
         let catalog = run.syncing.last_round.lock().catalog.clone();
         let is_left_out =
             |topic: &str| catalog.as_ref().is_some_and(|it| is_topic_left_out(&image, &run.name, it, topic));
-        self.schema_copying_run(run)
-            .map(|copying_run| copying_run.schemas.findings(&copying_run.name, is_left_out))
-            .unwrap_or_default()
+        let Some(copying_run) = self.schema_copying_run(run) else { return Vec::new() };
+        let mut findings = copying_run.schemas.findings(&copying_run.name, is_left_out);
+        if !should_copy_schemas(&image, &copying_run.name) {
+            findings.extend(copying_run.mirror.schemas_url.as_deref().map(copy_ended_finding));
+        }
+        findings
     }
 
     /// Describes the conflicts that may keep records in the read-only topics of the mirror `run` from decoding.
@@ -209,6 +212,14 @@ impl MirrorService {
             Vec::from_iter(self.schema_findings(run).iter().filter_map(|it| it.restricted_to(is_copy)));
         format_findings(&findings, |verdict| verdict == FindingVerdict::Differs)
     }
+}
+
+fn copy_ended_finding(url: &str) -> MirrorFinding {
+    let sentence = format!(
+        "Schemas are no longer copied or compared, because all topics are writable here. If the source has \
+         registered more since then, `highwater schema import --from {url}` imports them."
+    );
+    MirrorFinding::new(FindingVerdict::Note, sentence)
 }
 
 /// Requests a full schema copy that starts after `time`, and waits for it. Returns early if copying fails or

@@ -268,8 +268,11 @@ fn a_conflict_of_an_unselected_topic_blocks_only_its_own_stage() {
 fn complete_first_stage(source: &Broker, target: &Broker) {
     source.run("topic create orders").ok();
     mirror(source, target, "1h");
-    target.run("mirror promote old").ok();
-    target.run("mirror delete old").ok();
+    let import = format!("`highwater schema import --from {}`", url(source));
+    assert!(!target.run("mirror status old").ok().contains(&import));
+    for verb in ["promote", "verify", "delete"] {
+        assert!(target.run(&format!("mirror {verb} old")).ok().contains(&import), "{verb}");
+    }
     source.run("topic create other").ok();
 }
 
