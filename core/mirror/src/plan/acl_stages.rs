@@ -131,7 +131,8 @@ impl SyncDraft<'_> {
         removed
     }
 
-    /// A removed ACL that still affects copied topics needs a decision before their promotion.
+    /// A removed ACL that still affects copied topics needs a decision before their promotion. So does a revoked grant
+    /// on a promoted topic, because the source may have either cleaned up or dismissed the user.
     fn withheld_removal_finding(
         &self,
         acl: &Acl,
@@ -155,9 +156,9 @@ impl SyncDraft<'_> {
         let sentence = format!("{CAUSE}: {acl}. If none of them needs it, `highwater acl remove` ends it.");
         if acl.permission != Permission::Allow || exposed.is_empty() {
             let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
-            let may_affect_copies =
-                acl.permission == Permission::Allow && acl.resource_type != ResourceType::Topic;
-            return if may_affect_copies { finding.needing(Decision::Acls) } else { finding };
+            let needs_decision = acl.permission == Permission::Allow
+                && (acl.resource_type != ResourceType::Topic || topics.is_used_after_migration(acl));
+            return if needs_decision { finding.needing(Decision::Acls) } else { finding };
         }
         let sentence = format!("{sentence} It also affects topics that are still copied.");
         MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(exposed).needing(Decision::Acls)

@@ -65,7 +65,7 @@ fn revocations_spare_only_the_promoted_topic_even_while_it_is_recreated() {
     for records in [Vec::new(), vec![Record::RemoveTopic { id: fixture.id(0).topic_id }]] {
         commit_records(&mut fixture, records);
         let findings = check_later_stage(&mut fixture, &[], &[grant(TOPIC)]);
-        assert_eq!(findings.contains("--accept acls"), fixture.image.topic(TOPIC).is_none(), "{findings}");
+        assert!(findings.contains("--accept acls"), "{findings}");
         check_only_later_subject_follows(&fixture);
     }
 }
