@@ -1,7 +1,7 @@
 //! Computes the consequences of each single failure of a node or a rack, in one pass over the partitions.
 
 use super::{Cause, Consequence, FailureDomain, QuorumHealth, Risk};
-use crate::ids::{BrokerId, TopicId};
+use crate::ids::{BrokerId, TopicId, TopicPartition};
 use crate::metadata::{MetadataImage, PartitionState, Topic};
 use crate::planted;
 use crate::sorted::{SortedMap, SortedSet};
@@ -211,9 +211,22 @@ impl<'a> ClusterView<'a> {
         failures.into_iter().filter(|failure| !is_majority(&available, *failure)).map(risk).collect()
     }
 
+    fn outage_cause(&self, partition: TopicPartition, state: &PartitionState) -> Cause {
+        let awaits_comparison = |id: &BrokerId| {
+            self.node(*id).can_lead
+                && self.image.is_unverified(partition, *id)
+                && !self.image.is_replica_failed(partition, *id)
+        };
+        if state.leader.is_none() && state.elr.iter().any(awaits_comparison) {
+            Cause::ElectionWaiting
+        } else {
+            Cause::ReplicasUnavailable
+        }
+    }
+
     fn assess_topic(&self, topic: &Topic, risks: &mut PartitionRisks<'a>) {
         let mut min_isr_by_leader = SortedMap::new();
-        for state in topic.partitions.values() {
+        for (index, state) in topic.partitions.iter() {
             // Any ISR member may become the leader, and a broker can have its own `min.insync.replicas`.
             let min_isrs = state.isr.iter().map(|id| {
                 *min_isr_by_leader
@@ -228,7 +241,8 @@ impl<'a> ClusterView<'a> {
             };
             let present = partition.consequence_of(Failure::None);
             if let Some(consequence) = present {
-                risks.add(Failure::None, consequence, Cause::ReplicasUnavailable, topic);
+                let id = TopicPartition { topic_id: topic.id, partition: *index };
+                risks.add(Failure::None, consequence, self.outage_cause(id, state), topic);
             }
             for failure in Failure::affecting(partition.replicas.iter().copied()) {
                 if let Some(consequence) = partition.consequence_of(failure)
@@ -262,7 +276,7 @@ impl PartitionView<'_, '_> {
         let writable = electable.clone().filter(|node| is_in_sync(node) && !node.has_disk_fault);
         if complete.count() == 0 {
             Some(Consequence::LastCopyLost)
-        } else if electable.count() == 0 {
+        } else if self.state.leader.is_none() || electable.count() == 0 {
             Some(Consequence::Offline)
         } else if writable.count() < self.min_isr {
             Some(Consequence::WritesStop)

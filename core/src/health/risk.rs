@@ -28,7 +28,7 @@ impl fmt::Display for FailureDomain {
 pub enum Consequence {
     /// Partitions have fewer writable in-sync replicas than `min.insync.replicas`.
     WritesStop,
-    /// Partitions have no leader, but a complete replica remains on a node that is down.
+    /// Partitions have no leader, but a complete replica remains on a node that is down, or awaits an election.
     Offline,
     /// Partitions have no other replica that is known to hold all committed records.
     LastCopyLost,
@@ -68,6 +68,8 @@ pub enum Cause {
     TooFewRacks,
     /// The quorum is too small, and does not grow because it waits for these former voters.
     VotesReserved(Vec<BrokerId>),
+    /// An eligible replica runs but may lack records, so the election waits to compare it with the others.
+    ElectionWaiting,
 }
 
 impl Cause {
@@ -80,6 +82,10 @@ impl Cause {
                  elect --all --unclean` shows what its replicas contain."
                     .to_owned()
             }
+            Self::ElectionWaiting => "The election is waiting to compare the logs of all replicas \
+                 (highwater.election.wait.ms). Start the stopped nodes. If they cannot return, \
+                 `highwater cluster elect --all --unclean` shows what ending the wait would lose."
+                .to_owned(),
             Self::TooFewReplicas => "Give each topic more replicas than its min.insync.replicas, with \
                  `highwater cluster reassign TOPIC --replication-factor N`."
                 .to_owned(),
