@@ -7,7 +7,7 @@ use super::cow_map::CowMap;
 use super::image::MetadataImage;
 use super::peer::LogEndReport;
 use super::records::{PartitionState, Record, topic_partition};
-use crate::ids::{BrokerEpoch, BrokerId, TopicPartition};
+use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use crate::registration::persisted_epoch_of;
 use crate::replica::LogSummary;
 use crate::sorted::SortedSet;
@@ -31,6 +31,8 @@ pub struct ElectionEvidence {
     pub absent_copy: Option<AbsentCopy>,
     /// The unverified replicas whose data directories are known to be [rolled back](MetadataImage::is_rollback).
     pub outdated: Vec<BrokerId>,
+    /// The leader epoch of the latest election whose winner may have lacked committed records.
+    pub unclean_epoch: Option<LeaderEpoch>,
 }
 
 /// Identifies a data directory that has all committed records of a partition, but is not in use.
@@ -67,6 +69,29 @@ impl MetadataImage {
     /// Whether `broker` is in the partition's ELR, but has returned with an older copy of its data directory.
     pub fn is_outdated(&self, partition: TopicPartition, broker: BrokerId) -> bool {
         self.evidence.get(&partition).is_some_and(|evidence| evidence.outdated.contains(&broker))
+    }
+
+    /// Returns the leader epoch of the partition's latest unclean election, from metadata level 8 on.
+    pub fn unclean_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
+        self.evidence.get(&partition)?.unclean_epoch
+    }
+
+    /// Whether changing the partition to `state` elects an incomplete or rolled-back replica.
+    fn may_lose_records(&self, partition: TopicPartition, state: &PartitionState) -> bool {
+        self.partition(partition).is_some_and(|before| {
+            let elects_outdated =
+                before.leader.is_none() && state.leader.is_some_and(|id| self.is_outdated(partition, id));
+            elects_outdated || state.replaces_complete_replicas(before)
+        })
+    }
+
+    /// Records the leader epoch of `state` if it stems from an unclean election. Must run before `state` is stored.
+    pub(super) fn track_unclean_election(&mut self, partition: TopicPartition, state: &PartitionState) {
+        if self.may_lose_records(partition, state) && self.supports_redundancy() {
+            let mut evidence = self.election_evidence(partition);
+            evidence.unclean_epoch = Some(state.leader_epoch);
+            self.replay_evidence(partition, evidence);
+        }
     }
 
     /// Whether a new process of `broker` has started on a copy of its data directory that predates the broker's
@@ -119,10 +144,13 @@ impl MetadataImage {
         let report = |partition| {
             let state = self.partition(partition)?;
             let is_complete = state.elr.contains(&broker) && !self.is_unverified(partition, broker);
-            if state.leader.is_some() || !state.replicas.contains(&broker) || is_complete {
+            if state.leader.is_some() || !state.replicas.contains(&broker) {
                 return None;
             }
             let log = summarize(partition);
+            if is_complete && log != Some(LogSummary::MISSING) {
+                return None;
+            }
             let is_recorded =
                 self.reported_log(partition, broker).is_some_and(|recorded| recorded.log == log);
             let report = LogEndReport { partition, leader_epoch: state.leader_epoch, log, has_waited: false };
@@ -179,10 +207,20 @@ impl MetadataImage {
     /// after the partition changes.
     pub(super) fn evidence_changes_since(&self, before: &Self) -> Vec<Record> {
         let entries = self.evidence.iter().chain(before.evidence.iter());
-        let partitions: SortedSet<TopicPartition> = entries.map(|(partition, _)| *partition).collect();
+        let mut partitions: SortedSet<TopicPartition> = entries.map(|(partition, _)| *partition).collect();
+        partitions.retain(|partition| self.evidence.get(partition) != before.evidence.get(partition));
+        // Several clean changes can look like an unclean election when they are replayed as one.
+        if self.supports_redundancy() {
+            for topic in self.topics() {
+                let states =
+                    topic.partitions.iter().map(|(index, state)| (topic_partition(topic.id, index.0), state));
+                partitions.extend(
+                    states.filter(|(id, state)| before.may_lose_records(*id, state)).map(|(id, _)| id),
+                );
+            }
+        }
         partitions
             .into_iter()
-            .filter(|partition| self.evidence.get(partition) != before.evidence.get(partition))
             .map(|partition| Record::ElectionEvidence {
                 partition,
                 evidence: self.election_evidence(partition),

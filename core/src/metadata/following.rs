@@ -184,11 +184,17 @@ impl MetadataImage {
     /// Returns the leader from which `broker` should fetch its corrupt replica again. Returns `None` unless the
     /// replica is marked as failed, is in neither the ISR nor the ELR, and another broker leads.
     pub fn repair_source(&self, partition: TopicPartition, broker: BrokerId) -> Option<BrokerId> {
-        let state = self.partition(partition)?;
-        let is_in_isr_or_elr = state.isr.contains(&broker) || state.elr.contains(&broker);
-        let is_repairable = self.is_replica_failed(partition, broker)
-            && state.replicas.contains(&broker)
-            && !is_in_isr_or_elr;
-        state.leader.filter(|leader| is_repairable && *leader != broker)
+        let leader = self.partition(partition)?.leader;
+        leader.filter(|leader| *leader != broker && self.is_replica_replaceable(partition, broker))
+    }
+
+    /// Whether the replica's failure is recorded, and it has left the ISR and the ELR.
+    pub fn is_replica_replaceable(&self, partition: TopicPartition, broker: BrokerId) -> bool {
+        self.is_replica_failed(partition, broker)
+            && self.partition(partition).is_some_and(|state| {
+                state.replicas.contains(&broker)
+                    && !state.isr.contains(&broker)
+                    && !state.elr.contains(&broker)
+            })
     }
 }

@@ -384,6 +384,13 @@ impl PartitionState {
             .is_some_and(|leader| !before.isr.contains(&leader) && !before.elr.contains(&leader))
     }
 
+    /// Whether the change from `before` is an unclean election that leaves no formerly complete replica in the ISR.
+    /// If one remains, the new leader has caught up within the change.
+    pub(super) fn replaces_complete_replicas(&self, before: &Self) -> bool {
+        let was_complete = |id: &BrokerId| before.isr.contains(id) || before.elr.contains(id);
+        self.is_unclean_election(before) && !self.isr.iter().any(was_complete)
+    }
+
     /// Returns the preferred leader, which is the first replica.
     pub(crate) fn preferred_leader(&self) -> Option<BrokerId> {
         self.replicas.first().copied()

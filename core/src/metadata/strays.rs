@@ -84,11 +84,7 @@ impl LogProvenance {
 
     fn observe_change(&mut self, partition: TopicPartition, state: &PartitionState) {
         let before = self.changed.get(&partition).or_else(|| self.snapshot.partition(partition));
-        let is_unclean = before.is_some_and(|before| {
-            // The change from a snapshot merges many, so its leader may have joined the ISR in between.
-            let was_complete = |id: &BrokerId| before.isr.contains(id) || before.elr.contains(id);
-            state.is_unclean_election(before) && !state.isr.iter().any(was_complete)
-        });
+        let is_unclean = before.is_some_and(|before| state.replaces_complete_replicas(before));
         if state.isr.contains(&self.broker) && !self.is_on_other_directory {
             self.uncleanly_elected.remove(&partition);
         } else if is_unclean {

@@ -37,6 +37,8 @@ pub enum ReplicaInput {
         /// The partition epoch of the metadata that names this leader.
         partition_epoch: PartitionEpoch,
     },
+    /// The partition's latest unclean election has started this leader epoch.
+    UncleanElection(LeaderEpoch),
     /// A client, or the coordinator that stores its state in this partition, requests the append of a batch.
     Produce {
         /// Identifies the requester in the [`ReplicaEffect::Reply`].

@@ -301,8 +301,8 @@ impl Replica {
     }
 
     /// Returns the reason for removing the records from `missing_from` on, which the leader lacks. It is `ordinary`
-    /// unless they are below the high watermark, or precede a quorum recovery. A recovery can elect an outdated
-    /// replica, and the high watermark of a restarted follower is too old to reveal that.
+    /// unless they are below the high watermark, or precede an unclean election or a quorum recovery. Both can
+    /// elect an outdated replica, and the high watermark of a restarted follower is too old to reveal that.
     fn classify_truncation(&self, missing_from: Offset, ordinary: TruncationReason) -> TruncationReason {
         let Some((leader_epoch, _)) = self.role.epochs() else { return ordinary };
         let from = missing_from.max(self.log.start);
@@ -313,7 +313,11 @@ impl Replica {
         // An operator may truncate a mirror's committed records, and promote the topic before this replica returns.
         let is_copy =
             self.settings.is_mirror || (super::is_promoted(leader_epoch) && !super::is_promoted(last_epoch));
-        let may_be_committed = from < self.high_watermark || is_leader_epoch_jump(last_epoch, leader_epoch);
+        let first_epoch = self.epochs.epoch_of(from).unwrap_or(last_epoch);
+        let precedes_unclean_election = self.unclean_epoch.is_some_and(|epoch| first_epoch < epoch);
+        let may_be_committed = from < self.high_watermark
+            || precedes_unclean_election
+            || is_leader_epoch_jump(last_epoch, leader_epoch);
         if may_be_committed && !is_copy { TruncationReason::LeaderLacksCommitted } else { ordinary }
     }
 

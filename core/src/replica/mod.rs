@@ -181,6 +181,8 @@ pub struct Replica {
     /// The timestamp of the last batch, while this process continues a compacted log that it found on disk and
     /// has not caught up yet. See [`tombstones`].
     recovered_tail_timestamp: Option<Timestamp>,
+    /// The leader epoch of the latest unclean election. The leader may lack committed records of earlier epochs.
+    unclean_epoch: Option<LeaderEpoch>,
     /// See [`ReplicaInput::BlockWrites`].
     writes_blocked_until: Instant,
     tier: ReplicaTierState,
@@ -221,6 +223,7 @@ impl Replica {
             watches: PartitionWatches::default(),
             lost: LostOffsets::default(),
             recovered_tail_timestamp: tail_timestamp,
+            unclean_epoch: None,
             writes_blocked_until: Instant::ZERO,
             tier: ReplicaTierState::default(),
             role: ReplicaRole::Offline(OfflineReason::Starting),
@@ -592,6 +595,7 @@ impl Machine for Replica {
             ReplicaInput::Follow { leader, leader_epoch, partition_epoch } => {
                 self.follow(now, FollowerState::new(leader, leader_epoch, partition_epoch), out);
             }
+            ReplicaInput::UncleanElection(epoch) => self.unclean_epoch = Some(epoch),
             ReplicaInput::Produce { token, batch, acks, leader_epoch } => {
                 self.produce(now, token, &batch, AppendOptions { acks, leader_epoch }, out);
             }

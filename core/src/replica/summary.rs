@@ -25,6 +25,15 @@ impl LogSummary {
     /// The maximum number of leader epochs in a summary.
     pub const EPOCHS_MAX: usize = 16;
 
+    /// The summary of a replica whose broker has no log for it. No existing log is both empty and damaged.
+    pub const MISSING: Self = Self {
+        start: Offset::ZERO,
+        end: Offset::ZERO,
+        high_watermark: Offset::ZERO,
+        epochs: Vec::new(),
+        is_damaged: true,
+    };
+
     /// Returns the leader epoch of the last record, or `None` if the log is empty.
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.last().map(|entry| entry.epoch)

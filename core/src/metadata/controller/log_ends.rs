@@ -2,7 +2,7 @@
 //! to operators.
 
 use super::changes::BrokerAvailability;
-use super::election::ElectionMode;
+use super::election::{BrokerDataLoss, ElectionMode};
 use super::{Controller, Plan, PlanContext};
 use crate::cluster_control::{ControlOperation, ControlTarget};
 use crate::guard;
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 impl Controller {
     /// Plans to record where a broker's logs of leaderless partitions end, and the elections that have waited
-    /// for these reports.
+    /// for these reports. A replica whose log is missing leaves the ELR.
     pub fn plan_log_ends(
         &self,
         context: PlanContext<'_>,
@@ -41,11 +41,18 @@ impl Controller {
         }
         let after = self.latest.replayed(&records);
         let brokers = BrokerAvailability::new(&after);
-        for &partition in updates.keys() {
+        for (&partition, report) in &updates {
             let Some(topic) = after.topic_by_id(partition.topic_id) else { continue };
             let Some(before) = after.partition(partition) else { continue };
             let topic_and_index = (&**topic, partition.partition);
-            let state = self.change_partition(context, &brokers, topic_and_index, before, |change| change);
+            let has_lost_log = report.log == Some(LogSummary::MISSING) && before.elr.contains(&broker);
+            let state = self.change_partition(context, &brokers, topic_and_index, before, |change| {
+                if has_lost_log {
+                    change.with_data_loss(BrokerDataLoss { broker, is_total: true })
+                } else {
+                    change
+                }
+            });
             records.extend(state.map(|state| Record::PartitionChange { partition, state }));
         }
         Plan { records, response: Ok(()) }
@@ -112,6 +119,8 @@ pub struct ElectionPreview {
     pub winner: Option<BrokerId>,
     /// The eligible replicas that have returned with older copies of their data directories.
     pub outdated: Vec<BrokerId>,
+    /// The eligible replicas that may lack records, including the outdated ones.
+    pub unverified: Vec<BrokerId>,
 }
 
 /// Previews an unclean election of every leaderless partition. The result is empty below metadata level 8.
@@ -119,13 +128,15 @@ pub fn preview_elections(image: &MetadataImage) -> Vec<ElectionPreview> {
     let brokers = BrokerAvailability::new(image);
     let preview = |(partition, state): (TopicPartition, &PartitionState)| {
         let comparison = brokers.compare_logs(partition, state)?;
+        let evidence = image.election_evidence(partition);
         Some(ElectionPreview {
             topic: image.topic_by_id(partition.topic_id)?.name.to_string(),
             partition: partition.partition,
             logs: state.replicas.iter().map(|id| (*id, comparison.log(*id).cloned())).collect(),
             unreported: comparison.unreported().collect(),
             winner: comparison.choose(ElectionMode::Unclean, true),
-            outdated: image.election_evidence(partition).outdated,
+            outdated: evidence.outdated,
+            unverified: evidence.unverified,
         })
     };
     image.leaderless_partitions().filter_map(preview).collect()

@@ -2,6 +2,7 @@
 
 use super::cluster::{ClusterHarness, PreviousShutdown, TOPIC_ID};
 use super::*;
+use highwater_core::health::{Cause, Consequence, QuorumHealth, assess};
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::peer::{BrokerRejection, BrokerRequest, BrokerRequestBody, LogEndReport};
 use highwater_core::metadata::{DiskFault, ElectionEvidence, ReportedLog, UNCLEAN_START, preview_elections};
@@ -71,6 +72,41 @@ impl ClusterHarness {
     fn leader(&self) -> Option<i32> {
         self.state().leader.map(|leader| leader.0)
     }
+}
+
+#[test]
+fn a_replica_without_its_log_leads_only_after_an_unclean_election() {
+    let mut cluster = ClusterHarness::offline();
+    cluster.return_with(1, LogSummary::MISSING);
+    assert_eq!(cluster.partition_summary(), "0 - -");
+    assert_eq!(cluster.elect(UNCLEAN), ErrorCode::None);
+    assert_eq!(cluster.harness.image().unclean_epoch(PARTITION), Some(cluster.state().leader_epoch));
+}
+
+#[test]
+fn clean_elections_do_not_count_as_unclean_when_a_snapshot_merges_them() {
+    let cluster = ClusterHarness::offline();
+    let before: &MetadataImage = cluster.harness.image();
+    let mut after = before.clone();
+    for isr in [vec![BrokerId(1), BrokerId(2)], vec![BrokerId(2)]] {
+        let mut state = after.partition(PARTITION).unwrap().elect(isr[0]);
+        state.isr = isr;
+        state.elr.clear();
+        after.replay(&Record::PartitionChange { partition: PARTITION, state });
+    }
+    assert_eq!(after.unclean_epoch(PARTITION), None);
+    assert_eq!(before.replayed(&after.changes_since(before)).unclean_epoch(PARTITION), None);
+}
+
+#[test]
+fn a_waiting_election_is_reported_as_offline() {
+    let mut cluster = ClusterHarness::offline();
+    cluster.register_after_kill(1);
+    cluster.return_with(1, log(&[(0, 0)], 10));
+    let quorum = QuorumHealth { voters: vec![BrokerId(1)], ..QuorumHealth::default() };
+    let risk = assess(cluster.harness.image(), &quorum).risks.remove(0);
+    assert_eq!((risk.consequence, risk.causes), (Consequence::Offline, vec![Cause::ElectionWaiting]));
+    assert_eq!(preview_elections(cluster.harness.image())[0].unverified, [BrokerId(1)]);
 }
 
 #[test]
@@ -348,10 +384,11 @@ fn the_encodings_of_reports_and_evidence_are_pinned() {
         logs,
         absent_copy: None,
         outdated: vec![BrokerId(1)],
+        unclean_epoch: Some(LeaderEpoch(2)),
     };
     let record = Record::ElectionEvidence { partition: PARTITION, evidence };
     assert_eq!(
         record.encode(),
-        [&[1, 22][..], &TOPIC_ID.0, &[0, 1, 2, 1, 6, 14], &report_bytes, &[0, 1, 2]].concat()
+        [&[1, 22][..], &TOPIC_ID.0, &[0, 1, 2, 1, 6, 14], &report_bytes, &[0, 1, 2, 1, 4]].concat()
     );
 }

@@ -366,6 +366,9 @@ impl Partition {
     ) -> Result<(), CellPoisoned> {
         let inactive = || image.inactive_replicas(self.id, state);
         self.step(|locked, now| {
+            if let Some(epoch) = image.unclean_epoch(self.id) {
+                locked.cell.handle_input(now, ReplicaInput::UncleanElection(epoch));
+            }
             locked.cell.apply_partition_state(now, broker, state, inactive);
             locked.storage.tier.request_run();
         })

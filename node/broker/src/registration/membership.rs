@@ -21,6 +21,7 @@ use highwater_core::metadata::{CommittedMetadata, MetadataImage, OverriddenSetti
 use highwater_core::registration::{
     BrokerLifecycle, LifecycleConfig, LifecycleEffect, LifecycleInput, RegistrationState,
 };
+use highwater_core::replica::LogSummary;
 use highwater_core::sync::Mutex;
 use highwater_core::tier::PointerProposal;
 use highwater_core::time::{ArmedDeadline, Instant};
@@ -207,8 +208,10 @@ impl BrokerMembership {
         if !self.is_registered_in(&committed.image) {
             return;
         }
-        let summarize =
-            |id| self.view.partition_table().get(id)?.inspect(|replica, _| replica.log_summary()).ok()?;
+        let summarize = |id| match self.view.partition_table().get(id) {
+            Some(partition) => partition.inspect(|replica, _| replica.log_summary()).ok()?,
+            None => self.data_dir.is_log_missing(id).then_some(LogSummary::MISSING),
+        };
         let reports = committed.image.log_end_reports(&committed.records, self.id, summarize);
         if !reports.is_empty() {
             self.drive(|_| true, LifecycleInput::ReportLogEnds(reports));

@@ -301,12 +301,13 @@ impl LocalReplicas {
     }
 
     /// Whether no other broker is in the partition's ISR or ELR. In that case this broker serves the intact
-    /// part of a corrupt log.
+    /// part of a corrupt log. A missing log is no copy, provided that the controller can record its loss.
     fn has_last_copy(&self, id: TopicPartition) -> bool {
         let (image, local_id) = (self.view.image(), self.view.id());
         let has_no_other_complete_replica =
             |state: &PartitionState| state.isr.iter().chain(&state.elr).all(|broker| *broker == local_id);
-        image.partition(id).is_some_and(has_no_other_complete_replica)
+        let is_missing = image.supports_redundancy() && self.data_dir.is_log_missing(id);
+        !is_missing && image.partition(id).is_some_and(has_no_other_complete_replica)
     }
 
     /// Passes the inactive replicas to each partition that this broker leads, after brokers were fenced, were

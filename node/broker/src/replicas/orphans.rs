@@ -9,13 +9,14 @@
 use super::LocalReplicas;
 use crate::partition_table::PartitionEntry;
 use crate::requests::listing::PartitionSummary;
-use crate::storage::log::{LogDirEntry, LogError, RecoveryPoint, dir_name};
-use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
+use crate::storage::log::{LogDirEntry, LogError, dir_name};
+use highwater_core::ids::{LeaderEpoch, TopicPartition};
 use highwater_core::metadata::strays::{
     LogProvenance, StrayVerdict, can_delete_unassigned_log, is_log_ahead_of_metadata, last_copy_epoch,
 };
 use highwater_core::metadata::{METADATA_TOPIC, MetadataImage, PartitionState, Topic};
 use std::io;
+use std::path::PathBuf;
 
 const LAST_COPY_WARNING: &str = "this replica was moved away, but its partition has no leader or has had an unclean \
     election, so the log may be the last copy and is set aside. See \"Use the log of a former replica\" in \
@@ -37,12 +38,10 @@ impl LocalReplicas {
 
     /// Marks a replica as damaged if `image` lists this broker in the partition's ELR but the log directory is
     /// missing. `image` is the metadata after the recovery of a lost controller quorum, and may be out of date.
-    /// The mark is an empty directory with a recovery point at offset 1, so that log recovery finds a flushed
-    /// record missing.
     ///
     /// The broker may have deleted the log after a reassignment that the recovered metadata lacks. Without the
-    /// mark, the empty replacement could become leader and make the complete replicas follow it. A damaged
-    /// replica leads only if no other replica is complete.
+    /// mark, the empty replacement could become leader and make the complete replicas follow it. From metadata
+    /// level 8, a marked replica leaves the ELR. Below that, it leads if no other replica is complete.
     fn mark_missing_logs_damaged(&self, image: &MetadataImage) -> Result<(), LogError> {
         let (local_id, disk) = (self.view.id(), &self.data_dir.context().disk);
         for topic in image.topics() {
@@ -52,8 +51,7 @@ impl LocalReplicas {
                 match disk.create_dir(&dir) {
                     Ok(()) => {
                         let id = TopicPartition { topic_id: topic.id, partition: *index };
-                        let point = RecoveryPoint { flushed: Offset(1), ..RecoveryPoint::default() };
-                        self.data_dir.recovery_points().set(id, point);
+                        self.data_dir.mark_log_missing(id);
                     }
                     Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                     Err(source) => return Err(LogError::Io { what: "create", path: dir, source }),
@@ -70,7 +68,7 @@ impl LocalReplicas {
             let Some(topic_id) = log_dir.topic_id else { continue };
             let id = TopicPartition { topic_id, partition: log_dir.partition };
             if !image.partition(id).is_some_and(|state| state.replicas.contains(&self.view.id())) {
-                self.set_log_aside(&log_dir.topic, id, None)?;
+                self.set_unexplained_log_aside(image, &log_dir.topic, id)?;
             }
         }
         self.data_dir.clear_history_interruption();
@@ -105,7 +103,7 @@ impl LocalReplicas {
                 if let Err(error) = self.schedule_deletion(image, &log_dir, id) {
                     tracing::error!(topic = %log_dir.topic, partition = id.partition.0, %error, "failed to delete a stray log");
                 }
-            } else if let Err(error) = self.set_log_aside(&log_dir.topic, id, None) {
+            } else if let Err(error) = self.set_unexplained_log_aside(image, &log_dir.topic, id) {
                 tracing::error!(topic = %log_dir.topic, partition = id.partition.0, %error, "failed to set a stray log aside");
             }
         }
@@ -199,8 +197,12 @@ impl LocalReplicas {
         if !may_have_records {
             return false;
         }
-        if let Err(error) = self.set_log_aside(topic, id, Some(epoch)) {
-            tracing::error!(topic, partition = id.partition.0, %error, "failed to set a former replica's log aside");
+        let partition = id.partition.0;
+        match self.set_log_aside(topic, id, Some(epoch)) {
+            Ok(dir) => tracing::warn!(%topic, partition, dir = %dir.display(), "{LAST_COPY_WARNING}"),
+            Err(error) => {
+                tracing::error!(topic, partition, %error, "failed to set a former replica's log aside")
+            }
         }
         true
     }
@@ -219,7 +221,7 @@ impl LocalReplicas {
         topic: &str,
         id: TopicPartition,
         reuse_epoch: Option<LeaderEpoch>,
-    ) -> Result<(), LogError> {
+    ) -> Result<PathBuf, LogError> {
         let entry = self.view.partition_table().remove(id);
         self.checkpoints.remove(id);
         self.membership.replica_removed(id);
@@ -232,13 +234,18 @@ impl LocalReplicas {
             }
             _ => self.data_dir.set_stray_aside(topic, id, reuse_epoch, false, None)?,
         };
-        if reuse_epoch.is_some() {
-            tracing::warn!(
-                %topic, partition = id.partition.0, dir = %dir.display(),
-                "{LAST_COPY_WARNING}"
-            );
-            return Ok(());
-        }
+        Ok(dir)
+    }
+
+    /// Sets aside a log whose removal the metadata do not explain. If its partition exists, the metadata may have
+    /// lost a move to this broker, so the log can return for an election.
+    fn set_unexplained_log_aside(
+        &self,
+        image: &MetadataImage,
+        topic: &str,
+        id: TopicPartition,
+    ) -> Result<(), LogError> {
+        let dir = self.set_log_aside(topic, id, image.partition(id).map(|state| state.leader_epoch))?;
         tracing::warn!(
             %topic,
             partition = id.partition.0,

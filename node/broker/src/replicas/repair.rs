@@ -23,12 +23,13 @@ use highwater_core::metadata::{MetadataImage, ReplicaHost, Topic};
 impl LocalReplicas {
     /// Recreates each corrupt replica whose failure the controller has committed, that has left the ISR and
     /// ELR, and that has a leader to fetch from. Does nothing until `image` contains this process's
-    /// registration.
+    /// registration. A missing log has nothing to lose, and so needs no leader.
     pub(super) fn repair_corrupt_replicas(&self, image: &MetadataImage) {
         for id in self.view.partition_table().corrupt_partitions() {
-            let leader =
-                image.repair_source(id, self.view.id()).filter(|_| self.membership.is_registered_in(image));
-            if let Some(leader) = leader {
+            let leader = image.repair_source(id, self.view.id());
+            let is_missing =
+                self.data_dir.is_log_missing(id) && image.is_replica_replaceable(id, self.view.id());
+            if (leader.is_some() || is_missing) && self.membership.is_registered_in(image) {
                 self.recreate_replica(image, id, leader);
             }
         }
@@ -37,7 +38,7 @@ impl LocalReplicas {
     /// Renames the directory of a corrupt log and opens an empty replica in its place. If the rename fails, the
     /// replica stays offline. `leader` is the broker from which the new replica will fetch, and is used only in
     /// the log message.
-    fn recreate_replica(&self, image: &MetadataImage, id: TopicPartition, leader: BrokerId) {
+    fn recreate_replica(&self, image: &MetadataImage, id: TopicPartition, leader: Option<BrokerId>) {
         let Some(topic) = image.topic_by_id(id.topic_id) else { return };
         let partition = id.partition.0;
         let open_partition = match self.view.partition_table().entry(id) {
@@ -56,7 +57,7 @@ impl LocalReplicas {
             Ok(dir) => tracing::warn!(
                 topic = %topic.name,
                 partition,
-                leader = leader.0,
+                leader = leader.map(|leader| leader.0),
                 set_aside = %dir.display(),
                 "a corrupt log is set aside and its replica is fetched again; check the disk, wait until the replica is \
                  in sync again, then remove the directory"

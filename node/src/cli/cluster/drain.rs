@@ -13,7 +13,7 @@ use highwater_command_support::alter;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note};
-use highwater_core::health::REDUNDANT_RACKS_MIN;
+use highwater_core::health::{FindingKind, NodeFinding, REDUNDANT_RACKS_MIN};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
 use highwater_core::voters::{IsVoteMoving, MembershipAction};
@@ -103,6 +103,9 @@ struct Decommissioned {
     /// Whether the cluster did not know the node even before the command.
     #[serde(skip)]
     was_unknown: bool,
+    /// The node's reports of lost records, whose only copies may be on its disk.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    findings: Vec<NodeFinding>,
 }
 
 /// Marks the node as drained, and waits until other replicas lead its partitions.
@@ -196,6 +199,14 @@ pub(super) fn run_decommission(args: &DecommissionArgs, output: Output) -> Resul
             (true, _) => format!("{partitions} would move away from node {node}\n"),
             (false, true) if done.was_unknown => "nothing was changed\n".to_owned(),
             (false, true) => format!("node {node} is forgotten\n"),
+            (false, false) if !done.findings.is_empty() => {
+                let describe = |finding: &NodeFinding| format!("node {node}: {}\n  {}\n", finding.problem, finding.remedy);
+                format!(
+                    "{}{partitions} moved; save those records before you discard the disk of node {node}. Then stop it, \
+                     and repeat this command to forget it\n",
+                    String::from_iter(done.findings.iter().map(describe))
+                )
+            }
             (false, false) => format!(
                 "{partitions} moved; node {node} holds nothing any more: stop it, and repeat this command to forget it\n"
             ),
@@ -247,8 +258,14 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     }
     let moves = plan_evacuation(client, node, &mut placement, &assigned).await?;
     moving::check_no_empty_leader(client, &placement, &moves).await?;
-    let done =
-        Decommissioned { node, partitions: moves.len(), dry_run, unregistered: false, was_unknown: false };
+    let done = Decommissioned {
+        node,
+        partitions: moves.len(),
+        dry_run,
+        unregistered: false,
+        was_unknown: false,
+        findings: Vec::new(),
+    };
     permissions::check_alter_cluster(client).await?;
     if dry_run {
         check_configurable(client, node).await?;
@@ -272,7 +289,9 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     }
     retire(client, node, quorum.as_ref()).await.map_err(incomplete)?;
     if !check_known(client, node).await? {
-        return Ok(done);
+        let findings =
+            strays::findings_of(client, node, FindingKind::LostRecords).await.map_err(incomplete)?;
+        return Ok(Decommissioned { findings, ..done });
     }
     set_drained(client, node, false).await?;
     unregister(client, node).await?;
@@ -315,7 +334,14 @@ async fn decommission_controller(
     if had_vote {
         warn_about_loss(client, node).await;
     }
-    let done = Decommissioned { node, partitions: 0, dry_run, unregistered: false, was_unknown: false };
+    let done = Decommissioned {
+        node,
+        partitions: 0,
+        dry_run,
+        unregistered: false,
+        was_unknown: false,
+        findings: Vec::new(),
+    };
     if dry_run && (had_vote || follows_quorum(quorum.as_ref(), node)) {
         return Ok(done);
     }

@@ -111,6 +111,9 @@ struct Election {
     leader: Option<i32>,
     /// The replicas that were last in sync, and had every acknowledged record.
     complete: Vec<i32>,
+    /// The running replicas that were last in sync, but may lack records. Only a dry run sets it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unverified: Vec<i32>,
     /// Replicas that run, and could lead.
     candidates: Vec<i32>,
     /// The replica that the election would pick. Only a dry run sets it.
@@ -160,7 +163,11 @@ pub(super) fn run(args: &ElectArgs, output: Output) -> Result<(), CliError> {
         note(
             "no leader was elected yet: start a node that had all records if you can, or elect with --execute",
         );
-        if done.partitions.iter().any(|partition| partition.complete.is_empty()) {
+        if done
+            .partitions
+            .iter()
+            .any(|partition| partition.complete.is_empty() && partition.unverified.is_empty())
+        {
             note(
                 "a former replica may have a copy that this election ignores: start replaced nodes, run `highwater cluster \
                  strays`, and see \"Use the log of a former replica\" in docs/lost-metadata.md",
@@ -429,6 +436,7 @@ impl Election {
             partition: index,
             leader,
             complete: isr,
+            unverified: Vec::new(),
             candidates,
             would_lead: None,
             log_ends: Vec::new(),
@@ -466,11 +474,13 @@ fn human(elections: &Elections) -> String {
         for election in &elections.partitions {
             let lost = match (election.candidates.as_slice(), election.complete.as_slice()) {
                 ([], _) => "nothing: no replica runs, so no leader can be elected".to_owned(),
-                (_, []) => "up to all records: no replica that had them is left".to_owned(),
                 // A running replica that was complete waits only if it may have lost records since.
-                (running, complete) if complete.iter().any(|id| running.contains(id)) => {
+                (running, complete)
+                    if !election.unverified.is_empty() || complete.iter().any(|id| running.contains(id)) =>
+                {
                     "records that only the offline replicas still have".to_owned()
                 }
+                (_, []) => "up to all records: no replica that had them is left".to_owned(),
                 (_, [only]) => format!("records that only node {only} had"),
                 (_, complete) => format!("records that only nodes {} had", ids(complete)),
             };

@@ -207,10 +207,11 @@ impl StraysArgs {
                 Ok(affected) if self.action == StrayAction::Adopt && affected.len() < topic.logs.len() => {
                     report.errors.push(format!(
                         "{name}: logs stay aside, because their partitions have other logs. They may have the only copy of \
-                         their records: read them with `highwater log dump DIRECTORY`, and \
-                         if the topic has those records, remove them with `highwater cluster strays delete`. To adopt them instead, first delete \
-                         the topic, which discards the current records of all its partitions. For a partition without a leader, \
-                         see \"Use the log of a former replica\" in docs/lost-metadata.md"
+                         their records. If a partition has no leader, assign it to the nodes with these logs and elect one: \
+                         see \"Use the log of a former replica\" in docs/lost-metadata.md. Otherwise read them with \
+                         `highwater log dump DIRECTORY`, and if the topic has those records, remove them with \
+                         `highwater cluster strays delete`. To adopt them instead, first delete the topic, which discards \
+                         the current records of all its partitions"
                     ));
                 }
                 Ok(_) => {}
@@ -312,10 +313,24 @@ fn is_transaction_log(topic: &StrayTopic) -> bool {
 }
 
 /// Fails if `node` has stray logs, which no reassignment moves. The node's findings also count the logs of topics
-/// that the user may not describe. A node that does not respond passes only once it is fenced.
+/// that the user may not describe.
 pub(super) async fn check_none_on(client: &Client, node: i32) -> Result<(), CliError> {
+    if findings_of(client, node, FindingKind::SetAsideLogs).await?.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "node {node} has logs that are set aside, and may be the only copies: adopt or delete them with \
+         `highwater cluster strays`, and repeat this command"
+    )))
+}
+
+/// Returns the findings of one kind that `node` reports. Fails if the node neither responds nor is fenced.
+pub(super) async fn findings_of(
+    client: &Client,
+    node: i32,
+    kind: FindingKind,
+) -> Result<Vec<NodeFinding>, CliError> {
     let deadline = Instant::now() + FENCING_TIMEOUT;
-    let is_stray = |finding: &NodeFinding| finding.kind == FindingKind::SetAsideLogs.name();
     while state::brokers(client)
         .await?
         .brokers
@@ -324,13 +339,14 @@ pub(super) async fn check_none_on(client: &Client, node: i32) -> Result<(), CliE
     {
         let query = async { client.broker(BrokerId(node)).await?.control(&DescribeNodeHealth).await };
         match timeout(QUERY_TIMEOUT, query).await.unwrap_or(Err(ClientError::TimedOut)) {
-            Ok(health) if health.findings.iter().any(is_stray) => {
-                return Err(CliError::new(format!(
-                    "node {node} has logs that are set aside, and may be the only copies: adopt or delete them with \
-                     `highwater cluster strays`, and repeat this command"
-                )));
+            Ok(health) => {
+                return Ok(health
+                    .findings
+                    .into_iter()
+                    .filter(|finding| finding.kind == kind.name())
+                    .collect());
             }
-            Ok(_) | Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, _)) => break,
+            Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, _)) => break,
             Err(error) if Instant::now() >= deadline => {
                 let context = format!(
                     "node {node} may have stray logs: make it reachable or stop it, and repeat this command"
@@ -340,7 +356,7 @@ pub(super) async fn check_none_on(client: &Client, node: i32) -> Result<(), CliE
             Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
-    Ok(())
+    Ok(Vec::new())
 }
 
 async fn send_to<O: ControlOperation + Sync>(

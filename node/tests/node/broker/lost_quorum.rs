@@ -329,6 +329,49 @@ fn an_empty_replica_does_not_lead_if_the_survivor_missed_its_reassignment() {
 }
 
 #[test]
+fn the_log_of_a_move_that_the_survivor_missed_returns_for_an_election() {
+    let cluster = ThreeVoters::new();
+    let [one, two, three] = cluster.start([1, 2, 3]);
+    run_ok(&one, &["topic", "create", "orders", "--partitions", "1", "--replication-factor", "1"]);
+    run_ok(&one, &["cluster", "reassign", "orders", "--to", "2"]);
+    write(&one, "orders", "first");
+    one.stop_cleanly();
+    wait_for_output(&three, &["cluster", "reassign", "orders", "--to", "3"], |_| true);
+    two.wait_for_log("their replicas were reassigned to other brokers");
+    [two, three].into_iter().for_each(Broker::kill);
+
+    recover(&cluster.dir(1), &["--execute"]).unwrap();
+    let [one, _two] = cluster.start([1, 2]);
+    let _three = cluster.start([3]);
+    wait_for_output(&one, &["cluster", "elect", "orders", "--unclean"], |output| {
+        output.contains("up to all records")
+    });
+    run_ok(&one, &["cluster", "reassign", "orders", "--partition", "0", "--to", "3", "--no-wait"]);
+    wait_for_output(&one, &["cluster", "elect", "orders", "--unclean", "--execute"], |_| true);
+    wait_for_records(&one, "orders", "first\n");
+}
+
+#[test]
+fn a_killed_leader_reports_the_records_that_an_unclean_election_has_lost() {
+    let cluster = ThreeVoters::new();
+    let [one, two, three] = cluster.start([1, 2, 3]);
+    run_ok(&one, &["topic", "create", "orders", "--partitions", "1", "--config", "min.insync.replicas=1"]);
+    run_ok(&one, &["cluster", "reassign", "orders", "--to", "2,3", "--replication-factor", "2"]);
+    write(&one, "orders", "first");
+    two.stop_cleanly();
+    write(&one, "orders", "overruled");
+    three.kill();
+    let _two = cluster.start([2]);
+    wait_for_output(&one, &["cluster", "elect", "orders", "--unclean", "--execute"], |output| {
+        output.contains("LEADER")
+    });
+    let _three = cluster.start([3]);
+    wait_for_output(&one, &["cluster", "nodes"], |output| output.contains(".committed.truncated"));
+    let output = run_ok(&one, &["cluster", "decommission", "3"]);
+    assert!(output.contains(".committed.truncated") && !output.contains("holds nothing"), "{output}");
+}
+
+#[test]
 fn a_leader_that_restarts_below_the_minimum_isr_serves_its_committed_records() {
     let cluster = ThreeVoters::new();
     let [one, two, three] = cluster.start([1, 2, 3]);

@@ -33,6 +33,12 @@ const DESCRIPTION_BYTES_MAX: u64 = 4096;
 /// An empty file in the data directory that persists [`DataDir::is_history_interrupted`].
 const INTERRUPTION_FILE: &str = "history-interrupted";
 
+/// Returns the recovery point that marks a missing log. It claims a flushed record without any flushed bytes, so
+/// opening the log fails.
+fn missing_log_point() -> RecoveryPoint {
+    RecoveryPoint { flushed: Offset(1), ..RecoveryPoint::default() }
+}
+
 /// The contents of `stray.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct StrayDescription {
@@ -90,6 +96,16 @@ impl DataDir {
         {
             tracing::warn!(%error, "failed to remove {INTERRUPTION_FILE}; the next start deletes no log");
         }
+    }
+
+    /// Marks a replica whose log this broker no longer has. The caller must write the recovery points.
+    pub(crate) fn mark_log_missing(&self, partition: TopicPartition) {
+        self.recovery_points().set(partition, missing_log_point());
+    }
+
+    /// Whether the replica is marked as missing, and has not been recreated since.
+    pub(crate) fn is_log_missing(&self, partition: TopicPartition) -> bool {
+        self.recovery_points().point(partition) == Some(missing_log_point())
     }
 
     /// Reads the stray logs and the mark of an interrupted history from the disk.
@@ -255,8 +271,9 @@ impl DataDir {
         state: &PartitionState,
     ) -> Result<bool, LogError> {
         let prepared = self.stray_copies(partition).into_iter().rfind(|(_, description)| {
+            let can_be_elected = state.leader.is_none() && description.last_epoch <= state.leader_epoch;
             description.adoption_epoch.is_some_and(|first| is_adopted_in(first, state.leader_epoch))
-                && (state.leader.is_none() || !description.is_for_election)
+                && (can_be_elected || !description.is_for_election)
         });
         let Some((id, description)) = prepared else { return Ok(false) };
         if self.log_dir_entry(topic, partition.partition).topic_id == Some(partition.topic_id) {

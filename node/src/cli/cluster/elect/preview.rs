@@ -65,6 +65,9 @@ pub(super) async fn add_log_ends(
     for election in elections {
         if let Some(preview) = previews.get(&(election.topic.clone(), election.partition)) {
             outdated.extend(preview.outdated.iter().copied());
+            let unverified = preview.unverified.iter().map(|id| id.0);
+            election.unverified = unverified.filter(|id| election.candidates.contains(id)).collect();
+            election.complete.retain(|id| !election.unverified.contains(id));
             election.would_lead = preview.winner.map(|winner| winner.0);
             election.log_ends =
                 preview.logs.iter().map(|(id, log)| ReplicaEnd::new(*id, log.as_ref())).collect();
