@@ -10,7 +10,7 @@
 //! | is silent | is admitted when the connections time out |
 //! | responds | is rejected as a duplicate, and stops if [`must_yield`] says so |
 
-use super::{HandshakeRejection, PeerIdentity};
+use super::{HandshakeRejection, PeerAddress, PeerIdentity};
 use crate::guard;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
@@ -97,6 +97,45 @@ impl IdChallenges {
         {
             challenge.reply = Some(ProbeReply { received_at: now, holder_uptime: uptime });
         }
+    }
+}
+
+/// Decides which process may take a node id that has no holder.
+///
+/// A process at a new address may have moved, or may run on a copy of the disk. It waits until the node's known
+/// addresses have been dialed in vain, so that an original which still runs there becomes the holder.
+#[derive(Debug, Default)]
+pub struct AddressCheck {
+    last_admitted: Option<PeerIdentity>,
+    /// The addresses at which the latest dial since the last admission did not find the node.
+    vacant: Vec<PeerAddress>,
+}
+
+impl AddressCheck {
+    /// Whether `caller`, which listens at `address`, must wait for a dial to one of the `known` addresses.
+    pub fn must_wait(
+        &self,
+        caller: &PeerIdentity,
+        address: Option<&PeerAddress>,
+        known: &[PeerAddress],
+    ) -> bool {
+        self.last_admitted != Some(*caller)
+            && !address.is_some_and(|address| known.contains(address))
+            && !known.iter().all(|address| self.vacant.contains(address))
+    }
+
+    /// Records a failed dial. `is_vacant` is false if the node responded at `address`.
+    pub fn record_failed_dial(&mut self, address: &PeerAddress, is_vacant: bool) {
+        self.vacant.retain(|vacant| vacant != address);
+        if is_vacant {
+            self.vacant.push(address.clone());
+        }
+    }
+
+    /// Records that `process` has connected, which outdates the earlier dials.
+    pub fn record_admission(&mut self, process: PeerIdentity) {
+        self.last_admitted = Some(process);
+        self.vacant.clear();
     }
 }
 

@@ -33,7 +33,7 @@ mod pending_requests;
 mod status;
 
 pub use deadline::{ClockReading, RemoteDeadline};
-pub use duplicates::{IdChallenges, must_yield};
+pub use duplicates::{AddressCheck, IdChallenges, must_yield};
 pub use founding::{ClusterCall, FoundedCluster};
 pub use frame::{
     FORMATS, FRAME_HEADER_BYTES_MAX, FRAME_LENGTH_BYTES, FRAME_PARTS_MAX, FormatRange, Frame, FrameError,
@@ -259,6 +259,11 @@ pub trait PeerHandler: Send + Sync {
     /// Notifies the handler that this process must stop, because node `witness` knows an older running process
     /// with the same node id and directory id.
     fn on_rejected_as_duplicate(&self, _witness: BrokerId) {}
+
+    /// Returns the addresses of `peer` in the configuration and the metadata; see [`AddressCheck`].
+    fn known_addresses(&self, _peer: BrokerId) -> Vec<PeerAddress> {
+        Vec::new()
+    }
 
     /// Returns the value of [`Hello::has_other_voters`] for a hello to `peer`.
     fn has_voters_besides(&self, _peer: BrokerId) -> bool {

@@ -60,6 +60,16 @@ impl DialError {
         matches!(self, Self::Connect(ConnectError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
+    /// Whether no process of the dialed node responded at the address.
+    const fn is_address_vacant(&self) -> bool {
+        matches!(
+            self,
+            Self::Connect(_)
+                | Self::ForeignCluster { .. }
+                | Self::Rejected { rejection: HandshakeRejection::WrongNode { .. }, .. }
+        )
+    }
+
     /// Whether this dial error will persist until an operator fixes a configuration, so that a quick retry is
     /// pointless.
     fn is_permanent(&self) -> bool {
@@ -195,7 +205,8 @@ impl<D: Dial> TransportContext<D> {
             self.handler.upgrade().is_some_and(|handler| handler.has_voters_besides(target.peer));
         let HandshakeResult { mut stream, reply, .. } =
             self.connect_and_handshake(&attempt.address, &hello).await.map_err(DialError::Connect)?;
-        let validated = self.peer_table.lock().accept_reply(&local, target, class, &reply, attempt);
+        let known = self.known_addresses(target.peer);
+        let validated = self.peer_table.lock().accept_reply(&local, target, class, &reply, attempt, &known);
         match validated {
             Ok(accepted) => Ok((stream, accepted)),
             Err((rejection, by_peer)) => {
@@ -283,6 +294,7 @@ impl<D: Dial> TransportContext<D> {
             return Duration::ZERO;
         }
         self.counters.dials_failed.fetch_add(1, Relaxed);
+        self.peer_table.lock().record_vacancy(target.peer, &attempt.address, error.is_address_vacant());
         retry.has_transient_failure |= !error.is_permanent();
         retry.tried.push(attempt.address.clone());
         if error.is_permanent() {

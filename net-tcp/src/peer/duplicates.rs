@@ -9,6 +9,14 @@ use highwater_core::transport::{
 };
 
 impl<D: Dial> TransportContext<D> {
+    /// Returns the addresses of another node in the configuration and the metadata.
+    pub(super) fn known_addresses(&self, peer: BrokerId) -> Vec<PeerAddress> {
+        if peer == self.id {
+            return Vec::new();
+        }
+        self.handler.upgrade().map(|handler| handler.known_addresses(peer)).unwrap_or_default()
+    }
+
     /// Calls this node's own id at `address` once, to find a process that still runs there.
     pub(super) async fn probe_former_address(&self, address: PeerAddress) {
         // An older release would take an announced address for its own new one.

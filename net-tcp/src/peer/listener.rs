@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::io::AsyncWriteExt;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 impl<D: Dial> TransportContext<D> {
     /// Accepts peer connections, and spawns a task for each, until the transport stops.
@@ -76,10 +76,11 @@ impl<D: Dial> TransportContext<D> {
         permit.mark_authenticated();
         let queue = Arc::new(SendQueue::new(self.options.queue_limits(hello.class)));
         let local = self.local();
-        let (decision, peer_addresses) = {
-            let mut peer_table = self.peer_table.lock();
-            let peer_addresses = if hello.to == ANY_PEER { peer_table.addresses() } else { Vec::new() };
-            (peer_table.accept(&local, &hello, &queue, self.options.accepted_max), peer_addresses)
+        let peer_addresses =
+            if hello.to == ANY_PEER { self.peer_table.lock().addresses() } else { Vec::new() };
+        let Some(decision) = self.try_accept(&hello, &queue) else {
+            let accepted = self.accept_after_address_check(&mut stream, &hello, &queue).await?;
+            return Some((stream, accepted, hello.class, queue));
         };
         let reply = match &decision {
             Ok(accepted) => local.reply(*accepted),
@@ -101,6 +102,50 @@ impl<D: Dial> TransportContext<D> {
                 None
             }
         }
+    }
+
+    /// Registers or rejects a connection. Returns `None` while its node's known addresses remain to be dialed.
+    fn try_accept(
+        &self,
+        hello: &Hello,
+        queue: &Arc<SendQueue>,
+    ) -> Option<Result<AcceptedHandshake, HandshakeRejection>> {
+        let local = self.local();
+        let known = self.known_addresses(hello.from.id);
+        let mut peer_table = self.peer_table.lock();
+        if local.accept(hello, None).is_ok()
+            && peer_table.must_wait(&hello.from, hello.address.as_ref(), &known)
+        {
+            return None;
+        }
+        Some(peer_table.accept(&local, hello, queue, self.options.accepted_max, &known))
+    }
+
+    /// Holds a connection from a new address, without reading its frames, until [`Self::try_accept`] decides. After
+    /// `None`, the connection closes, and the peer learns of any rejection at its next attempt.
+    ///
+    /// The reply goes first, because only an acceptance identifies this process. Two nodes that know each other
+    /// under other names than they announce would otherwise wait for each other.
+    async fn accept_after_address_check<T: Stream>(
+        self: &Arc<Self>,
+        stream: &mut T,
+        hello: &Hello,
+        queue: &Arc<SendQueue>,
+    ) -> Option<AcceptedHandshake> {
+        let local = self.local();
+        let reply = local.reply(local.accept(hello, None).ok()?);
+        let check = async {
+            handshake::send_reply(stream, &reply, &[]).await.ok()?;
+            loop {
+                if let Some(decision) = self.try_accept(hello, queue) {
+                    return decision.ok();
+                }
+                sleep(self.options.backoff_min).await;
+            }
+        };
+        let accepted = timeout(self.options.idle_timeout, check).await.ok()??;
+        self.update_peer_address(hello);
+        Some(accepted)
     }
 
     /// Records the listener address that a peer advertised in its handshake, if any. Restarts the dialer tasks

@@ -11,8 +11,8 @@ use super::{DialTarget, QueueLimits};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_core::transport::{
-    AcceptedHandshake, HandshakeRejection, Hello, HelloReply, IdChallenges, LinkMessage, LocalPeer,
-    PeerAddress, PeerIdentity, TrafficClass,
+    AcceptedHandshake, AddressCheck, HandshakeRejection, Hello, HelloReply, IdChallenges, LinkMessage,
+    LocalPeer, PeerAddress, PeerIdentity, TrafficClass,
 };
 use routing::Route;
 use status::FailedDials;
@@ -47,6 +47,7 @@ struct PeerEntry {
     /// The queue that received the last frame, indexed by `TrafficClass`.
     routes: [Option<Route>; 2],
     challenges: IdChallenges,
+    address_check: AddressCheck,
     /// When a second running process with this node id was last rejected.
     duplicate_rejected_at: Option<Instant>,
 }
@@ -73,6 +74,8 @@ struct DialState {
 /// The peer table's record of one established connection.
 struct LinkEntry {
     peer: PeerIdentity,
+    /// The address that this node dialed, or that the peer announced.
+    address: Option<PeerAddress>,
     class: TrafficClass,
     is_accepted: bool,
     queue: Arc<SendQueue>,
@@ -275,6 +278,7 @@ impl PeerTable {
         hello: &Hello,
         queue: &Arc<SendQueue>,
         accepted_max: usize,
+        known: &[PeerAddress],
     ) -> Result<AcceptedHandshake, HandshakeRejection> {
         if self.is_stopped {
             return Err(HandshakeRejection::Stopping);
@@ -290,12 +294,13 @@ impl PeerTable {
                 self.admit_process(local, &hello.from)
                 && hello.from.id != local.identity.id
             {
-                return Err(duplicate);
+                return Err(self.spare_known_address(hello, known, duplicate));
             }
         }
         let accepted = validated?;
-        self.admit_process(local, &accepted.peer)?;
-        self.insert_link(accepted.peer, hello.class, true, queue);
+        self.admit_process(local, &accepted.peer)
+            .map_err(|rejection| self.spare_known_address(hello, known, rejection))?;
+        self.insert_link(accepted.peer, hello.address.clone(), hello.class, true, queue);
         Ok(accepted)
     }
 
@@ -309,11 +314,15 @@ impl PeerTable {
         class: TrafficClass,
         reply: &HelloReply,
         attempt: &DialAttempt,
+        known: &[PeerAddress],
     ) -> Result<AcceptedHandshake, (HandshakeRejection, bool)> {
         let to = target.peer;
         let accepted = local.check_reply(to, reply, self.connected_identity(to).as_ref())?;
         self.admit_process(local, &accepted.peer).map_err(|rejection| (rejection, false))?;
-        self.insert_link(accepted.peer, class, false, &attempt.queue);
+        if self.must_wait(&accepted.peer, Some(&attempt.address), known) {
+            return Err((HandshakeRejection::Busy, false));
+        }
+        self.insert_link(accepted.peer, Some(attempt.address.clone()), class, false, &attempt.queue);
         self.peers.entry(to).or_default().dialed_incarnation[class as usize] =
             Some(accepted.peer.incarnation);
         if let Some(DialState { addresses, .. }) = self.dial_state_mut(target)
@@ -333,11 +342,13 @@ impl PeerTable {
     fn insert_link(
         &mut self,
         identity: PeerIdentity,
+        address: Option<PeerAddress>,
         class: TrafficClass,
         is_accepted: bool,
         queue: &Arc<SendQueue>,
     ) {
         let peer = self.peers.entry(identity.id).or_default();
+        peer.address_check.record_admission(identity);
         for old in &peer.links {
             // A new incarnation is admitted only after its predecessor's control connections have ended.
             // Also, a peer that reconnects has abandoned its previous connection.
@@ -362,7 +373,14 @@ impl PeerTable {
         }
         let newest_route = self.newest_route(&identity, class);
         let peer = self.peers.entry(identity.id).or_default();
-        peer.links.push(LinkEntry { peer: identity, class, is_accepted, queue: queue.clone(), newest_route });
+        peer.links.push(LinkEntry {
+            peer: identity,
+            address,
+            class,
+            is_accepted,
+            queue: queue.clone(),
+            newest_route,
+        });
     }
 
     /// Removes the ended connection that owns `queue` from the entry of peer `id`.

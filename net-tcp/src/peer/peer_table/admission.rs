@@ -1,8 +1,11 @@
 //! Admits one process for each node id, as [`IdChallenges`](highwater_core::transport::IdChallenges) decides.
 
-use super::PeerTable;
+use super::{ADDRESSES_MAX, PeerEntry, PeerTable};
+use highwater_core::ids::BrokerId;
 use highwater_core::time::Instant as CoreInstant;
-use highwater_core::transport::{HandshakeRejection, LinkMessage, LocalPeer, PeerIdentity, TrafficClass};
+use highwater_core::transport::{
+    HandshakeRejection, Hello, LinkMessage, LocalPeer, PeerAddress, PeerIdentity, TrafficClass,
+};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -41,6 +44,54 @@ impl PeerTable {
             Err(_) => peer.duplicate_rejected_at = Some(Instant::now()),
         }
         decision
+    }
+
+    /// Whether `caller` at `address` must wait until the `known` addresses of its node have been dialed. If the id
+    /// has a holder, [`Self::admit_process`] decides at once.
+    pub(in crate::peer) fn must_wait(
+        &self,
+        caller: &PeerIdentity,
+        address: Option<&PeerAddress>,
+        known: &[PeerAddress],
+    ) -> bool {
+        let undialed = PeerEntry::default();
+        let peer = self.peers.get(&caller.id).unwrap_or(&undialed);
+        let mut known = known.to_vec();
+        if let Some(dial_state) = &peer.dial_state {
+            // An address that newer candidates have displaced is never dialed.
+            known.retain(|known| {
+                dial_state.addresses.len() < ADDRESSES_MAX || dial_state.addresses.contains(known)
+            });
+        }
+        let has_holder = peer.links.iter().any(|link| link.class == TrafficClass::Control);
+        !self.is_stopped && !has_holder && peer.address_check.must_wait(caller, address, &known)
+    }
+
+    pub(in crate::peer) fn record_vacancy(&mut self, id: BrokerId, address: &PeerAddress, is_vacant: bool) {
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.address_check.record_failed_dial(address, is_vacant);
+        }
+    }
+
+    /// Lets a caller at a `known` address retry, if `rejection` would stop it in favour of a holder elsewhere.
+    pub(super) fn spare_known_address(
+        &self,
+        hello: &Hello,
+        known: &[PeerAddress],
+        rejection: HandshakeRejection,
+    ) -> HandshakeRejection {
+        if matches!(rejection, HandshakeRejection::DuplicateProcess { .. })
+            && hello.address.as_ref().is_some_and(|address| known.contains(address))
+            && let Some(peer) = self.peers.get(&hello.from.id)
+            && let Some(holder) = peer.links.last()
+            && peer.links.iter().all(|link| link.address != hello.address)
+        {
+            return HandshakeRejection::IdInUse {
+                id: holder.peer.id,
+                directory_id: holder.peer.directory_id,
+            };
+        }
+        rejection
     }
 
     pub(in crate::peer) fn record_probe_reply(

@@ -32,11 +32,15 @@ pub enum PeerEvent {
     Link(BrokerId, LinkEvent),
 }
 
-struct EventRecorder(mpsc::UnboundedSender<PeerEvent>);
+struct EventRecorder(mpsc::UnboundedSender<PeerEvent>, Option<PeerAddress>);
 
 impl PeerHandler for EventRecorder {
     fn on_frame(&self, from: &PeerIdentity, class: TrafficClass, frame: Frame) {
         let _ = self.0.send(PeerEvent::Frame(*from, class, frame));
+    }
+
+    fn known_addresses(&self, _peer: BrokerId) -> Vec<PeerAddress> {
+        self.1.iter().cloned().collect()
     }
 
     fn on_link_event(&self, peer: BrokerId, link: LinkEvent) {
@@ -63,6 +67,8 @@ pub struct TestNodeConfig {
     pub cluster_id: Option<&'static str>,
     pub incarnation: u8,
     pub directory: u8,
+    /// The configured address of the node's peer.
+    pub known_address: Option<PeerAddress>,
     pub options: PeerOptions,
 }
 
@@ -72,7 +78,14 @@ pub fn node_config(id: i32) -> TestNodeConfig {
         rejection_backoff: Duration::from_millis(100),
         ..PeerOptions::default()
     };
-    TestNodeConfig { id, cluster_id: Some("cluster"), incarnation: 1, directory: id as u8, options }
+    TestNodeConfig {
+        id,
+        cluster_id: Some("cluster"),
+        incarnation: 1,
+        directory: id as u8,
+        known_address: None,
+        options,
+    }
 }
 
 impl TestNodeConfig {
@@ -98,7 +111,7 @@ impl TestNodeConfig {
     /// Starts the node with the given dialer and listener. `bound` is the listener's address.
     pub fn start_on<D: Dial, L: Listen>(self, dial: D, listener: L, bound: SocketAddr) -> TestNode {
         let (sender, events) = mpsc::unbounded_channel();
-        let recorder = Arc::new(EventRecorder(sender));
+        let recorder = Arc::new(EventRecorder(sender, self.known_address.clone()));
         let counters = Arc::new(PeerCounters::default());
         let identity = self.identity();
         let address = PeerAddress { host: bound.ip().to_string(), port: bound.port() };

@@ -1,11 +1,12 @@
 //! Tests the handshake's checks of cluster ids, node ids, directory ids and frame formats.
 
-use super::common::{RawPeer, TestNodeConfig, connected_pair, frame, node_config};
+use super::common::{MemoryNet, RawPeer, TestNodeConfig, connected_pair, frame, node_config};
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
     FORMATS, FormatRange, HandshakeRejection, Hello, HelloReply, LinkEvent, LinkMessage, LocalPeer,
     PeerAddress, PeerIdentity, SendError, TrafficClass,
 };
+use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -113,6 +114,61 @@ async fn new_incarnation_is_admitted_once_the_previous_one_has_disconnected() {
         .try_send(BrokerId(2), TrafficClass::Control, frame("to the living"))
         .expect("it is connected");
     assert_eq!(new.read_frame().await, Some(frame("to the living")));
+}
+
+#[tokio::test]
+async fn new_address_is_accepted_only_once_the_known_address_is_vacant() {
+    let mut two = node_config(2).start().await;
+    let one = TestNodeConfig { known_address: Some(two.address.clone()), ..node_config(1) }.start().await;
+    let mut copy = TestNodeConfig { incarnation: 2, ..node_config(2) }.start().await;
+    copy.add_peer(&one);
+    copy.wait_for_link_event(one.id, LinkEvent::Up).await;
+    one.add_peer(&two);
+    one.wait_for_counters("the copy is reported", |_| one.transport.statuses()[0].has_duplicate).await;
+    assert_eq!(one.counts().links_accepted, 0);
+    one.send(&two, TrafficClass::Control, frame("to the original")).expect("they are connected");
+    assert_eq!(two.next_frame().await.2, frame("to the original"));
+    drop(two);
+    one.wait_for_counters("the node has moved", |counts| counts.links_accepted >= 2).await;
+}
+
+#[tokio::test]
+async fn process_at_the_known_address_is_not_told_to_stop() {
+    let net = MemoryNet::default();
+    let address = Some(PeerAddress { host: "10.0.0.1".to_owned(), port: 2 });
+    let listener = TcpListen::bind(([127, 0, 0, 1], 0).into(), SocketOptions::default()).await.unwrap();
+    let bound = listener.local_addr().unwrap();
+    // Node 1 dials an empty in-memory network, so the known address is vacant.
+    let mut one =
+        TestNodeConfig { known_address: address.clone(), ..node_config(1) }.start_on(net, listener, bound);
+    one.transport.set_address(BrokerId(2), address.clone());
+    let copy = TestNodeConfig { incarnation: 2, ..node_config(2) }.start().await;
+    copy.add_peer(&one);
+    for _ in TrafficClass::ALL {
+        one.wait_for_link_event(copy.id, LinkEvent::Up).await;
+    }
+    let hello = Hello { address, ..hello_with_formats(FORMATS, one.id) };
+    let mut reply = HelloReply::Rejected(HandshakeRejection::Busy);
+    while reply == HelloReply::Rejected(HandshakeRejection::Busy) {
+        reply = RawPeer::handshake_with(&one, &hello).await.1;
+    }
+    assert!(matches!(reply, HelloReply::Rejected(HandshakeRejection::IdInUse { .. })), "{reply:?}");
+}
+
+#[tokio::test]
+async fn nodes_that_know_each_other_under_other_names_connect() {
+    let net = MemoryNet::default();
+    let nodes = [(1, 2), (2, 1)].map(|(id, other): (u16, u16)| {
+        let (listener, bound) = net.listen(id);
+        let alias = Some(PeerAddress { host: "alias".to_owned(), port: other });
+        let config = TestNodeConfig { known_address: alias.clone(), ..node_config(id.into()) };
+        let node = config.start_on(net.clone(), listener, bound);
+        node.transport.set_address(BrokerId(other.into()), alias);
+        node
+    });
+    for node in &nodes {
+        node.wait_for_counters("two connections each way", |counts| counts.links_open() == 4).await;
+    }
 }
 
 /// Builds a handshake message from node 2 to node `to` that offers the frame format versions `formats`, as a

@@ -233,9 +233,19 @@ impl StartingController {
     /// Returns this node's peer address as recorded in the metadata, or `None` if there is no such record yet.
     pub(crate) fn recorded_peer_address(&self) -> Option<PeerAddress> {
         self.image().cluster_id()?;
-        let me = self.state.cell.quorum().local_key().id;
-        let registered = self.image().broker(me).and_then(|broker| broker.endpoint(PEER_LISTENER));
-        let as_voter = || self.state.cell.quorum().voters().get(me)?.endpoints.first();
+        self.recorded_address_of(self.replica_key().id)
+    }
+
+    /// Returns the peer addresses of all voters and brokers, as recorded in the metadata.
+    pub(crate) fn recorded_peer_addresses(&self) -> impl Iterator<Item = (BrokerId, PeerAddress)> {
+        let voters = self.state.cell.quorum().voters().iter().map(|(id, _)| id);
+        let ids = voters.chain(self.image().brokers().map(|(id, _)| id));
+        ids.filter_map(|id| Some((id, self.recorded_address_of(id)?)))
+    }
+
+    fn recorded_address_of(&self, id: BrokerId) -> Option<PeerAddress> {
+        let registered = self.image().broker(id).and_then(|broker| broker.endpoint(PEER_LISTENER));
+        let as_voter = || self.state.cell.quorum().voters().get(id)?.endpoints.first();
         registered.or_else(as_voter).map(bootstrap::to_peer_address)
     }
 

@@ -108,6 +108,15 @@ pub type OpenPeers = Box<dyn FnOnce(PeersSetup) -> Arc<dyn PeerTransport> + Send
 /// given address. It returns an error if it cannot bind that address.
 pub type MoveDoor = Box<dyn FnMut(&PeerAddress) -> std::io::Result<()> + Send>;
 
+/// Where a node expects its peers. A process there takes precedence over one with the same id elsewhere.
+#[derive(Default)]
+pub(crate) struct KnownAddresses {
+    /// The addresses from the static configuration.
+    pub(crate) configured: SortedMap<BrokerId, PeerAddress>,
+    /// The addresses from the metadata.
+    pub(crate) recorded: SortedMap<BrokerId, PeerAddress>,
+}
+
 /// Dispatches incoming frames and link events to the registered handlers. It is created before the transport,
 /// so that nothing from the first connection is missed.
 struct PeerDispatcher {
@@ -118,6 +127,7 @@ struct PeerDispatcher {
     founded_at: Mutex<Option<Instant>>,
     handlers: RwLock<PeerHandlers>,
     unhandled: AtomicU64,
+    known_addresses: Mutex<KnownAddresses>,
     /// The listening address that each peer announced when it connected.
     announced_addresses: Mutex<SortedMap<BrokerId, PeerAddress>>,
     /// For each peer at whose address a node of another cluster responded, the id of that cluster. The map is
@@ -142,8 +152,6 @@ pub struct Peers {
     transport: Arc<dyn PeerTransport>,
     counters: Arc<PeerCounters>,
     dispatcher: Arc<PeerDispatcher>,
-    /// The peer addresses from the static configuration.
-    configured_addresses: Mutex<SortedMap<BrokerId, PeerAddress>>,
 }
 
 impl fmt::Debug for Peers {
@@ -164,7 +172,21 @@ impl Peers {
         clock: Clock,
         seed: u64,
     ) -> Arc<Self> {
+        Self::open_with_addresses(open, local, control, bulk, clock, seed, KnownAddresses::default())
+    }
+
+    /// Like [`Peers::open`], but checks even the first connection against `known`.
+    pub(crate) fn open_with_addresses(
+        open: OpenPeers,
+        local: LocalPeer,
+        control: Handle,
+        bulk: Handle,
+        clock: Clock,
+        seed: u64,
+        known: KnownAddresses,
+    ) -> Arc<Self> {
         let dispatcher = Arc::new(PeerDispatcher {
+            known_addresses: Mutex::new(known),
             clock_skew: ClockSkewMonitor::new(clock),
             foreign_call: Mutex::default(),
             founded_at: Mutex::default(),
@@ -176,13 +198,7 @@ impl Peers {
         let handler: Weak<dyn PeerHandler> = Arc::downgrade(&dispatcher) as Weak<dyn PeerHandler>;
         let counters = Arc::new(PeerCounters::default());
         let setup = PeersSetup { local, control, bulk, seed, handler, counters: counters.clone() };
-        Arc::new(Self {
-            local_id: setup.local.identity.id,
-            transport: open(setup),
-            counters,
-            dispatcher,
-            configured_addresses: Mutex::default(),
-        })
+        Arc::new(Self { local_id: setup.local.identity.id, transport: open(setup), counters, dispatcher })
     }
 
     /// Registers `handler` for all frames of `kind`, for as long as the handler is alive. Replaces an earlier
@@ -265,7 +281,7 @@ impl Peers {
     /// Sets a peer's address from the static configuration. Call this before [`Peers::set_address`], because
     /// the transport tries newer addresses first.
     pub fn set_configured_address(&self, peer: BrokerId, address: PeerAddress) {
-        self.configured_addresses.lock().insert(peer, address.clone());
+        self.dispatcher.known_addresses.lock().configured.insert(peer, address.clone());
         self.transport.set_address(peer, Some(address));
     }
 
@@ -282,11 +298,14 @@ impl Peers {
     /// responds at the new address, the transport falls back on earlier addresses.
     pub fn set_address(&self, peer: BrokerId, address: Option<PeerAddress>) {
         let is_removed = address.is_none();
-        if is_removed {
+        if let Some(address) = &address {
+            self.dispatcher.known_addresses.lock().recorded.insert(peer, address.clone());
+        } else {
+            self.dispatcher.known_addresses.lock().recorded.remove(&peer);
             self.dispatcher.clock_skew.clock.peer_clocks().remove(peer);
         }
         self.transport.set_address(peer, address);
-        let configured = || self.configured_addresses.lock().get(&peer).cloned();
+        let configured = || self.dispatcher.known_addresses.lock().configured.get(&peer).cloned();
         if let (true, Some(configured)) = (is_removed, configured()) {
             self.transport.set_address(peer, Some(configured));
         }
@@ -367,6 +386,11 @@ impl PeerHandler for PeerDispatcher {
 
     fn has_voters_besides(&self, peer: BrokerId) -> bool {
         self.host().is_some_and(|host| host.has_voters_besides(peer))
+    }
+
+    fn known_addresses(&self, peer: BrokerId) -> Vec<PeerAddress> {
+        let known = self.known_addresses.lock();
+        known.configured.get(&peer).into_iter().chain(known.recorded.get(&peer)).cloned().collect()
     }
 
     fn time_to_report(&self) -> Option<Timestamp> {

@@ -6,7 +6,7 @@
 
 use crate::controller::{ControllerSetup, InitialController, MetadataError, StartingController};
 use crate::partition::checkpoints::Checkpoints;
-use crate::peers::{MoveDoor, OpenPeers, Peers};
+use crate::peers::{KnownAddresses, MoveDoor, OpenPeers, Peers};
 use crate::registration::{MembershipSetup, is_only_broker, persist_broker_epoch, session_limits};
 use crate::runtime::background::Workers;
 use crate::runtime::clock::Clock;
@@ -21,7 +21,6 @@ use highwater_core::metadata::{
     BrokerRegistrationAttempt, Controller, Endpoint, FeatureRange, HAS_STORE, UNCLEAN_START,
     announce_settings, announce_topic_defaults,
 };
-use highwater_core::quorum::ReplicaKey;
 use highwater_core::registration::{self, LifecycleConfig};
 use highwater_core::security::Authorizer;
 use highwater_core::time::Now;
@@ -100,7 +99,7 @@ impl StartupResources {
         let peers = open_peers(
             &config,
             &data_dir,
-            starting_controller.replica_key(),
+            &starting_controller,
             platform.open_peers,
             &platform.control,
             &clock,
@@ -340,17 +339,23 @@ fn new_directory_id(seed: &[u8; 32]) -> DirectoryId {
 fn open_peers(
     config: &NodeSetup,
     data_dir: &DataDir,
-    replica: ReplicaKey,
+    starting_controller: &StartingController,
     open: OpenPeers,
     control: &tokio::runtime::Handle,
     clock: &Clock,
     random: u64,
 ) -> Arc<Peers> {
     let incarnation = incarnation(config, data_dir);
+    let replica = starting_controller.replica_key();
     let identity = PeerIdentity { id: replica.id, incarnation, directory_id: replica.directory_id.0 };
     let address = config.peer_address.clone();
     let local = LocalPeer { identity, cluster_id: data_dir.cluster_id(), address };
-    Peers::open(open, local, control.clone(), tokio::runtime::Handle::current(), clock.steady(), random)
+    let known = KnownAddresses {
+        configured: config.initial_controllers.iter().map(|named| (named.id, named.address())).collect(),
+        recorded: starting_controller.recorded_peer_addresses().collect(),
+    };
+    let bulk = tokio::runtime::Handle::current();
+    Peers::open_with_addresses(open, local, control.clone(), bulk, clock.steady(), random, known)
 }
 
 /// Returns the address at which the cluster knows this data directory, if the node now has another one. If the
