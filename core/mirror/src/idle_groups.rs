@@ -7,23 +7,13 @@ use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::offsets::{SourceGroup, select_advice};
 use crate::plan::source_record;
-use crate::rollback::{current_source_offsets, entries_of, removal_record, source_key};
+use crate::rollback::{current_source_offsets, entries_from_earlier_copies, removal_record, source_key};
 use crate::saved_offsets::list_offsets;
 use crate::selection::{MirrorSelection, selection_of};
 use highwater_core::metadata::{
-    CommitOrigin, MetadataImage, Record, SavedOffsets, SavedOffsetsKey, SourceRecord, Topic,
+    CommitOrigin, MetadataImage, Record, SavedOffsets, SavedOffsetsKey, SourceRecord,
 };
 use highwater_core::time::Timestamp;
-
-/// Returns the copied offsets from deleted topics that the mirror copies again, each with the new copy.
-fn copied_entries<'a>(
-    image: &'a MetadataImage,
-    mirror: &'a str,
-) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets, &'a Topic)> {
-    let mut entries = entries_of(image, mirror);
-    entries.retain(|(key, saved, topic)| key.origin == CommitOrigin::Copied && saved.copy_id != topic.id);
-    entries
-}
 
 /// Plans to turn the copied offsets that the source has lost into the group's own saved offsets, and to discard the
 /// others. `source_groups` must contain all groups that the mirror selects.
@@ -33,7 +23,7 @@ pub fn resolve_copied_offsets(
     source_groups: &[SourceGroup],
     now: Timestamp,
 ) -> Vec<Record> {
-    let entries = copied_entries(image, mirror);
+    let entries = entries_from_earlier_copies(image, mirror, CommitOrigin::Copied);
     let mut records = Vec::new();
     let Some(selection) = entries.first().and_then(|_| selection_of(image, mirror)) else { return records };
     for (key, saved, topic) in entries {
@@ -70,7 +60,7 @@ pub(crate) fn unmatched_findings(
     selection: &MirrorSelection,
 ) -> Vec<MirrorFinding> {
     let mut findings = Vec::new();
-    for (key, saved, topic) in copied_entries(image, mirror) {
+    for (key, saved, topic) in entries_from_earlier_copies(image, mirror, CommitOrigin::Copied) {
         if selection.is_group_unmatched(&key.group) && image.mirrors().role_of(topic.id).is_some() {
             let text = format!(
                 "the group {} had offsets in the deleted copy, and gets none in this one.{} {}",

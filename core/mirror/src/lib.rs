@@ -27,6 +27,7 @@ pub mod confirmation;
 pub mod copy;
 pub mod decision;
 pub mod deletion;
+mod doubtful_offsets;
 pub mod error;
 pub mod finding;
 pub mod idle_groups;

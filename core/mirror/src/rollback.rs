@@ -7,6 +7,7 @@
 //! A group that has provably returned to the source gets the source's offsets instead, but only in that topic.
 //! Restored offsets may be those of a trial, so `promote` asks for a decision if they are ahead of the source's.
 
+use crate::doubtful_offsets::clamp_to_copied_ends;
 use crate::message::GroupOffsets;
 use crate::offsets::{GroupTopicOffsets, PartitionOffsets, SourceGroup, TargetOffsets};
 use crate::plan::{mirrored_topics, source_record};
@@ -318,6 +319,13 @@ pub fn save_target_offsets(
             {
                 entries.push((source_key(&key), SavedOffsets { saved_at: BEFORE_MOVE, ..left.clone() }));
             }
+            if saved.offsets.is_empty() && conflict != Some(OffsetConflict::Truncated) {
+                let offsets = clamp_to_copied_ends(image, copy_id, &target.offsets)
+                    .unwrap_or_else(|| shared_offsets(image, copy_id, &target.offsets));
+                let key = SavedOffsetsKey { origin: CommitOrigin::Doubtful, ..key.clone() };
+                entries
+                    .extend((!offsets.is_empty()).then(|| (key, SavedOffsets { offsets, ..saved.clone() })));
+            }
             entries.push((key, saved));
         }
         entries.extend(copied_offsets_in_promoted_topics(image, group));
@@ -481,7 +489,7 @@ impl OffsetRestore<'_> {
     }
 }
 
-/// Returns the history's entries of both origins for a mirror's topics, each with the current copy.
+/// Returns the history's entries of all origins for a mirror's topics, each with the current copy.
 pub(crate) fn entries_of<'a>(
     image: &'a MetadataImage,
     mirror: &'a str,
@@ -498,6 +506,17 @@ pub(crate) fn entries_of<'a>(
             Some((key, saved, *copies.get(&(key.cluster_id.as_str(), key.source_id))?))
         })
         .collect()
+}
+
+/// Like [`entries_of`], for the entries of one origin that were saved from deleted copies.
+pub(crate) fn entries_from_earlier_copies<'a>(
+    image: &'a MetadataImage,
+    mirror: &'a str,
+    origin: CommitOrigin,
+) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets, &'a Topic)> {
+    let mut entries = entries_of(image, mirror);
+    entries.retain(|(key, saved, topic)| key.origin == origin && saved.copy_id != topic.id);
+    entries
 }
 
 /// Whether an entry comes from an earlier copy than `topic`, and is neither restored nor discarded yet.

@@ -3,7 +3,6 @@
 
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
-use crate::idle_groups;
 use crate::message::{AttachedOffset, GroupOffsets, MirrorRejection, MirrorScope};
 use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets, select_advice};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics, source_record};
@@ -11,6 +10,7 @@ use crate::rollback::{
     entries_of, is_awaiting_restore, offsets_left_at_source, pending_of_source, removal_record, source_topic,
 };
 use crate::selection::{MirrorSelection, TopicDecision, selection_of};
+use crate::{doubtful_offsets, idle_groups};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{
@@ -79,6 +79,7 @@ pub fn findings_for_groups(
     }
     findings.extend(unsaved_findings(image, mirror));
     findings.extend(unselected_findings(image, mirror, selection));
+    findings.extend(doubtful_offsets::findings(image, mirror));
     findings.extend(idle_groups::unmatched_findings(image, mirror, selection));
     findings
 }
@@ -416,7 +417,7 @@ fn check_known_source(image: &MetadataImage, cluster_id: &str) -> Result<(), Mir
 pub fn forget_group(image: &MetadataImage, cluster_id: &str, group: &str) -> MirrorPlanResult {
     check_known_source(image, cluster_id)?;
     let topics = |entries: &[(&SavedOffsetsKey, &SavedOffsets)]| {
-        format_name_list(&Vec::from_iter(entries.iter().map(|(_, saved)| &saved.topic)))
+        format_name_list(&Vec::from_iter(SortedSet::from_iter(entries.iter().map(|(_, saved)| &saved.topic))))
     };
     let pending = entries_in_state(image, cluster_id, group, SavedOffsetsState::Pending);
     let restored = entries_in_state(image, cluster_id, group, SavedOffsetsState::Restored);
@@ -456,7 +457,7 @@ pub fn discard_deleted(image: &MetadataImage, groups: &[String]) -> Vec<Record> 
 /// group may pass the restored offsets without a new decision. Also removes the entries that a rehearsed failover has
 /// left. `target.groups` must be complete.
 pub fn discard_reverted(target: TargetOffsets<'_>) -> Vec<Record> {
-    let mut records = Vec::new();
+    let mut records = doubtful_offsets::discard_settled(target);
     for (key, saved, topic) in entries_of(target.image, target.mirror) {
         let is_restored = saved.state == SavedOffsetsState::Restored && saved.copy_id == topic.id;
         let is_deleted = own_offsets(key, saved, target.groups).is_none();
@@ -492,7 +493,7 @@ fn pending_entries<'a>(
 ) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets)> {
     let Some(mirror) = image.mirrors().get(mirror) else { return Vec::new() };
     let mut entries = entries_in_state(image, &mirror.cluster_id, group, SavedOffsetsState::Pending);
-    entries.retain(|(key, _)| key.origin == CommitOrigin::Target);
+    entries.retain(|(key, _)| key.origin != CommitOrigin::Copied);
     entries
 }
 

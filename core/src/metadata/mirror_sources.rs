@@ -32,6 +32,8 @@ pub enum CommitOrigin {
     Target,
     /// The copied offsets of a group that had not run in a promoted topic when that topic was deleted.
     Copied,
+    /// Like `Target`, for offsets that are only reported, because restoring them could make the group skip records.
+    Doubtful,
 }
 
 /// Identifies the saved offsets of one group in one topic of a source cluster.

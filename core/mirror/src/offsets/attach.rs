@@ -55,7 +55,10 @@ impl<'a> TargetOffsets<'a> {
             let has_conflict = conflicts
                 .get(&(id.clone(), pair.topic_name.to_owned()))
                 .is_some_and(|it| is_presence_relevant || SourcePresence::from_conflict(*it).is_none());
-            if !has_conflict && !tracker.has_returned(pair) && self.has_moved_permanently(pair) {
+            // By naming a topic, the operator declares that the group returns to its offsets at the source.
+            let has_returned =
+                tracker.has_returned(pair) || !(scope.topics.is_empty() || pair.source.is_empty());
+            if !has_conflict && !has_returned && self.has_moved_permanently(pair) {
                 skipped.push(pair);
             } else if !has_conflict && self.has_expired_at_source(pair) {
                 return Err(expired_offsets_error(pair));

@@ -211,3 +211,33 @@ fn a_later_mirror_reports_a_trimmed_trial_until_it_is_excluded_or_deleted() {
         new.run_ok("topic delete orders");
     });
 }
+
+#[test]
+fn the_position_of_a_group_that_committed_in_both_clusters_needs_a_decision() {
+    check_rollback(8, |old, new| {
+        new.run_ok("mirror verify old");
+        commit(old, 3);
+        new.until("mirror verify old", "then at the source again");
+        commit(new, 8);
+        new.run_ok("mirror delete old --delete-topics --execute");
+        new.mirror(old);
+        let reset = "group reset-offsets billing --topic orders:0 --to-offset 8 --execute";
+        new.assert_output("mirror promote old --dry-run", 1, reset);
+        new.run_ok(reset);
+        assert!(!new.run_ok("mirror verify old").contains("may repeat records"));
+    });
+}
+
+#[test]
+fn the_position_in_a_failed_over_topic_needs_a_decision_until_the_source_reaches_it() {
+    check_rollback(6, |old, new| {
+        new.run_ok("mirror failover old");
+        new.run_ok("mirror delete old");
+        new.run_ok("topic delete orders");
+        new.mirror(old);
+        new.assert_output("mirror promote old --dry-run", 1, "It had reached 6 in partition 0.");
+        commit(old, 6);
+        new.mirror(old);
+        new.run_ok("mirror promote old --dry-run");
+    });
+}

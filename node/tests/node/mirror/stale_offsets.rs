@@ -145,6 +145,8 @@ fn a_refusal_of_attach_names_every_promoted_topic() {
         for (command, point) in [("--topic orders`", "above 10 in"), ("--topic refunds`", "above 5 in")] {
             assert!(refusal.lines().any(|it| it.contains(command) && it.contains(point)), "{refusal}");
         }
+        new.run_ok("mirror attach old billing --topic orders --execute");
+        assert_eq!(committed(new), 2);
     });
 }
 

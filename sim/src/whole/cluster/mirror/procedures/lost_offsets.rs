@@ -56,6 +56,7 @@ async fn discard_unsafe_offsets(session: &mut OperatorSession) -> Checked {
     maybe_crash_controller(session).await;
 
     expect_return(session, conflicting);
+    session.findings.expect(Note, format!("{conflicting} may repeat records"));
     expect_return(session, returned);
     expect_loss(session, beyond_end, "the source lacks records");
     trial.copy(session).await?;
