@@ -45,10 +45,8 @@ impl SimCluster {
             | FaultKind::DamageMetadataSnapshot
             | FaultKind::RemoveMetadataLog
             | FaultKind::DamageVote => {
-                // After a power loss, the node would truncate a damaged batch as a torn write. It does not start
-                // if it cannot rename the directory of a damaged metadata log.
-                let is_pinned = machine.disk().faults().has_unrenamable_dirs;
-                self.budget.can_lose_disk() && self.can_lose_a_node() && !is_pinned
+                // After a power loss, the node would truncate a damaged batch as a torn write.
+                self.budget.can_lose_disk() && self.can_lose_a_node()
             }
             FaultKind::RollBackFiles => self.can_roll_back(index) && self.are_three_nodes_in_sync(),
             FaultKind::SnapshotDisk | FaultKind::FreeDisk => false,
