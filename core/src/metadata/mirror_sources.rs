@@ -150,6 +150,17 @@ impl SourceHistory {
         })
     }
 
+    /// Returns the pattern of a cluster's [`CopiedRule::ExcludedGroups`] entry for `topic`.
+    pub fn group_exclusion(&self, cluster_id: &str, topic: TopicId) -> Option<&str> {
+        let first = (cluster_id.to_owned(), CopiedRule::ExcludedGroups(topic, String::new()));
+        match self.rules.iter_from(&first).next()?.0 {
+            (source, CopiedRule::ExcludedGroups(id, pattern)) if source == cluster_id && *id == topic => {
+                Some(pattern)
+            }
+            _ => None,
+        }
+    }
+
     /// Whether the last deletion of a copy of `topic` failed to save the groups' offsets.
     pub fn has_unsaved_offsets(&self, cluster_id: &str, topic: &str) -> bool {
         self.rules.contains_key(&(cluster_id.to_owned(), CopiedRule::UnsavedOffsets(topic.to_owned())))

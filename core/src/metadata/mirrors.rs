@@ -205,6 +205,11 @@ pub enum CopiedRule {
     RetiredName(String),
     /// Marks a mirror that the operator has declared with `--standby`. Requires metadata format level 8.
     Standby,
+    /// The name of a topic whose mirror had `--no-acls` when the topic last became writable. This variant and the next
+    /// occur only in a [`SourceHistory`].
+    MigratedWithoutAcls(String),
+    /// A migrated topic, and the `--exclude-groups` pattern that its mirror had when that mirror was deleted.
+    ExcludedGroups(TopicId, String),
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.

@@ -24,10 +24,15 @@ impl TargetOffsets<'_> {
 
 impl GroupTopicOffsets<'_> {
     pub(super) fn deletion_note(&self) -> MirrorFinding {
+        self.withheld_offsets_note(
+            "was deleted here, so it gets no offsets until it commits at the source again",
+        )
+    }
+
+    pub(super) fn withheld_offsets_note(&self, reason: &str) -> MirrorFinding {
         let share_advice = if self.group.is_share { " Add --share for this group." } else { "" };
         let text = format!(
-            "the group {} was deleted here, so it gets no offsets until it commits at the source again.{} To use \
-             them, {}{share_advice}",
+            "the group {} {reason}.{} To use them, {}{share_advice}",
             self.group.id,
             list_offsets("The source has", &self.source),
             reset_advice(&self.group.id, self.topic_name, &self.source)

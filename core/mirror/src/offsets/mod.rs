@@ -8,6 +8,7 @@
 mod activity;
 mod attach;
 mod deleted;
+mod excluded;
 mod standby;
 mod unmatched;
 
@@ -155,7 +156,9 @@ impl<'a> TargetOffsets<'a> {
         };
         let mut rewound = Vec::new();
         for group in groups {
-            let pairs = self.topic_offsets(group);
+            let (excluded, pairs): (Vec<_>, Vec<_>) =
+                self.all_topic_offsets(group).into_iter().partition(|it| self.is_excluded_by_stage(it));
+            comparison.findings.extend(excluded.iter().filter_map(GroupTopicOffsets::exclusion_note));
             // The tracker decides again about the conflicts that only persist a `SourcePresence`.
             comparison.conflicts.retain(|(id, topic), conflict| {
                 *id != group.id
@@ -248,7 +251,7 @@ impl<'a> TargetOffsets<'a> {
     /// Returns the source and target offsets for each mirror topic in which the group has offsets or activity
     /// in either cluster. Omits topics in or after a failover, because their offsets can refer to different
     /// records.
-    fn topic_offsets(&self, group: &'a SourceGroup) -> Vec<GroupTopicOffsets<'a>> {
+    fn all_topic_offsets(&self, group: &'a SourceGroup) -> Vec<GroupTopicOffsets<'a>> {
         let target_group = self.groups.get(&group.id);
         let mut by_topic: SortedMap<TopicId, PartitionOffsets> = target_group
             .iter()

@@ -1,20 +1,21 @@
 //! Keeps one stage of a migration from changing the ACLs of another, and reports each change that it withholds.
 
 use super::acl_access::AccessComparison;
+use super::acls::narrow_to_topic;
 use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::catalog::SourceCatalog;
 use crate::decision::Decision;
 use crate::finding::{FindingVerdict, MirrorFinding};
-use crate::ownership::{AclOwner, TargetTopics};
+use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
 use crate::selection::matches_acl;
 use highwater_core::metadata::CopiedRule;
 use highwater_core::pattern::{Pattern, PatternLimits};
 use highwater_core::security::{Acl, Authorizer, Permission, ResourceType};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// Compiles an `--exclude-acls` pattern, which `mirror create` has validated. Returns `None` if it is empty.
-pub(super) fn compile_exclusion(text: &str) -> Option<Pattern> {
+/// Compiles the pattern of an exclusion, which `mirror create` has validated. Returns `None` if it is empty.
+pub(crate) fn compile_exclusion(text: &str) -> Option<Pattern> {
     if text.is_empty() { None } else { Pattern::compile(text, PatternLimits::FILTER).ok() }
 }
 
@@ -41,6 +42,8 @@ impl SyncDraft<'_> {
                      `highwater acl allow` sets it here."
                 );
                 self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
+            } else if is_new_grant && let Some(finding) = self.opening_grant_finding(acl, topics) {
+                self.findings.push(finding);
             } else {
                 admitted.insert(acl.clone());
             }
@@ -56,6 +59,46 @@ impl SyncDraft<'_> {
             self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
         }
         admitted
+    }
+
+    fn has_moved_without_acls(&self, topic: &str) -> bool {
+        self.inherited_rules.contains(&CopiedRule::MigratedWithoutAcls(topic.to_owned()))
+    }
+
+    /// Returns the topics of this origin that `acl` covers, and that have no equivalent ACL on their own name.
+    fn topics_lacking<'t>(&self, acl: &Acl, topics: &'t TargetTopics, origin: TopicOrigin) -> Vec<&'t str> {
+        let mut names = topics.covered_by(acl, origin);
+        names.retain(|name| !self.image().security().acls.contains(&narrow_to_topic(acl, name)));
+        names
+    }
+
+    /// Returns a finding if `grant` must be withheld because it would open a topic that moved with `--no-acls`.
+    fn opening_grant_finding(&self, grant: &Acl, topics: &TargetTopics) -> Option<MirrorFinding> {
+        let mut opened = topics.covered_by(grant, TopicOrigin::Promoted);
+        opened.retain(|name| self.has_moved_without_acls(name));
+        if opened.is_empty() || topics.is_declared_standby() {
+            return None;
+        }
+        let sentence = format!(
+            "This ACL is not copied, because it would also open {}, which moved with --no-acls: {grant}. \
+             `highwater acl allow` sets it for the topics that you name.",
+            format_name_list(&opened)
+        );
+        let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
+        let copies = self.topics_lacking(grant, topics, TopicOrigin::Copied);
+        Some(if copies.is_empty() { finding } else { finding.with_topics(copies).needing(Decision::Acls) })
+    }
+
+    /// Whether a promoted topic lacks `denial`, although the operator has neither left it out nor deleted it. As with
+    /// a revoked grant, the source may have either cleaned up or dismissed the user.
+    pub(super) fn is_undecided_denial(&self, denial: &Acl, topics: &TargetTopics) -> bool {
+        let mut history = self.image().mirrors().history().rules_of(&self.mirror.cluster_id);
+        self.topics_lacking(denial, topics, TopicOrigin::Promoted)
+            .iter()
+            .any(|name| !self.has_moved_without_acls(name))
+            && !self.was_deleted_here(denial)
+            && !history.any(|rule| matches!(rule, CopiedRule::Acl(it) if it == denial))
+            && !self.exclusions_of_other_stages().iter().any(|pattern| matches_acl(pattern, denial))
     }
 
     /// Makes the denials that an operator deleted before a rollback count as new, as they do for a later mirror.

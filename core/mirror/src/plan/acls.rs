@@ -380,7 +380,12 @@ impl SyncDraft<'_> {
             }
             let (parts, finding) = self.evaluate_denial(acl, topics, consumers, is_first_copy);
             desired.extend(parts);
-            findings.extend(finding);
+            findings.extend(finding.map(|finding| {
+                let is_mere_note = finding.verdict == FindingVerdict::Note && finding.decision().is_none();
+                let is_undecided =
+                    is_mere_note && !is_plain_fence(acl) && self.is_undecided_denial(acl, topics);
+                if is_undecided { finding.needing(Decision::Acls) } else { finding }
+            }));
         }
         self.findings.extend(findings);
         desired

@@ -140,7 +140,7 @@ impl SyncDraft<'_> {
             let CopiedRule::AppliedBlock(acl) = rule else { continue };
             let mut blocked = topics.affected_by(acl, TopicOrigin::Copied);
             let (change, command) = if acl.permission == Permission::Deny {
-                ("added", "remove")
+                ("denies", "remove")
             } else {
                 let grants = replacements(acl, acls.iter());
                 blocked.retain(|topic| {
@@ -148,15 +148,16 @@ impl SyncDraft<'_> {
                         if acl.resource_type == ResourceType::Topic { *topic } else { acl.name.as_str() };
                     !grants.iter().any(|grant| grant.covers_name(name))
                 });
-                ("removed", "allow")
+                ("no longer grants", "allow")
             };
             if blocked.is_empty() || !is_block(acl, acls.contains(acl)) {
                 continue;
             }
             let client = if affects_producers(acl) { "producer" } else { "client" };
             let sentence = format!(
-                "The source {change} this ACL after the migration began, and that now blocks the {client} here, \
-                 too: {acl}. If it was meant to move the {client}, undo it here with `highwater acl {command}`."
+                "The source {change} this access, and that now blocks the {client} here, \
+                 too: {acl}. Keep the block if it is the source's policy. `highwater acl {command}` ends it, if its only \
+                 purpose was to move the {client}."
             );
             let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
             self.findings.push(finding.with_topics(blocked).needing(Decision::Acls));

@@ -82,6 +82,12 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
             }
             CopiedRule::MigratedName(name) => report(FORGOTTEN_TOPICS, name.clone()),
             CopiedRule::ExcludedAcls(pattern) => report("Exclusions of ACLs that end", pattern.clone()),
+            CopiedRule::MigratedWithoutAcls(name) => {
+                report(
+                    "Topics that moved with --no-acls, and that a copied grant may then open",
+                    name.clone(),
+                );
+            }
             _ => {}
         }
         records.push(SourceRecord::Rule(cluster_id.to_owned(), rule.clone(), false));
@@ -215,6 +221,7 @@ pub(super) fn record_migrated_name(
     vec![
         record(CopiedRule::MigratedName(topic.to_owned()), true),
         record(CopiedRule::FailedOverName(topic.to_owned()), matches!(phase, MirrorPhase::FailedOver(_))),
+        record(CopiedRule::MigratedWithoutAcls(topic.to_owned()), !mirror.should_copy_rules),
     ]
 }
 
@@ -267,6 +274,11 @@ pub(super) fn preserve(image: &MetadataImage, name: &str, cluster_id: &str) -> V
     let exclusion = mirrors.options(name).excluded_acls.clone();
     if !exclusion.is_empty() {
         markers.push(CopiedRule::ExcludedAcls(exclusion));
+    }
+    let groups = mirrors.options(name).excluded_groups.clone();
+    if !groups.is_empty() {
+        let own = topics.iter().filter(|(id, _)| mirrors.topic(*id).is_some());
+        markers.extend(own.map(|(id, _)| CopiedRule::ExcludedGroups(*id, groups.clone())));
     }
     let rules = outdated.map(|rule| (rule, false)).chain(copied.chain(&markers).map(|rule| (rule, true)));
     rules

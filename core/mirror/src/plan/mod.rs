@@ -18,6 +18,7 @@ mod pausing;
 mod progress;
 mod values;
 
+pub(crate) use acl_stages::compile_exclusion;
 pub use blocks::withheld_block_notes;
 pub use consumers::record_consumers;
 pub use cutover::{

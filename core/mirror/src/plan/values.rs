@@ -9,6 +9,7 @@ use crate::ownership::TargetTopics;
 use crate::selection::selection_of;
 use highwater_core::metadata::{ConfigResource, CopiedRule, QuotaEntity, Record, ValueOwner, resource_type};
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::text::shell_quote;
 use highwater_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasRequestEntryData, EntityData, OpData,
 };
@@ -113,6 +114,8 @@ impl SyncDraft<'_> {
                 | CopiedRule::FailedOverName(_)
                 | CopiedRule::RetiredName(_)
                 | CopiedRule::Standby
+                | CopiedRule::MigratedWithoutAcls(_)
+                | CopiedRule::ExcludedGroups(..)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.
@@ -168,7 +171,8 @@ impl SyncDraft<'_> {
             }
             (FindingVerdict::Excluded, format!("{difference}. What is set here wins."))
         } else if may_be_in_use && target_value.is_some() {
-            return self.findings.push(withheld_change_finding(&difference, topics));
+            let command = alter_command(key, source_value);
+            return self.findings.push(withheld_change_finding(&difference, &command, topics));
         } else if self.mirror.is_paused {
             (FindingVerdict::Differs, self.paused_text(&difference))
         } else {
@@ -256,21 +260,44 @@ impl SyncDraft<'_> {
     }
 }
 
-/// Reports a value that stays for migrated applications. After a complete rollback, there may be none.
-fn withheld_change_finding(difference: &str, topics: &TargetTopics) -> MirrorFinding {
+/// Reports a value that stays for migrated applications. Only the operator knows whether any of them uses it.
+fn withheld_change_finding(difference: &str, command: &str, topics: &TargetTopics) -> MirrorFinding {
     if topics.serves_other_source() {
         let sentence = format!(
-            "{difference}. Clients of another source's topics may depend on it. If none does, make the same change here."
+            "{difference}. Clients of another source's topics may depend on it. If none does, run `{command}` here."
         );
         let finding = MirrorFinding::new(FindingVerdict::Note, sentence);
         return if topics.is_declared_standby() { finding.needing(Decision::Acls) } else { finding };
     }
-    let sentence = format!("{difference}. From the first promotion on, the mirror only adds.");
-    if !topics.is_rolled_back() {
-        return MirrorFinding::new(FindingVerdict::Note, sentence);
-    }
-    let sentence = format!("{sentence} No promoted topic remains, so make the same change here.");
+    let sentence = format!(
+        "{difference}. From the first promotion on, the mirror only adds. To apply the source's value, run `{command}` here."
+    );
     MirrorFinding::new(FindingVerdict::Note, sentence).needing(Decision::Acls)
+}
+
+/// Returns the command that sets a quota or group setting, or removes it if `value` is `None`.
+fn alter_command((owner, name): &ValueKey, value: Option<&String>) -> String {
+    let change = |set: &str, unset: &str| match value {
+        Some(value) => format!("{set} {name}={}", shell_quote(value)),
+        None => format!("{unset} {name}"),
+    };
+    let entity_flags = |(kind, name): &(String, Option<String>)| {
+        let kind = kind.trim_end_matches("-id");
+        match name {
+            Some(name) => format!("--entity-type {kind}s --entity-name {}", shell_quote(name)),
+            None => format!("--entity-type {kind}s --entity-default"),
+        }
+    };
+    match owner {
+        ValueOwner::Group(group) => {
+            format!("highwater group alter {} {}", shell_quote(group), change("--config", "--unset"))
+        }
+        ValueOwner::Clients(entity) => format!(
+            "kafka-configs.sh --bootstrap-server HOST:PORT --alter {} {}",
+            Vec::from_iter(entity.0.iter().map(entity_flags)).join(" "),
+            change("--add-config", "--delete-config")
+        ),
+    }
 }
 
 fn describe_key((owner, name): &ValueKey) -> String {

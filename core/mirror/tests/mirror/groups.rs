@@ -1,12 +1,13 @@
 //! Tests of the comparison of one group's offsets in source and target.
 
 use crate::copying::{caught_up_mirror, source_with_batches};
-use crate::fixture::{MIRROR_NAME, MirrorFixture, all_topics, time_at};
+use crate::fixture::{MIRROR_NAME, MirrorFixture, all_topics, mirror, time_at};
 use crate::following::commit_records;
+use crate::history::replace_mirror;
 use crate::source::TOPIC;
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic};
 use highwater_core::ids::{Offset, PartitionIndex};
-use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_REDUNDANCY, MirrorRecord, Record};
+use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_REDUNDANCY, MirrorOptions, MirrorRecord, Record};
 use highwater_core::sorted::SortedMap;
 use highwater_mirror::decision::Decision;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
@@ -283,4 +284,17 @@ fn a_deletion_saves_the_offsets_of_a_group_that_was_only_last_seen_at_the_source
     let id = fixture.mirror.id(0).topic_id;
     let image = image.replayed(&rollback::save_target_offsets(image, &[id], &groups, time_at(0).wall));
     assert_eq!(image.mirrors().history().target_offsets().next().unwrap().1.offsets.len(), 1);
+}
+
+#[test]
+fn a_group_stays_excluded_from_the_topics_of_an_earlier_stage() {
+    for (pattern, expected) in [(GROUP, (None, Some(FindingVerdict::Note))), ("other", (Some(9), None))] {
+        let mut fixture = GroupFixture::new(false);
+        fixture.promote();
+        let options = MirrorOptions { excluded_groups: pattern.to_owned(), ..MirrorOptions::default() };
+        let record = MirrorRecord::Options(MIRROR_NAME.to_owned(), Box::new(options));
+        commit_records(&mut fixture.mirror, vec![Record::Mirror(record)]);
+        replace_mirror(&mut fixture.mirror, &mirror());
+        assert_eq!(fixture.compare(Some(9), None), expected);
+    }
 }

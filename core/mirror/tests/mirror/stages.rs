@@ -113,6 +113,45 @@ fn an_exclusion_binds_concurrent_and_later_mirrors() {
 }
 
 #[test]
+fn a_later_stage_does_not_open_a_topic_that_moved_without_acls() {
+    let acls = [grant("*")];
+    check_later_stage(&mut completed_stage(&[]), &acls, &acls);
+    let mut fixture = first_stage(&[]);
+    fixture.commit(plan::create(
+        &fixture.image,
+        MIRROR_NAME,
+        &Mirror { should_copy_rules: false, ..mirror() },
+    ));
+    fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
+    replace_mirror(&mut fixture, &mirror());
+    assert!(check_later_stage(&mut fixture, &acls, &[]).contains("--accept acls"));
+    commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(grant(LATER), true))]);
+    assert!(!check_later_stage(&mut fixture, &acls, &[grant(LATER)]).contains("--accept acls"));
+}
+
+#[test]
+fn a_new_denial_on_a_promoted_topic_needs_a_decision_unless_it_is_a_fence() {
+    let denial = Acl { permission: Permission::Deny, ..grant(TOPIC) };
+    for (acl, needs_decision) in [(denial, true), (fence_acl(TOPIC), false)] {
+        let findings = check_later_stage(&mut completed_stage(&[]), &[acl], &[]);
+        assert_eq!(findings.contains("--accept acls"), needs_decision, "{findings}");
+    }
+}
+
+#[test]
+fn a_quota_that_changes_after_a_stage_needs_a_decision() {
+    let key = (QuotaEntity(vec![("client-id".to_owned(), None)]), "producer_byte_rate".to_owned());
+    let mut fixture = completed_stage(&[]);
+    let [_, findings] = [10.0, 20.0].map(|rate| {
+        let quotas = Some([(key.clone(), rate)].into_iter().collect());
+        fixture.follow(&SourceCatalog { quotas, ..fixture.source.catalog() }).join("\n")
+    });
+    let advice =
+        "clients --entity-default --add-config producer_byte_rate=20` here. Otherwise `promote` needs";
+    assert!(findings.contains(advice), "{findings}");
+}
+
+#[test]
 fn a_later_mirror_copies_a_deleted_denial_again() {
     let acls = [Acl { permission: Permission::Deny, ..grant(LATER) }];
     let mut fixture = completed_stage(&acls);

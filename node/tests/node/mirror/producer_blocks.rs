@@ -35,7 +35,7 @@ fn the_blocks_of_an_earlier_attempt_need_a_decision() {
     for (before, after) in attempts {
         with_pair(start_with_acls, |old, new| {
             copy_again(old, new, before, after);
-            new.assert_output("mirror promote old", 1, "User:denied");
+            assert!(new.assert_output("mirror promote old", 1, "User:denied").contains("Keep the block if"));
             new.run_ok("mirror promote old --accept acls --dry-run");
             new.run_ok("acl remove --user denied");
             new.run_ok("acl allow --user denied --operation write --topic orders");
