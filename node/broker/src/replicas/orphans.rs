@@ -201,7 +201,7 @@ impl LocalReplicas {
         match self.set_log_aside(topic, id, Some(epoch)) {
             Ok(dir) => tracing::warn!(%topic, partition, dir = %dir.display(), "{LAST_COPY_WARNING}"),
             Err(error) => {
-                tracing::error!(topic, partition, %error, "failed to set a former replica's log aside")
+                tracing::error!(topic, partition, %error, "failed to set a former replica's log aside");
             }
         }
         true
