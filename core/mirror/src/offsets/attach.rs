@@ -1,6 +1,7 @@
 //! Decides which offsets `mirror attach` replaces with the source's.
 
 use super::activity::SourcePresence;
+use super::excluded::StageExclusions;
 use super::{GroupOffsetTracker, GroupTopicOffsets, SourceGroup, TargetOffsets};
 use crate::message::{GroupOffsets, MirrorRejection, MirrorScope};
 use crate::rollback::had_source_offsets;
@@ -8,6 +9,14 @@ use crate::saved_offsets::{list_offsets, pending_replacements, reset_advice};
 use highwater_core::ids::TopicPartition;
 
 impl<'a> TargetOffsets<'a> {
+    /// Returns the group's offsets in each topic whose stage has not excluded the group.
+    fn attachable_offsets(&self, group: &'a SourceGroup) -> Vec<GroupTopicOffsets<'a>> {
+        let mut exclusions = StageExclusions::new(self.image);
+        let mut pairs = self.topic_offsets(group);
+        pairs.retain(|pair| !exclusions.is_excluded(pair));
+        pairs
+    }
+
     /// Rejects a topic of `scope` in which none of `groups` has anything to attach to, such as a misspelled one.
     pub fn check_attach_scope(
         &self,
@@ -15,7 +24,7 @@ impl<'a> TargetOffsets<'a> {
         groups: &'a [SourceGroup],
     ) -> Result<(), MirrorRejection> {
         let has_offsets = |group: &'a SourceGroup, topic: &str| {
-            self.topic_offsets(group).iter().any(|pair| pair.topic_name == topic)
+            self.attachable_offsets(group).iter().any(|pair| pair.topic_name == topic)
                 || pending_replacements(self.image, scope, group).iter().any(|saved| saved.topic == topic)
         };
         match scope.topics.iter().find(|topic| !groups.iter().any(|group| has_offsets(group, topic))) {
@@ -45,7 +54,7 @@ impl<'a> TargetOffsets<'a> {
         let conflicts = self.image.mirrors().offset_conflicts(self.mirror);
         let mut offsets = Vec::new();
         let mut skipped = Vec::new();
-        let mut pairs = self.topic_offsets(group);
+        let mut pairs = self.attachable_offsets(group);
         pairs.retain(|pair| scope.includes(pair.topic_name));
         let is_following =
             pairs.iter().any(|it| !it.is_writable() && !it.target.is_active_locally && !it.source.is_empty());

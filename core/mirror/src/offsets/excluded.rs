@@ -1,24 +1,30 @@
 //! Keeps the `--exclude-groups` of a deleted mirror in force for the topics that it promoted.
 
-use super::{GroupTopicOffsets, SourceGroup, TargetOffsets};
+use super::GroupTopicOffsets;
 use crate::finding::MirrorFinding;
 use crate::plan::compile_exclusion;
+use highwater_core::metadata::{MetadataImage, SourceHistory};
+use highwater_core::pattern::Pattern;
+use highwater_core::sorted::SortedMap;
 
-impl<'a> TargetOffsets<'a> {
-    /// Returns the group's offsets in each topic whose stage has not excluded the group.
-    pub(super) fn topic_offsets(&self, group: &'a SourceGroup) -> Vec<GroupTopicOffsets<'a>> {
-        let mut pairs = self.all_topic_offsets(group);
-        pairs.retain(|pair| !self.is_excluded_by_stage(pair));
-        pairs
+/// Matches groups against the exclusions of earlier stages. Compiles each pattern once, because that is too slow to
+/// repeat for each group and topic.
+pub(super) struct StageExclusions<'a> {
+    history: &'a SourceHistory,
+    compiled: SortedMap<&'a str, Option<Pattern>>,
+}
+
+impl<'a> StageExclusions<'a> {
+    pub(super) fn new(image: &'a MetadataImage) -> Self {
+        Self { history: image.mirrors().history(), compiled: SortedMap::new() }
     }
 
-    pub(super) fn is_excluded_by_stage(&self, pair: &GroupTopicOffsets<'_>) -> bool {
-        let history = self.image.mirrors().history();
-        history
-            .topic(pair.topic_id)
-            .and_then(|topic| history.group_exclusion(&topic.cluster_id, pair.topic_id))
-            .and_then(compile_exclusion)
-            .is_some_and(|pattern| pattern.matches(&pair.group.id))
+    /// Whether the stage that promoted the pair's topic has excluded its group.
+    pub(super) fn is_excluded(&mut self, pair: &GroupTopicOffsets<'_>) -> bool {
+        let Some(topic) = self.history.topic(pair.topic_id) else { return false };
+        let Some(text) = self.history.group_exclusion(&topic.cluster_id, pair.topic_id) else { return false };
+        let pattern = self.compiled.entry(text).or_insert_with(|| compile_exclusion(text));
+        pattern.as_ref().is_some_and(|pattern| pattern.matches(&pair.group.id))
     }
 }
 

@@ -24,6 +24,7 @@ use crate::rollback::{
 use crate::saved_offsets::{list_offsets, reset_advice};
 use crate::status::{CopyState, MirrorStop, PartitionReports};
 use activity::{GroupActivity, SourcePresence, TargetOffsetChange};
+use excluded::StageExclusions;
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic, REMOVED_OFFSET};
 use highwater_core::guard;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
@@ -155,9 +156,10 @@ impl<'a> TargetOffsets<'a> {
             ..OffsetComparison::default()
         };
         let mut rewound = Vec::new();
+        let mut exclusions = StageExclusions::new(self.image);
         for group in groups {
             let (excluded, pairs): (Vec<_>, Vec<_>) =
-                self.all_topic_offsets(group).into_iter().partition(|it| self.is_excluded_by_stage(it));
+                self.topic_offsets(group).into_iter().partition(|it| exclusions.is_excluded(it));
             comparison.findings.extend(excluded.iter().filter_map(GroupTopicOffsets::exclusion_note));
             // The tracker decides again about the conflicts that only persist a `SourcePresence`.
             comparison.conflicts.retain(|(id, topic), conflict| {
@@ -251,7 +253,7 @@ impl<'a> TargetOffsets<'a> {
     /// Returns the source and target offsets for each mirror topic in which the group has offsets or activity
     /// in either cluster. Omits topics in or after a failover, because their offsets can refer to different
     /// records.
-    fn all_topic_offsets(&self, group: &'a SourceGroup) -> Vec<GroupTopicOffsets<'a>> {
+    fn topic_offsets(&self, group: &'a SourceGroup) -> Vec<GroupTopicOffsets<'a>> {
         let target_group = self.groups.get(&group.id);
         let mut by_topic: SortedMap<TopicId, PartitionOffsets> = target_group
             .iter()

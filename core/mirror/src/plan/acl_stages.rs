@@ -91,14 +91,19 @@ impl SyncDraft<'_> {
 
     /// Whether a promoted topic lacks `denial`, although the operator has neither left it out nor deleted it. As with
     /// a revoked grant, the source may have either cleaned up or dismissed the user.
-    pub(super) fn is_undecided_denial(&self, denial: &Acl, topics: &TargetTopics) -> bool {
+    pub(super) fn is_undecided_denial(
+        &self,
+        denial: &Acl,
+        topics: &TargetTopics,
+        exclusions: &[Pattern],
+    ) -> bool {
         let mut history = self.image().mirrors().history().rules_of(&self.mirror.cluster_id);
         self.topics_lacking(denial, topics, TopicOrigin::Promoted)
             .iter()
             .any(|name| !self.has_moved_without_acls(name))
             && !self.was_deleted_here(denial)
             && !history.any(|rule| matches!(rule, CopiedRule::Acl(it) if it == denial))
-            && !self.exclusions_of_other_stages().iter().any(|pattern| matches_acl(pattern, denial))
+            && !exclusions.iter().any(|pattern| matches_acl(pattern, denial))
     }
 
     /// Makes the denials that an operator deleted before a rollback count as new, as they do for a later mirror.
@@ -116,7 +121,7 @@ impl SyncDraft<'_> {
         }
     }
 
-    fn exclusions_of_other_stages(&self) -> Vec<Pattern> {
+    pub(super) fn exclusions_of_other_stages(&self) -> Vec<Pattern> {
         let mirrors = self.image().mirrors();
         let deleted = mirrors.history().acl_exclusions(&self.mirror.cluster_id).map(compile_exclusion);
         let existing =

@@ -371,6 +371,7 @@ impl SyncDraft<'_> {
             .any(|rule| matches!(rule, CopiedRule::Acl(_)))
             && source_acls.iter().any(|acl| acl.permission == Permission::Allow && !is_known(acl));
         let (mut desired, mut findings) = (SortedSet::new(), Vec::new());
+        let exclusions = self.exclusions_of_other_stages();
         for acl in source_acls {
             let is_established = is_known(acl)
                 && !(is_withheld_fence(acl, topics) && self.was_copied(acl) && !self.is_add_only);
@@ -382,8 +383,9 @@ impl SyncDraft<'_> {
             desired.extend(parts);
             findings.extend(finding.map(|finding| {
                 let is_mere_note = finding.verdict == FindingVerdict::Note && finding.decision().is_none();
-                let is_undecided =
-                    is_mere_note && !is_plain_fence(acl) && self.is_undecided_denial(acl, topics);
+                let is_undecided = is_mere_note
+                    && !is_plain_fence(acl)
+                    && self.is_undecided_denial(acl, topics, &exclusions);
                 if is_undecided { finding.needing(Decision::Acls) } else { finding }
             }));
         }
