@@ -68,9 +68,10 @@ impl Controller {
         self.check_tiering_level(after)?;
         if self.has_tiered_data(topic) && !is_compacted(layers, before) && is_compacted(layers, after) {
             return Err(invalid(format!(
-                "The topic {} cannot be compacted while it is tiered: compaction needs all records on the disk. Copy \
-                 it to a new topic. Or set {REMOTE_STORAGE}=false and remote.log.delete.on.disable=true first, which \
-                 deletes the records that only the object store has.",
+                "The topic {0} cannot be compacted while it is tiered: compaction needs all records on the disk. Copy \
+                 it with `highwater restore URL --topic {0} --as NEW --download --set {REMOTE_STORAGE}=false`, and \
+                 compact the copy. Or set {REMOTE_STORAGE}=false and remote.log.delete.on.disable=true first, which \
+                 deletes the records that only the object store has: after a restore, all restored records.",
                 topic.name
             )));
         }

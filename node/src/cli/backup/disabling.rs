@@ -1,10 +1,15 @@
-//! The warning of `highwater config set` and `unset` for a change that turns backups off.
+//! The warnings for a change of settings that turns backups or a topic's tiering off.
 
 use highwater_command_support::alter::{BROKER, TOPIC};
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::config::{ConfigSource, REMOTE_STORAGE};
 use highwater_core::ids::BrokerId;
+use highwater_core::time::Timestamp;
+use highwater_operations::CliError;
 use highwater_operations::client::Client;
+use highwater_operations::offsets::{self, Scope};
+use highwater_operations::topics::partitions::resolve_scopes;
+use highwater_operations::topics::settings;
 use highwater_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     IncrementalAlterConfigsRequestAlterableConfig,
@@ -13,6 +18,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const BACKUP: &str = "highwater.tiering.backup";
+
+/// The ListOffsets timestamp that asks for the first offset on the leader's disk (KIP-405).
+const EARLIEST_LOCAL: Timestamp = Timestamp(-4);
 
 /// The longest that each query delays the change.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,6 +57,48 @@ pub(in crate::cli) async fn warning(
          earlier backups keep them for highwater.tiering.delete.delay.ms, and {BACKUP}=true uploads them again\n  \
          to pause a topic's uploads and keep its backup, set remote.log.copy.disable=true on the topic instead"
     ))
+}
+
+/// Returns a warning if `changes`, which are not applied yet, delete records of `topic` by turning its tiering off.
+pub(in crate::cli) async fn tiering_warning(
+    client: &Client,
+    topic: &str,
+    changes: &[IncrementalAlterConfigsRequestAlterableConfig],
+) -> Option<String> {
+    let new_value = changes.iter().find(|change| change.name == REMOTE_STORAGE)?.value.as_deref();
+    if is_true(new_value) {
+        return None;
+    }
+    if let Ok(Ok(settings)) = timeout(QUERY_TIMEOUT, settings::describe(client, topic)).await {
+        let current = settings.iter().find(|setting| setting.name == REMOTE_STORAGE)?;
+        if !is_true(current.value.as_deref()) || is_true(new_value.or(current.inherited.as_deref())) {
+            return None;
+        }
+    }
+    let lost = match timeout(QUERY_TIMEOUT, store_only_ranges(client, topic)).await {
+        Ok(Ok(ranges)) if ranges.is_empty() => return None,
+        Ok(Ok(ranges)) => ranges.join(", "),
+        _ => "their offsets could not be read".to_owned(),
+    };
+    Some(format!(
+        "turning tiering off deletes the records that only the object store has: {lost}\n  \
+         `highwater restore URL --topic {topic} --as NEW --download --set {REMOTE_STORAGE}=false` copies them to an \
+         untiered topic\n  \
+         after the change, add --at with the time of an earlier backup, within highwater.tiering.delete.delay.ms"
+    ))
+}
+
+/// Describes the offsets of each partition that its leader's disk lacks.
+async fn store_only_ranges(client: &Client, topic: &str) -> Result<Vec<String>, CliError> {
+    let partitions =
+        resolve_scopes(client, &[Scope { topic: topic.to_owned(), partitions: Vec::new() }]).await?;
+    let starts = offsets::list(client, &partitions, offsets::EARLIEST).await?;
+    let local_starts = offsets::list(client, &partitions, EARLIEST_LOCAL).await?;
+    let ranges = partitions.iter().filter_map(|name| match starts.get(name).zip(local_starts.get(name)) {
+        Some((start, local)) => (start < local).then(|| format!("{name} (offsets {start} to {})", local - 1)),
+        None => Some(format!("{name} (unknown offsets)")),
+    });
+    Ok(ranges.collect())
 }
 
 fn is_true(value: Option<&str>) -> bool {

@@ -209,7 +209,8 @@ fn change(
         let backup_warning = match target {
             Resource::AllBrokers => disabling::warning(&client, None, &changes).await,
             Resource::Broker(id) => disabling::warning(&client, Some(BrokerId(*id)), &changes).await,
-            Resource::Topic(_) | Resource::Group(_) => None,
+            Resource::Topic(topic) => disabling::tiering_warning(&client, topic, &changes).await,
+            Resource::Group(_) => None,
         };
         let results = alter::alter(&client, &what, resources, dry_run).await?;
         if let Some(refused) = results.into_iter().find(|response| response.error_code.is_error()) {

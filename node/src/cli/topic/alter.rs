@@ -1,5 +1,6 @@
 //! `highwater topic alter`
 
+use crate::cli::backup::disabling::tiering_warning;
 use crate::cli::config::unknown_name_warnings;
 use clap::Args;
 use highwater_command_support::Output;
@@ -46,13 +47,15 @@ pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
     if args.partitions.is_none() && args.changes.is_empty() {
         return Err(CliError::usage("nothing to alter: give --partitions, --config or --unset"));
     }
-    args.connect.run(|cluster| async move {
+    let warning = args.connect.run(|cluster| async move {
         let mode = args.changes.dry_run.mode();
+        let warning = tiering_warning(&cluster, &args.topic, &args.changes.requested()).await;
         if mode == ChangeMode::Apply && args.partitions.is_some() && !args.changes.is_empty() {
             alter(&cluster, args, ChangeMode::DryRun).await?;
         }
-        alter(&cluster, args, mode).await
+        alter(&cluster, args, mode).await.map(|()| warning)
     })?;
+    warning.iter().for_each(note);
     unknown_name_warnings(TOPIC, &args.changes.requested()).iter().for_each(note);
     let altered =
         Altered { topic: &args.topic, partitions: args.partitions, changes: args.changes.summary() };
