@@ -37,6 +37,10 @@ pub struct ExportedVersion {
     pub schema: std::sync::Arc<StoredSchema>,
     /// The subject's own compatibility level.
     pub level: Option<Compatibility>,
+    /// The subject's own or inherited level. With `None`, a copy inherits the level of its registry.
+    pub effective_level: Option<Compatibility>,
+    /// The subject's own mode.
+    pub mode: Option<RegistryMode>,
 }
 
 impl StoredSchema {

@@ -277,8 +277,8 @@ pub struct RestorePlan {
     schemas_used_by_guid: SortedSet<SchemaId>,
     /// For each subject of a restored topic, the versions that are not deleted in the backup, in ascending order.
     pub live_versions: SortedMap<String, Vec<i32>>,
-    /// For each of a restored topic's own live subjects, its compatibility level in the backup, unless it inherits one.
-    pub subject_levels: SortedMap<String, Option<Compatibility>>,
+    /// For each of a restored topic's own live subjects, its own or inherited compatibility level in the backup.
+    pub subject_levels: SortedMap<String, Compatibility>,
     /// The ids of permanently deleted schemas that a restored topic's records use, and that the backup no longer has.
     pub missing_schemas: Vec<i32>,
     /// Whether no new range of schema ids is left, so that the restored registry may assign lost ids again.

@@ -1,12 +1,18 @@
 //! Imports the schemas of a restored topic, which come from a backup instead of a running registry.
 
+use super::contents::GLOBAL_CONTEXT;
 use super::merge::resolves_alike;
-use super::plan::references_first;
+use super::plan::{Plan, Step, references_first};
+use super::settings::Settings;
 use super::{Contents, Import};
+use crate::routes::scoped;
 use crate::{Config, Definition, Reference, Registry, RegistryError, Version, in_parallel, subject};
-use highwater_core::coordinator::schemas::{ExportedVersion, HELPER_SUBJECT_PREFIX};
+use highwater_core::coordinator::schemas::{
+    Compatibility, ExportedVersion, HELPER_SUBJECT_PREFIX, RegistryMode,
+};
 use highwater_schema::format_guid;
 use highwater_schema::frame::SchemaId;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns whether `registry` has the schema of each of `versions` under the same id.
 pub async fn has_schemas(registry: &Registry, versions: &[ExportedVersion]) -> Result<bool, RegistryError> {
@@ -25,11 +31,68 @@ impl Import {
     ///
     /// A subject that the target has keeps its settings and deletions, unless it is deleted entirely.
     pub async fn additions(&self, versions: &[ExportedVersion]) -> Result<Contents, RegistryError> {
-        let all = with_merged_references(&self.target, to_contents(versions)).await?;
+        let mut all = with_merged_references(&self.target, to_contents(versions)).await?;
+        self.keep_protection(&mut all, versions).await?;
         let mut present = Contents::read_target(&self.target, &all, &self.present).await?;
         present.subjects.retain(|_, subject| subject.versions.iter().any(|version| !version.deleted));
         Ok(all.with_overrides_from(&present))
     }
+
+    /// Gives each live subject its read-only mode, and its inherited level if it would inherit another in the target.
+    async fn keep_protection(
+        &self,
+        contents: &mut Contents,
+        versions: &[ExportedVersion],
+    ) -> Result<(), RegistryError> {
+        let live = versions.iter().filter(|version| !version.is_deleted);
+        let live = BTreeMap::from_iter(live.map(|version| (version.subject.to_string(), version)));
+        for (name, entry) in &mut contents.subjects {
+            let Some(version) = live.get(name) else { continue };
+            entry.settings.mode =
+                version.mode.filter(|mode| mode.is_read_only()).map(|mode| mode.name().to_owned());
+            // Ask for the context's level, because an interrupted run may already have set the subject's.
+            let inherited = self.target.level(subject::split(name).0).await?;
+            if let Some(level) = version.effective_level.filter(|level| level.name() != inherited.name()) {
+                entry.settings.config = Some(config_with(level));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the context whose mode forbids adding `versions`. An empty name means the whole registry.
+    pub async fn read_only_scope(
+        &self,
+        versions: &[ExportedVersion],
+    ) -> Result<Option<String>, RegistryError> {
+        let desired = self.additions(versions).await?;
+        let present = Contents::read_target(&self.target, &desired, &self.present).await?;
+        let changed =
+            BTreeSet::from_iter(Plan::of(&desired, &present).steps.iter().filter_map(|step| match step {
+                Step::Register(name, _) => Some(*name),
+                _ => None,
+            }));
+        for name in changed {
+            let context = subject::split(name).0;
+            let shared: Settings =
+                self.target.get(scoped("/mode", context) + "?defaultToGlobal=true").await?;
+            let has_mode =
+                |settings: &Settings, mode: RegistryMode| settings.mode.as_deref() == Some(mode.name());
+            let is_exempt = present.settings(name).is_some_and(|own| has_mode(own, RegistryMode::ReadWrite));
+            if has_mode(&shared, RegistryMode::ReadOnlyOverride)
+                || (has_mode(&shared, RegistryMode::ReadOnly) && !is_exempt)
+            {
+                let is_global = present
+                    .settings(GLOBAL_CONTEXT)
+                    .is_some_and(|it| has_mode(it, RegistryMode::ReadOnlyOverride));
+                return Ok(Some(if is_global { GLOBAL_CONTEXT } else { context }.to_owned()));
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn config_with(level: Compatibility) -> Config {
+    Config::from_iter([("compatibilityLevel".to_owned(), level.name().into())])
 }
 
 /// A restore redirects a conflicting reference to a helper subject, whereas a merge renumbers it. An id has only one
@@ -62,7 +125,7 @@ async fn with_merged_references(target: &Registry, restored: Contents) -> Result
 
 fn to_contents(versions: &[ExportedVersion]) -> Contents {
     let mut contents = Contents::default();
-    for ExportedVersion { subject, number, id, is_deleted, schema, level } in versions {
+    for ExportedVersion { subject, number, id, is_deleted, schema, level, .. } in versions {
         let parse = |json: &Option<String>| serde_json::from_str(json.as_ref()?).ok();
         let references = schema.references.iter().map(|reference| Reference {
             name: reference.name.clone(),
@@ -77,8 +140,7 @@ fn to_contents(versions: &[ExportedVersion]) -> Contents {
             rule_set: parse(&schema.rule_set),
         };
         let entry = contents.subjects.entry(subject.to_string()).or_default();
-        entry.settings.config =
-            level.map(|level| Config::from_iter([("compatibilityLevel".to_owned(), level.name().into())]));
+        entry.settings.config = level.map(config_with);
         entry.versions.push(Version {
             version: *number,
             id: *id,

@@ -27,6 +27,11 @@ const REPAIR_OBJECTS: &str = "if this store is a copy, copy the objects from the
     an earlier backup may be intact: `highwater backup list URL --all` shows the times for --at\n  \
     if the cluster's disks still have the records, `highwater backup now TOPIC --anew` uploads \
     them again; if --at still fails then, choose a time after that repair";
+const EARLIER_RECORDS: &str = "--at cannot reach back before the first backup, even if that has older records\n  \
+    for a topic that a restore has created, name its original with --topic\n  \
+    for a clone or a replaced store, restore from the earlier store or a copy of it, with --read-only\n  \
+    or restore with --topic TOPIC --as NEW and without --at, and dump the records up to the time with \
+    `highwater consume NEW --until TIME --isolation-level read_committed --json`";
 const START_EMPTY: &str = "to restore once more, start the nodes with empty data directories; before you empty them, \
     stop the clients and save their writes with `highwater backup now`; a clone made with --read-only also needs another, \
     unused store";
@@ -67,6 +72,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             schema_refusal(&[format!("{subject} cannot be read: {reason}")], RETRY_LOOKUP)
         }
         SubjectsTaken(conflicts) => schema_refusal(&conflicts, USE_OTHER_SUBJECTS),
+        RegistryReadOnly { scope } => describe_read_only(&scope),
         ProtectionUnchecked => refusal(
             "the active controller's release cannot give the topic the ACLs of its original\n  \
              upgrade the nodes, or create the ACLs for the new name and add --allow-weaker-settings",
@@ -253,6 +259,16 @@ fn schema_refusal(conflicts: &[String], advice: &str) -> CliError {
     ))
 }
 
+fn describe_read_only(scope: &str) -> CliError {
+    let name = if scope.is_empty() { "the registry" } else { scope };
+    let command = format!("highwater schema mode {scope}");
+    let advice = format!(
+        "open it with `{} --set READWRITE`, and set the mode back after the restore",
+        command.trim_end()
+    );
+    schema_refusal(&[format!("{name} is in read-only mode")], &advice)
+}
+
 /// Puts each item on an indented line of its own.
 fn indented(items: impl Iterator<Item = impl Display>) -> String {
     items.map(|item| format!("\n  {item}")).collect()
@@ -323,7 +339,11 @@ fn describe_search(BackupSearch { url, params, branches, other_topics }: &Backup
     if available.is_empty() {
         available.push("the cluster that owns it has not written one".to_owned());
     }
-    if let Some(name) = &params.topic {
+    // Another backup cannot help with a time that an existing one already follows.
+    let mut backups = branches.iter().flat_map(|branch| &branch.backups);
+    if params.at.is_some_and(|at| backups.any(|backup| backup.time > at)) {
+        available.push(EARLIER_RECORDS.to_owned());
+    } else if let Some(name) = &params.topic {
         available.push(format!("if the topic is newer than the last backup, run `highwater backup now {name}` on its cluster first"));
     }
     if params.topic.is_some() && params.at.is_some() {

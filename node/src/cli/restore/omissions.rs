@@ -2,7 +2,7 @@
 
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::config::REMOTE_STORAGE;
-use highwater_core::coordinator::schemas::{Compatibility, HELPER_SUBJECT_PREFIX};
+use highwater_core::coordinator::schemas::HELPER_SUBJECT_PREFIX;
 use highwater_core::security::{Acl, PatternType};
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
@@ -369,8 +369,8 @@ pub(super) async fn notes_on_levels(client: &Client, plan: &RestorePlan) -> Vec<
     let registry = Registry::of_cluster(client.clone());
     let mut notes = Vec::new();
     for (subject, &saved) in plan.subject_levels.iter() {
-        let config = match registry.config(subject).await {
-            Ok(config) => config,
+        let current = match registry.level(subject).await {
+            Ok(level) => level.name(),
             Err(error) => {
                 notes.push(format!(
                     "Warning: the compatibility level of {subject} could not be checked: {error}"
@@ -378,9 +378,7 @@ pub(super) async fn notes_on_levels(client: &Client, plan: &RestorePlan) -> Vec<
                 continue;
             }
         };
-        let current = config.as_ref().and_then(|config| config.get("compatibilityLevel")?.as_str());
-        let [current, saved] =
-            [current, saved.map(Compatibility::name)].map(|name| name.unwrap_or("inherited"));
+        let saved = saved.name();
         if current != saved {
             notes.push(format!(
                 "Warning: the compatibility level of {subject} stays {current}, but is {saved} in the backup. \

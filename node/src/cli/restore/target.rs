@@ -151,6 +151,14 @@ impl RestoreTarget for ConnectedCluster<'_> {
             .map_err(|error| RestoreError::SchemaLookupFailed { subject, reason: error.to_string() })
     }
 
+    async fn read_only_scope(&self, versions: &[ExportedVersion]) -> Result<Option<String>, RestoreError> {
+        let import = Import::new(Registry::of_cluster(self.client.clone()));
+        import.read_only_scope(versions).await.map_err(|error| RestoreError::SchemaLookupFailed {
+            subject: "a subject's mode".to_owned(),
+            reason: error.to_string(),
+        })
+    }
+
     async fn import_schemas(&self, versions: &[ExportedVersion], mode: ImportMode) -> Vec<String> {
         let mut import = Import::new(Registry::of_cluster(self.client.clone()));
         let importing = async {

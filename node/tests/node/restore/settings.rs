@@ -90,3 +90,48 @@ fn a_restore_to_a_time_explains_what_is_newer_than_its_backup() {
     assert_line(&report, &["newest backup of branch 0", "orders, trips"]);
     assert_line(&fixture.run_ok("", &format!("{dry_run} --topic rides")), &["from its first backup"]);
 }
+
+#[test]
+fn restored_subjects_keep_their_protection_and_need_an_open_registry() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, &["schema register orders-value order.avsc", "schema level --set FULL"]);
+    fixture.run_ok(&bootstrap, "schema mode orders-value --set READONLY");
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    let restore = format!("restore URL --topic orders {}", at_now());
+    let copy = format!("{restore} --as copy");
+    fixture.run_all(&bootstrap, &["schema level --set NONE", "schema mode --set READONLY"]);
+    fixture.assert_fails(&bootstrap, &copy, "`highwater schema mode --set READWRITE`");
+    assert!(!fixture.run_ok(&bootstrap, "schema list").contains("copy"));
+    // The original's subject needs no change.
+    fixture.run_all(&bootstrap, &["topic delete orders", &restore, "schema mode --set READWRITE", &copy]);
+    assert_line(&fixture.run_ok(&bootstrap, "schema level copy-value"), &["has level FULL"]);
+    assert_line(&fixture.run_ok(&bootstrap, "schema mode copy-value"), &["has mode READONLY"]);
+
+    // A run that is interrupted before its last step leaves this mode.
+    fixture.run_all(&bootstrap, &["topic delete copy", "schema mode copy-value --set IMPORT", &copy]);
+    assert_line(&fixture.run_ok(&bootstrap, "schema level copy-value"), &["has level FULL"]);
+    assert_line(&fixture.run_ok(&bootstrap, "schema mode copy-value"), &["has mode READONLY"]);
+}
+
+#[test]
+fn the_limits_of_a_tiered_copy_are_explained() {
+    let fixture = Fixture::new();
+    let broker = fixture.idle_broker("data");
+    let bootstrap = address(&broker);
+    fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
+    let early = format!("restore URL --topic copy --as early {}", at_now());
+    fixture.run_all(&bootstrap, &["restore URL --topic orders --as copy", "backup now"]);
+    fixture.assert_fails(&bootstrap, &early, "name its original");
+
+    let download = "restore URL --topic copy --as NEW --download --set remote.storage.enable=false";
+    fixture.assert_fails(&bootstrap, "topic alter copy -c cleanup.policy=compact", download);
+    fixture.run_all(&bootstrap, &[download, "topic alter NEW -c cleanup.policy=compact"]);
+    for command in [
+        "config set --topic copy remote.storage.enable=false remote.log.delete.on.disable=true --dry-run",
+        "topic alter copy -c remote.storage.enable=false -c remote.log.delete.on.disable=true",
+    ] {
+        assert_line(&fixture.run(&bootstrap, command).2, &["deletes", "copy-0 (offsets 0 to 9)"]);
+    }
+}

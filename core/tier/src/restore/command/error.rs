@@ -35,6 +35,8 @@ pub enum RestoreError {
     SchemaConflicts(Vec<String>),
     /// The subjects of the topic's name conflict with its schemas, for these reasons. Another name would succeed.
     SubjectsTaken(Vec<String>),
+    /// The topic needs new versions in `scope`, which is read-only. It is a context, or empty for the whole registry.
+    RegistryReadOnly { scope: String },
     /// The cluster's registry has failed to return a version of `subject`.
     SchemaLookupFailed { subject: String, reason: String },
     /// The original is protected by ACLs, and the controller's release cannot give them to a restored topic.

@@ -122,6 +122,14 @@ pub trait RestoreTarget {
         async { Ok(None) }
     }
 
+    /// Queries the context whose mode forbids adding `versions`. An empty name means the whole registry.
+    fn read_only_scope(
+        &self,
+        _versions: &[ExportedVersion],
+    ) -> impl Future<Output = Result<Option<String>, RestoreError>> {
+        async { Ok(None) }
+    }
+
     /// Adds `versions` to the cluster's registry with their ids, and changes nothing that it has. Returns a description
     /// of each subject that cannot be added.
     fn import_schemas(

@@ -44,6 +44,11 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let new_name = self.restored_name(name);
         let import = preview(target, schemas.versions_of_topic(name, new_name, used), new_name).await?;
         if import.conflicts.is_empty() {
+            if !import.versions.is_empty()
+                && let Some(scope) = target.read_only_scope(&import.versions).await?
+            {
+                return Err(RestoreError::RegistryReadOnly { scope });
+            }
             return Ok(SchemaImport { foreign_max_ids: schemas.foreign_max_ids.clone(), ..import });
         }
         // A preview under an unused name shows whether `--as` would help.
@@ -154,6 +159,8 @@ fn relocate(versions: Vec<ExportedVersion>, helpers: &SortedMap<VersionKey, Subj
                 number: HELPER_VERSION,
                 is_deleted,
                 level: None,
+                effective_level: None,
+                mode: None,
                 ..version
             };
             import.relocated.push(original);

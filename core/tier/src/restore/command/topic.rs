@@ -352,7 +352,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             let live = plan.live_versions.entry(version.subject.to_string()).or_default();
             if !version.is_deleted {
                 live.push(version.number);
-                plan.subject_levels.insert(version.subject.to_string(), version.level);
+                plan.subject_levels
+                    .insert(version.subject.to_string(), version.effective_level.unwrap_or_default());
             }
         }
         import.write(target, &plan.schemas_used_by_guid).await
