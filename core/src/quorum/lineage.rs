@@ -7,8 +7,12 @@
 //!
 //! Tokens need no feature level, because the batches of older releases have checksums, too. The snapshots of
 //! those releases lack the list of terms, so a comparison can have an unknown result.
+//!
+//! A recovered quorum retains the terms that its survivor had seen committed. They serve only to detect a node
+//! that returns from a fork of that history ([`Lineage::is_fork_of_recovered`]).
 
 use super::message::SnapshotId;
+use super::superseding::{are_rivals, has_recovery_between};
 use crate::batch::BatchHeader;
 use crate::ids::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
@@ -22,8 +26,14 @@ struct Term {
     epoch: LeaderEpoch,
     /// The lowest offset that is known to belong to the term.
     start: Offset,
-    /// `None` if a snapshot without a lineage has replaced the term's first batch.
+    /// `None` if a snapshot without a lineage has replaced the term's first batch. An entry without a token
+    /// also marks the end of the terms before a recovery.
     token: Option<u32>,
+}
+
+/// Returns the term of the last record below `end`.
+fn last_term_before(terms: &[Term], end: Offset) -> Option<&Term> {
+    terms[..terms.partition_point(|term| term.start < end)].last()
 }
 
 /// Identifies all records of a metadata log below an offset.
@@ -60,6 +70,36 @@ impl Lineage {
         Self { terms: vec![term], end: snapshot.end }
     }
 
+    /// Returns the lineage of `snapshot`, with which a quorum is recovered from this log. The records below
+    /// `committed` must be known to be committed.
+    pub fn recovered(&self, committed: Offset, snapshot: SnapshotId) -> Self {
+        let (_, current) = self.split_at_recovery();
+        let mut terms: Vec<_> = current.iter().copied().filter(|term| term.start < committed).collect();
+        if let Some(&Term { epoch, .. }) = terms.last() {
+            terms.push(Term { epoch, start: committed, token: None });
+        }
+        terms.extend(Self::unknown_before(snapshot).terms);
+        Self { terms, end: snapshot.end }
+    }
+
+    /// Returns the terms before the last recovery, and those since.
+    fn split_at_recovery(&self) -> (&[Term], &[Term]) {
+        let last_epoch = self.terms.last().map_or(LeaderEpoch::NONE, |term| term.epoch);
+        self.terms.split_at(self.terms.partition_point(|term| has_recovery_between(term.epoch, last_epoch)))
+    }
+
+    /// Whether these committed records provably contradict those from which `quorum` was recovered. Both
+    /// histories may then have issued the same leader epochs. A log that is only ahead or behind is no fork.
+    pub fn is_fork_of_recovered(&self, quorum: &Self) -> bool {
+        let (survivor_terms, _) = quorum.split_at_recovery();
+        let Some(end_marker) = survivor_terms.last() else { return false };
+        let local = self.point_at(self.end.min(end_marker.start));
+        last_term_before(survivor_terms, local.end)
+            .filter(|term| !are_rivals(term.epoch, local.epoch))
+            .and_then(|term| term.token.zip(local.token))
+            .is_some_and(|(survivor, local)| survivor != local)
+    }
+
     /// Extends the lineage by the next batch of the log.
     pub fn observe(&mut self, header: &BatchHeader) {
         if self.terms.last().is_none_or(|last| last.epoch < header.leader_epoch) {
@@ -86,7 +126,8 @@ impl Lineage {
 
     /// Returns the point that identifies the records below `end`, which must not exceed the log's end.
     pub fn point_at(&self, end: Offset) -> HistoryPoint {
-        match self.terms_before(end).last() {
+        let (_, current) = self.split_at_recovery();
+        match last_term_before(current, end) {
             Some(term) => HistoryPoint { end, epoch: term.epoch, token: term.token },
             None => HistoryPoint { end, epoch: LeaderEpoch::NONE, token: None },
         }
@@ -105,8 +146,9 @@ impl Lineage {
         if point.end > self.end {
             return Containment::Missing;
         }
-        let Some(term) = self.terms_before(point.end).last() else {
-            let is_epoch_possible = self.terms.first().is_none_or(|oldest| point.epoch <= oldest.epoch);
+        let (_, current) = self.split_at_recovery();
+        let Some(term) = last_term_before(current, point.end) else {
+            let is_epoch_possible = current.first().is_none_or(|oldest| point.epoch <= oldest.epoch);
             return if is_epoch_possible { Containment::Unknown } else { Containment::Missing };
         };
         match term.token.zip(point.token) {
@@ -119,10 +161,11 @@ impl Lineage {
     /// Whether this log and the log of `point` have different terms with the same epoch. Only voters that have
     /// lost their state elect two leaders in one epoch.
     pub(super) fn has_reused_epoch(&self, point: HistoryPoint) -> bool {
-        let Ok(index) = self.terms.binary_search_by_key(&point.epoch, |term| term.epoch) else {
+        let (_, current) = self.split_at_recovery();
+        let Ok(index) = current.binary_search_by_key(&point.epoch, |term| term.epoch) else {
             return false;
         };
-        self.terms[index].token.zip(point.token).is_some_and(|(local, remote)| local != remote)
+        current[index].token.zip(point.token).is_some_and(|(local, remote)| local != remote)
     }
 }
 
@@ -160,6 +203,28 @@ mod tests {
         assert!(wiped.has_reused_epoch(original.tip()));
         assert!(!original.has_reused_epoch(original.tip()));
         assert_eq!(wiped.find(Lineage::default().tip()), Contained);
+    }
+
+    #[test]
+    fn a_recovered_quorum_distinguishes_a_fork_from_a_log_that_is_ahead_or_behind() {
+        let snapshot = SnapshotId { end: Offset(1 << 32), epoch: LeaderEpoch(1 << 25) };
+        let survivor = lineage([(1, 0, 71), (2, 10, 72), (3, 20, 73)], 25);
+        let quorum = survivor.recovered(Offset(20), snapshot).prefix(snapshot.end);
+        for (log, is_fork) in [
+            (lineage([(1, 0, 71)], 5), false),
+            (lineage([(1, 0, 71), (2, 10, 72)], 90), false),
+            (lineage([(1, 0, 71), (2, 10, 72), (4, 20, 74)], 90), false),
+            (Lineage::unknown_before(SnapshotId { end: Offset(15), epoch: LeaderEpoch(2) }), false),
+            (lineage([(1, 0, 71), (2, 10, 99)], 12), true),
+            (lineage([(1, 0, 71), (2, 10, 99)], 90), true),
+            (lineage([(1, 0, 71), (2, 10, 72), (3, 15, 99)], 90), true),
+        ] {
+            assert_eq!(log.is_fork_of_recovered(&quorum), is_fork, "{log:?}");
+            assert_eq!(quorum.find(log.tip()), Unknown);
+            assert!(!quorum.has_reused_epoch(log.tip()));
+        }
+        assert!(!quorum.is_fork_of_recovered(&quorum));
+        assert!(!Lineage::default().is_fork_of_recovered(&quorum));
     }
 
     #[test]

@@ -16,11 +16,17 @@ use super::state::ControllerState;
 use super::{ControllerCell, snapshot};
 use crate::storage::disk::read_exact_at;
 use highwater_core::batch::crc32c;
+use highwater_core::metadata::METADATA_TOPIC;
 use highwater_core::quorum::{Containment, HistoryConflict, HistoryPoint, QuorumEvent, SnapshotId};
 use std::io;
 
 const COMMITTED_POINT_FILE: &str = "committed-point";
 const FILE_BYTES_MAX: u64 = 512;
+
+const FORKED_HISTORY: &str = "this node followed wiped or rolled-back controllers, or the quorum was recovered from a \
+    node that did. Its logs may have other records than the other replicas at the same offsets, so it does not join. \
+    Move its data directory away, keep that copy, and start the node with an empty directory. See \"A node from a \
+    forked history\" in docs/lost-metadata.md";
 
 /// Returns the stored point, or `None` if the file is missing or torn.
 pub(super) fn read_committed_point(paths: &QuorumPaths) -> Option<HistoryPoint> {
@@ -76,15 +82,33 @@ impl ControllerCell {
 
     /// Installs a fetched snapshot. Unless it provably continues this node's history, the broker then sets aside
     /// the logs that the snapshot lacks, instead of deleting them.
+    ///
+    /// A node with records from a forked history halts before it replaces its metadata, and so at every start.
     pub(super) fn install_snapshot(&self, id: SnapshotId) {
         let Some(paths) = self.paths() else { return };
-        let Some(committed) = self.inspect(|quorum, _| quorum.committed_point()) else { return };
-        let loaded = snapshot::install(&*paths.disk, &paths.log_dir, id).and_then(|loaded| {
-            if loaded.lineage.find(committed) != Containment::Contained {
+        let Some(committed) = self.inspect(|quorum, _| quorum.lineage_at(quorum.committed_point().end))
+        else {
+            return;
+        };
+        let fetched = snapshot::read_fetched(&*paths.disk, &paths.log_dir, id);
+        let is_fork = fetched.as_ref().is_ok_and(|loaded| committed.is_fork_of_recovered(&loaded.lineage));
+        if is_fork && self.may_have_partition_records() {
+            return self.halt(FORKED_HISTORY);
+        }
+        let loaded = fetched.and_then(|loaded| {
+            snapshot::install(&*paths.disk, &paths.log_dir, id)?;
+            if loaded.lineage.find(committed.tip()) != Containment::Contained {
                 self.data_dir.mark_history_interrupted().map_err(io::Error::other)?;
             }
             Ok(loaded)
         });
         self.run_step(|state, now| state.on_snapshot_installed(now, id, loaded));
+    }
+
+    fn may_have_partition_records(&self) -> bool {
+        let Ok(logs) = self.data_dir.logs() else { return true };
+        logs.iter()
+            .filter(|log| log.topic != METADATA_TOPIC)
+            .any(|log| self.data_dir.has_records(&log.topic, log.partition).unwrap_or(true))
     }
 }

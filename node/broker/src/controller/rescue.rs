@@ -69,6 +69,7 @@ pub struct RescuePlan {
     /// Whether no recovery is needed, because the node is already the only voter and its metadata are intact and the newest.
     pub is_unnecessary: bool,
     snapshot: SnapshotId,
+    lineage: Lineage,
     voters: VoterSet,
     vote: VoteState,
     now: Timestamp,
@@ -149,6 +150,9 @@ impl RescuePlan {
         let epoch = recovery_epoch(salvaged.last_epoch.max(vote.vote.epoch), id);
         let epoch = epoch.ok_or(RescueError::NoEpochLeft)?;
         let rescued = survivor.rescue(&salvaged.image);
+        let snapshot = SnapshotId { end: rescued.image.offset(), epoch };
+        // The stored commit point may belong to another copy than the one that was salvaged.
+        let committed = if salvaged.damaged.is_some() { Offset::ZERO } else { salvaged.committed };
         // A log from a release without cluster support records no voters.
         let is_sole = other_voters.is_empty() && (salvaged.voters.is_empty() || salvaged.voters.contains(me));
         Ok(Self {
@@ -157,7 +161,8 @@ impl RescuePlan {
             known_end,
             changed_at,
             is_unnecessary: is_sole && is_local_usable,
-            snapshot: SnapshotId { end: rescued.image.offset(), epoch },
+            snapshot,
+            lineage: salvaged.lineage.recovered(committed, snapshot),
             voters: VoterSet::new([(id, as_voter(&salvaged, me))]),
             damaged,
             rescued,
@@ -185,7 +190,7 @@ impl RescuePlan {
             id: self.snapshot,
             image: self.rescued.image.clone().into(),
             voters: self.voters.clone(),
-            lineage: Lineage::unknown_before(self.snapshot),
+            lineage: self.lineage.clone(),
         };
         snapshot::write(disk, &log_dir, &contents, self.now).map_err(MetadataError::Snapshot)?;
         Ok(())

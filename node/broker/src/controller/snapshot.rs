@@ -199,14 +199,17 @@ pub(super) fn write_chunk(
     disk.open(&part_path(dir, id), mode)?.write_now(position, chunk)
 }
 
-/// Verifies a fetched snapshot, makes it durable under its final name, and returns its contents.
-pub(super) fn install(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> io::Result<LoadedSnapshot> {
+/// Verifies a fetched snapshot, and returns its contents.
+pub(super) fn read_fetched(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> io::Result<LoadedSnapshot> {
+    read(disk, &part_path(dir, id), id)
+}
+
+/// Makes a snapshot that [`read_fetched`] has verified durable under its final name.
+pub(super) fn install(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> io::Result<()> {
     let part = part_path(dir, id);
-    let loaded = read(disk, &part, id)?;
     disk.open(&part, OpenMode::Write)?.sync_now()?;
     disk.rename(&part, &path(dir, id))?;
-    disk.sync_dir(dir).now()?;
-    Ok(loaded)
+    disk.sync_dir(dir).now()
 }
 
 #[cfg(test)]
@@ -275,7 +278,8 @@ mod tests {
                 break;
             }
         }
-        assert_eq!(install(&RealDisk, to.path(), id).unwrap().image, image);
+        assert_eq!(read_fetched(&RealDisk, to.path(), id).unwrap().image, image);
+        install(&RealDisk, to.path(), id).unwrap();
         assert_eq!(list(&RealDisk, to.path()).unwrap(), [id]);
         let newer = SnapshotId { end: id.end.plus(1), epoch: id.epoch };
         remove_below(&RealDisk, to.path(), newer).unwrap();

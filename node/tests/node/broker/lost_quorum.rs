@@ -283,6 +283,33 @@ fn a_controller_rewrites_its_damaged_snapshot_for_a_new_node() {
 }
 
 #[test]
+fn a_node_from_a_forked_history_joins_a_recovered_quorum_only_with_an_empty_directory() {
+    let cluster = ThreeVoters::new();
+    let nodes = cluster.start([1, 2, 3]);
+    run_ok(&nodes[0], &["topic", "create", "orders", "--partitions", "1"]);
+    write(&nodes[0], "orders", "base");
+    wait_in_sync(&nodes.each_ref());
+    nodes.into_iter().for_each(Broker::kill);
+    let snapshot = cluster.root.path().join("snapshot");
+    let copied = std::process::Command::new("cp").arg("-a").args([&cluster.dir(2), &snapshot]).status();
+    assert!(copied.unwrap().success());
+    cluster.start([2, 3]).into_iter().for_each(Broker::kill);
+    fs::remove_dir_all(cluster.dir(2)).unwrap();
+    fs::rename(&snapshot, cluster.dir(2)).unwrap();
+    cluster.start([1, 2]).into_iter().for_each(Broker::kill);
+
+    recover(&cluster.dir(3), &["--execute"]).unwrap();
+    let _three = cluster.start([3]);
+    for _ in 0..2 {
+        let mut one = cluster.serve(1).spawn();
+        assert!(!one.wait_for_exit().success() && one.log().contains("forked history"), "{}", one.log());
+    }
+    [1, 2].into_iter().for_each(|id| fs::remove_dir_all(cluster.dir(id)).unwrap());
+    let [one, _two] = cluster.start([1, 2]);
+    wait_for_records(&one, "orders", "base\n");
+}
+
+#[test]
 fn a_node_whose_recovery_was_abandoned_cannot_take_over_the_cluster() {
     let cluster = ThreeVoters::new();
     let [one, two, three] = cluster.start([1, 2, 3]);

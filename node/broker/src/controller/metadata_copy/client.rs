@@ -100,6 +100,7 @@ impl<D: Dial + Clone> MetadataCopyClient<D> {
             loaded.lineage.tip() == tip && loaded.image.cluster_id() == Some(self.cluster_id.as_str());
         is_expected.then(|| SalvagedMetadata {
             changed_at: reply.changed_at,
+            committed: expected.committed.min(tip.end),
             ..SalvagedMetadata::from_snapshot(snapshot_id, loaded)
         })
     }

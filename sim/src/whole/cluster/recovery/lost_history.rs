@@ -2,6 +2,7 @@
 //! the conflict, must not register, and must retain their metadata (O100).
 
 use super::dedicated_controller::CONTROLLER;
+use super::procedure::Recovery;
 use super::{ELECTION_MS, RecoveryRun, disk};
 use crate::whole::cluster::SimCluster;
 use highwater_core::health::FindingKind;
@@ -93,7 +94,9 @@ impl RecoveryRun<'_> {
         .await?;
         self.expect_conflict(witness).await?;
         self.all_nodes().into_iter().for_each(|node| self.kill(node));
-        let recovery = self.recover_intact(index, lost).await?;
+        // Nodes with records from a forked history refuse to join, so the operator empties their disks.
+        let wiped = self.wipe_others(index, others.len());
+        let recovery = Recovery { wiped, ..self.recover_intact(index, lost).await? };
         self.start_survivor(&recovery).await?;
         self.complete_recovery(&recovery, ledger).await?;
         self.expect_records(&forgotten).await
