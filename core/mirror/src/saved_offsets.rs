@@ -48,6 +48,7 @@ pub fn findings_for_groups(
     };
     for (key, saved, topic) in entries_of(image, mirror) {
         let state = match saved.state {
+            SavedOffsetsState::GroupDeleted => continue,
             SavedOffsetsState::Restored if is_superseded(image, key, saved, groups) => continue,
             SavedOffsetsState::Pending if !is_awaiting_restore(key, saved, topic) => continue,
             SavedOffsetsState::Pending if !is_copying(image, topic) => SavedOffsetsState::TopicWritable,
@@ -368,16 +369,18 @@ pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str, cluster_id: &s
     notes
 }
 
-/// Whether an entry holds the offsets that a group left at the source in an existing topic of an earlier stage.
-fn is_left_in_earlier_stage(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> bool {
-    key.origin == CommitOrigin::Source && image.mirrors().history().topic(saved.copy_id).is_some()
+/// Whether an entry holds the offsets that a group left at the source in an existing promoted topic.
+fn is_left_in_promoted_topic(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> bool {
+    key.origin == CommitOrigin::Source
+        && image.topic_by_id(saved.copy_id).is_some_and(|topic| !is_copying(image, topic))
 }
 
 /// Returns those of `groups` that a mirror could recreate after their deletion, unless [`discard_deleted`] is applied.
 pub fn filter_saved(image: &MetadataImage, groups: &[String]) -> SortedSet<String> {
     let entries = image.mirrors().history().all_offsets().filter(|(key, saved)| {
         key.origin != CommitOrigin::Source
-            || (is_left_in_earlier_stage(image, key, saved) && saved.state != SavedOffsetsState::GroupDeleted)
+            || (is_left_in_promoted_topic(image, key, saved)
+                && saved.state != SavedOffsetsState::GroupDeleted)
     });
     let saved = SortedSet::from_iter(entries.map(|(key, _)| &key.group));
     groups.iter().filter(|group| saved.contains(group)).cloned().collect()
@@ -441,11 +444,11 @@ pub fn forget_group(image: &MetadataImage, cluster_id: &str, group: &str) -> Mir
 }
 
 /// Plans to discard all saved offsets of groups that a client has deleted. The offsets that they left at the source in
-/// earlier stages are marked instead, so that a later stage does not copy them again.
+/// promoted topics are marked instead, so that no mirror copies them again.
 pub fn discard_deleted(image: &MetadataImage, groups: &[String]) -> Vec<Record> {
     let entries = image.mirrors().history().all_offsets().filter(|(key, _)| groups.contains(&key.group));
     let records = entries.map(|(key, saved)| {
-        let marker = is_left_in_earlier_stage(image, key, saved)
+        let marker = is_left_in_promoted_topic(image, key, saved)
             .then(|| SavedOffsets { state: SavedOffsetsState::GroupDeleted, ..saved.clone() });
         source_record(SourceRecord::Offsets(key.clone(), marker))
     });

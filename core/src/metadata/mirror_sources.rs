@@ -66,7 +66,7 @@ pub enum SavedOffsetsState {
     RecordsMissing,
     /// The group consumed the deleted copy, but had no offsets that were safe to keep.
     Unusable,
-    /// The group left these offsets at the source in an earlier stage, and was then deleted in this cluster.
+    /// The group left these offsets at the source in a promoted topic, and was then deleted in this cluster.
     GroupDeleted,
 }
 

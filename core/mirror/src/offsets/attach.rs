@@ -58,7 +58,9 @@ impl<'a> TargetOffsets<'a> {
         pairs.retain(|pair| scope.includes(pair.topic_name));
         let is_following =
             pairs.iter().any(|it| !it.is_writable() && !it.target.is_active_locally && !it.source.is_empty());
-        for pair in pairs.iter().filter(|it| it.target.is_active_locally || self.is_deleted_in_target(it)) {
+        for pair in
+            pairs.iter().filter(|it| it.target.is_active_locally || self.deletion_finding(it).is_some())
+        {
             // A mere presence at the source says nothing about a promoted topic, or one without offsets there.
             let is_presence_relevant = !pair.is_writable() && !pair.source.is_empty();
             let has_conflict = conflicts

@@ -196,8 +196,9 @@ impl<'a> TargetOffsets<'a> {
                     let finding = self.standby_finding(&pair, &comparison.findings[start..]);
                     comparison.findings.extend(finding);
                     rewound.extend(self.is_rewound(&pair, activity).then_some(pair));
-                } else if self.is_deleted_in_target(&pair) {
-                    comparison.findings.push(pair.deletion_note());
+                } else if let Some(finding) = self.deletion_finding(&pair) {
+                    comparison.moved_groups.insert(group.id.clone());
+                    comparison.findings.push(finding);
                 } else {
                     changed.extend(self.follow_source(&pair, &mut comparison));
                     let has_read_late_records =
@@ -488,12 +489,21 @@ impl<'a> TargetOffsets<'a> {
         Some(MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text))
     }
 
-    fn exclusion_advice(&self, pair: &GroupTopicOffsets<'_>) -> String {
+    fn keep_advice(&self, pair: &GroupTopicOffsets<'_>) -> String {
+        // An exclusion would leave the group without offsets in the topics of later stages.
+        let has_other_topics = pair.group.offsets.iter().any(|it| it.topic != pair.topic_name);
+        let may_run_at_source = pair.group.has_members || self.image.mirrors().is_standby(self.mirror);
+        if has_other_topics && !may_run_at_source && !pair.is_writable() && !pair.target.offsets.is_empty() {
+            let reset = reset_advice(&pair.group.id, pair.topic_name, &pair.target.offsets);
+            return format!("`group reset-offsets` at the source keeps these. There, {reset}");
+        }
         let id = shell_quote(&pair.group.id);
         let mut keep =
             format!("`highwater mirror create {} --exclude-groups {id}` keeps these.", self.mirror);
         if pair.is_writable() {
             keep += " An exclusion applies to all its topics. To decide later, name this stage's topics in `promote`.";
+        } else if has_other_topics {
+            keep += " An excluded group gets no offsets in its other topics either.";
         }
         keep
     }
@@ -506,13 +516,13 @@ impl<'a> TargetOffsets<'a> {
         format!(
             "If it has returned to the source for this topic, {} gives it the source's offsets. Otherwise {}",
             pair.discard_command(),
-            self.exclusion_advice(pair)
+            self.keep_advice(pair)
         )
     }
 
     fn remedy_text(&self, pair: &GroupTopicOffsets<'_>) -> String {
         let id = &pair.group.id;
-        let keep = self.exclusion_advice(pair);
+        let keep = self.keep_advice(pair);
         if pair.group.is_share {
             return format!("{} {keep}", self.share_remedy(id, pair.topic_name));
         }

@@ -18,7 +18,7 @@ impl TargetOffsets<'_> {
             return None;
         }
         let remedy = if pair.source.is_empty() {
-            format!("{} discards its offsets, and {}", pair.discard_command(), self.exclusion_advice(pair))
+            format!("{} discards its offsets, and {}", pair.discard_command(), self.keep_advice(pair))
         } else {
             self.remedy_text(pair)
         };

@@ -229,3 +229,29 @@ fn attach_for_one_topic_keeps_the_committed_and_saved_offsets_in_the_others() {
         assert_eq!(committed(new), 6);
     });
 }
+
+#[test]
+fn deleted_offsets_in_a_promoted_topic_do_not_return_silently() {
+    with_pair(start_broker, |old, new| {
+        create_topics(old);
+        reset_workers(old, 2);
+        start_stage(old, new, "orders");
+        commit(new, 1);
+        new.assert_output("mirror verify old", 1, "at the source keeps these");
+        commit(old, 1);
+        reset_workers(new, 6);
+        new.run_ok("mirror promote old");
+        // A round between the coordinator's deletion and the controller's record of it would recreate the group.
+        new.run_ok("mirror create old --interval 10m");
+        new.run_ok("mirror verify old");
+        new.run_ok("group delete workers");
+        new.assert_output("mirror verify old", 0, "workers was deleted here");
+        new.run_ok("mirror delete old");
+        new.run_ok("group delete-offsets billing --topic orders");
+        start_stage(old, new, "refunds");
+        new.assert_output("mirror promote old", 1, "billing had offsets here, which were deleted");
+        new.run_ok("mirror attach old billing --topic orders --execute");
+        new.run_ok("mirror promote old");
+        assert_eq!(committed(new), 1);
+    });
+}
