@@ -267,11 +267,19 @@ impl TargetTopics {
     }
 
     fn origin_of_subject(&self, subject: &str) -> Option<TopicOrigin> {
-        self.origins.get(subject.rsplit_once('-')?.0).copied()
+        let (topic, suffix) = subject.rsplit_once('-')?;
+        let is_guess = !matches!(suffix, "key" | "value") && self.may_belong_to_copy(subject);
+        if is_guess { None } else { self.origins.get(topic).copied() }
+    }
+
+    /// Whether a subject has the form `TOPIC-SUFFIX` for a current or planned copy. `subject` has no context prefix.
+    pub fn may_belong_to_copy(&self, subject: &str) -> bool {
+        let origin = subject.rsplit_once('-').and_then(|(topic, _)| self.origins.get(topic));
+        matches!(origin, Some(TopicOrigin::Planned | TopicOrigin::Copied))
     }
 
     /// Whether a subject's deletions and settings follow the source. `subject` has no context prefix. It belongs to
-    /// a topic if its name is `TOPIC-key`, `TOPIC-value` or `TOPIC-RECORD`.
+    /// a copy only if its name is `TOPIC-key` or `TOPIC-value`, because `orders-common` may be shared with other topics.
     pub fn is_subject_following(&self, subject: &str) -> bool {
         match self.origin_of_subject(subject) {
             Some(TopicOrigin::Planned | TopicOrigin::Copied) => true,
@@ -280,9 +288,14 @@ impl TargetTopics {
         }
     }
 
+    /// Whether `topic` is promoted and no longer belongs to a mirror.
+    pub(crate) fn is_of_earlier_stage(&self, topic: &str) -> bool {
+        self.earlier_stages.contains(topic)
+    }
+
     /// Whether a subject names a promoted topic that no longer belongs to a mirror. `subject` has no context prefix.
     pub fn is_subject_of_earlier_stage(&self, subject: &str) -> bool {
-        self.topic_of_subject(subject).is_some_and(|topic| self.earlier_stages.contains(topic))
+        self.topic_of_subject(subject).is_some_and(|topic| self.is_of_earlier_stage(topic))
     }
 
     /// Returns the copied or promoted topic that a subject names. `subject` has no context prefix.

@@ -57,6 +57,7 @@ fn check_only_later_subject_follows(fixture: &MirrorFixture) {
     let topics = TargetTopics::new(&fixture.image, CLUSTER);
     let following = [LATER, TOPIC, "other"].map(|name| topics.is_subject_following(&format!("{name}-value")));
     assert_eq!(following, [true, false, false]);
+    assert!(!topics.is_subject_following(&format!("{LATER}-common")));
 }
 
 #[test]

@@ -110,7 +110,7 @@ impl Copier {
         // A subject that needs a conflicting version of an earlier stage has a conflict of its own.
         let blocking = failed.iter().filter(|(name, _)| !self.import.is_of_earlier_stage(name));
         let compared = permitted.subjects.keys().filter(|name| {
-            (self.import.is_following(name) || self.is_left_by_rollback(name)) && !failed.contains_key(*name)
+            (self.is_compared(name) || self.is_left_by_rollback(name)) && !failed.contains_key(*name)
         });
         let mut newer_versions = Vec::from_iter(compared.filter_map(|name| self.newer_versions(name)));
         newer_versions.extend(target_only);
@@ -169,6 +169,11 @@ impl Copier {
         self.import.topics.topic_of_subject(subject::split(name).1).map(str::to_owned)
     }
 
+    /// Whether versions that only the target has need a decision.
+    fn is_compared(&self, name: &str) -> bool {
+        self.import.is_following(name) || self.import.topics.may_belong_to_copy(subject::split(name).1)
+    }
+
     fn is_left_by_rollback(&self, name: &str) -> bool {
         self.import.topics.is_subject_left_by_rollback(subject::split(name).1)
     }
@@ -179,10 +184,7 @@ impl Copier {
         let mut found = Vec::new();
         for subject in target.subjects(Deleted::Hidden).await? {
             let topic = self.topic_of(&subject);
-            if topic.is_some()
-                && self.import.is_following(&subject)
-                && !desired.subjects.contains_key(&subject)
-            {
+            if topic.is_some() && self.is_compared(&subject) && !desired.subjects.contains_key(&subject) {
                 let versions = target.versions(&subject, Deleted::Hidden).await?;
                 found.push(NewerVersions { subject, topic, versions });
             }

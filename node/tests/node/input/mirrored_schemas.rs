@@ -319,12 +319,12 @@ fn a_later_stage_copies_every_id_and_undoes_no_permanent_deletion() {
 #[test]
 fn a_later_stage_keeps_referenced_subjects_and_asks_about_missing_ids() {
     let (source, target) = (broker(), broker());
-    register(&source, "other-common", &order(&[ITEM]));
-    register(&source, "other-events", "\"int\"");
+    register(&source, "other-key", &order(&[ITEM]));
+    register(&source, "other-value", "\"int\"");
     complete_first_stage(&source, &target);
-    register_referrer(&target, "orders-value", "other-common");
-    source.run("schema delete other-common").ok();
-    source.run("schema delete other-events").ok();
+    register_referrer(&target, "orders-value", "other-key");
+    source.run("schema delete other-key").ok();
+    source.run("schema delete other-value").ok();
     register(&source, "orders-value", &order(&[TIP]));
     register_referrer(&source, "orders-events", "orders-value");
     mirror(&source, &target, "1h");
@@ -333,7 +333,7 @@ fn a_later_stage_keeps_referenced_subjects_and_asks_about_missing_ids() {
         .assert_exit(1, &["correctly: 4 (orders-events).", "--accept schemas"]);
     let report = target.run("mirror promote old --accept schemas").ok().to_owned();
     assert!(
-        report.contains("reference them: other-common.") && report.contains("decode: other-events."),
+        report.contains("reference them: other-key.") && report.contains("decode: other-value."),
         "{report}"
     );
 }
