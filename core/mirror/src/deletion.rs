@@ -49,6 +49,11 @@ impl SourceLogs {
         ranges.collect()
     }
 
+    fn absent_topics(&self, topics: &[String]) -> SortedSet<String> {
+        let reported = SortedSet::from_iter(self.starts.keys().map(|(name, _)| name).chain(self.ends.keys()));
+        topics.iter().filter(|name| self.failure.is_none() && !reported.contains(name)).cloned().collect()
+    }
+
     fn has_mismatch(&self, topic: &Topic, partition: PartitionIndex) -> bool {
         self.mismatches.contains_key(&TopicPartition { topic_id: topic.id, partition })
     }
@@ -105,6 +110,8 @@ pub struct DeletionImpact {
     lost_positions: TopicsByGroup,
     /// For each group, the topics that stay and in which it still follows the source.
     followed_topics: TopicsByGroup,
+    /// The topics for which a readable source has reported no offsets.
+    pub(crate) absent_at_source: SortedSet<String>,
 }
 
 impl DeletionImpact {
@@ -132,6 +139,7 @@ impl DeletionImpact {
             only_copies,
             source_failure: source.failure.clone(),
             retained_at_source,
+            absent_at_source: source.absent_topics(topics),
             ..Self::default()
         };
         for group in groups.values().filter(|group| !group.topics.is_empty()) {

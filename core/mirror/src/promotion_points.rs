@@ -1,7 +1,7 @@
 //! The offsets at which topics became writable, by promotion or failover. From there on, source and target can hold
 //! different records.
 
-use crate::deletion::SourceLogs;
+use crate::deletion::{DeletionImpact, SourceLogs};
 use crate::finding::{FindingVerdict, MirrorFinding, ONLY_COPY_WARNING};
 use crate::message::AttachedOffset;
 use crate::promotion::{SourceEnds, is_earlier_stage};
@@ -43,26 +43,43 @@ impl PromotionPoints {
         Self(self.0.into_iter().filter(|(_, topic)| topic.origin.cluster_id == cluster_id).collect())
     }
 
-    /// Moves each topic that one of `mirrors` would replace with a new copy into that mirror's status, so that its
-    /// deletion is checked like that of the mirror's own writable topics. Prefers a mirror of the topic's own source,
-    /// because no other can confirm its records.
-    pub fn move_selected_to(&mut self, mirrors: &mut [MirrorStatus]) {
+    /// Adds each topic to the status of a mirror of its source, or else of one that would replace it with a new copy,
+    /// so that its deletion is checked like that of the mirror's own writable topics. Only a mirror of the topic's own
+    /// source can confirm its records. Keeps the topics that no mirror would replace.
+    pub fn assign_to(&mut self, mirrors: &mut [MirrorStatus]) {
+        let selections = Vec::from_iter(
+            mirrors.iter().map(|it| MirrorSelection::compile(&it.mirror, &it.details.options).ok()),
+        );
         for (name, topic) in self.0.clone() {
             let has_same_source = |status: &MirrorStatus| status.mirror.cluster_id == topic.origin.cluster_id;
-            let replacing = mirrors
-                .iter_mut()
-                .filter(|status| {
-                    is_selected(status, &name) && (has_same_source(status) || may_conflict(status, &name))
-                })
-                .min_by_key(|status| !has_same_source(status));
-            let Some(status) = replacing else { continue };
-            self.0.remove(&name);
+            let is_selected = |it: &MirrorSelection| it.decide_topic(&name, false) == TopicDecision::Copied;
+            let replacing = mirrors.iter().zip(&selections).position(|(status, selection)| {
+                selection.as_ref().is_some_and(is_selected)
+                    && (has_same_source(status) || may_conflict(status, &name))
+            });
+            if replacing.is_some() {
+                self.0.remove(&name);
+            }
+            let preferred = replacing.filter(|&index| has_same_source(&mirrors[index]));
+            let index = preferred.or_else(|| mirrors.iter().position(has_same_source)).or(replacing);
+            let Some(status) = index.and_then(|index| mirrors.get_mut(index)) else { continue };
             let partition =
                 |index| PartitionStatus { index: PartitionIndex(index), leader: None, report: None };
             let partitions = (0..).take(topic.partitions).map(partition).collect();
             // Only this phase can express an unknown end.
             let phase = MirrorPhase::FailedOver(topic.ends());
             status.topics.push(TopicStatus { name, phase, is_paused: false, source_growth: 0, partitions });
+        }
+    }
+
+    /// Leaves each topic either here, for a warning, or in `status`, for the check. A topic that the source no longer
+    /// has and that no mirror would replace has completed its migration, and gets only the warning.
+    pub fn retain_uncompared(&mut self, status: &mut MirrorStatus, impact: &DeletionImpact) {
+        status
+            .topics
+            .retain(|it| !(self.0.contains_key(&it.name) && impact.absent_at_source.contains(&it.name)));
+        for topic in &status.topics {
+            self.0.remove(&topic.name);
         }
     }
 
@@ -129,11 +146,6 @@ impl PromotionPoints {
             String::from_iter(points)
         ))
     }
-}
-
-fn is_selected(status: &MirrorStatus, topic: &str) -> bool {
-    MirrorSelection::compile(&status.mirror, &status.details.options)
-        .is_ok_and(|selection| selection.decide_topic(topic, false) == TopicDecision::Copied)
 }
 
 /// Whether the mirror has found a conflict with the name `topic`, or cannot rule one out.
@@ -248,8 +260,9 @@ pub fn trimmed_records_finding(
 /// Explains how to copy a writable topic again. Every finding about its missing records ends with this text.
 pub fn recopy_advice(mirror: &str, topic: &str) -> String {
     format!(
-        "If you have rolled the migration back and the source has every record that you need, run `highwater topic \
-         delete {topic}` here instead: it discards this copy and all records written to it, and the topic is copied \
+        "If you have rolled the migration back, run `highwater topic delete {topic} --dry-run` here instead, which lists \
+         the records that the source lacks. If you need none of them, run `highwater topic delete {topic}`: it \
+         discards this copy and all records written to it, and the topic is copied \
          again if `highwater mirror create {mirror} --topics` selects it. {ONLY_COPY_WARNING}"
     )
 }

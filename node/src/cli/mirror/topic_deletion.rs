@@ -35,7 +35,7 @@ pub(in crate::cli) struct MirrorLosses {
     refusals: Vec<String>,
     /// The writable partitions that may have records that were produced here.
     produced: Vec<WritablePartition>,
-    /// The topics that deleted mirrors have made writable, and that no mirror selects.
+    /// The topics that deleted mirrors have made writable, and that no mirror compares with the source.
     migrated: PromotionPoints,
 }
 
@@ -52,7 +52,7 @@ impl MirrorLosses {
             losses.migrated =
                 timeout(QUERY_TIMEOUT, promotion_points(client, others)).await.unwrap_or_default();
         }
-        losses.migrated.move_selected_to(&mut mirrors);
+        losses.migrated.assign_to(&mut mirrors);
         for mut status in mirrors {
             status.topics.retain(|topic| topics.contains(&topic.name));
             if status.topics.is_empty() {
@@ -62,6 +62,7 @@ impl MirrorLosses {
                 losses.unsaved_offsets.extend(status.topics.iter().map(|topic| topic.name.clone()));
             }
             let impact = assess(client, &status, level).await;
+            losses.migrated.retain_uncompared(&mut status, &impact);
             losses.add_writable(&status, &impact, writable_partitions(client, &status, &impact).await);
             losses
                 .refusals
