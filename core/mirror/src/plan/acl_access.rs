@@ -77,6 +77,18 @@ impl<'a> AccessComparison<'a> {
         Some(MirrorFinding::new(FindingVerdict::Note, sentence).with_topics(affected).needing(Decision::Acls))
     }
 
+    /// Whether copying `grant` would give new access to `topic`. A denial in `source_acls` arrives with the grant.
+    pub(super) fn would_open(&self, grant: &Acl, topic: &str, source_acls: &SortedSet<Acl>) -> bool {
+        let is_unaffected = |part: &Acl| {
+            self.is_open(&self.target, part)
+                || enclosing(&self.target, part).any(|it| it.includes(part))
+                || enclosing(&self.source, part)
+                    .any(|it| it.permission == Deny && it.includes(part) && source_acls.contains(it))
+        };
+        let scope = Acl { permission: Deny, ..narrow_to_topic(grant, topic) };
+        self.authorizer.is_some() && !split_by_operation(&scope).iter().all(is_unaffected)
+    }
+
     fn is_ignored(&self, acl: &Acl) -> bool {
         self.authorizer.is_none()
             || self.source.contains(acl) == self.target.contains(acl)

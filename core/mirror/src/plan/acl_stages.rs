@@ -25,6 +25,7 @@ impl SyncDraft<'_> {
         &mut self,
         source_acls: &SortedSet<Acl>,
         topics: &TargetTopics,
+        access: &AccessComparison<'_>,
     ) -> SortedSet<Acl> {
         let exclusions = self.exclusions_of_other_stages();
         let mut admitted = SortedSet::new();
@@ -42,7 +43,9 @@ impl SyncDraft<'_> {
                      `highwater acl allow` sets it here."
                 );
                 self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
-            } else if is_new_grant && let Some(finding) = self.opening_grant_finding(acl, topics) {
+            } else if is_new_grant
+                && let Some(finding) = self.opening_grant_finding(acl, source_acls, topics, access)
+            {
                 self.findings.push(finding);
             } else {
                 admitted.insert(acl.clone());
@@ -72,15 +75,27 @@ impl SyncDraft<'_> {
         names
     }
 
-    /// Returns a finding if `grant` must be withheld because it would open a topic that moved with `--no-acls`.
-    fn opening_grant_finding(&self, grant: &Acl, topics: &TargetTopics) -> Option<MirrorFinding> {
+    /// Returns a finding if `grant` must be withheld because it would open a topic that moved with `--no-acls`, or
+    /// with a mirror that has since been deleted.
+    fn opening_grant_finding(
+        &self,
+        grant: &Acl,
+        source_acls: &SortedSet<Acl>,
+        topics: &TargetTopics,
+        access: &AccessComparison<'_>,
+    ) -> Option<MirrorFinding> {
         let mut opened = topics.covered_by(grant, TopicOrigin::Promoted);
-        opened.retain(|name| self.has_moved_without_acls(name));
+        opened.retain(|name| {
+            let is_migrated = topics.is_of_earlier_stage(name) && self.image().topic(name).is_some();
+            self.has_moved_without_acls(name) || (is_migrated && access.would_open(grant, name, source_acls))
+        });
         if opened.is_empty() || topics.is_declared_standby() {
             return None;
         }
+        let is_without_acls = opened.iter().all(|name| self.has_moved_without_acls(name));
+        let stage = if is_without_acls { "with --no-acls" } else { "in an earlier stage" };
         let sentence = format!(
-            "This ACL is not copied, because it would also open {}, which moved with --no-acls: {grant}. \
+            "This ACL is not copied, because it would also open {}, which moved {stage}: {grant}. \
              `highwater acl allow` sets it for the topics that you name.",
             format_name_list(&opened)
         );

@@ -154,7 +154,7 @@ impl SyncDraft<'_> {
         self.forget_deleted_denials(source_acls, topics);
         let guard = AclGuard::new(self, source_acls, excluded, topics);
         let access = AccessComparison::new(self, source_acls, excluded, topics);
-        let source_acls = &self.withhold_grants(source_acls, topics);
+        let source_acls = &self.withhold_grants(source_acls, topics, &access);
         let consumers = if topics.is_declared_standby() {
             MigratedConsumers::default()
         } else {

@@ -239,6 +239,28 @@ fn a_new_grant_arrives_with_its_denial_for_a_promoted_topic() {
 }
 
 #[test]
+fn a_new_grant_is_withheld_only_if_it_opens_a_topic_of_an_earlier_stage() {
+    let read = |permission, topic| Acl { permission, operation: Read, ..fence_acl(topic) };
+    for (existing, is_withheld) in
+        [(read(Allow, "other"), true), (read(Allow, "a1"), false), (read(Deny, "a1"), false)]
+    {
+        let mut migration = Migration::new(0);
+        migration.source.set(&existing, true);
+        migration.follow(MIRROR_NAME);
+        migration.make_writable(TOPICS[0]);
+        migration.commit(plan::delete(&migration.image, MIRROR_NAME, true));
+        migration.source.set(&read(Allow, "*"), true);
+        let findings = migration.follow("second");
+        assert_eq!(
+            findings.iter().any(|it| it.decision() == Some(Decision::Acls)),
+            is_withheld,
+            "{findings:?}"
+        );
+        assert_eq!(migration.image.security().acls.contains(&read(Allow, "*")), !is_withheld);
+    }
+}
+
+#[test]
 fn a_change_in_the_target_needs_a_decision_only_if_access_to_a_repeated_copy_differs() {
     let acl = |permission, resource_type, name: &str, user: &str| Acl {
         permission,
