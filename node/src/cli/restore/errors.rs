@@ -345,6 +345,10 @@ fn describe_search(BackupSearch { url, params, branches, other_topics }: &Backup
         available.push(EARLIER_RECORDS.to_owned());
     } else if let Some(name) = &params.topic {
         available.push(format!("if the topic is newer than the last backup, run `highwater backup now {name}` on its cluster first"));
+        available.push(
+            "a deleted topic's backups expire after highwater.tiering.delete.delay.ms (one day by default)"
+                .to_owned(),
+        );
     }
     if params.topic.is_some() && params.at.is_some() {
         available
