@@ -214,7 +214,8 @@ fn warnings_on_cuts(plan: &RestorePlan) -> Vec<String> {
         ),
         warn(
             |cut| cut.omits_earlier_records,
-            "records stamped before that time follow the cut and are not restored; a later --at includes them",
+            "records stamped before that time follow the cut and are not restored; a later --at includes them, \
+             but also the records stamped in between",
         ),
     ];
     warnings.into_iter().flatten().collect()

@@ -68,6 +68,8 @@ pub(super) struct LogExtension<'a> {
     /// The state at the end of `chunks`.
     snapshot: ProducerSnapshot,
     cut: PartitionCut,
+    /// The end of the chunk that has the first record after the point in time.
+    cut_chunk_end: Option<Offset>,
     has_replaced_chunks: bool,
     /// The unreadable objects after which the log continues.
     skipped: Vec<DamagedObject>,
@@ -104,6 +106,7 @@ impl<'a> LogExtension<'a> {
             chunks: Vec::new(),
             snapshot: ProducerSnapshot::empty(saved.end),
             cut: PartitionCut { backup_end: saved.end, ..PartitionCut::default() },
+            cut_chunk_end: None,
             has_replaced_chunks: false,
             skipped: Vec::new(),
             commits: Vec::new(),
@@ -131,6 +134,7 @@ impl<'a> LogExtension<'a> {
         if log.cut.reason == CutReason::EndOfStore && !log.reader.damage.is_empty() {
             log.cut.reason = CutReason::DamagedObject;
         }
+        Box::pin(log.inspect_later_chunks(newest)).await?;
         if is_rebuilt && !log.covers_backup() {
             // The plan reports the damage of the backup's own manifest.
             log.chunks.clear();
@@ -319,6 +323,7 @@ impl<'a> LogExtension<'a> {
             if let Some((_, header)) = cut {
                 self.note_batch(&header);
                 self.inspect_omitted(&batches, until);
+                self.cut_chunk_end = Some(entry.end);
                 return Ok(Stop::Cut(CutReason::LaterRecord));
             }
         }
@@ -377,6 +382,29 @@ impl<'a> LogExtension<'a> {
             let commit = CommitId::from_batch(&header, BatchContent::from_batch(&header, &batch));
             self.next_commits.entry(header.producer_id).or_insert(commit);
         }
+    }
+
+    /// Searches the chunks after the cut's own for records that are stamped by the point in time. Reads only the first
+    /// one, and judges the others by their highest timestamps in the manifest `newest`.
+    async fn inspect_later_chunks(&mut self, newest: ObjectId) -> Result<(), StoreError> {
+        let Some(from) = self.cut_chunk_end else { return Ok(()) };
+        if self.cut.omits_earlier_records {
+            return Ok(());
+        }
+        let at = self.point.at;
+        // The restore does not need these objects, so their damage must not fail it.
+        let known_damage = self.reader.damage.len();
+        if let Some(manifest) = self.reader.unreferenced_manifest(newest, from).await? {
+            let later = self.reader.flatten(&manifest.entries, from).await?;
+            if later.iter().any(|entry| (0..=at.0).contains(&entry.max_timestamp.0)) {
+                self.cut.omits_earlier_records = true;
+            } else if let Some(next) = later.iter().find(|entry| entry.is_chunk()) {
+                let batches = self.reader.verified_batches(next).await?.unwrap_or_default();
+                self.cut.omits_earlier_records = has_earlier_record(&batches, self.snapshot.end, at);
+            }
+        }
+        self.reader.damage.truncate(known_damage);
+        Ok(())
     }
 
     /// Marks the transactions that are open at the cut as aborted in every chunk that has their records.
