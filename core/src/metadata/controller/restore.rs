@@ -416,7 +416,7 @@ impl RestorePlanner<'_> {
         }
         if !expiring.is_empty() {
             self.notes.push(format!(
-                "Warning: these topics have records beyond their retention, which are deleted as in the old cluster: {}. To keep them, \
+                "Warning: these topics have records beyond their retention, which are deleted at once: {}. To keep them, \
                  restore with --set retention.ms=-1 --set retention.bytes=-1.",
                 format_names(&expiring)
             ));

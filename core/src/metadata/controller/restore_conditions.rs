@@ -149,7 +149,7 @@ pub(super) enum RetentionOutcome {
     /// No restored record expires immediately, or the restore request has no current time against which to
     /// check.
     NothingExpires,
-    /// Some restored records expire immediately, as they would have in the old cluster.
+    /// Some restored records expire immediately under a retention that the backup or the operator has set.
     ExpiresAsBefore,
     /// Like `ExpiresAsBefore`, but no record remains.
     ExpiresEntirely,

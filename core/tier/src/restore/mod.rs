@@ -234,6 +234,8 @@ pub struct RestorePlan {
     pub newly_tiered: Vec<String>,
     /// The names of the tiered topics whose uploads were paused before a move to another store, and now resume.
     pub resumed_uploads: Vec<String>,
+    /// The retention settings of a restored topic that become unlimited, because they would delete records at once.
+    pub lifted_retention: Vec<&'static str>,
     /// The group offsets that the restore lowers to the end of their partitions.
     pub lowered: Vec<LoweredOffset>,
     /// The torn transactions: those that, according to the backup, may be restored in only some of their
@@ -293,6 +295,25 @@ pub struct RestorePlan {
 }
 
 impl RestorePlan {
+    /// Lifts each retention limit that would delete some restored records at once, unless the operator has `chosen` it.
+    /// The original may still serve these records, because its segments expire later than the copy's chunks.
+    fn lift_retention(&mut self, chosen: &[(String, String)]) {
+        let RestorePayload { topics, conditions, .. } = &mut self.restoration;
+        // A topic that would lose all records is refused instead.
+        for topic in topics.iter_mut().filter(|topic| !conditions.has_only_expired_records(topic)) {
+            for (limit, other) in [("retention.ms", "retention.bytes"), ("retention.bytes", "retention.ms")] {
+                let mut with_one_limit = topic.clone();
+                with_one_limit.settings.insert(other.to_owned(), "-1".to_owned());
+                if chosen.iter().all(|(name, _)| name != limit)
+                    && conditions.has_expired_records(&with_one_limit)
+                {
+                    topic.settings.insert(limit.to_owned(), "-1".to_owned());
+                    self.lifted_retention.push(limit);
+                }
+            }
+        }
+    }
+
     /// Writes the objects in `repairs`, which make the restored partitions consistent, to the store. Nothing
     /// references them until the controller has committed the restore.
     pub async fn write_repairs(&self, store: &dyn Store) -> Result<(), StoreError> {

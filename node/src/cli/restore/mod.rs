@@ -187,6 +187,7 @@ pub(super) fn run(args: &RestoreArgs, output: Output) -> Result<(), CliError> {
             let dry_run = command.dry_run().await.map_err(errors::describe)?;
             let mut notes = omissions::notes_on_dry_run(&dry_run.plan);
             notes.extend(omissions::note_on_tiering(command.params, &dry_run.selection, &dry_run.plan));
+            notes.extend(omissions::note_on_lifted_retention(&dry_run.plan));
             notes.extend(omissions::note_on_ends(command.params, &dry_run.selection, &dry_run.plan));
             let report = Report::of(source, &dry_run.selection, &dry_run.plan, Outcome::Rehearsed, notes);
             output.print(&report, Report::text)?;
@@ -226,6 +227,7 @@ async fn finish(
             let CommittedRestore { selection, plan, mut notes, copied_to } = *restore;
             notes.extend(omissions::note_on_expiring_records(&selection, &plan));
             notes.extend(omissions::note_on_tiering(&args.params(), &selection, &plan));
+            notes.extend(omissions::note_on_lifted_retention(&plan));
             notes.extend(omissions::note_on_ends(&args.params(), &selection, &plan));
             notes.extend(match copied_to {
                 Some(url) => Some(note_on_copy(source, &url)),

@@ -87,6 +87,18 @@ pub(super) fn note_on_expiring_records(selection: &Selection, plan: &RestorePlan
     })
 }
 
+/// Names the retention limits that a restored topic does not keep.
+pub(super) fn note_on_lifted_retention(plan: &RestorePlan) -> Option<String> {
+    let name = &plan.restoration.topics.first()?.name;
+    let limit = plan.lifted_retention.first()?;
+    let settings = Vec::from_iter(plan.lifted_retention.iter().map(|setting| format!("{setting}=-1")));
+    Some(format!(
+        "Warning: {name} comes back with {}, because the original's retention would delete restored records at once. \
+         To limit its growth again, run `highwater topic alter {name} -c {limit}=VALUE`.",
+        settings.join(" and ")
+    ))
+}
+
 /// Names the topics that are downloaded on request, but keep the tiering that they have in the backup.
 pub(super) fn note_on_tiering(
     params: &RestoreParams,

@@ -171,6 +171,9 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         for topic in plan.restoration.topics.iter_mut().filter(|topic| !is_internal(&topic.name)) {
             topic.settings.extend(self.params.settings.iter().cloned());
         }
+        if selection.topic_id.is_some() {
+            plan.lift_retention(&self.params.settings);
+        }
         Ok((plan, registry))
     }
 

@@ -312,3 +312,32 @@ fn further_uploads_matter_only_if_a_log_reaches_the_end_of_the_store() {
     assert!(LostCluster::default().plan_at(&logs, 0, 15, OPTIONS).is_cut_everywhere());
     assert!(!LostCluster::default().plan_at(&logs, 0, 25, OPTIONS).is_cut_everywhere());
 }
+
+#[test]
+fn earlier_records_are_found_in_the_chunks_after_the_cut() {
+    for (chunks, expected) in [
+        ([[90, 90], [10, 30], [30, 30]], true),
+        ([[90, 90], [30, 30], [10, 20]], true),
+        ([[10, 10], [10, 90], [30, 10]], true),
+        ([[10, 10], [90, 90], [21, 30]], false),
+    ] {
+        let log = chunks.map(|times| Write::Records { producer: None, times: times.to_vec() });
+        let plan = LostCluster::default().plan_at(&[log.to_vec()], 0, 20, OPTIONS);
+        assert_eq!(plan.partitions[0].cut.as_ref().unwrap().omits_earlier_records, expected, "{chunks:?}");
+    }
+}
+
+#[test]
+fn a_copy_loses_records_only_to_a_retention_that_the_operator_has_chosen() {
+    for (bytes, is_chosen, expected) in [("1", false, "-1"), ("1", true, "1"), ("9000", false, "9000")] {
+        let log = vec![Write::Records { producer: None, times: vec![WRITE_TIME.0] }; 2];
+        let mut plan = LostCluster::default().plan_at(&[log], 0, WRITE_TIME.0, OPTIONS);
+        let limit = [("retention.bytes".to_owned(), bytes.to_owned())];
+        plan.restoration.conditions.now = Some(WRITE_TIME);
+        plan.restoration.topics[0].settings.extend(limit.clone());
+        plan.lift_retention(if is_chosen { &limit } else { &[] });
+        let settings = &plan.restoration.topics[0].settings;
+        assert_eq!(settings["retention.bytes"], expected);
+        assert!(!settings.contains_key("retention.ms"));
+    }
+}
