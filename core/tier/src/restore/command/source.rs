@@ -171,7 +171,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         for topic in plan.restoration.topics.iter_mut().filter(|topic| !is_internal(&topic.name)) {
             topic.settings.extend(self.params.settings.iter().cloned());
         }
-        if selection.topic_id.is_some() {
+        // A topic that replaces its original receives writes again, and must keep its limits.
+        if selection.topic_id.is_some() && selection.presence == TopicPresence::Exists {
             plan.lift_retention(&self.params.settings);
         }
         Ok((plan, registry))
