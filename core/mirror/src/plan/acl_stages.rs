@@ -75,8 +75,21 @@ impl SyncDraft<'_> {
         names
     }
 
-    /// Returns a finding if `grant` must be withheld because it would open a topic that moved with `--no-acls`, or
-    /// with a mirror that has since been deleted.
+    /// Whether an operator has deleted a copied grant of `principal` on `topic`.
+    fn has_revoked_grant(&self, principal: &str, topic: &str) -> bool {
+        self.copied_rules.iter().chain(self.copied_by_siblings.iter()).any(|rule| {
+            let CopiedRule::Acl(acl) = rule else { return false };
+            let is_topic_grant =
+                acl.permission == Permission::Allow && acl.resource_type == ResourceType::Topic;
+            is_topic_grant
+                && acl.principal == principal
+                && acl.covers_name(topic)
+                && !self.image().security().acls.contains(acl)
+        })
+    }
+
+    /// Returns a finding if `grant` must be withheld because it would open a promoted topic: one that moved with
+    /// `--no-acls` or with a deleted mirror, or in which an operator has revoked the principal's access.
     fn opening_grant_finding(
         &self,
         grant: &Acl,
@@ -86,7 +99,9 @@ impl SyncDraft<'_> {
     ) -> Option<MirrorFinding> {
         let mut opened = topics.covered_by(grant, TopicOrigin::Promoted);
         opened.retain(|name| {
-            let is_migrated = topics.is_of_earlier_stage(name) && self.image().topic(name).is_some();
+            let is_protected =
+                topics.is_of_earlier_stage(name) || self.has_revoked_grant(&grant.principal, name);
+            let is_migrated = is_protected && self.image().topic(name).is_some();
             self.has_moved_without_acls(name) || (is_migrated && access.would_open(grant, name, source_acls))
         });
         if opened.is_empty() || topics.is_declared_standby() {

@@ -1,6 +1,6 @@
 //! Rollbacks and later stages, which rely on the history of a source cluster.
 
-use super::harness::{Operator, start_broker, start_with_acls};
+use super::harness::{Operator, start_broker, start_with_acls, with_pair};
 use super::waves::{commit, committed, create_orders};
 
 /// Moves a group from offset 2 at the source to 6 in the target, calls `roll_back` with the source and the target,
@@ -239,5 +239,21 @@ fn the_position_in_a_failed_over_topic_needs_a_decision_until_the_source_reaches
         commit(old, 6);
         new.mirror(old);
         new.run_ok("mirror promote old --dry-run");
+    });
+}
+
+#[test]
+fn a_new_wildcard_grant_does_not_undo_a_revocation_in_a_promoted_topic() {
+    with_pair(start_with_acls, |old, new| {
+        old.run_ok("topic create orders");
+        old.run_ok("topic create refunds");
+        old.run_ok("acl allow --user ANONYMOUS --operation all --topic *");
+        old.run_ok("acl allow --user intern --operation read --topic orders");
+        new.mirror(old);
+        new.run_ok("mirror promote old orders");
+        new.run_ok("acl remove --user intern");
+        old.run_ok("acl allow --user intern --operation read --topic *");
+        new.assert_output("mirror promote old", 1, "would also open orders");
+        assert!(!new.run_ok("acl list").contains("intern"));
     });
 }
