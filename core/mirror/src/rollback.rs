@@ -11,6 +11,7 @@ use crate::doubtful_offsets::clamp_to_copied_ends;
 use crate::message::GroupOffsets;
 use crate::offsets::{GroupTopicOffsets, PartitionOffsets, SourceGroup, TargetOffsets};
 use crate::plan::{mirrored_topics, source_record};
+use crate::selection::selection_of;
 use crate::status::{CopyState, MirrorStop};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
@@ -152,13 +153,16 @@ pub(crate) fn source_offsets_after_move<'a>(
 }
 
 /// Plans to record the groups' positions at the source in promoted topics, before their mirror is deleted. A group
-/// that moves later would otherwise be indistinguishable from one that has returned to the source.
+/// that moves later would otherwise be indistinguishable from one that has returned to the source. Omits the
+/// groups that the mirror does not select, because their offsets in the target say nothing about the source.
 pub fn save_last_copied_offsets(
     image: &MetadataImage,
+    mirror: &str,
     groups: &SortedMap<String, MirroredGroupStatus>,
 ) -> Vec<Record> {
+    let Some(selection) = selection_of(image, mirror) else { return Vec::new() };
     let mut entries = Vec::new();
-    for group in groups.values() {
+    for group in groups.values().filter(|group| selection.is_group_selected(&group.id)) {
         for (&id, target) in group.topics.iter().filter(|(id, _)| image.mirrors().role_of(**id).is_none()) {
             let key = key_for(image, id, &group.id, CommitOrigin::Source);
             let Some((key, topic)) = key.zip(image.topic_by_id(id)) else { continue };

@@ -72,9 +72,12 @@ pub fn findings_for_groups(
                 SavedOffsetsState::RecordsMissing | SavedOffsetsState::Unusable => {
                     is_migrating(image, mirror, topic) && own_offsets(key, saved, groups).is_none()
                 }
-                SavedOffsetsState::GroupReturned
-                | SavedOffsetsState::TopicWritable
-                | SavedOffsetsState::GroupDeleted => false,
+                SavedOffsetsState::GroupReturned => {
+                    is_return_unproven(image, key, saved)
+                        && is_migrating(image, mirror, topic)
+                        && own_offsets(key, saved, groups).is_none()
+                }
+                SavedOffsetsState::TopicWritable | SavedOffsetsState::GroupDeleted => false,
             };
         findings.push(if needs_decision { finding.needing(Decision::Offsets) } else { finding });
     }
@@ -117,6 +120,11 @@ fn unselected_findings(
         MirrorFinding::for_topic(FindingVerdict::Note, &saved.topic, text)
     });
     notes.collect()
+}
+
+/// Whether the group's earlier offsets at the source are unknown, so that it may always have been ahead there.
+fn is_return_unproven(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> bool {
+    !saved.offsets.is_empty() && offsets_left_at_source(image, key).is_none()
 }
 
 /// Returns the saved offsets that lie beyond the group's position at the source.
@@ -289,9 +297,14 @@ fn describe(
             );
         }
         SavedOffsetsState::GroupReturned if selection.is_group_selected(group) => {
+            let remedy = if is_return_unproven(image, key, saved) {
+                format!(" {RESET_REMEDY}")
+            } else {
+                String::new()
+            };
             return format!(
                 "the group {group} gets the source's offsets instead of those from the deleted copy, because \
-                 {RETURNED_REASON}.{offsets}"
+                 {RETURNED_REASON}.{offsets}{remedy}"
             );
         }
         SavedOffsetsState::GroupReturned => RETURNED_REASON,

@@ -49,7 +49,7 @@ impl MirrorService {
         {
             self.commit(|image| {
                 plan::delete(image, name, delete_topics)?;
-                Ok((rollback::save_last_copied_offsets(image, &groups), ()))
+                Ok((rollback::save_last_copied_offsets(image, name, &groups), ()))
             })
             .await?;
         }

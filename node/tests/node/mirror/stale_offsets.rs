@@ -255,3 +255,18 @@ fn deleted_offsets_in_a_promoted_topic_do_not_return_silently() {
         assert_eq!(committed(new), 1);
     });
 }
+
+#[test]
+fn a_rollback_does_not_guess_the_source_offsets_of_a_group_that_was_left_out() {
+    with_pair(start_broker, |old, new| {
+        create_orders(old, 8);
+        start_stage(old, new, "orders --groups shipping");
+        new.run_ok("mirror promote old");
+        commit(new, 3);
+        new.run_ok("mirror delete old");
+        new.run_ok("topic delete orders");
+        new.mirror(old);
+        new.assert_output("mirror promote old", 1, "They were 3 in partition 0.");
+        new.run_ok("mirror promote old --accept offsets");
+    });
+}
