@@ -243,7 +243,7 @@ pub enum MirrorControlReply {
     /// The group offsets that an `Attach` request replaced, or would replace in a dry run.
     Attached(Vec<AttachedOffset>),
     /// The reply to `AssessDeletion`.
-    DeletionImpact(DeletionImpact),
+    DeletionImpact(Box<DeletionImpact>),
     /// The reply to `PromotionPoints`.
     PromotionPoints(PromotionPoints),
 }

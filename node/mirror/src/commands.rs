@@ -228,7 +228,7 @@ impl MirrorService {
                 .filter_map(|source| lost_retention(&image, self.plan_context(), &name, source))
                 .collect();
         }
-        Ok(MirrorControlReply::DeletionImpact(impact))
+        Ok(MirrorControlReply::DeletionImpact(Box::new(impact)))
     }
 
     async fn promotion_points(&self, topics: &[String]) -> Result<MirrorControlReply, MirrorRejection> {

@@ -305,7 +305,7 @@ pub(super) async fn request_impact(
         nonce: u64::from_le_bytes(random()?),
     };
     match controller::send(client, &command).await? {
-        MirrorControlReply::DeletionImpact(impact) => Ok(impact),
+        MirrorControlReply::DeletionImpact(impact) => Ok(*impact),
         _ => Err(controller::unexpected()),
     }
 }
