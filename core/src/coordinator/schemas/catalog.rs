@@ -287,11 +287,11 @@ impl Catalog {
     pub fn export(&self, subject: &Subject, number: i32) -> Option<ExportedVersion> {
         let SubjectVersion { id, is_deleted, .. } = self.version(subject, number)?;
         let schema = self.schema(&subject.id(id))?.clone();
-        let level = self.own_settings(subject).and_then(|settings| settings.level);
+        let settings = self.own_settings(subject).cloned().unwrap_or_default();
         let effective_level = Some(self.settings(subject).level.unwrap_or_default());
         let mode = self.own_mode(subject);
         let subject = subject.clone();
-        Some(ExportedVersion { subject, number, id, is_deleted, schema, level, effective_level, mode })
+        Some(ExportedVersion { subject, number, id, is_deleted, schema, settings, effective_level, mode })
     }
 
     /// Returns the subjects that have versions, starting at `first`, ordered by context and name.

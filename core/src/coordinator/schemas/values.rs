@@ -35,8 +35,8 @@ pub struct ExportedVersion {
     pub id: i32,
     pub is_deleted: bool,
     pub schema: std::sync::Arc<StoredSchema>,
-    /// The subject's own compatibility level.
-    pub level: Option<Compatibility>,
+    /// The subject's own settings.
+    pub settings: SubjectSettings,
     /// The subject's own or inherited level. With `None`, a copy inherits the level of its registry.
     pub effective_level: Option<Compatibility>,
     /// The subject's own mode.
@@ -140,6 +140,9 @@ impl SubjectSettings {
 
     /// The name of the compatibility level setting in the REST API.
     pub const LEVEL: &'static str = "compatibility";
+
+    /// The name of the setting that redirects a subject to another subject.
+    pub const ALIAS: &'static str = "alias";
 
     /// Removes the setting with this REST API name.
     pub(super) fn clear(&mut self, name: &str) {

@@ -281,6 +281,8 @@ pub struct RestorePlan {
     pub live_versions: SortedMap<String, Vec<i32>>,
     /// For each of a restored topic's own live subjects, its own or inherited compatibility level in the backup.
     pub subject_levels: SortedMap<String, Compatibility>,
+    /// A warning for each of a restored topic's subjects with settings that the restore does not copy.
+    omitted_settings: Vec<String>,
     /// The ids of permanently deleted schemas that a restored topic's records use, and that the backup no longer has.
     pub missing_schemas: Vec<i32>,
     /// Whether no new range of schema ids is left, so that the restored registry may assign lost ids again.

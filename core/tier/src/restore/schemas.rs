@@ -12,7 +12,7 @@ use highwater_core::coordinator::ReplayError;
 use highwater_core::coordinator::hosted::{decode_log_entries, replay_if_owned};
 use highwater_core::coordinator::internal_topics::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use highwater_core::coordinator::schemas::{
-    Catalog, ExportedVersion, SchemaCoordinator, SchemaId, Subject, epoch_after_loss,
+    Catalog, ExportedVersion, SchemaCoordinator, SchemaId, Subject, SubjectSettings, epoch_after_loss,
     epoch_in_unreserved_range, is_permanent_deletion,
 };
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
@@ -153,6 +153,32 @@ impl BackupSchemas {
             .filter(|subject| is_own_subject(subject, topic) && !live.contains(*subject))
             .map(ToString::to_string)
             .collect()
+    }
+
+    /// Describes the aliases of the topic's subjects, and the settings of those without versions.
+    pub(super) fn describe_omitted_settings(&self, name: &str, new_name: &str) -> Vec<String> {
+        let describe = |subject: &Subject| {
+            let settings = self.current.own_settings(subject)?;
+            let has_versions =
+                self.current.subjects_from(subject).next().is_some_and(|(first, _)| first == subject);
+            let others = settings.others.iter().filter(|(key, json)| {
+                if *key == SubjectSettings::ALIAS { *json != r#""""# } else { !has_versions }
+            });
+            let mut fields = Vec::from_iter(others.map(|(key, json)| format!(r#""{key}":{json}"#)));
+            let level = if has_versions { None } else { settings.level };
+            fields.extend(level.map(|level| format!(r#""{}":"{}""#, SubjectSettings::LEVEL, level.name())));
+            let renamed =
+                Subject::new(&subject.context, &format!("{new_name}{}", &subject.name[name.len()..]));
+            (!fields.is_empty()).then(|| {
+                format!(
+                    "Warning: the restore does not copy these settings of {subject}: {{{}}}. If {renamed} lacks them, \
+                     send them to the registry with `PUT /config/{renamed}`.",
+                    fields.join(",")
+                )
+            })
+        };
+        let own = self.current.scopes_with_settings().filter(|subject| is_own_subject(subject, name));
+        own.filter_map(describe).collect()
     }
 
     /// Returns a version that has the schema `id`, preferably a live one.

@@ -8,7 +8,7 @@ use super::{Contents, Import};
 use crate::routes::scoped;
 use crate::{Config, Definition, Reference, Registry, RegistryError, Version, in_parallel, subject};
 use highwater_core::coordinator::schemas::{
-    Compatibility, ExportedVersion, HELPER_SUBJECT_PREFIX, RegistryMode,
+    ExportedVersion, HELPER_SUBJECT_PREFIX, RegistryMode, SubjectSettings,
 };
 use highwater_schema::format_guid;
 use highwater_schema::frame::SchemaId;
@@ -53,7 +53,8 @@ impl Import {
             // Ask for the context's level, because an interrupted run may already have set the subject's.
             let inherited = self.target.level(subject::split(name).0).await?;
             if let Some(level) = version.effective_level.filter(|level| level.name() != inherited.name()) {
-                entry.settings.config = Some(config_with(level));
+                entry.settings.config =
+                    to_config(&SubjectSettings { level: Some(level), ..version.settings.clone() });
             }
         }
         Ok(())
@@ -91,8 +92,14 @@ impl Import {
     }
 }
 
-fn config_with(level: Compatibility) -> Config {
-    Config::from_iter([("compatibilityLevel".to_owned(), level.name().into())])
+/// Omits an alias, which the restore reports instead: the subject that it names may be absent or unrelated here.
+fn to_config(settings: &SubjectSettings) -> Option<Config> {
+    let others = settings.others.iter().filter(|(name, _)| *name != SubjectSettings::ALIAS);
+    let mut config = Config::from_iter(
+        others.filter_map(|(name, json)| Some((name.clone(), serde_json::from_str(json).ok()?))),
+    );
+    config.extend(settings.level.map(|level| ("compatibilityLevel".to_owned(), level.name().into())));
+    (!config.is_empty()).then_some(config)
 }
 
 /// A restore redirects a conflicting reference to a helper subject, whereas a merge renumbers it. An id has only one
@@ -125,7 +132,7 @@ async fn with_merged_references(target: &Registry, restored: Contents) -> Result
 
 fn to_contents(versions: &[ExportedVersion]) -> Contents {
     let mut contents = Contents::default();
-    for ExportedVersion { subject, number, id, is_deleted, schema, level, .. } in versions {
+    for ExportedVersion { subject, number, id, is_deleted, schema, settings, .. } in versions {
         let parse = |json: &Option<String>| serde_json::from_str(json.as_ref()?).ok();
         let references = schema.references.iter().map(|reference| Reference {
             name: reference.name.clone(),
@@ -140,7 +147,7 @@ fn to_contents(versions: &[ExportedVersion]) -> Contents {
             rule_set: parse(&schema.rule_set),
         };
         let entry = contents.subjects.entry(subject.to_string()).or_default();
-        entry.settings.config = level.map(config_with);
+        entry.settings.config = to_config(settings);
         entry.versions.push(Version {
             version: *number,
             id: *id,

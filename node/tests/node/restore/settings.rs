@@ -4,7 +4,7 @@ use super::omissions::{PRODUCE, SAVE_TEN_ORDERS, assert_line, at_now};
 use super::{Fixture, address};
 use crate::broker::harness::TEST_TIMEOUT;
 use crate::retry::Retry;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 #[test]
 fn replication_survives_a_restore_onto_one_node() {
@@ -97,7 +97,15 @@ fn restored_subjects_keep_their_protection_and_need_an_open_registry() {
     let broker = fixture.idle_broker("data");
     let bootstrap = address(&broker);
     fixture.run_all(&bootstrap, &["schema register orders-value order.avsc", "schema level --set FULL"]);
-    fixture.run_ok(&bootstrap, "schema mode orders-value --set READONLY");
+    let export = || serde_json::from_str::<Value>(&fixture.run_ok(&bootstrap, "schema export")).unwrap();
+    let mut file = export();
+    file["subjects"]["orders-value"]["config"] = json!({ "normalize": true, "compatibilityGroup": "major" });
+    file["subjects"]["orders-key"] = json!({ "config": { "alias": "shared" }, "versions": [] });
+    std::fs::write(fixture.dir.path().join("settings.json"), file.to_string()).unwrap();
+    fixture.run_all(
+        &bootstrap,
+        &["schema import --from settings.json", "schema mode orders-value --set READONLY"],
+    );
     fixture.run_all(&bootstrap, SAVE_TEN_ORDERS);
     let restore = format!("restore URL --topic orders {}", at_now());
     let copy = format!("{restore} --as copy");
@@ -105,7 +113,12 @@ fn restored_subjects_keep_their_protection_and_need_an_open_registry() {
     fixture.assert_fails(&bootstrap, &copy, "`highwater schema mode --set READWRITE`");
     assert!(!fixture.run_ok(&bootstrap, "schema list").contains("copy"));
     // The original's subject needs no change.
-    fixture.run_all(&bootstrap, &["topic delete orders", &restore, "schema mode --set READWRITE", &copy]);
+    fixture.run_all(&bootstrap, &["topic delete orders", &restore, "schema mode --set READWRITE"]);
+    assert_line(&fixture.run_ok(&bootstrap, &copy), &["PUT /config/copy-key", r#"{"alias":"shared"}"#]);
+    assert_eq!(
+        export()["subjects"]["copy-value"]["config"],
+        json!({ "compatibilityLevel": "FULL", "normalize": true, "compatibilityGroup": "major" })
+    );
     assert_line(&fixture.run_ok(&bootstrap, "schema level copy-value"), &["has level FULL"]);
     assert_line(&fixture.run_ok(&bootstrap, "schema mode copy-value"), &["has mode READONLY"]);
 

@@ -114,7 +114,7 @@ pub enum RestoreOutcome {
 pub struct CommittedRestore {
     pub selection: Selection,
     pub plan: RestorePlan,
-    /// The controller's notes for the operator.
+    /// Notes for the operator: the controller's, and those on omitted subject settings.
     pub notes: Vec<String>,
     /// The URL of the cluster's own store, if the restore copied objects into it from another store.
     pub copied_to: Option<String>,
@@ -254,7 +254,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         selection: Selection,
         plan: RestorePlan,
     ) -> Result<RestoreOutcome, T::Error> {
-        let notes = target.commit(&plan.restoration).await?;
+        let mut notes = target.commit(&plan.restoration).await?;
+        notes.extend_from_slice(&plan.omitted_settings);
         let copied_to = self.params.is_read_only.then(|| home.url.clone());
         Ok(RestoreOutcome::Restored(Box::new(CommittedRestore { selection, plan, notes, copied_to })))
     }

@@ -6,7 +6,7 @@
 use super::{ImportMode, RestoreCommand, RestoreError, RestoreHost, RestoreTarget};
 use crate::restore::schemas::{BackupSchemas, is_own_subject};
 use highwater_core::coordinator::schemas::{
-    ExportedVersion, HELPER_SUBJECT_PREFIX, SchemaId, SchemaReference, Subject,
+    ExportedVersion, HELPER_SUBJECT_PREFIX, SchemaId, SchemaReference, Subject, SubjectSettings,
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_registry::compute_guid;
@@ -158,7 +158,7 @@ fn relocate(versions: Vec<ExportedVersion>, helpers: &SortedMap<VersionKey, Subj
                 subject: helper.clone(),
                 number: HELPER_VERSION,
                 is_deleted,
-                level: None,
+                settings: SubjectSettings::default(),
                 effective_level: None,
                 mode: None,
                 ..version

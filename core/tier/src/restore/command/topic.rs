@@ -345,6 +345,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             versions.iter().filter(|version| !version.is_deleted).map(|version| version.subject.to_string()),
         );
         plan.subjects.dedup();
+        plan.omitted_settings = schemas.describe_omitted_settings(name, self.restored_name(name));
         plan.schema_topics = other_schema_topics(versions, &used, self.restored_name(name));
         for version in
             versions.iter().filter(|version| is_own_subject(&version.subject, self.restored_name(name)))
