@@ -1,6 +1,6 @@
 //! `highwater schema register`
 
-use super::draft::drafts;
+use super::draft::{drafts, drafts_of_version};
 use super::file::FileArgs;
 use super::level::check_mode;
 use super::{TargetArgs, at};
@@ -31,7 +31,13 @@ pub(in crate::cli) struct RegisterArgs {
     /// Name of the subject. For example, `orders-value` is the subject for record values in the topic `orders`
     subject: String,
     /// The file with the schema, or - for standard input
-    file: PathBuf,
+    #[arg(required_unless_present = "from_version")]
+    file: Option<PathBuf>,
+    /// Register a soft-deleted version of the subject again, with its references, metadata and rules. --reference
+    /// replaces the reference of the same name
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["file", "kind", "import_path"])]
+    #[arg(value_parser = clap::value_parser!(i32).range(1..))]
+    from_version: Option<i32>,
     /// Store the schema in a normal form, so that differences in order or formatting do not create a new version
     #[arg(long)]
     normalize: bool,
@@ -53,9 +59,12 @@ fn print(registered: &Registered, registry: &Registry, output: Output) -> Result
 
 /// Registers the file, and warns of changes that corrupt data.
 pub(super) fn run(args: &RegisterArgs, output: Output) -> Result<(), CliError> {
-    let file = &args.schema.read(&args.file)?;
+    let file = &args.file.as_ref().map(|path| args.schema.read(path)).transpose()?;
     args.target.run(|registry| async move {
-        let drafts = drafts(&args.schema, file, &args.subject, args.normalize, &registry).await?;
+        let drafts = match file {
+            Some(file) => drafts(&args.schema, file, &args.subject, args.normalize, &registry).await?,
+            None => drafts_of_version(&args.schema, &args.subject, args.from_version, &registry).await?,
+        };
         if args.dry_run.is_set() || !drafts.imports.is_empty() {
             let preview = preview(args, &drafts, &registry).await?;
             if args.dry_run.is_set() {

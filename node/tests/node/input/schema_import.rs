@@ -90,6 +90,9 @@ fn a_merge_renumbers_conflicting_versions_and_refuses_a_taken_id() {
     file["subjects"]["orders-value"]["config"]["compatibilityLevel"] = "NONE".into();
     file["subjects"]["z/place"]["versions"][0] =
         json!({ "version": 1, "id": 100, "schema": PLACE.replace("city", "town") });
+    let contract = &mut file["subjects"]["z/place"]["versions"][0];
+    contract["metadata"] = json!({ "properties": { "owner": "maps" } });
+    contract["ruleSet"] = json!({ "domainRules": [{ "disabled": false, "kind": "TRANSFORM", "mode": "WRITEREAD", "name": "pii", "type": "ENCRYPT" }] });
     let merge = |file: &Value, flags: &str| {
         target.run_with(&format!("schema import --from - --merge {flags}"), file.to_string().as_bytes())
     };
@@ -112,6 +115,21 @@ fn a_merge_renumbers_conflicting_versions_and_refuses_a_taken_id() {
         .map(|name| after["subjects"][name]["versions"].as_array_mut().unwrap().remove(1));
     assert_eq!([&referrer["id"], &place["id"], &referrer["references"][0]["version"]], [101, 100, 2]);
     assert_eq!(after, before);
+
+    target.run("schema mode z/place --unset").ok();
+    target.run("schema level --set NONE").ok();
+    for advice in ["z/place --from-version 2", "a-value --from-version 2 --reference"] {
+        let mut commands = preview["differences"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter_map(|line| line.as_str()?.split('`').nth(1));
+        let advised = commands.find(|it| it.contains(advice)).unwrap();
+        target.run(&advised.replace("highwater ", "").replace('\'', "")).ok();
+    }
+    let latest = export(&target)["subjects"]["z/place"]["versions"].as_array_mut().unwrap().pop().unwrap();
+    assert_eq!([&latest["version"], &latest["id"]], [3, 100]);
+    assert_eq!([&latest["metadata"], &latest["ruleSet"]], [&place["metadata"], &place["ruleSet"]]);
 }
 
 #[test]

@@ -87,21 +87,19 @@ fn describe_latest(source: &Contents, placement: &Placement, name: &str) -> Opti
             "{name}: the source's latest schema is version {number}, and newer versions follow it here"
         ));
     }
-    let mut flags = vec![format!("--type {}", shell_quote(&copy.definition.type_name().to_lowercase()))];
+    let mut flags = vec![format!("--from-version {number}")];
     let mut first = Vec::new();
     for (it, (used, version)) in copy.definition.references.iter().zip(copy.definition.uses(name)) {
-        let mut reference = format!("{}={}", it.name, it.subject);
-        // `--reference` accepts only live versions.
+        // A new version may reference only live versions.
         if placement.version(&used, version).deleted {
-            first.push(format!("first register version {version} of {used} again, then "));
-        } else {
-            reference = format!("{reference}:{version}");
+            first
+                .push(format!("first register version {version} of {used} again with --from-version, then "));
+            flags.push(format!("--reference {}", shell_quote(&format!("{}={}", it.name, it.subject))));
         }
-        flags.push(format!("--reference {}", shell_quote(&reference)));
     }
     Some(format!(
         "{name}: to make the source's latest schema the latest here, {}run \
-         `highwater schema show {subject} {number} | highwater schema register {subject} - {}` against this registry",
+         `highwater schema register {subject} {}` against this registry",
         first.concat(),
         flags.join(" ")
     ))
