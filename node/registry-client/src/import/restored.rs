@@ -50,7 +50,7 @@ impl Import {
             let Some(version) = live.get(name) else { continue };
             entry.settings.mode =
                 version.mode.filter(|mode| mode.is_read_only()).map(|mode| mode.name().to_owned());
-            // Ask for the context's level, because an interrupted run may already have set the subject's.
+            // Query the context's level, because an interrupted run may already have set the subject's.
             let inherited = self.target.level(subject::split(name).0).await?;
             if let Some(level) = version.effective_level.filter(|level| level.name() != inherited.name()) {
                 entry.settings.config =

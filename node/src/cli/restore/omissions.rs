@@ -364,13 +364,13 @@ fn note_on_newer_versions(subject: &str, saved: &[i32], live: &[i32]) -> Option<
 
 fn note_on_deleted_versions(subject: &str, saved: &[i32], live: &[i32]) -> Option<String> {
     let deleted = saved.iter().filter(|number| !live.contains(number));
-    let commands = Vec::from_iter(deleted.map(|number| {
-        format!("`highwater schema show {subject} {number} | highwater schema register {subject} -`")
-    }));
+    let commands = Vec::from_iter(
+        deleted.map(|number| format!("`highwater schema register {subject} --from-version {number}`")),
+    );
     (!commands.is_empty()).then(|| {
         format!(
             "Warning: versions of {subject} that are live in the backup stay deleted. If producers need one, register it \
-             again, which makes it the latest version (add --reference if it has references): {}.",
+             again, which makes it the latest version: {}.",
             commands.join(", ")
         )
     })

@@ -338,7 +338,7 @@ fn a_second_attempt_names_the_schema_versions_that_the_first_has_left() {
     fixture.run_ok(&bootstrap, "schema register copy-value newer.avsc");
     let report = fixture.run_ok(&bootstrap, "restore URL --topic orders --as copy");
     assert_line(&report, &["newer versions", "schema delete copy-value 2"]);
-    assert_line(&report, &["stay deleted", "schema show copy-value 1 | highwater schema register"]);
+    assert_line(&report, &["stay deleted", "schema register copy-value --from-version 1"]);
 }
 
 #[test]
