@@ -9,6 +9,7 @@ use crate::offsets::{PartitionOffsets, TargetOffsets};
 use crate::promotion_points::copied_ends;
 use crate::rollback::{entries_from_earlier_copies, removal_record};
 use crate::saved_offsets::{list_offsets, reset_advice};
+use highwater_core::coordinator::group::MirroredGroupTopic;
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::{CommitOrigin, MetadataImage, Record};
 use highwater_core::text::shell_quote;
@@ -28,6 +29,13 @@ pub(crate) fn clamp_to_copied_ends(
     Some(clamped.collect())
 }
 
+/// Whether a group's `current` position in a topic is at or beyond `offsets` in every partition.
+pub(crate) fn has_reached(current: Option<&MirroredGroupTopic>, offsets: &PartitionOffsets) -> bool {
+    offsets.iter().all(|(index, (offset, _))| {
+        *offset <= current.and_then(|it| it.offsets.get(index)).map_or(Offset::ZERO, |it| it.0)
+    })
+}
+
 /// Plans to remove the entries that need no decision: the group has reached the offsets or has its own position in the
 /// new copy, the topic is writable, or the mirror keeps a standby. `target.groups` must be complete.
 pub(crate) fn discard_settled(target: TargetOffsets<'_>) -> Vec<Record> {
@@ -37,12 +45,9 @@ pub(crate) fn discard_settled(target: TargetOffsets<'_>) -> Vec<Record> {
         entries_from_earlier_copies(target.image, target.mirror, CommitOrigin::Doubtful)
     {
         let current = target.groups.get(&key.group).and_then(|group| group.topics.get(&topic.id));
-        let has_reached = saved.offsets.iter().all(|(index, (offset, _))| {
-            *offset <= current.and_then(|it| it.offsets.get(index)).map_or(Offset::ZERO, |it| it.0)
-        });
         let has_own_position = current.is_some_and(|it| it.is_active_locally);
         let awaits_promotion = mirrors.role_of(topic.id).is_some() && !mirrors.is_standby(target.mirror);
-        if has_reached || has_own_position || !awaits_promotion {
+        if has_reached(current, &saved.offsets) || has_own_position || !awaits_promotion {
             records.push(removal_record(key));
         }
     }

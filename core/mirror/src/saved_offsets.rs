@@ -73,7 +73,7 @@ pub fn findings_for_groups(
                     is_migrating(image, mirror, topic) && own_offsets(key, saved, groups).is_none()
                 }
                 SavedOffsetsState::GroupReturned => {
-                    is_return_unproven(image, key, saved)
+                    (is_return_unproven(image, key, saved) || is_behind_saved_offsets(key, saved, groups))
                         && is_migrating(image, mirror, topic)
                         && own_offsets(key, saved, groups).is_none()
                 }
@@ -125,6 +125,16 @@ fn unselected_findings(
 /// Whether the group's earlier offsets at the source are unknown, so that it may always have been ahead there.
 fn is_return_unproven(image: &MetadataImage, key: &SavedOffsetsKey, saved: &SavedOffsets) -> bool {
     !saved.offsets.is_empty() && offsets_left_at_source(image, key).is_none()
+}
+
+/// Whether the group would repeat records that it has read in the deleted copy.
+fn is_behind_saved_offsets(
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+    groups: &SortedMap<String, MirroredGroupStatus>,
+) -> bool {
+    let current = groups.get(&key.group).and_then(|group| group.topics.get(&saved.copy_id));
+    !doubtful_offsets::has_reached(current, &saved.offsets)
 }
 
 /// Returns the saved offsets that lie beyond the group's position at the source.
@@ -297,14 +307,9 @@ fn describe(
             );
         }
         SavedOffsetsState::GroupReturned if selection.is_group_selected(group) => {
-            let remedy = if is_return_unproven(image, key, saved) {
-                format!(" {RESET_REMEDY}")
-            } else {
-                String::new()
-            };
             return format!(
                 "the group {group} gets the source's offsets instead of those from the deleted copy, because \
-                 {RETURNED_REASON}.{offsets}{remedy}"
+                 {RETURNED_REASON}.{offsets} {RESET_REMEDY}"
             );
         }
         SavedOffsetsState::GroupReturned => RETURNED_REASON,

@@ -72,8 +72,8 @@ fn a_return_in_one_topic_keeps_the_saved_offsets_of_other_stages() {
             commit_refunds(old, 3);
             for topic in stages {
                 start_stage(old, new, topic);
-                let flags = if topic == "orders" { " --accept offsets" } else { "" };
-                new.run_ok(&format!("mirror promote old{flags}"));
+                new.assert_output("mirror promote old --dry-run", 1, "--accept offsets");
+                new.run_ok("mirror promote old --accept offsets");
                 new.run_ok("mirror delete old");
             }
             assert_eq!(committed(new), 6);
