@@ -257,6 +257,12 @@ impl TargetTopics {
         self.is_rolled_back() && self.origin_of_subject(subject).is_none()
     }
 
+    /// Whether a subject names no topic, so that both promoted topics and copies may use it. `subject` has no context
+    /// prefix.
+    pub fn is_subject_shared_by_stages(&self, subject: &str) -> bool {
+        self.has_promoted_topic && self.origin_of_subject(subject).is_none()
+    }
+
     /// Whether a version that the target lacks may have been permanently deleted after a promotion from this source.
     /// `subject` has no context prefix.
     pub fn may_have_purged(&self, subject: &str) -> bool {

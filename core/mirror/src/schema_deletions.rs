@@ -72,6 +72,18 @@ impl StagedDeletions {
     }
 }
 
+/// Returns the decision about shared `subjects` that the target has deleted entirely, and the source still has.
+pub fn deleted_subjects_finding(subjects: &[String]) -> Option<MirrorFinding> {
+    (!subjects.is_empty()).then(|| {
+        let text = format!(
+            "These subjects are deleted here but not at the source, and the producers of a copied topic may need them: \
+             {}. `highwater schema import --from URL` copies them again.",
+            format_name_list(subjects)
+        );
+        MirrorFinding::new(FindingVerdict::Note, text).needing(Decision::Schemas)
+    })
+}
+
 /// Returns the note about a `conflict` in a subject of `topic`, which the mirror leaves out. If copied records might
 /// not decode as a result, [`unresolved_ids_finding`] asks for a decision.
 pub fn deferred_conflict_finding(conflict: &str, topic: &str) -> MirrorFinding {

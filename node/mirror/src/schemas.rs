@@ -18,7 +18,9 @@ use highwater_mirror::plan::{format_name_list, mirrored_topics};
 use highwater_mirror::promotion::registry_mode_finding;
 pub use highwater_mirror::promotion::{LeftoverLevel, NewerVersions};
 pub use highwater_mirror::schema_deletions::{LeftoverDeletion, StagedDeletions};
-use highwater_mirror::schema_deletions::{deferred_conflict_finding, unresolved_ids_finding};
+use highwater_mirror::schema_deletions::{
+    deferred_conflict_finding, deleted_subjects_finding, unresolved_ids_finding,
+};
 use highwater_mirror::selection::is_topic_left_out;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -60,6 +62,8 @@ pub struct SchemaReport {
     pub leftover_levels: Vec<LeftoverLevel>,
     /// The versions of shared subjects that only one cluster has deleted after a complete rollback.
     pub leftover_deletions: Vec<LeftoverDeletion>,
+    /// The subjects that several stages may use, and that only the target has soft-deleted entirely.
+    pub deleted_subjects: Vec<String>,
     /// The deletions that may affect the clients of another stage.
     pub staged_deletions: StagedDeletions,
     /// The source's ids that do not denote the same schema in the target, each with its subject.
@@ -353,6 +357,7 @@ async fn run_round(
         newer_versions,
         leftover_levels,
         leftover_deletions,
+        deleted_subjects,
         staged_deletions,
         unresolved_ids,
         deviations,
@@ -376,6 +381,7 @@ async fn run_round(
     state.decisions = newer_versions.iter().map(NewerVersions::finding).collect();
     state.decisions.extend(leftover_levels.iter().map(LeftoverLevel::finding));
     state.decisions.extend(leftover_deletions.iter().map(LeftoverDeletion::finding));
+    state.decisions.extend(deleted_subjects_finding(&deleted_subjects));
     state.decisions.extend(mode_finding);
     state.decisions.extend(unresolved_ids_finding(&unresolved_ids));
     state.notes = staged_deletions.findings();

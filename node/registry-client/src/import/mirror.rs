@@ -114,11 +114,14 @@ impl Copier {
         });
         let mut newer_versions = Vec::from_iter(compared.filter_map(|name| self.newer_versions(name)));
         newer_versions.extend(target_only);
+        let mut deleted_subjects = self.deleted_shared_subjects();
+        deleted_subjects.retain(|name| !purged.contains(name));
         Ok(SchemaReport {
             conflicts: blocking.map(conflict).collect(),
             newer_versions,
             leftover_levels: self.leftover_levels(),
             leftover_deletions: self.leftover_deletions(),
+            deleted_subjects,
             staged_deletions: StagedDeletions {
                 purged: Vec::from_iter(purged),
                 referenced: Vec::from_iter(referenced),
@@ -237,6 +240,19 @@ impl Copier {
             }));
         }
         found
+    }
+
+    /// Returns the subjects that several stages may use, and that only the target has soft-deleted entirely.
+    fn deleted_shared_subjects(&self) -> Vec<String> {
+        let Import { present, topics, .. } = &self.import;
+        let deleted = self.contents.subjects.iter().filter(|(name, remote)| {
+            let latest = remote.versions.iter().rfind(|it| !it.deleted);
+            let Some((local, latest)) = present.subjects.get(*name).zip(latest) else { return false };
+            topics.is_subject_shared_by_stages(subject::split(name).1)
+                && local.version(latest.version).is_some()
+                && local.versions.iter().all(|it| it.deleted)
+        });
+        deleted.map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the live versions of a subject that only the target has, and that follow the source's latest version.

@@ -290,7 +290,9 @@ fn a_later_stage_copies_every_id_and_undoes_no_permanent_deletion() {
     register(&source, "shared", &order(&[ITEM, TIP]));
     register(&source, "used", &order(&[TIP]));
     register(&source, "twin", &order(&[ITEM]));
+    register(&source, "com.Idle", "\"int\"");
     complete_first_stage(&source, &target);
+    target.run("schema delete com.Idle").ok();
     for deleted in ["orders-key", "shared 2", "twin", "used"] {
         purge(&target, deleted);
     }
@@ -301,10 +303,11 @@ fn a_later_stage_copies_every_id_and_undoes_no_permanent_deletion() {
     register_referrer(&source, "other-value", "used");
     mirror(&source, &target, "1h");
     target.run("mirror verify old").ok();
-    let report = target.run("mirror promote old").ok().to_owned();
+    target.run("mirror promote old --dry-run").assert_exit(1, &["may need them: com.Idle, used."]);
+    let report = target.run("mirror promote old --accept schemas").ok().to_owned();
     assert!(
         report.contains("decode: orders-key, shared, twin.")
-            && report.contains("source: used, orders-value."),
+            && report.contains("source: com.Idle, used, orders-value."),
         "{report}"
     );
     assert!(ids(&target, "orders-key").is_empty() && ids(&target, "twin").is_empty());
