@@ -86,7 +86,7 @@ impl Partition {
     pub(crate) fn flush_for_recovery_point(&self) {
         // A partition that has panicked has nothing to flush.
         let _ = self.step(|state, _| {
-            if let Err(error) = self.cell.with_disk_access(|| state.storage.log.save_index()) {
+            if let Err(error) = state.storage.log.save_index() {
                 tracing::warn!(%error, "failed to write an index; the next start may read more of the log");
             }
             state.storage.request_segment_sync();
@@ -100,7 +100,7 @@ impl Partition {
         let Ok(mut state) = self.cell.lock() else { return true };
         let is_idle = state.storage.grown_bytes == 0;
         state.storage.is_growth_watched = !is_idle;
-        if is_idle && let Err(error) = self.cell.with_disk_access(|| state.storage.log.mark_idle()) {
+        if is_idle && let Err(error) = state.storage.log.mark_idle() {
             tracing::warn!(%error, "failed to release the disk space reserved for a log");
         }
         is_idle

@@ -517,7 +517,7 @@ impl Partition {
     ) -> Result<R, CellPoisoned> {
         let mut state = self.cell.lock()?;
         let LockedPartitionState { cell, storage, .. } = &mut *state;
-        Ok(self.cell.with_disk_access(|| use_replica_and_log(cell.replica(), &mut storage.log)))
+        Ok(use_replica_and_log(cell.replica(), &mut storage.log))
     }
 
     /// Builds a checkpoint of the producer state and leader epochs at the log end offset. Returns `None` while

@@ -129,8 +129,7 @@ impl Partition {
         }
         let (end, aborted) = replica.read_end_and_aborted(params, &bounds);
         let log = &state.storage.log;
-        let mut plan =
-            self.cell.with_disk_access(|| log.read(params.offset, bytes_max, end, at_least_one_batch));
+        let mut plan = log.read(params.offset, bytes_max, end, at_least_one_batch);
         if matches!(plan, Err(LogError::OutOfRange { .. })) && replica.pointer().is_tiered() {
             // The replica has the offset, but its files have not caught up yet. OFFSET_OUT_OF_RANGE would make
             // the client reset its position.

@@ -24,8 +24,8 @@ impl Partition {
         let mut read_error = None;
         let result = self.step(|LockedPartitionState { cell, storage, .. }, now| {
             cell.serve_follower(now, fetch, is_new, watch, |from, end| {
-                let read = || storage.log.read(from, limit.bytes_max, end, limit.at_least_one_batch);
-                let plan = self.cell.with_disk_access(read).map_err(|error| {
+                let read = storage.log.read(from, limit.bytes_max, end, limit.at_least_one_batch);
+                let plan = read.map_err(|error| {
                     read_error = Some(error);
                     OFFLINE
                 })?;

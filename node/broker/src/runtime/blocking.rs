@@ -49,12 +49,11 @@ mod tests {
     }
 
     #[test]
-    fn waiting_for_a_cell_that_performs_io_does_not_stall_other_tasks() {
+    fn waiting_for_a_locked_cell_does_not_stall_other_tasks() {
         let cell = Arc::new(CellLock::new(()));
         let contender = cell.clone();
         let guard = cell.lock().unwrap();
-        let _runtime =
-            cell.with_disk_access(|| assert_other_task_runs_during(move || drop(contender.lock())));
+        let _runtime = assert_other_task_runs_during(move || drop(contender.lock()));
         drop(guard);
     }
 

@@ -6,10 +6,14 @@
 //! after unlocking. Debug and simulation builds assert this; release builds omit the check.
 
 use super::blocking::run_blocking;
+use parking_lot::{Mutex, MutexGuard};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+/// The wait for a lock after which its holder is assumed to wait for the disk.
+const SHORT_WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// The mutex around a cell: a state machine, such as a partition's, together with its log. A thread may hold
 /// only one such lock at a time. A panic while it is held makes all later attempts to lock it fail with
@@ -18,14 +22,15 @@ pub struct CellLock<T> {
     inner: Mutex<T>,
     /// Whether the node can keep running after a panic in the state machine that this lock protects.
     is_nonessential: bool,
-    /// Whether the holder of the lock is inside [`CellLock::with_disk_access`].
-    is_accessing_disk: AtomicBool,
+    is_poisoned: AtomicBool,
 }
 
 /// The guard that gives access to the state machine inside a locked [`CellLock`]. It is not `Send`, so it
 /// cannot be held across an await.
 #[derive(Debug)]
 pub struct CellLockGuard<'a, T> {
+    /// `None` if the thread was already unwinding when it took the lock, so that its step is not interrupted.
+    poison_flag: Option<&'a AtomicBool>,
     guard: MutexGuard<'a, T>,
     _lock_marker: lock_marker::CellLockMarker,
     _essential: Option<essential_marker::EssentialCellMarker>,
@@ -40,13 +45,13 @@ pub struct CellPoisoned;
 impl<T> CellLock<T> {
     /// Creates the lock around an essential state machine: a panic while the lock is held must stop the node.
     pub const fn new(value: T) -> Self {
-        Self { inner: Mutex::new(value), is_nonessential: false, is_accessing_disk: AtomicBool::new(false) }
+        Self { inner: Mutex::new(value), is_nonessential: false, is_poisoned: AtomicBool::new(false) }
     }
 
     /// Creates the lock around a nonessential state machine, such as a partition's. A panic while the lock is
     /// held takes only that state machine offline.
     pub(crate) const fn nonessential(value: T) -> Self {
-        Self { inner: Mutex::new(value), is_nonessential: true, is_accessing_disk: AtomicBool::new(false) }
+        Self { inner: Mutex::new(value), is_nonessential: true, is_poisoned: AtomicBool::new(false) }
     }
 
     /// Whether another thread holds the lock for longer than a step without I/O usually takes.
@@ -54,17 +59,15 @@ impl<T> CellLock<T> {
         const ATTEMPTS: usize = 1000;
         (0..ATTEMPTS).all(|_| {
             std::hint::spin_loop();
-            self.inner.try_lock().is_err()
+            self.inner.is_locked()
         })
     }
 
-    /// Runs `operation`, which may wait for the disk while the caller holds this lock. A runtime thread that
-    /// needs the lock during that time passes its other tasks to another thread before it waits.
-    pub(crate) fn with_disk_access<R>(&self, operation: impl FnOnce() -> R) -> R {
-        self.is_accessing_disk.store(true, Relaxed);
-        let result = operation();
-        self.is_accessing_disk.store(false, Relaxed);
-        result
+    /// Any step can wait for the disk, even an append to the page cache. If the lock stays held, a runtime thread
+    /// therefore passes its other tasks to another thread.
+    #[cold]
+    fn lock_contended(&self) -> MutexGuard<'_, T> {
+        self.inner.try_lock_for(SHORT_WAIT_MAX).unwrap_or_else(|| run_blocking(|| self.inner.lock()))
     }
 
     /// Blocks until the lock is acquired. In debug builds, panics if this thread already holds a [`CellLock`].
@@ -73,10 +76,12 @@ impl<T> CellLock<T> {
     /// [`CellPoisoned`] if a thread has panicked while it held the lock.
     pub fn lock(&self) -> Result<CellLockGuard<'_, T>, CellPoisoned> {
         let marker = lock_marker::CellLockMarker::acquire();
-        let expects_long_wait = self.is_accessing_disk.load(Relaxed) && self.is_busy();
-        let locked = if expects_long_wait { run_blocking(|| self.inner.lock()) } else { self.inner.lock() };
-        let guard = locked.map_err(|_| CellPoisoned)?;
+        let guard = self.inner.try_lock().unwrap_or_else(|| self.lock_contended());
+        if self.is_poisoned.load(Relaxed) {
+            return Err(CellPoisoned);
+        }
         Ok(CellLockGuard {
+            poison_flag: (!std::thread::panicking()).then_some(&self.is_poisoned),
             guard,
             _lock_marker: marker,
             _essential: (!self.is_nonessential).then(essential_marker::EssentialCellMarker::acquire),
@@ -89,6 +94,21 @@ impl<T> fmt::Debug for CellLock<T> {
         f.write_str("CellLock")
     }
 }
+
+impl<T> Drop for CellLockGuard<'_, T> {
+    fn drop(&mut self) {
+        if std::thread::panicking()
+            && let Some(is_poisoned) = self.poison_flag
+        {
+            is_poisoned.store(true, Relaxed);
+        }
+    }
+}
+
+// As with the standard mutex, poisoning hides the state that a panic has left. The stable types that contain a cell
+// inherit these traits.
+impl<T> std::panic::UnwindSafe for CellLock<T> {}
+impl<T> std::panic::RefUnwindSafe for CellLock<T> {}
 
 impl<T> Deref for CellLockGuard<'_, T> {
     type Target = T;
