@@ -6,7 +6,8 @@ use std::time::Duration;
 /// The shortest pause that is imposed on a producer. Timers cannot measure a shorter pause, so its time is
 /// carried over to the next one.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// The cost of a 1 MB request at the lowest rate. Five such requests in flight stay well within a client's timeout.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Slows down one producer's connection while the disk cannot keep up. Each write adds a debt, measured as the
 /// time that its bytes cost, and elapsed time repays the debt. Each connection has its own debt, so a small
@@ -43,7 +44,7 @@ mod tests {
         let at = |at: u64| Instant::ZERO + ms(at);
         assert_eq!(large.charge(at(0), ms(3)), Some(ms(3)));
         assert_eq!(large.charge(at(1), ms(3)), Some(ms(5)), "a request that was read before the pause");
-        assert_eq!(large.charge(at(6), ms(900)), Some(PAUSE_MAX), "one request never costs more");
+        assert_eq!(large.charge(at(6), ms(9000)), Some(PAUSE_MAX), "one request never costs more");
         for request in 0..1000 {
             assert_eq!(small.charge(at(request), Duration::from_micros(900)), None);
         }

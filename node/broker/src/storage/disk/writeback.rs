@@ -58,10 +58,13 @@ const THROTTLE_MAX_PERCENT: u64 = 98;
 /// The lowest nonzero throttle time for producers, in nanoseconds per KiB. It limits a producer to 4 GB/s.
 ///
 /// The throttle time doubles `THROTTLE_DOUBLINGS` times as dirty memory grows from `THROTTLE_START_PERCENT` to
-/// `THROTTLE_MAX_PERCENT`. The highest throttle time still allows each producer 4 MB/s, even while the device
-/// is stalled.
+/// `THROTTLE_MAX_PERCENT`. That still allows each producer 4 MB/s, because the dirty pages may belong to other programs.
 const NANOS_PER_KIB_MIN: u64 = 250;
 const THROTTLE_DOUBLINGS: u64 = 10;
+
+/// Many producers can exceed the device even at 4 MB/s each. The throttle time therefore doubles again for each of
+/// these percentages of the threshold that the logs' own backlog reaches. The kernel blocks writers from about 150.
+const OVERLOAD_PERCENTS: [u64; 3] = [100, 110, 120];
 
 /// The worker that starts writeback of appended log data, and computes how long to throttle producers. See the
 /// [module](self).
@@ -149,13 +152,16 @@ impl WritebackWorker {
             return Some(host);
         };
         // The kernel does not report one device's dirty pages, but the queued ranges are most of them.
-        let backlog: u64 = self.ranges().iter().map(|range| range.len).sum();
         let device = DirtyMemory {
-            bytes: host.bytes.min(backlog + host.bytes_queued.min(queued_bytes_max)),
+            bytes: host.bytes.min(self.backlog_bytes() + host.bytes_queued.min(queued_bytes_max)),
             bytes_max: bytes_max.min(RANGES_MAX as u64 * LIMITED_DEVICE_RANGE_BYTES),
             ..host
         };
         Some(if host.is_nearer_to_limit(&device) { host } else { device })
+    }
+
+    fn backlog_bytes(&self) -> u64 {
+        self.ranges().iter().map(|range| range.len).sum()
     }
 
     /// Returns the notifier that wakes the writeback worker.
@@ -226,7 +232,8 @@ impl WritebackWorker {
     fn poll_dirty_memory(&self) -> Option<DirtyMemory> {
         let memory = self.read_gauge();
         // Stop throttling if the amount of dirty memory is no longer known.
-        self.nanos_per_kib.store(memory.as_ref().map_or(0, nanos_per_kib), Relaxed);
+        let nanos = memory.as_ref().map_or(0, |memory| nanos_per_kib(memory, self.backlog_bytes()));
+        self.nanos_per_kib.store(nanos, Relaxed);
         memory.filter(|memory| {
             self.is_device_limited || memory.bytes >= memory.bytes_max / 100 * WRITEBACK_START_PERCENT
         })
@@ -255,14 +262,18 @@ impl BackgroundWorker for WritebackWorker {
 }
 
 /// Computes the throttle time, in nanoseconds per KiB produced, for the given amount of dirty memory.
-fn nanos_per_kib(memory: &DirtyMemory) -> u64 {
+fn nanos_per_kib(memory: &DirtyMemory, backlog_bytes: u64) -> u64 {
     let (from, until) =
         (memory.bytes_max / 100 * THROTTLE_START_PERCENT, memory.bytes_max / 100 * THROTTLE_MAX_PERCENT);
     if memory.bytes <= from {
         return 0;
     }
     let steps = (memory.bytes - from).saturating_mul(THROTTLE_DOUBLINGS) / (until - from).max(1);
-    NANOS_PER_KIB_MIN << steps.min(THROTTLE_DOUBLINGS)
+    // The kernel may already have written a part of the backlog.
+    let own_bytes = backlog_bytes.min(memory.bytes);
+    let overload_steps =
+        OVERLOAD_PERCENTS.partition_point(|percent| own_bytes >= memory.bytes_max / 100 * percent);
+    NANOS_PER_KIB_MIN << steps.min(THROTTLE_DOUBLINGS) << overload_steps
 }
 
 #[cfg(test)]
@@ -379,9 +390,17 @@ mod tests {
 
     #[test]
     fn throttling_starts_below_the_kernel_threshold_and_grows_towards_it() {
-        let kib = |bytes| nanos_per_kib(&DirtyMemory { bytes, bytes_max: 1000, bytes_queued: 0 });
+        let kib = |bytes| nanos_per_kib(&DirtyMemory { bytes, bytes_max: 1000, bytes_queued: 0 }, 0);
         assert_eq!((kib(0), kib(800), kib(801)), (0, 0, NANOS_PER_KIB_MIN));
         assert!(kib(890) > 20 * kib(810));
         assert_eq!((kib(980), kib(2000)), (256_000, 256_000), "4 MB a second");
+    }
+
+    #[test]
+    fn only_the_backlog_of_the_logs_throttles_below_4_mb_a_second() {
+        let kib =
+            |bytes, backlog| nanos_per_kib(&DirtyMemory { bytes, bytes_max: 1000, bytes_queued: 0 }, backlog);
+        assert_eq!([kib(2000, 990), kib(990, 2000)], [256_000; 2]);
+        assert_eq!([kib(1000, 1000), kib(2000, 2000)], [512_000, 2_048_000]);
     }
 }
