@@ -83,6 +83,17 @@ impl MetadataChanges {
         }
         changes
     }
+
+    /// Whether the changes can open, remove or reconfigure a replica, or change its role.
+    pub fn can_affect_replicas(&self) -> bool {
+        !self.deleted_topics.is_empty()
+            || !self.topics_with_new_partitions.is_empty()
+            || !self.changed_partitions.is_empty()
+            || !self.uploaded_partitions.is_empty()
+            || !self.reconfigured_topics.is_empty()
+            || self.has_settings_change
+            || self.has_availability_change
+    }
 }
 
 /// The operations through which committed metadata changes a broker's local replicas. The broker and the

@@ -8,6 +8,7 @@ use crate::lingering::linger;
 use crate::node::{
     DRAIN_TIME_MAX, ExternalConnectors, HAND_OVER_TIME_MAX, Node, NodeSetup, Platform, StartError,
 };
+use crate::replicas::LogOpening;
 use crate::runtime::Runtime;
 use crate::storage::log::LogError;
 use highwater_core::config::BrokerConfig;
@@ -49,7 +50,14 @@ impl Broker {
         platform: Platform,
         listeners: Vec<(String, L)>,
     ) -> Result<Self, StartError> {
-        Self::start_with(runtime, config, platform, ExternalConnectors::default(), listeners)
+        Self::start_with(
+            runtime,
+            config,
+            platform,
+            ExternalConnectors::default(),
+            LogOpening::Immediate,
+            listeners,
+        )
     }
 
     /// Like [`Broker::start_on`], but also takes the connectors for an object store and for other clusters.
@@ -59,13 +67,14 @@ impl Broker {
         config: NodeSetup,
         platform: Platform,
         connectors: ExternalConnectors,
+        opening: LogOpening,
         listeners: Vec<(String, L)>,
     ) -> Result<Self, StartError> {
         let capacity = HostCapacity {
             connections_max: config.connections_max,
             spare_cores: runtime.workers.spare_cores(),
         };
-        let node = Node::start_with(runtime, config, platform, connectors)?;
+        let node = Node::start_with(runtime, config, platform, connectors, opening)?;
         let service = Arc::new(NodeService::new(node.clone()));
         let server =
             Server::new(service, connection_limits(&node.broker_config(), capacity), node.clock().started());

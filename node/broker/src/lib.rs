@@ -22,6 +22,7 @@ pub mod maintenance;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod mirrors;
 pub mod node;
+mod opening_logs;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod partition;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]

@@ -3,7 +3,7 @@
 //!
 //! Startup proceeds in this order: the data directory (which acquires the lock and removes the clean-shutdown
 //! marker), the metadata log, this broker's registration, the partitions, and the workers. Clients are accepted
-//! only after that.
+//! after that. A single node can [defer](crate::replicas::LogOpening) its user topics until it accepts clients.
 
 mod health;
 mod peer_events;
@@ -485,6 +485,12 @@ impl ControllerHost for Node {
     /// component looks up a partition that the image does not contain yet.
     fn apply(&self, committed: &CommittedMetadata) {
         let (previous, image) = (self.image(), &committed.image);
+        let mut changes = MetadataChanges::from_records(&committed.records, self.id());
+        changes.has_settings_change |= image.has_agreed_settings_changed(&previous);
+        changes.add_inherited_durability(&previous, image);
+        if changes.can_affect_replicas() {
+            self.replicas.open_deferred();
+        }
         self.update_presence(image);
         self.view.publish(image.clone());
         self.replication.track_healing_moves(image);
@@ -505,9 +511,6 @@ impl ControllerHost for Node {
             }
         }
         self.bucket.update_lease_from_metadata(image, &self.controller);
-        let mut changes = MetadataChanges::from_records(&committed.records, self.id());
-        changes.has_settings_change |= image.has_agreed_settings_changed(&previous);
-        changes.add_inherited_durability(&previous, image);
         self.security.apply_records(&committed.records, &changes);
         if image.is_recovered_since(&previous)
             && let Err(error) = self.replicas.reconcile_after_quorum_recovery(image)

@@ -3,6 +3,7 @@
 //! Every produce and fetch request reads the table, at the cost of one short read lock, two lookups and a clone
 //! of an `Arc`. The caller then uses the partition without holding the table's lock.
 
+use crate::opening_logs::OpeningLogs;
 use crate::partition::Partition;
 use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -29,6 +30,7 @@ pub enum PartitionEntry {
 #[derive(Debug, Default)]
 pub struct PartitionTable {
     maps: RwLock<PartitionMaps>,
+    opening: OpeningLogs,
 }
 
 #[derive(Debug, Default)]
@@ -55,10 +57,33 @@ impl PartitionTable {
         self.maps.write()
     }
 
+    pub(crate) const fn opening(&self) -> &OpeningLogs {
+        &self.opening
+    }
+
+    /// Records a topic's name before any of its logs is open, so that requests can wait for them.
+    pub(crate) fn insert_name(&self, topic: &Arc<str>, topic_id: TopicId) {
+        self.write().names.insert(topic.clone(), topic_id);
+    }
+
+    #[cold]
+    fn wait_until_opened(&self, topic: TopicRef<'_>, partition: PartitionIndex) {
+        let topic_id = match topic {
+            TopicRef::Name(name) => self.read().names.get(name).copied(),
+            TopicRef::Id(id) => Some(TopicId(id.0)),
+        };
+        if let Some(topic_id) = topic_id {
+            self.opening.wait_for(TopicPartition { topic_id, partition });
+        }
+    }
+
     /// Looks up the local replica of the partition that a request names. Fails with `UnknownTopicOrPartition`
     /// or `UnknownTopicId` if this node has no such replica, and with `KafkaStorageError` if the replica is
-    /// offline or corrupt.
+    /// offline or corrupt. Blocks while a starting node opens the log.
     pub fn find(&self, topic: TopicRef<'_>, partition: i32) -> Result<Arc<Partition>, ErrorCode> {
+        if self.opening.is_active() {
+            self.wait_until_opened(topic, PartitionIndex(partition));
+        }
         let maps = self.read();
         let topic_id = match topic {
             TopicRef::Name(name) => *maps.names.get(name).ok_or(ErrorCode::UnknownTopicOrPartition)?,

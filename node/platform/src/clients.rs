@@ -9,13 +9,14 @@ use crate::{InternalClientListener, SendfileListen};
 use highwater_broker::broker::Broker;
 use highwater_broker::mirrors::OpenRegistry;
 use highwater_broker::node::{ExternalConnectors, NodeSetup, Platform, StartError};
+use highwater_broker::replicas::LogOpening;
 use highwater_broker::runtime::Runtime;
 use highwater_broker::tiering::OpenStore;
 use highwater_core::transport::PEER_LISTENER;
 use highwater_net_tcp::TcpListen;
 use std::sync::Arc;
 
-/// Starts a broker that has no listener for clients yet.
+/// Starts a broker that has no listener for clients yet. The caller adds them, and then calls `Node::finish_start`.
 pub fn start_broker(
     setup: NodeSetup,
     platform: Platform,
@@ -29,7 +30,14 @@ pub fn start_broker(
         })),
         open_registry: Some(open_registry),
     };
-    Broker::start_with::<SendfileListen>(Runtime::real(), setup, platform, connectors, Vec::new())
+    Broker::start_with::<SendfileListen>(
+        Runtime::real(),
+        setup,
+        platform,
+        connectors,
+        LogOpening::Deferred,
+        Vec::new(),
+    )
 }
 
 /// Starts serving clients on a listener: with TLS if `tls` is set, and otherwise as plain TCP with `sendfile`.

@@ -29,6 +29,7 @@ use highwater_broker::broker::Broker;
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::{ExternalConnectors, Node, NodeSetup, Platform};
 use highwater_broker::partition::Partition;
+use highwater_broker::replicas::LogOpening;
 use highwater_broker::runtime::Runtime;
 use highwater_broker::runtime::background::Workers;
 use highwater_broker::runtime::clock::WallClockOffset;
@@ -352,7 +353,14 @@ impl SimMachine {
             };
             let runtime =
                 Runtime { workers: Workers::Tasks, clock: wall_error.apply_to(world.fast_forward.clock()) };
-            let started = match Broker::start_with(runtime, config, platform, connectors, clients) {
+            let started = match Broker::start_with(
+                runtime,
+                config,
+                platform,
+                connectors,
+                LogOpening::Immediate,
+                clients,
+            ) {
                 Ok(broker) => {
                     if founder.is_some() {
                         broker.node().yield_to_calling_cluster();

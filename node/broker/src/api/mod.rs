@@ -255,6 +255,10 @@ impl NodeService {
     }
 
     fn handle_request(&self, conn: &mut ConnCtx<ConnState>, request: ServiceRequest, replies: &ReplyQueue) {
+        let opening = self.node.partition_table().opening();
+        if opening.is_active() && starting::needs_all_logs(request.header.api_key) {
+            opening.wait_for_all();
+        }
         if request.header.api_key == SchemaRegistryRequest::KEY {
             return self.handle_schemas(conn, request, replies);
         }

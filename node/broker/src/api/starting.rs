@@ -34,6 +34,37 @@ pub(super) fn is_allowed_during_startup(key: ApiKey, request: &RequestBody) -> b
     }
 }
 
+/// Whether a request must wait while a single node [opens its logs](crate::opening_logs). Producers and consumers
+/// need only the coordinators and the partitions that they name.
+pub(super) fn needs_all_logs(api_key: i16) -> bool {
+    !matches!(
+        ApiKey::from_code(api_key),
+        Some(
+            ApiKey::ApiVersions
+                | ApiKey::SaslHandshake
+                | ApiKey::SaslAuthenticate
+                | ApiKey::Metadata
+                | ApiKey::Produce
+                | ApiKey::Fetch
+                | ApiKey::ListOffsets
+                | ApiKey::OffsetForLeaderEpoch
+                | ApiKey::FindCoordinator
+                | ApiKey::JoinGroup
+                | ApiKey::SyncGroup
+                | ApiKey::Heartbeat
+                | ApiKey::LeaveGroup
+                | ApiKey::ConsumerGroupHeartbeat
+                | ApiKey::OffsetCommit
+                | ApiKey::OffsetFetch
+                | ApiKey::InitProducerId
+                | ApiKey::AddPartitionsToTxn
+                | ApiKey::AddOffsetsToTxn
+                | ApiKey::TxnOffsetCommit
+                | ApiKey::EndTxn
+        )
+    )
+}
+
 /// Returns the reason to log when a broker closes a client's connection because the controller has not unfenced
 /// the broker yet. The text names `active_controller`, or states that none is known.
 pub(super) fn close_reason(active_controller: Option<BrokerId>) -> String {

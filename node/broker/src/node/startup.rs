@@ -18,7 +18,7 @@ use crate::partition::{
 use crate::peers::calls::PeerCalls;
 use crate::registration::healing::HealingService;
 use crate::registration::{BrokerMembership, BrokerRegistrar};
-use crate::replicas::LocalReplicas;
+use crate::replicas::{LocalReplicas, LogOpening};
 use crate::replication::Replication;
 use crate::requests::fetches::FetchSessionRegistry;
 use crate::requests::scratch_pool::ScratchPool;
@@ -69,7 +69,7 @@ impl Node {
         config: NodeSetup,
         platform: Platform,
     ) -> Result<Arc<Self>, StartError> {
-        Self::start_with(runtime, config, platform, ExternalConnectors::default())
+        Self::start_with(runtime, config, platform, ExternalConnectors::default(), LogOpening::Immediate)
     }
 
     /// Starts a node on `runtime`, like [`Node::start_on`]. The node uses `connectors` to connect to an object
@@ -79,6 +79,7 @@ impl Node {
         config: NodeSetup,
         mut platform: Platform,
         connectors: ExternalConnectors,
+        opening: LogOpening,
     ) -> Result<Arc<Self>, StartError> {
         // Use the steady clock, so that time skipped by a test does not count as disk latency.
         let disk_meter = DiskMeter::new(&runtime.clock.steady());
@@ -91,12 +92,12 @@ impl Node {
         node.replication.track_healing_moves(&node.image());
         node.membership.register_as_isr_channel();
         node.update_presence(&node.image());
-        node.replicas.start()?;
+        node.replicas.start(opening)?;
         node.peers().set_host(node.weak_self.clone());
         node.start_workers(&control);
-        node.backups.start();
-        node.start_uploads();
-        node.mirrors().refresh();
+        if opening == LogOpening::Immediate {
+            node.start_copying();
+        }
         node.query_bootstrap_servers(&control, has_no_known_voter);
         let image = node.image();
         node.registrar.initialize(&image);
@@ -106,6 +107,21 @@ impl Node {
             node.record_voter_addresses();
         }
         Ok(node)
+    }
+
+    /// Completes a start with [`LogOpening::Deferred`]. Blocks the calling thread, which must be inside the node's
+    /// runtime.
+    #[doc(hidden)]
+    pub fn finish_start(&self) {
+        self.replicas.open_deferred();
+        self.start_copying();
+    }
+
+    /// Starts the backups, uploads and mirrors.
+    fn start_copying(&self) {
+        self.backups.start();
+        self.start_uploads();
+        self.mirrors().refresh();
     }
 
     /// Constructs the node's components and connects them to each other. Starts no worker or task.

@@ -3,7 +3,10 @@
 mod orphans;
 mod reopening;
 mod repair;
+mod startup;
 mod updater;
+
+pub use startup::LogOpening;
 
 use crate::partition::checkpoints::Checkpoints;
 use crate::partition::{OpenedPartition, PartitionOpenError, PartitionOpener, PartitionShell};
@@ -19,13 +22,10 @@ use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TO
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, ShareStateRequest};
 use highwater_core::coordinator::{Coordinators, create_coordinators};
 use highwater_core::ids::{TopicId, TopicPartition};
-use highwater_core::metadata::{
-    METADATA_TOPIC, MetadataChanges, MetadataImage, PartitionState, Record, Topic,
-};
+use highwater_core::metadata::{MetadataChanges, MetadataImage, PartitionState, Record, Topic};
 use highwater_core::sync::Mutex;
 use highwater_protocol::Uuid;
 use reopening::ReopenedLogs;
-use std::cell::LazyCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use updater::{LogOpenStats, ReplicaUpdater};
@@ -43,6 +43,7 @@ pub(crate) struct LocalReplicas {
     /// Whether the logs that the metadata assigns to this broker have been opened and recovered. On a node
     /// without the broker role, it is `true` if no log needs recovery.
     is_open: AtomicBool,
+    deferred_start: Mutex<Option<startup::StartProgress>>,
     reopened: Mutex<ReopenedLogs>,
 }
 
@@ -65,30 +66,9 @@ impl LocalReplicas {
             membership,
             replication,
             is_open,
+            deferred_start: Mutex::default(),
             reopened: Mutex::default(),
         }
-    }
-
-    /// Opens the local logs at startup if the metadata already contains this process's registration. Otherwise
-    /// [`LocalReplicas::apply_metadata`] opens them once the metadata has caught up. A node without the broker
-    /// role opens no logs.
-    pub(crate) fn start(&self) -> Result<(), LogError> {
-        match self.membership.is_broker() {
-            true if self.membership.is_registered_in(&self.view.image()) => self.open_all(),
-            true => Ok(()),
-            false => self.start_without_broker_role(),
-        }
-    }
-
-    /// Starts a node without the broker role, which opens no logs. Logs from its time as a broker are not
-    /// deleted as strays. After an unclean shutdown they are not marked as recovered either, so that recovery
-    /// runs when the node is a broker again.
-    fn start_without_broker_role(&self) -> Result<(), LogError> {
-        let is_log = |log_dir: &LogDirEntry| log_dir.topic != METADATA_TOPIC;
-        if self.data_dir.last_run().was_clean || !self.data_dir.logs()?.iter().any(is_log) {
-            self.mark_open();
-        }
-        Ok(())
     }
 
     /// Whether the local partition logs have been opened and recovered. A broker opens them only after the
@@ -113,6 +93,10 @@ impl LocalReplicas {
         changes: &MetadataChanges,
         records: &[Record],
     ) -> Result<(), LogError> {
+        if self.view.partition_table().opening().is_active() {
+            assert!(!changes.can_affect_replicas(), "changes to replicas wait until the logs are open");
+            return Ok(());
+        }
         if !self.membership.is_broker() {
             // A node without the broker role hosts no partitions.
         } else if self.is_open() {
@@ -140,62 +124,6 @@ impl LocalReplicas {
         }
         self.repair_corrupt_replicas(image);
         Ok(())
-    }
-
-    /// Removes stray logs, then opens every replica that the current image assigns to this broker and gives it
-    /// its role.
-    fn open_all(&self) -> Result<(), LogError> {
-        let image = self.view.image();
-        let started = self.shell.clock.mono();
-        let is_history_interrupted = self.data_dir.is_history_interrupted();
-        self.remove_unassigned_logs(&image)?;
-        let stats = self.open_assigned_replicas(&image);
-        if is_history_interrupted {
-            self.check_logs_not_ahead(&image)?;
-            // The mark outlives a failed or interrupted check, so that the next start repeats it.
-            self.data_dir.clear_history_interruption();
-        }
-        let (partitions, offline) = self.view.partition_table().counts();
-        let LogOpenStats { bytes_read, bytes_replayed, bytes_truncated, indexes_rebuilt } = stats;
-        let took_ms = u64::try_from(self.shell.clock.mono().since(started).as_millis()).unwrap_or(u64::MAX);
-        let shutdown_kind = if self.data_dir.last_run().was_clean { "a clean" } else { "an unclean" };
-        if partitions + offline > 0 {
-            tracing::info!(
-                partitions,
-                offline,
-                bytes_read,
-                bytes_replayed,
-                bytes_cut = bytes_truncated,
-                indexes_rebuilt,
-                took_ms,
-                "logs are open after {shutdown_kind} stop"
-            );
-        }
-        let empty_image = MetadataImage::default();
-        let mut updater = ReplicaUpdater::new(self, &empty_image, &image);
-        image.topics().for_each(|topic| topic.reconcile_replicas(self.view.id(), &mut updater));
-        updater.log_summary();
-        self.mark_open();
-        Ok(())
-    }
-
-    /// Opens the replicas that `image` assigns to this broker. Opens several at once, because each needs a few
-    /// dependent reads, and a device serves many reads in the time of one.
-    fn open_assigned_replicas(&self, image: &MetadataImage) -> LogOpenStats {
-        let mut assigned = Vec::new();
-        for topic in image.topics() {
-            let config = LazyCell::new(|| self.view.topic_config(image, topic.id));
-            for (partition, state) in topic.partitions.iter() {
-                let id = TopicPartition { topic_id: topic.id, partition: *partition };
-                if state.replicas.contains(&self.view.id()) && self.view.partition_table().entry(id).is_none()
-                {
-                    assigned.push((topic, id, Arc::clone(&config)));
-                }
-            }
-        }
-        let stats =
-            self.shell.workers.map(&assigned, |(topic, id, config)| self.open_replica(topic, *id, config));
-        stats.into_iter().fold(LogOpenStats::default(), LogOpenStats::merge)
     }
 
     /// Repairs the stored topic id of a log directory if it is damaged and `image` assigns that partition to

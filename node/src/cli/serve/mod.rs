@@ -284,6 +284,7 @@ async fn serve(
         .attach_to(broker.node())
         .map_err(|error| CliError::new(format!("no thread for the keys: {error}")))?;
     clients.serve(&mut broker, &keys);
+    broker.node().finish_start();
     disk_stall::watch(broker.node(), clients.bound.iter().map(|(_, address)| *address).collect())
         .map_err(|error| CliError::new(format!("threads cannot be started: {error}")))?;
     serve_internal_clients(&mut broker, internal_clients);

@@ -6,6 +6,7 @@ mod lag;
 mod offsets;
 mod operators;
 mod readers;
+mod slow_start;
 mod web_ui;
 
 use super::client::{Client, accept, produce_request, with_retries};
