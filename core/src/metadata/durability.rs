@@ -1,25 +1,30 @@
-//! Makes the transaction coordinator's topic durable while any user topic is.
+//! Makes the topics of transactions and committed offsets durable while any user topic is.
 //!
 //! A power loss can otherwise erase a coordinator's decision to commit after only some partitions have synced
-//! their markers. The other partitions of that transaction would then hang, and could only be aborted.
+//! their markers, or erase the offsets that a committed transaction has consumed.
 //!
-//! The topics of offsets and queues must not inherit durability. They serve all topics, and an offset that
-//! survives its records makes the consumer skip the records that later reuse their offsets.
+//! These topics serve all user topics, so an offset can outlive the records of a non-durable one. Offsets
+//! therefore inherit durability only from metadata level 8, at which leaders have such offsets
+//! [lowered](crate::coordinator::group::ResumedLog). The state of queues has no such repair, and never inherits it.
 
 use super::following::MetadataChanges;
 use super::image::MetadataImage;
 use super::records::ConfigResource;
 use crate::config::parse_boolean;
-use crate::coordinator::internal_topics::TRANSACTIONS_TOPIC;
+use crate::coordinator::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::ids::TopicId;
 
 const DURABLE_ACKS: &str = "highwater.acks.durable";
 
 impl MetadataImage {
-    /// Whether `topic` is durable because it stores the transactions of a durable topic. A setting on
+    /// Whether `topic` is durable because it stores the transactions or offsets of a durable topic. A setting on
     /// `topic` itself takes precedence.
     pub(super) fn has_inherited_durability(&self, topic: TopicId) -> bool {
-        self.topic_by_id(topic).is_some_and(|topic| &*topic.name == TRANSACTIONS_TOPIC)
+        let can_inherit = self.topic_by_id(topic).is_some_and(|topic| {
+            &*topic.name == TRANSACTIONS_TOPIC
+                || (&*topic.name == OFFSETS_TOPIC && self.supports_redundancy())
+        });
+        can_inherit
             && !self.config(&ConfigResource::Topic(topic)).contains_key(DURABLE_ACKS)
             && self.has_durable_user_topic()
     }
@@ -34,12 +39,17 @@ impl MetadataImage {
 }
 
 impl MetadataChanges {
-    /// Adds the transactions' topic to the reconfigured topics if the step from `previous` to `image` has
-    /// added the first durable user topic or removed the last one.
+    /// Adds the internal topics to the reconfigured topics if the step from `previous` to `image` has
+    /// added the first durable user topic, removed the last one, or raised the metadata level to 8.
     pub fn add_inherited_durability(&mut self, previous: &MetadataImage, image: &MetadataImage) {
         let has_topic_change = !self.reconfigured_topics.is_empty() || !self.deleted_topics.is_empty();
-        if has_topic_change && previous.has_durable_user_topic() != image.has_durable_user_topic() {
-            self.reconfigured_topics.extend(image.topic(TRANSACTIONS_TOPIC).map(|topic| topic.id));
+        let has_level_change = previous.supports_redundancy() != image.supports_redundancy();
+        if has_level_change
+            || (has_topic_change && previous.has_durable_user_topic() != image.has_durable_user_topic())
+        {
+            for name in [TRANSACTIONS_TOPIC, OFFSETS_TOPIC] {
+                self.reconfigured_topics.extend(image.topic(name).map(|topic| topic.id));
+            }
         }
     }
 }
@@ -48,9 +58,10 @@ impl MetadataChanges {
 mod tests {
     use super::*;
     use crate::config::ConfigMap;
-    use crate::coordinator::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+    use crate::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
     use crate::ids::BrokerId;
     use crate::metadata::Record;
+    use crate::metadata::features::{FORMAT_FEATURE, FORMAT_REDUNDANCY};
 
     const OFFSETS: TopicId = TopicId([1; 16]);
     const TRANSACTIONS: TopicId = TopicId([2; 16]);
@@ -81,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_but_not_offsets_are_durable_while_a_user_topic_is() {
+    fn transactions_and_from_level_8_offsets_are_durable_while_a_user_topic_is() {
         let topics = [
             (OFFSETS, OFFSETS_TOPIC),
             (TRANSACTIONS, TRANSACTIONS_TOPIC),
@@ -94,6 +105,8 @@ mod tests {
         assert_durable_after(image, set_durable(SCHEMAS_TOPIC_ID, "true"), &[]);
         assert_durable_after(image, set_durable(PAYMENTS, "TRUE"), &[TRANSACTIONS]);
         assert_durable_after(&mut image.clone(), set_durable(TRANSACTIONS, "false"), &[]);
+        let upgrade = Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_REDUNDANCY };
+        assert_durable_after(image, upgrade, &[TRANSACTIONS, OFFSETS]);
         assert_durable_after(image, Record::RemoveTopic { id: PAYMENTS }, &[]);
     }
 }

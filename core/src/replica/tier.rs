@@ -197,6 +197,12 @@ impl Replica {
         }
     }
 
+    /// Returns the offset of the first record that this replica would append as the leader. That is beyond its log
+    /// end if it must first recover records from the object store.
+    pub fn end_after_catch_up(&self) -> Offset {
+        if self.must_catch_up() { self.tier.pointer.end.max(self.log.next) } else { self.log.next }
+    }
+
     /// Whether the backup has records that the local log has lost through a disk failure, a power loss or an
     /// unclean election, and that the topic's [`BackupRestorePolicy`] restores. Always `false` if the log has a
     /// later epoch than the backup, or starts at or after the backup's end.

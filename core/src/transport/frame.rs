@@ -72,11 +72,13 @@ pub enum FrameKind {
     Call = 15,
     /// A request of `recover-quorum` for a running node's copy of the metadata, or its reply.
     MetadataCopy = 16,
+    /// A leader's request to lower committed offsets after a power loss, or the group coordinator's reply.
+    OffsetRewind = 17,
 }
 
 impl FrameKind {
     /// All frame kinds that reach a handler: every kind except `Link`.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Quorum,
         Self::ReplicaFetch,
         Self::ReplicaFetchReply,
@@ -93,6 +95,7 @@ impl FrameKind {
         Self::Backup,
         Self::Call,
         Self::MetadataCopy,
+        Self::OffsetRewind,
     ];
 
     /// Converts a wire code to a frame kind. Returns `None` if this build does not know the code.
@@ -115,6 +118,7 @@ impl FrameKind {
             14 => Self::Backup,
             15 => Self::Call,
             16 => Self::MetadataCopy,
+            17 => Self::OffsetRewind,
             _ => return None,
         })
     }
@@ -144,6 +148,7 @@ impl FrameKind {
             Self::Backup => "backup",
             Self::Call => "call",
             Self::MetadataCopy => "metadata_copy",
+            Self::OffsetRewind => "offset_rewind",
         }
     }
 }

@@ -198,6 +198,10 @@ impl Node {
         self.view.partition_table()
     }
 
+    pub(crate) fn replicas(&self) -> &LocalReplicas {
+        &self.replicas
+    }
+
     /// Returns the fetch sessions of this node's clients.
     pub const fn fetch_sessions(&self) -> &Arc<FetchSessionRegistry> {
         &self.fetch_sessions

@@ -42,6 +42,7 @@ use share::ShareGroup;
 pub use config::GroupConfig;
 pub use offsets::copied::{CopyOffsetsOutcome, MirroredGroupStatus, MirroredGroupTopic, REMOVED_OFFSET};
 pub use offsets::pending::PendingOffsets;
+pub use offsets::rewind::ResumedLog;
 pub use requests::{GroupReply, GroupRequest};
 pub use restore::LoweredOffset;
 pub use state::{GroupDurable, TopicOffsets};
@@ -181,6 +182,8 @@ pub enum GroupEvent {
     },
     /// The periodic check for expired offsets removed an empty group that had no committed offsets left.
     Expired { group_id: String },
+    /// A committed offset was lowered, because a power loss has removed the records before it.
+    OffsetRewound(LoweredOffset),
 }
 
 impl std::fmt::Display for GroupEvent {
@@ -220,6 +223,11 @@ impl std::fmt::Display for GroupEvent {
                 write!(f, "share group {group_id} was created: somebody set where it begins")
             }
             Self::Expired { group_id } => write!(f, "group {group_id} expired with its last offset"),
+            Self::OffsetRewound(LoweredOffset { group_id, topic, partition, from, to }) => write!(
+                f,
+                "group {group_id} resumes {topic}:{partition} at offset {to} instead of {from}, because a power \
+                 loss has removed the records between them"
+            ),
         }
     }
 }
@@ -365,6 +373,7 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::ListGroups(request) => planner.list_groups(groups, token, &request),
             GroupRequest::DeleteGroups(group_ids) => planner.delete_groups(groups, token, group_ids),
             GroupRequest::TopicsDeleted(topics) => planner.delete_offsets_of_topics(token, &topics),
+            GroupRequest::RewindOffsets(logs) => planner.rewind_offsets(token, &logs),
             GroupRequest::ShareHeartbeat(context, request) => {
                 planner.share_heartbeat(groups, token, &context, request);
             }

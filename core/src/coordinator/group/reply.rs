@@ -24,6 +24,7 @@ impl GroupReply {
             Self::LeaveGroup(_) => Self::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() }),
             Self::RestoreOffsets(_) => Self::RestoreOffsets(Err(error_code)),
             Self::CopyOffsets(_) => Self::CopyOffsets(Err(error_code)),
+            Self::RewindOffsets(_) => Self::RewindOffsets(Err(error_code)),
             Self::AttachOffsets(_) => Self::AttachOffsets(Err(error_code)),
             Self::MirroredOffsets(_) => Self::MirroredOffsets(Err(error_code)),
             Self::OffsetCommit(response) => Self::OffsetCommit(fail_commit_response(response, error_code)),
@@ -91,6 +92,7 @@ pub(super) fn rejection(request: GroupRequest, error_code: ErrorCode) -> GroupRe
         }
         GroupRequest::RestoreOffsets(_) => GroupReply::RestoreOffsets(Err(error_code)),
         GroupRequest::CopyOffsets(_) => GroupReply::CopyOffsets(Err(error_code)),
+        GroupRequest::RewindOffsets(_) => GroupReply::RewindOffsets(Err(error_code)),
         GroupRequest::AttachOffsets(_) => GroupReply::AttachOffsets(Err(error_code)),
         GroupRequest::MirroredOffsets(_) => GroupReply::MirroredOffsets(Err(error_code)),
         GroupRequest::OffsetCommit(_, request) => {

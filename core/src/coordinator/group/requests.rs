@@ -16,7 +16,9 @@ use highwater_protocol::messages::{
 
 use super::assigned::{ConsumerHeartbeatReply, HeartbeatContext, StreamsHeartbeatReply};
 use super::share::ShareContext;
-use super::{CopyOffsetsOutcome, DeletedTopic, GroupCoordinator, JoinContext, MirroredGroupStatus};
+use super::{
+    CopyOffsetsOutcome, DeletedTopic, GroupCoordinator, JoinContext, MirroredGroupStatus, ResumedLog,
+};
 use crate::coordinator::ProducerIdAndEpoch;
 use crate::coordinator::request::coordinator_requests;
 use crate::ids::TopicId;
@@ -63,6 +65,8 @@ coordinator_requests! {
     DeleteGroups(group_ids: Vec<String>) -> DeleteGroupsResponse;
     /// Notifies the coordinator that topics were deleted, so that it deletes their committed offsets.
     TopicsDeleted(topics: Vec<DeletedTopic>) -> ();
+    /// Lowers the committed offsets that refer to records which `logs` have lost in a power loss.
+    RewindOffsets(logs: Vec<ResumedLog>) -> Result<(), ErrorCode>;
     /// The heartbeat with which a member joins a share group, renews its session, or leaves.
     ShareHeartbeat(context: ShareContext, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse;
     /// Describes share groups.

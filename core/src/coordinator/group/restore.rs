@@ -14,17 +14,16 @@ use crate::coordinator::CoordinatorRecord;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::time::Timestamp;
 
-/// A group's offset that a restore lowers to the end offset of the restored partition.
+/// A group's offset that is lowered to its partition's end offset, after a restore or a power loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoweredOffset {
     /// The id of the consumer group or share group.
     pub group_id: String,
-    /// The name of the topic in which the restore lowers the group's offset.
     pub topic: String,
     pub partition: PartitionIndex,
-    /// The group's offset in the backup.
+    /// The group's old offset.
     pub from: Offset,
-    /// The group's new offset, which is the end offset of the restored partition.
+    /// The group's new offset, which is the partition's end offset.
     pub to: Offset,
 }
 
@@ -38,13 +37,23 @@ impl GroupDurable {
         &self,
         end_offset_of: impl Fn(&str, Option<TopicId>, PartitionIndex) -> Option<Offset>,
     ) -> Vec<(CoordinatorRecord, LoweredOffset)> {
+        self.lower_commits(|topic, topic_id, partition, _| end_offset_of(topic, topic_id, partition))
+    }
+
+    /// Like [`GroupDurable::lower_offsets`], but `end_offset_of` also receives the commit, and can exempt it.
+    pub(super) fn lower_commits(
+        &self,
+        end_offset_of: impl Fn(&str, Option<TopicId>, PartitionIndex, &OffsetCommitValue) -> Option<Offset>,
+    ) -> Vec<(CoordinatorRecord, LoweredOffset)> {
         let mut lowered = Vec::new();
         for (group_id, topics) in &self.offsets {
             for (topic, partitions) in topics {
                 for (&partition, committed) in partitions {
                     let topic_id = (!committed.topic_id.is_zero()).then_some(TopicId(committed.topic_id.0));
                     let from = Offset(committed.offset);
-                    let Some(to) = end_offset_of(topic, topic_id, partition).filter(|end| *end < from) else {
+                    let Some(to) =
+                        end_offset_of(topic, topic_id, partition, committed).filter(|end| *end < from)
+                    else {
                         continue;
                     };
                     // The committed leader epoch belongs to a lost record. A consumer that validated it would

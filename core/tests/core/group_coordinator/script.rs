@@ -184,6 +184,7 @@ script_tests! {
     lost_responses,
     zombies,
     copied_offsets,
+    rewind,
     static_members,
     cooperative,
     time_outs,

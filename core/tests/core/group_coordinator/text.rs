@@ -4,8 +4,10 @@
 use super::share_text;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_core::coordinator::CoordinatorRecord;
-use highwater_core::coordinator::group::{DeletedTopic, GroupReply, GroupRequest, JoinContext};
+use highwater_core::coordinator::group::{DeletedTopic, GroupReply, GroupRequest, JoinContext, ResumedLog};
+use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Message, Uuid};
 
@@ -199,7 +201,7 @@ pub(crate) fn parse_request(command: &str, args: &ScriptArgs<'_>, uuid: u8) -> O
         "copy-offsets" => GroupRequest::CopyOffsets(parse_offset_commit(args, group_id)),
         "attach-offsets" => GroupRequest::AttachOffsets(parse_offset_commit(args, group_id)),
         "mirrored-offsets" => {
-            let topic = |name: &&str| (topic_name(name), highwater_core::ids::TopicId(topic_id(name).0));
+            let topic = |name: &&str| (topic_name(name), TopicId(topic_id(name).0));
             GroupRequest::MirroredOffsets(std::sync::Arc::new(args.positional.iter().map(topic).collect()))
         }
         "fetch" => GroupRequest::OffsetFetch(parse_offset_fetch(args, group_id)),
@@ -217,6 +219,14 @@ pub(crate) fn parse_request(command: &str, args: &ScriptArgs<'_>, uuid: u8) -> O
             let topic = |name: &&str| DeletedTopic { name: topic_name(name), topic_id: topic_id(name) };
             GroupRequest::TopicsDeleted(args.positional.iter().map(topic).collect())
         }
+        "rewind" => GroupRequest::RewindOffsets(vec![ResumedLog {
+            partition: TopicPartition {
+                topic_id: TopicId(topic_id(args.positional[0]).0),
+                partition: PartitionIndex(0),
+            },
+            end: Offset(args.number("end", 0)),
+            resumed_at: Timestamp(args.number("at", 0)),
+        }]),
         "share" => share_text::parse_heartbeat(args),
         "describe-share" => GroupRequest::ShareGroupDescribe(ShareGroupDescribeRequest {
             group_ids: vec![group_id],
@@ -331,6 +341,7 @@ pub(crate) fn format_reply(reply: &GroupReply) -> String {
             let result = |r: &DeletableGroupResult| format!("{}: {}", r.group_id, r.error_code.name());
             response.results.iter().map(result).collect::<Vec<_>>().join(", ")
         }
+        GroupReply::RewindOffsets(result) => format!("{result:?}"),
         GroupReply::TopicsDeleted(()) => "topics deleted".to_owned(),
         GroupReply::ConsumerHeartbeat(_)
         | GroupReply::ConsumerDescribe(_)

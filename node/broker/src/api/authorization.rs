@@ -333,6 +333,11 @@ impl BrokerAccess {
         self.node.membership().has_lease()
     }
 
+    /// Whether a group coordinator has yet to lower the offsets of records that this node has lost.
+    pub(super) fn is_offset_rewind_pending(&self, coordinator: TopicPartition) -> bool {
+        self.node.replicas().offset_rewinder().is_pending(coordinator)
+    }
+
     pub(super) fn data_dir(&self) -> &DataDir {
         self.node.data_dir()
     }

@@ -1,5 +1,6 @@
 //! The broker's local replicas, which are opened, configured and deleted as metadata records are committed.
 
+mod offset_rewind;
 mod orphans;
 mod reopening;
 mod repair;
@@ -25,6 +26,7 @@ use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataChanges, MetadataImage, PartitionState, Record, Topic};
 use highwater_core::sync::Mutex;
 use highwater_protocol::Uuid;
+use offset_rewind::OffsetRewinder;
 use reopening::ReopenedLogs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,6 +47,7 @@ pub(crate) struct LocalReplicas {
     is_open: AtomicBool,
     deferred_start: Mutex<Option<startup::StartProgress>>,
     reopened: Mutex<ReopenedLogs>,
+    offset_rewinder: Arc<OffsetRewinder>,
 }
 
 impl LocalReplicas {
@@ -59,6 +62,7 @@ impl LocalReplicas {
     ) -> Self {
         let is_open = AtomicBool::new(false);
         Self {
+            offset_rewinder: OffsetRewinder::new(shell.clone(), view.clone()),
             shell,
             view,
             data_dir,
@@ -69,6 +73,10 @@ impl LocalReplicas {
             deferred_start: Mutex::default(),
             reopened: Mutex::default(),
         }
+    }
+
+    pub(crate) fn offset_rewinder(&self) -> &OffsetRewinder {
+        &self.offset_rewinder
     }
 
     /// Whether the local partition logs have been opened and recovered. A broker opens them only after the

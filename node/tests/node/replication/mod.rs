@@ -5,6 +5,7 @@ mod changed_nodes;
 mod healing;
 mod live_damage;
 mod lost_metadata;
+mod power_loss;
 
 use crate::broker::harness::{Broker, Serve, TEST_TIMEOUT};
 use crate::launcher::{self, CommandOutput, run_to_exit};

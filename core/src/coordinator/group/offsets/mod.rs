@@ -7,6 +7,7 @@
 pub(super) mod copied;
 pub(super) mod pending;
 mod removal;
+pub(super) mod rewind;
 
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,

@@ -212,6 +212,7 @@ pub(in crate::api) fn offset_fetch(call: RequestCall<'_>, request: OffsetFetchRe
 fn leased_coordinator_partition(broker: &BrokerAccess, group_id: &str) -> Result<Arc<Partition>, ErrorCode> {
     let partition = broker.coordinator(Describe, &OFFSETS, group_id)?.local_partition()?;
     match can_serve_offsets(broker.has_lease()) {
+        true if broker.is_offset_rewind_pending(partition.id()) => Err(ErrorCode::CoordinatorLoadInProgress),
         true => Ok(partition),
         // After NOT_COORDINATOR, librdkafka consumes nothing until its next rebalance. A controller election
         // must not cause that.

@@ -76,6 +76,14 @@ pub struct LastRun {
     pub known_epoch: Option<BrokerEpoch>,
 }
 
+impl LastRun {
+    /// Returns whether everything that the previous process wrote is still present, because it shut down
+    /// cleanly or its page cache is intact.
+    pub(crate) const fn are_writes_intact(&self) -> bool {
+        self.was_clean || self.is_page_cache_intact
+    }
+}
+
 /// The decoded content of the recovery points file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct RecoveryPointsFile {
@@ -155,7 +163,7 @@ impl RecoveryPoints {
         // A rebuilt file gives no evidence of a power loss, so damage in a log is reported instead of truncated
         // as a torn tail.
         last_run.is_page_cache_intact |= content.page_cache_id == REBUILT_PAGE_CACHE_ID;
-        let is_complete = guard!(LostTailEndsLife, last_run.was_clean || last_run.is_page_cache_intact);
+        let is_complete = guard!(LostTailEndsLife, last_run.are_writes_intact());
         if !is_complete {
             // Unflushed data may be lost, and that remains true however this process ends.
             (content.broker_epoch, last_run.broker_epoch) = (None, None);

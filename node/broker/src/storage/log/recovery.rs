@@ -489,7 +489,7 @@ impl LogRecovery<'_> {
             let position = index.position_of_offset(Offset(flushed.0 - 1));
             index.truncate(position + 1);
             self.check_last_span(&index, len, file)?;
-            if !self.are_writes_intact() && index.has_stale_entries() {
+            if !self.last_run.are_writes_intact() && index.has_stale_entries() {
                 // The stale entries describe batches lost in the power loss. New batches will be written at the
                 // same positions.
                 index.truncate_file()?;
@@ -517,12 +517,6 @@ impl LogRecovery<'_> {
         )
     }
 
-    /// Returns whether everything that the previous process wrote is still present, because it shut down
-    /// cleanly or its page cache is intact.
-    fn are_writes_intact(&self) -> bool {
-        self.last_run.was_clean || self.last_run.is_page_cache_intact
-    }
-
     /// Verifies the batches between the last two index entries against the index's checksum. They lie just
     /// before the position at which recovery starts to scan.
     ///
@@ -535,7 +529,9 @@ impl LogRecovery<'_> {
         len: u64,
         file: &Arc<SegmentFile>,
     ) -> Result<(), LogError> {
-        let Some(mut check) = index.last_span().filter(|_| self.are_writes_intact()) else { return Ok(()) };
+        let Some(mut check) = index.last_span().filter(|_| self.last_run.are_writes_intact()) else {
+            return Ok(());
+        };
         let from = check.from();
         let headers = HeaderIter::new(file, from, len).map_err(LogError::io("read", &file.path()))?;
         for batch in headers {
@@ -559,7 +555,7 @@ impl LogRecovery<'_> {
     fn check_index_owner(&self, base: Offset) -> Result<(), LogError> {
         let file = self.file(base, INDEX_EXTENSION);
         let mut header = [0; HEADER_BYTES];
-        if !self.are_writes_intact() || file.read_exact_at(&mut header, 0).is_err() {
+        if !self.last_run.are_writes_intact() || file.read_exact_at(&mut header, 0).is_err() {
             return Ok(());
         }
         let IndexFileMatch::Foreign(other) = IndexFile::parse(&header, self.tp, base) else { return Ok(()) };

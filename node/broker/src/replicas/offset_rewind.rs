@@ -1,0 +1,185 @@
+//! Reports to the group coordinators where non-durable logs resume after a power loss, so that they lower the
+//! durable offsets which refer to lost records ([`ResumedLog`]).
+
+use crate::partition::{Partition, PartitionShell};
+use crate::peers::FrameHandler;
+use crate::runtime::timers::DeadlineHandler;
+use crate::view::NodeView;
+use highwater_core::coordinator::group::ResumedLog;
+use highwater_core::coordinator::group::requests::RewindOffsets;
+use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
+use highwater_core::ids::{BrokerId, TopicPartition};
+use highwater_core::metadata::{MetadataImage, PartitionState};
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::sync::Mutex;
+use highwater_core::time::Instant;
+use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
+use serde::{Deserialize, Serialize};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+const VERSION: u8 = 0;
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const LOGS_PER_REQUEST_MAX: usize = 1000;
+
+/// `coordinator` is a partition of `__consumer_offsets`.
+#[derive(Debug, Serialize, Deserialize)]
+enum RewindMessage {
+    Request {
+        coordinator: TopicPartition,
+        logs: Vec<ResumedLog>,
+    },
+    /// The coordinator has committed the request that ended with `last`. The time in `last` keeps a later process
+    /// from accepting the reply.
+    Reply {
+        coordinator: TopicPartition,
+        last: ResumedLog,
+    },
+}
+
+#[derive(Debug, Default)]
+struct RewindState {
+    /// The replicas that may have lost records, and have not been in sync since.
+    unresumed: SortedSet<TopicPartition>,
+    /// The logs that this node has started to lead, in that order.
+    resumed: Vec<ResumedLog>,
+    /// The number of entries of `resumed` that each coordinator has confirmed.
+    confirmed: SortedMap<TopicPartition, usize>,
+    is_timer_armed: bool,
+}
+
+impl RewindState {
+    fn pending_requests(&self) -> Vec<(TopicPartition, Vec<ResumedLog>)> {
+        let unconfirmed =
+            |count: usize| self.resumed[count..].iter().take(LOGS_PER_REQUEST_MAX).copied().collect();
+        let lagging = self.confirmed.iter().filter(|(_, count)| **count < self.resumed.len());
+        lagging.map(|(coordinator, count)| (*coordinator, unconfirmed(*count))).collect()
+    }
+
+    fn confirm(&mut self, coordinator: TopicPartition, last: ResumedLog) {
+        if let Some(count) = self.confirmed.get_mut(&coordinator)
+            && let Some(index) = self.resumed[*count..].iter().position(|log| *log == last)
+        {
+            *count += index + 1;
+        }
+    }
+}
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(crate) struct OffsetRewinder {
+    me: Weak<Self>,
+    shell: Arc<PartitionShell>,
+    view: Arc<NodeView>,
+    state: Mutex<RewindState>,
+}
+
+impl OffsetRewinder {
+    pub(super) fn new(shell: Arc<PartitionShell>, view: Arc<NodeView>) -> Arc<Self> {
+        let rewinder = Arc::new_cyclic(|me| Self { me: me.clone(), shell, view, state: Mutex::default() });
+        rewinder.shell.peers.register_handler(FrameKind::OffsetRewind, rewinder.me.clone());
+        rewinder
+    }
+
+    /// Starts to track the non-durable `replicas` of a node that has lost power, if committed offsets are durable.
+    pub(super) fn track(&self, image: &MetadataImage, replicas: impl Iterator<Item = TopicPartition>) {
+        let Some(topic) = image.topic(OFFSETS_TOPIC) else { return };
+        if image.supports_redundancy() && self.view.topic_config(image, topic.id).acks_durable {
+            let mut state = self.state.lock();
+            state.unresumed.extend(replicas);
+            for (partition, _) in topic.partitions.iter() {
+                state.confirmed.insert(TopicPartition { topic_id: topic.id, partition: *partition }, 0);
+            }
+        }
+    }
+
+    /// Must run before `partition` assumes the role that `assigned` gives it, so that a new leader has appended
+    /// nothing yet.
+    pub(super) fn prepare_role(&self, partition: &Partition, assigned: &PartitionState) {
+        // The power loss has removed this replica from the ISR. It returns only as the leader, or after it has
+        // caught up with a leader, which then has reported its own log.
+        let is_in_sync = assigned.isr.contains(&self.view.id());
+        let has_resumed = is_in_sync && self.state.lock().unresumed.remove(&partition.id());
+        if has_resumed && assigned.leader == Some(self.view.id()) {
+            self.report_log_end(partition);
+        }
+    }
+
+    fn report_log_end(&self, partition: &Partition) {
+        let Ok(end) = partition.inspect(|replica, _| replica.end_after_catch_up()) else { return };
+        let now = self.shell.clock.now();
+        let mut state = self.state.lock();
+        state.resumed.push(ResumedLog { partition: partition.id(), end, resumed_at: now.wall });
+        if !std::mem::replace(&mut state.is_timer_armed, true) {
+            self.shell.timers.arm(now.mono, self.me.clone());
+        }
+    }
+
+    /// Whether `coordinator` may still have offsets beyond the end of a log that this node leads or is opening.
+    pub(crate) fn is_pending(&self, coordinator: TopicPartition) -> bool {
+        let is_opening = self.view.partition_table().opening().is_active();
+        let state = self.state.lock();
+        state.confirmed.get(&coordinator).is_some_and(|count| is_opening || *count < state.resumed.len())
+    }
+
+    fn send(&self, to: BrokerId, message: RewindMessage) {
+        if to == self.view.id() {
+            return self.handle(to, message);
+        }
+        let header = postcard::to_allocvec(&message).expect("numbers and ids always encode");
+        // The leader repeats its request until a reply arrives.
+        let _ = self.shell.peers.send(
+            to,
+            TrafficClass::Bulk,
+            Frame::new(FrameKind::OffsetRewind, VERSION, header),
+        );
+    }
+
+    fn handle(&self, from: BrokerId, message: RewindMessage) {
+        match message {
+            RewindMessage::Reply { coordinator, last } => self.state.lock().confirm(coordinator, last),
+            RewindMessage::Request { coordinator, logs } => {
+                let Some(partition) = self.view.partition_table().get(coordinator) else { return };
+                let Some(last) = logs.last().copied() else { return };
+                let me = self.me.clone();
+                partition.request_coordinator(RewindOffsets(logs), move |result| {
+                    if let (Ok(()), Some(me)) = (result, me.upgrade()) {
+                        me.send(from, RewindMessage::Reply { coordinator, last });
+                    }
+                });
+            }
+        }
+    }
+}
+
+impl DeadlineHandler for OffsetRewinder {
+    fn on_deadline(&self, _at: Instant) {
+        let image = self.view.image();
+        let mut state = self.state.lock();
+        // An operator can delete the topic of the offsets.
+        state.confirmed.retain(|coordinator, _| image.partition(*coordinator).is_some());
+        let requests = state.pending_requests();
+        state.is_timer_armed = !requests.is_empty();
+        if state.is_timer_armed {
+            self.shell.timers.arm(self.shell.clock.mono() + RETRY_INTERVAL, self.me.clone());
+        }
+        drop(state);
+        for (coordinator, logs) in requests {
+            if let Some(leader) = image.partition(coordinator).and_then(|state| state.leader) {
+                self.send(leader, RewindMessage::Request { coordinator, logs });
+            }
+        }
+    }
+}
+
+impl FrameHandler for OffsetRewinder {
+    fn received(&self, from: &PeerIdentity, frame: Frame) {
+        match postcard::from_bytes(&frame.header) {
+            Ok(message) if frame.version == VERSION => self.handle(from.id, message),
+            _ => tracing::warn!(
+                from = from.id.0,
+                "dropping a message about committed offsets that cannot be decoded"
+            ),
+        }
+    }
+}
