@@ -49,12 +49,6 @@ pub(super) fn set_format(disk: &dyn Disk, dir: &Path, format: DataDirFormat) -> 
     Ok(())
 }
 
-/// Whether `meta.properties` is readable and names `format`.
-pub(super) fn has_format(disk: &dyn Disk, dir: &Path, format: DataDirFormat) -> bool {
-    let stored = read_properties(disk, dir).ok().flatten().and_then(|properties| properties.format);
-    stored == Some((format as u32).to_string())
-}
-
 /// Returns the value in a line of `meta.properties`, if the line has the key `name`.
 fn value_of<'a>(name: &str, line: &'a str) -> Option<&'a str> {
     let (key, value) = line.split_once('=')?;

@@ -77,14 +77,20 @@ impl JournalFiles {
 
     /// Removes the journal, or what an interrupted creation or removal has left of it.
     pub(super) fn remove(&self) -> Result<(), LogError> {
+        // The previous state goes first; see `was_state_removed_by_hand`.
+        self.remove_file(PREVIOUS_STATE_FILE)?;
         let had_state = self.remove_file(STATE_FILE)?;
         if had_state || self.exists(RING_FILE) {
             // The logs stop revoking entries now, so a power loss must not bring the state file back.
             self.sync_dir()?;
         }
-        self.remove_file(PREVIOUS_STATE_FILE)?;
         self.remove_file(RING_FILE)?;
         set_format(self.disk(), &self.dir, DataDirFormat::WithoutJournal)
+    }
+
+    /// Whether the state file is missing beside its predecessor. An interrupted removal never leaves that.
+    pub(super) fn was_state_removed_by_hand(&self) -> bool {
+        self.exists(PREVIOUS_STATE_FILE) && !self.exists(STATE_FILE)
     }
 
     fn exists(&self, name: &str) -> bool {

@@ -7,7 +7,6 @@ use super::files::{JournalFiles, RING_FILE, STATE_FILE};
 use crate::storage::disk::OpenMode;
 use crate::storage::log::error::is_data_loss;
 use crate::storage::log::identity::{self, METADATA_FILE};
-use crate::storage::log::owner::{DataDirFormat, has_format};
 use crate::storage::log::rebuilding::{is_near_match, read_identity, sync_segment_files};
 use crate::storage::log::removal::free_leftover_space;
 use crate::storage::log::segment::{LOG_EXTENSION, file_name};
@@ -108,9 +107,7 @@ impl DataDir {
     fn replay_journal(&self) -> Result<(), ReplayError> {
         let files = &self.journal().files;
         let Some(scan) = files.scan()? else {
-            if has_format(self.disk(), self.path(), DataDirFormat::WithJournal)
-                && !self.last_run().is_page_cache_intact
-            {
+            if files.was_state_removed_by_hand() && !self.last_run().is_page_cache_intact {
                 tracing::warn!(
                     "discarding a journal without the file {STATE_FILE}. If that file was removed after a power \
                      loss, this node may lack the newest durable records"
