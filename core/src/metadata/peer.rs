@@ -378,7 +378,10 @@ impl fmt::Display for BrokerRejection {
         f.write_str(match self {
             Self::NotRegistered => "the broker is not registered",
             Self::StaleBrokerEpoch => "the broker has registered anew since",
-            Self::DuplicateRegistration => "a running broker has this node id and another data directory",
+            Self::DuplicateRegistration => {
+                "another process with this node id is registered; if it has stopped, the next attempt after its \
+                 session timeout succeeds"
+            }
             Self::InvalidRegistration => "the registration is invalid",
             Self::UnsupportedVersion => "the broker lacks a feature level that the cluster has finalized",
             Self::InvalidRequest => "the request is out of bounds",
