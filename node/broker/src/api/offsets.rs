@@ -31,6 +31,9 @@ use highwater_tier::cold::{ColdReadGoal, TimeSearch};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+/// The first ListOffsets version whose clients understand OFFSET_NOT_AVAILABLE (KIP-207).
+const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
+
 /// The special ListOffsets timestamp that selects the record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
 
@@ -211,6 +214,11 @@ impl ListOffsetsJob {
             (requested.current_leader_epoch >= 0).then_some(LeaderEpoch(requested.current_leader_epoch));
         let listed = match partition.list_offset(requested.timestamp, isolation, current_epoch, search) {
             Ok(listed) => listed,
+            Err(ListOffsetError::Failed(ErrorCode::OffsetNotAvailable))
+                if self.responder.version() < OFFSET_NOT_AVAILABLE_SINCE =>
+            {
+                return Err(ErrorCode::LeaderNotAvailable);
+            }
             Err(ListOffsetError::Failed(code)) => return Err(code),
             Err(ListOffsetError::Pending(goal)) => {
                 return Ok((
