@@ -6,11 +6,12 @@
 //! These topics serve all user topics, so an offset can outlive the records of a non-durable one. Offsets
 //! therefore inherit durability only from metadata level 8, at which leaders have such offsets
 //! [lowered](crate::coordinator::group::ResumedLog). The state of queues has no such repair, and never inherits it.
+//! Likewise, the end of a transaction could outlive its markers, so non-durable topics then flush those.
 
 use super::following::MetadataChanges;
 use super::image::MetadataImage;
 use super::records::ConfigResource;
-use crate::config::parse_boolean;
+use crate::config::{ConfigLayers, ConfigMap, TopicConfig, parse_boolean};
 use crate::coordinator::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::ids::TopicId;
 
@@ -24,32 +25,56 @@ impl MetadataImage {
             &*topic.name == TRANSACTIONS_TOPIC
                 || (&*topic.name == OFFSETS_TOPIC && self.supports_redundancy())
         });
-        can_inherit
-            && !self.config(&ConfigResource::Topic(topic)).contains_key(DURABLE_ACKS)
-            && self.has_durable_user_topic()
+        can_inherit && self.own_durability(topic).is_none() && self.has_durable_user_topic()
+    }
+
+    /// Whether the non-durable `topic` must flush its transaction markers, because the coordinator's record that
+    /// they were written is durable.
+    pub(super) fn needs_durable_markers(&self, topic: TopicId, layers: &ConfigLayers<'_>) -> bool {
+        // A topic without its own setting is non-durable only if the brokers' default is.
+        let is_default_durable = || {
+            self.own_durability(topic).is_some()
+                && TopicConfig::resolve(layers, &ConfigMap::new()).acks_durable
+        };
+        self.own_durability_of_transactions()
+            .unwrap_or_else(|| self.has_durable_user_topic() || is_default_durable())
+    }
+
+    /// Updates `durable_topics` after a change to the settings of `resource`.
+    pub(super) fn index_durable_topic(&mut self, resource: &ConfigResource) {
+        let ConfigResource::Topic(id) = *resource else { return };
+        if self.own_durability(id) == Some(true) {
+            self.durable_topics.insert(id, ());
+        } else {
+            self.durable_topics.remove(&id);
+        }
+    }
+
+    fn own_durability(&self, topic: TopicId) -> Option<bool> {
+        parse_boolean(self.config(&ConfigResource::Topic(topic)).get(DURABLE_ACKS)?)
+    }
+
+    fn own_durability_of_transactions(&self) -> Option<bool> {
+        self.own_durability(self.topic(TRANSACTIONS_TOPIC)?.id)
     }
 
     fn has_durable_user_topic(&self) -> bool {
-        self.configs.iter().any(|(resource, settings)| {
-            let ConfigResource::Topic(id) = resource else { return false };
-            settings.get(DURABLE_ACKS).and_then(|value| parse_boolean(value)) == Some(true)
-                && self.topic_by_id(*id).is_some_and(|topic| !topic.is_internal())
-        })
+        self.durable_topics
+            .iter()
+            .any(|(id, ())| self.topic_by_id(*id).is_some_and(|topic| !topic.is_internal()))
     }
 }
 
 impl MetadataChanges {
-    /// Adds the internal topics to the reconfigured topics if the step from `previous` to `image` has
-    /// added the first durable user topic, removed the last one, or raised the metadata level to 8.
+    /// Adds all topics to the reconfigured topics if the step from `previous` to `image` can have changed the
+    /// durability that they inherit.
     pub fn add_inherited_durability(&mut self, previous: &MetadataImage, image: &MetadataImage) {
-        let has_topic_change = !self.reconfigured_topics.is_empty() || !self.deleted_topics.is_empty();
-        let has_level_change = previous.supports_redundancy() != image.supports_redundancy();
-        if has_level_change
-            || (has_topic_change && previous.has_durable_user_topic() != image.has_durable_user_topic())
-        {
-            for name in [TRANSACTIONS_TOPIC, OFFSETS_TOPIC] {
-                self.reconfigured_topics.extend(image.topic(name).map(|topic| topic.id));
-            }
+        let has_durable_topic = image.has_durable_user_topic();
+        let has_changed = previous.has_durable_user_topic() != has_durable_topic
+            || (has_durable_topic && previous.supports_redundancy() != image.supports_redundancy())
+            || previous.own_durability_of_transactions() != image.own_durability_of_transactions();
+        if has_changed {
+            self.reconfigured_topics.extend(image.topics().map(|topic| topic.id));
         }
     }
 }
@@ -57,7 +82,6 @@ impl MetadataChanges {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::ConfigMap;
     use crate::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
     use crate::ids::BrokerId;
     use crate::metadata::Record;
@@ -89,6 +113,12 @@ mod tests {
             assert_eq!(is_durable(image), expected.contains(&id));
             assert!(is_durable(image) == is_durable(&previous) || changes.reconfigured_topics.contains(&id));
         }
+        let has_durable_markers = |image: &MetadataImage| {
+            image.topic_config(BrokerId(1), &ConfigMap::new(), RIDES).has_durable_markers
+        };
+        assert_eq!(has_durable_markers(image), expected.contains(&TRANSACTIONS));
+        let is_unchanged = has_durable_markers(image) == has_durable_markers(&previous);
+        assert!(is_unchanged || changes.reconfigured_topics.contains(&RIDES));
     }
 
     #[test]
@@ -108,5 +138,15 @@ mod tests {
         let upgrade = Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_REDUNDANCY };
         assert_durable_after(image, upgrade, &[TRANSACTIONS, OFFSETS]);
         assert_durable_after(image, Record::RemoveTopic { id: PAYMENTS }, &[]);
+        assert_durable_after(image, set_durable(TRANSACTIONS, "true"), &[TRANSACTIONS]);
+    }
+
+    #[test]
+    fn a_topic_that_overrides_the_durable_default_still_flushes_its_markers() {
+        let records = [Record::Topic { id: RIDES, name: "rides".to_owned() }, set_durable(RIDES, "false")];
+        let image = MetadataImage::default().replayed(&records);
+        let durable_default = ConfigMap::from_iter([(DURABLE_ACKS.to_owned(), "true".to_owned())]);
+        assert!(image.topic_config(BrokerId(1), &durable_default, RIDES).has_durable_markers);
+        assert!(!image.topic_config(BrokerId(1), &ConfigMap::new(), RIDES).has_durable_markers);
     }
 }

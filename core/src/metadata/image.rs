@@ -55,6 +55,8 @@ pub struct MetadataImage {
     /// detect names that collide in metrics.
     collisions: CowMap<String, Arc<str>>,
     pub(super) configs: CowMap<ConfigResource, Arc<ConfigMap>>,
+    /// An index of `configs`: the topics that set `highwater.acks.durable=true` themselves.
+    pub(super) durable_topics: CowMap<TopicId, ()>,
     quotas: CowMap<QuotaEntity, Arc<SortedMap<String, f64>>>,
     brokers: CowMap<BrokerId, Arc<BrokerRegistration>>,
     /// For each broker that has registered again and has not been unfenced since, the last earlier epoch in
@@ -318,9 +320,11 @@ impl MetadataImage {
     /// reflect the values on which all brokers must agree, and any mirror that writes to the topic.
     pub fn topic_config(&self, broker: BrokerId, static_config: &ConfigMap, topic: TopicId) -> TopicConfig {
         let settings = self.config(&ConfigResource::Topic(topic));
-        let mut config =
-            TopicConfig::resolve(&self.layers(broker, &self.with_agreed_values(static_config)), settings);
+        let static_config = self.with_agreed_values(static_config);
+        let layers = self.layers(broker, &static_config);
+        let mut config = TopicConfig::resolve(&layers, settings);
         config.acks_durable = config.acks_durable || self.has_inherited_durability(topic);
+        config.has_durable_markers = !config.acks_durable && self.needs_durable_markers(topic, &layers);
         match self.mirrors.role_of(topic) {
             Some(role) => config.with_mirror_role(role),
             None => config,
@@ -572,6 +576,7 @@ impl MetadataImage {
             self.healing.remove(topic_partition(id, index.0));
         }
         self.configs.remove(&ConfigResource::Topic(id));
+        self.durable_topics.remove(&id);
         self.failures.remove_topic(id);
         self.mirrors.remove_topic(id);
         if let Some(key) = collision_key(&name) {
@@ -615,6 +620,7 @@ impl MetadataImage {
         } else {
             self.configs.insert(resource.clone(), config);
         }
+        self.index_durable_topic(resource);
     }
 
     fn replay_client_quota(&mut self, entity: &QuotaEntity, key: &str, value: Option<f64>) {

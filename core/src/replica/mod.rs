@@ -23,6 +23,7 @@
 //! retention deletes (see [`crate::retention`]).
 
 mod damage;
+mod durable_end;
 pub mod epochs;
 mod exchange;
 mod expiry;
@@ -157,6 +158,8 @@ struct ReplicaLogOffsets {
     /// The append time of the oldest record that no flush request covers yet, from which `flush.ms` counts.
     /// `None` if there is no such record.
     unflushed_since: Option<Instant>,
+    /// The transaction markers that must be flushed before the replica confirms them.
+    unflushed_markers: Option<durable_end::UnflushedMarkers>,
     /// Whether a requested truncation or reset is still in progress, so that the log on disk does not match the
     /// replica's in-memory offsets yet.
     is_truncating: bool,
@@ -213,6 +216,7 @@ impl Replica {
                 flushed,
                 flush_requested: flushed,
                 unflushed_since: None,
+                unflushed_markers: None,
                 is_truncating: false,
             },
             high_watermark: high_watermark.clamp(log_start, log_end),
@@ -312,7 +316,7 @@ impl Replica {
     /// With `acks.durable`, a follower acknowledges only flushed records. If too few replicas are in sync, no
     /// further append will arrive to trigger that flush.
     fn schedule_remaining_flush(&mut self, now: Now, out: &mut Outbox<ReplicaEffect>) {
-        if self.settings.acks_durable {
+        if self.needs_flush_to_confirm() {
             self.request_flush(out);
         } else if self.log.flush_requested < self.log.end {
             self.log.unflushed_since.get_or_insert(now.mono);
@@ -421,7 +425,7 @@ impl Replica {
         }
         self.log.end = self.log.end.max(through);
         let unflushed = self.log.end.0 - self.log.flush_requested.0;
-        if self.settings.acks_durable || unflushed >= self.settings.flush_messages {
+        if self.needs_flush_to_confirm() || unflushed >= self.settings.flush_messages {
             self.request_flush(out);
         }
         self.advance_high_watermark(out);
@@ -441,6 +445,7 @@ impl Replica {
         assert!(through <= self.log.end, "the flushed offset does not exceed the log end");
         self.log.flushed = self.log.flushed.max(through);
         self.log.flush_requested = self.log.flush_requested.max(through);
+        self.prune_unflushed_markers();
         if self.log.flushed >= self.log.next {
             self.log.unflushed_since = None;
         }
@@ -461,9 +466,8 @@ impl Replica {
     /// requests, and wakes readers.
     fn advance_high_watermark(&mut self, out: &mut Outbox<ReplicaEffect>) {
         let durable_start = self.durable_start();
+        let local_end = self.confirmed_leader_end();
         let ReplicaRole::Leader(leader) = &mut self.role else { return };
-        let durable_end = planted!(HighWatermarkFlushed, self.log.end, self.log.flushed);
-        let local_end = if self.settings.acks_durable { durable_end } else { self.log.end };
         let before = self.high_watermark;
         self.high_watermark = leader.advance_high_watermark(before, local_end, &self.settings);
         leader.complete_produces(self.log.end, self.high_watermark, &self.settings, out);

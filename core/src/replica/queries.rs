@@ -250,10 +250,21 @@ impl Replica {
         if params.offset < self.log.start || params.offset > self.log.end {
             return Err(ErrorCode::OffsetOutOfRange);
         }
+        if params.offset >= bounds.end && self.is_flushing_earlier_epochs() {
+            // Clients would take the high watermark for the end of the partition. All of them retry this error.
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         if let Some(end) = self.store_fallback_end(params.offset, params.isolation) {
             return Ok(FetchBounds { end: end.min(bounds.end), ..bounds });
         }
         self.limit_to_intact_records(params.offset, params.isolation, bounds)
+    }
+
+    /// Whether this is the new leader of a durable partition, and its own flush keeps the high watermark below
+    /// records that an earlier leader may have acknowledged.
+    fn is_flushing_earlier_epochs(&self) -> bool {
+        let ReplicaRole::Leader(leader) = &self.role else { return false };
+        self.settings.acks_durable && self.log.flushed.max(self.high_watermark) < leader.epoch_start
     }
 
     /// Resolves a ListOffsets query for a timestamp or for a special value such as earliest or latest. Fails if

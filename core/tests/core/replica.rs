@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use highwater_core::batch::{
-    BatchBuilder, BatchContent, Codec, StampedBatch, TimestampType, ValidBatch, parse_replicated_batches,
-    stamp,
+    BatchBuilder, BatchContent, Codec, StampedBatch, TimestampType, TransactionMarker, TransactionNumber,
+    ValidBatch, parse_replicated_batches, stamp,
 };
 use highwater_core::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, ProducerEpoch, ProducerId, Sequence, Token,
@@ -68,6 +68,7 @@ impl<'a> ScriptCommand<'a> {
         ReplicaSettings {
             min_isr: self.number_or("min_isr", 1) as usize,
             acks_durable: self.has_arg("durable"),
+            has_durable_markers: self.has_arg("durable_markers"),
             flush_messages: self.number_or("flush_messages", i64::MAX),
             flush_interval: self.number("flush_ms").map(|ms| Duration::from_millis(ms as u64)),
             timestamp_type: if self.has_arg("append_time") {
@@ -91,6 +92,14 @@ impl<'a> ScriptCommand<'a> {
     }
 
     fn batch(&self, now_ms: u64) -> ValidBatch {
+        if self.has_arg("marker") {
+            let producer = (ProducerId(7), ProducerEpoch(0));
+            let number = TransactionNumber {
+                coordinator_epoch: LeaderEpoch(0),
+                number: TransactionNumber::UNNUMBERED,
+            };
+            return TransactionMarker::Abort.batch(producer, number, Timestamp(now_ms as i64));
+        }
         let mut builder = BatchBuilder::new(Codec::None);
         if let Some(pid) = self.number("pid") {
             let epoch = ProducerEpoch(self.number_or("pepoch", 0) as i16);

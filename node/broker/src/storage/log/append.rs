@@ -166,6 +166,10 @@ impl Log {
     /// Copies the batches that were just written at `position`, if the log uses the journal and they are small.
     fn retain_for_journal(&mut self, position: u64, batches: &[NewBatch<'_>]) {
         let Some(bytes_max) = self.config.journal_append_bytes_max else { return };
+        let is_transactional = |batch: &NewBatch<'_>| batch.header.attributes.is_transactional();
+        if self.config.is_journal_for_transactions_only && !batches.iter().any(is_transactional) {
+            return;
+        }
         let mut next = LogPosition { segment: self.active().base, position };
         for part in batches.iter().flat_map(NewBatch::slices) {
             self.flush.journal_tail.record_append(next, &part, bytes_max);
