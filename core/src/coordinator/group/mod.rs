@@ -184,6 +184,8 @@ pub enum GroupEvent {
     Expired { group_id: String },
     /// A committed offset was lowered, because a power loss has removed the records before it.
     OffsetRewound(LoweredOffset),
+    /// The offset of an open transaction was dropped, because a power loss has removed the records before it.
+    PendingOffsetDropped { group_id: String, topic: String, partition: crate::ids::PartitionIndex },
 }
 
 impl std::fmt::Display for GroupEvent {
@@ -223,6 +225,11 @@ impl std::fmt::Display for GroupEvent {
                 write!(f, "share group {group_id} was created: somebody set where it begins")
             }
             Self::Expired { group_id } => write!(f, "group {group_id} expired with its last offset"),
+            Self::PendingOffsetDropped { group_id, topic, partition } => write!(
+                f,
+                "group {group_id} ignores an open transaction's offset for {topic}:{partition}, because a power loss \
+                 has removed the records before it"
+            ),
             Self::OffsetRewound(LoweredOffset { group_id, topic, partition, from, to }) => write!(
                 f,
                 "group {group_id} resumes {topic}:{partition} at offset {to} instead of {from}, because a power \

@@ -8,6 +8,7 @@ mod harness;
 #[cfg(not(sim))]
 mod heartbeats;
 #[cfg(not(sim))]
+mod pending_rewind;
 mod properties;
 pub(crate) mod script;
 mod share_text;

@@ -3,9 +3,9 @@
 
 use super::share_text;
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_core::coordinator::CoordinatorRecord;
 use highwater_core::coordinator::group::{DeletedTopic, GroupReply, GroupRequest, JoinContext, ResumedLog};
-use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
+use highwater_core::coordinator::{CoordinatorRecord, ProducerIdAndEpoch};
+use highwater_core::ids::{Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::*;
@@ -218,6 +218,10 @@ pub(crate) fn parse_request(command: &str, args: &ScriptArgs<'_>, uuid: u8) -> O
         "topics-deleted" => {
             let topic = |name: &&str| DeletedTopic { name: topic_name(name), topic_id: topic_id(name) };
             GroupRequest::TopicsDeleted(args.positional.iter().map(topic).collect())
+        }
+        "txn-commit" => {
+            let producer = ProducerIdAndEpoch { id: ProducerId(1), epoch: ProducerEpoch(0) };
+            GroupRequest::TxnOffsetCommit(producer, 3, parse_offset_commit(args, group_id))
         }
         "rewind" => GroupRequest::RewindOffsets(vec![ResumedLog {
             partition: TopicPartition {

@@ -62,7 +62,7 @@ impl LocalReplicas {
     ) -> Self {
         let is_open = AtomicBool::new(false);
         Self {
-            offset_rewinder: OffsetRewinder::new(shell.clone(), view.clone()),
+            offset_rewinder: OffsetRewinder::new(shell.clone(), view.clone(), &data_dir),
             shell,
             view,
             data_dir,

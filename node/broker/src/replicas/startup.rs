@@ -115,12 +115,9 @@ impl LocalReplicas {
     fn prepare_to_open<'a>(&self, image: &'a MetadataImage) -> Result<Vec<UnopenedReplica<'a>>, LogError> {
         self.remove_unassigned_logs(image)?;
         let replicas = self.unopened_replicas(image);
-        if !self.data_dir.last_run().are_writes_intact() {
-            let non_durable = replicas
-                .iter()
-                .filter(|replica| !replica.config.acks_durable && !replica.topic.is_internal());
-            self.offset_rewinder.track(image, non_durable.map(|replica| replica.id));
-        }
+        let non_durable =
+            replicas.iter().filter(|replica| !replica.config.acks_durable && !replica.topic.is_internal());
+        self.offset_rewinder.start(image, self.data_dir.last_run(), non_durable.map(|replica| replica.id));
         Ok(replicas)
     }
 

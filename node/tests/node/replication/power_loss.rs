@@ -5,12 +5,16 @@ use crate::broker::harness::TEST_TIMEOUT;
 use crate::retry::{Retry, ensure};
 use std::fs;
 
-#[test]
-fn groups_read_the_records_that_reuse_lost_offsets() {
-    // The three groups have their coordinators on different nodes.
-    const GROUPS: [&str; 3] = ["a", "b", "c"];
-    let mut cluster =
-        Cluster::start_with(3, &["offsets.topic.num.partitions=3", "group.initial.rebalance.delay.ms=0"]);
+/// These groups have their coordinators on different nodes.
+const GROUPS: [&str; 3] = ["a", "b", "c"];
+const SETTINGS: &[&str] = &[
+    "offsets.topic.num.partitions=3",
+    "offsets.topic.replication.factor=1",
+    "group.initial.rebalance.delay.ms=0",
+];
+
+/// Lets the groups read five records, and cuts the power of their only replica, which keeps two. Returns that node.
+fn lose_consumed_records(cluster: &mut Cluster) -> usize {
     cluster.run(&["topic", "create", "payments", "--config=highwater.acks.durable=true"], "");
     cluster
         .run(&["topic", "create", "rides", "--replication-factor=1", "--config=min.insync.replicas=1"], "");
@@ -29,12 +33,39 @@ fn groups_read_the_records_that_reuse_lost_offsets() {
     segment.set_len(surviving_bytes).unwrap();
     // A new lock file shows the node that its page cache is gone.
     fs::remove_file(data_dir.join(".lock")).unwrap();
+    leader
+}
+
+fn assert_reads_new_records(cluster: &Cluster, group: &str) {
+    let line = format!("group {group} resumes rides:0 at offset 2 instead of 5");
+    Retry::within(TEST_TIMEOUT).run(|| ensure(cluster.has_any_node_logged(&line), || line.clone()));
+    assert_eq!(cluster.run(&["consume", "rides", "--group", group], ""), "10\n11\n12\n13\n");
+}
+
+#[test]
+fn groups_read_the_records_that_reuse_lost_offsets() {
+    let mut cluster = Cluster::start_with(3, SETTINGS);
+    let leader = lose_consumed_records(&mut cluster);
     cluster.restart(leader);
     cluster.produce("rides", 10..14);
     for group in GROUPS {
-        let line = format!("group {group} resumes rides:0 at offset 2 instead of 5");
-        Retry::within(TEST_TIMEOUT)
-            .run(|| ensure((1..=3).any(|node| cluster.log_of(node).contains(&line)), || line.clone()));
-        assert_eq!(cluster.run(&["consume", "rides", "--group", group], ""), "10\n11\n12\n13\n");
+        assert_reads_new_records(&cluster, group);
     }
+}
+
+#[test]
+fn a_restarted_leader_still_notifies_a_coordinator_that_was_offline() {
+    let mut cluster = Cluster::start_with(3, SETTINGS);
+    let leader = lose_consumed_records(&mut cluster);
+    let coordinator = leader % 3 + 1;
+    cluster.kill(coordinator);
+    cluster.restart(leader);
+    cluster.produce("rides", 10..14);
+    cluster.nodes[leader - 1].take().expect("the leader is running").stop_cleanly();
+    cluster.restart(leader);
+    cluster.restart(coordinator);
+    let has_rewound = |group: &&str| cluster.log_of(coordinator).contains(&format!("group {group} resumes"));
+    let group = Retry::within(TEST_TIMEOUT)
+        .run(|| GROUPS.into_iter().find(has_rewound).ok_or_else(|| "no offset was lowered".to_owned()));
+    assert_reads_new_records(&cluster, group);
 }

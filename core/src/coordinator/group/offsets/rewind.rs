@@ -3,11 +3,12 @@
 //! A durable offset can outlive the records of a non-durable topic. New records then reuse their offsets, and the
 //! group would skip them.
 
+use highwater_protocol::messages::OffsetCommitValue;
 use serde::{Deserialize, Serialize};
 
-use super::super::{GroupEvent, GroupPlanner, GroupReply};
+use super::super::{GroupEvent, GroupPlanner, GroupReply, records};
 use super::copied::COPIED_EPOCH;
-use crate::ids::{Offset, Token, TopicPartition};
+use crate::ids::{Offset, Token, TopicId, TopicPartition};
 use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 
@@ -25,14 +26,38 @@ impl GroupPlanner<'_> {
     /// Lowers each offset that was already beyond the end of its log when that log resumed. A repeated or late
     /// request changes no later commit.
     pub(in super::super) fn rewind_offsets(&mut self, token: Token, logs: &[ResumedLog]) {
-        let logs: SortedMap<_, _> = logs.iter().map(|log| (log.partition, log)).collect();
-        let lowered = self.durable.lower_commits(|_, topic_id, partition, commit| {
-            let log = logs.get(&TopicPartition { topic_id: topic_id?, partition })?;
+        // After repeated power losses, a request can name a log more than once.
+        let mut resumptions: SortedMap<_, Vec<_>> = SortedMap::new();
+        for log in logs {
+            resumptions.entry(log.partition).or_default().push(log);
+        }
+        let lowered_to = |partition, commit: &OffsetCommitValue| {
+            let logs =
+                resumptions.get(&TopicPartition { topic_id: TopicId(commit.topic_id.0), partition })?;
             // A mirror copies the lost records again, at their original offsets.
             let is_copied = commit.leader_epoch == COPIED_EPOCH;
-            (!is_copied && Timestamp(commit.commit_timestamp) < log.resumed_at).then_some(log.end)
-        });
-        for (record, change) in lowered {
+            let later = logs.iter().filter(|log| Timestamp(commit.commit_timestamp) < log.resumed_at);
+            let end = later.map(|log| log.end).min()?;
+            (!is_copied && Offset(commit.offset) > end).then_some(end)
+        };
+        // The coordinator cannot change the offset of an open transaction, but any later record supersedes it. The
+        // group then stays at its last commit, which the next step lowers if necessary.
+        for ((group_id, topic, partition), pending) in self.durable.pending.newest() {
+            if lowered_to(*partition, pending).is_some() {
+                self.plan.append(match self.durable.offset(group_id, topic, *partition) {
+                    Some(committed) => records::offset_record(group_id, topic, *partition, committed),
+                    None => records::offset_tombstone(group_id, topic, *partition),
+                });
+                self.plan.log_event(GroupEvent::PendingOffsetDropped {
+                    group_id: group_id.clone(),
+                    topic: topic.clone(),
+                    partition: *partition,
+                });
+            }
+        }
+        for (record, change) in
+            self.durable.lower_commits(|_, _, partition, commit| lowered_to(partition, commit))
+        {
             self.plan.append(record);
             self.plan.log_event(GroupEvent::OffsetRewound(change));
         }

@@ -1,10 +1,14 @@
 //! Reports to the group coordinators where non-durable logs resume after a power loss, so that they lower the
 //! durable offsets which refer to lost records ([`ResumedLog`]).
 
+mod file;
+
 use crate::partition::{Partition, PartitionShell};
 use crate::peers::FrameHandler;
 use crate::runtime::timers::DeadlineHandler;
+use crate::storage::log::{DataDir, LastRun};
 use crate::view::NodeView;
+use file::{RewindFile, UnreportedLogs};
 use highwater_core::coordinator::group::ResumedLog;
 use highwater_core::coordinator::group::requests::RewindOffsets;
 use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
@@ -45,6 +49,8 @@ struct RewindState {
     resumed: Vec<ResumedLog>,
     /// The number of entries of `resumed` that each coordinator has confirmed.
     confirmed: SortedMap<TopicPartition, usize>,
+    /// Whether the file describes an earlier state.
+    is_file_stale: bool,
     is_timer_armed: bool,
 }
 
@@ -61,6 +67,15 @@ impl RewindState {
             && let Some(index) = self.resumed[*count..].iter().position(|log| *log == last)
         {
             *count += index + 1;
+            self.is_file_stale = true;
+        }
+    }
+
+    fn unreported_logs(&self) -> UnreportedLogs {
+        let confirmed_by_all = self.confirmed.values().copied().min().unwrap_or(self.resumed.len());
+        UnreportedLogs {
+            unresumed: self.unresumed.iter().copied().collect(),
+            resumed: self.resumed[confirmed_by_all..].to_vec(),
         }
     }
 }
@@ -71,26 +86,52 @@ pub(crate) struct OffsetRewinder {
     me: Weak<Self>,
     shell: Arc<PartitionShell>,
     view: Arc<NodeView>,
+    file: RewindFile,
     state: Mutex<RewindState>,
 }
 
 impl OffsetRewinder {
-    pub(super) fn new(shell: Arc<PartitionShell>, view: Arc<NodeView>) -> Arc<Self> {
-        let rewinder = Arc::new_cyclic(|me| Self { me: me.clone(), shell, view, state: Mutex::default() });
+    pub(super) fn new(shell: Arc<PartitionShell>, view: Arc<NodeView>, data_dir: &DataDir) -> Arc<Self> {
+        let file = RewindFile::new(data_dir.context().disk.clone(), data_dir.path());
+        let rewinder =
+            Arc::new_cyclic(|me| Self { me: me.clone(), shell, view, file, state: Mutex::default() });
         rewinder.shell.peers.register_handler(FrameKind::OffsetRewind, rewinder.me.clone());
         rewinder
     }
 
-    /// Starts to track the non-durable `replicas` of a node that has lost power, if committed offsets are durable.
-    pub(super) fn track(&self, image: &MetadataImage, replicas: impl Iterator<Item = TopicPartition>) {
+    /// Resumes the reports of an earlier process. If the node may have lost writes since, also starts to track its
+    /// `non_durable` replicas. Does nothing unless committed offsets are durable.
+    pub(super) fn start(
+        &self,
+        image: &MetadataImage,
+        last_run: &LastRun,
+        non_durable: impl Iterator<Item = TopicPartition>,
+    ) {
         let Some(topic) = image.topic(OFFSETS_TOPIC) else { return };
-        if image.supports_redundancy() && self.view.topic_config(image, topic.id).acks_durable {
-            let mut state = self.state.lock();
-            state.unresumed.extend(replicas);
-            for (partition, _) in topic.partitions.iter() {
-                state.confirmed.insert(TopicPartition { topic_id: topic.id, partition: *partition }, 0);
-            }
+        if !image.supports_redundancy() || !self.view.topic_config(image, topic.id).acks_durable {
+            return;
         }
+        let stored = self.file.read().inspect_err(|error| {
+            tracing::warn!(%error, "cannot read the unreported losses of records; checking the offsets of all logs");
+        });
+        let may_have_lost_writes = last_run.broker_epoch.is_none() || stored.is_err();
+        let mut logs = stored.unwrap_or_default();
+        let mut unresumed: SortedSet<_> = non_durable.collect();
+        if !may_have_lost_writes {
+            if logs == UnreportedLogs::default() {
+                return;
+            }
+            unresumed = logs.unresumed.drain(..).filter(|id| unresumed.contains(id)).collect();
+        }
+        let coordinators = topic
+            .partitions
+            .iter()
+            .map(|(index, _)| TopicPartition { topic_id: topic.id, partition: *index });
+        let confirmed = coordinators.map(|coordinator| (coordinator, 0)).collect();
+        let state = RewindState { unresumed, resumed: logs.resumed, confirmed, ..RewindState::default() };
+        self.store(&state.unreported_logs());
+        *self.state.lock() = state;
+        self.arm_timer();
     }
 
     /// Must run before `partition` assumes the role that `assigned` gives it, so that a new leader has appended
@@ -99,19 +140,29 @@ impl OffsetRewinder {
         // The power loss has removed this replica from the ISR. It returns only as the leader, or after it has
         // caught up with a leader, which then has reported its own log.
         let is_in_sync = assigned.isr.contains(&self.view.id());
-        let has_resumed = is_in_sync && self.state.lock().unresumed.remove(&partition.id());
-        if has_resumed && assigned.leader == Some(self.view.id()) {
-            self.report_log_end(partition);
+        if !is_in_sync || !self.state.lock().unresumed.contains(&partition.id()) {
+            return;
+        }
+        let is_leader = assigned.leader == Some(self.view.id());
+        let Ok(end) = partition.inspect(|replica, _| replica.end_after_catch_up()) else { return };
+        let resumed_at = self.shell.clock.now().wall;
+        let mut state = self.state.lock();
+        state.unresumed.remove(&partition.id());
+        state.resumed.extend(is_leader.then_some(ResumedLog { partition: partition.id(), end, resumed_at }));
+        state.is_file_stale = true;
+        drop(state);
+        self.arm_timer();
+    }
+
+    fn arm_timer(&self) {
+        if !std::mem::replace(&mut self.state.lock().is_timer_armed, true) {
+            self.shell.timers.arm(self.shell.clock.mono(), self.me.clone());
         }
     }
 
-    fn report_log_end(&self, partition: &Partition) {
-        let Ok(end) = partition.inspect(|replica, _| replica.end_after_catch_up()) else { return };
-        let now = self.shell.clock.now();
-        let mut state = self.state.lock();
-        state.resumed.push(ResumedLog { partition: partition.id(), end, resumed_at: now.wall });
-        if !std::mem::replace(&mut state.is_timer_armed, true) {
-            self.shell.timers.arm(now.mono, self.me.clone());
+    fn store(&self, logs: &UnreportedLogs) {
+        if let Err(error) = self.file.write(logs) {
+            tracing::warn!(%error, "failed to store the unreported losses of records; a restart would forget them");
         }
     }
 
@@ -159,7 +210,9 @@ impl DeadlineHandler for OffsetRewinder {
         // An operator can delete the topic of the offsets.
         state.confirmed.retain(|coordinator, _| image.partition(*coordinator).is_some());
         let requests = state.pending_requests();
-        state.is_timer_armed = !requests.is_empty();
+        let changed_logs = std::mem::take(&mut state.is_file_stale).then(|| state.unreported_logs());
+        // One more round after each change combines the writes of the file while many logs resume.
+        state.is_timer_armed = !requests.is_empty() || changed_logs.is_some();
         if state.is_timer_armed {
             self.shell.timers.arm(self.shell.clock.mono() + RETRY_INTERVAL, self.me.clone());
         }
@@ -168,6 +221,9 @@ impl DeadlineHandler for OffsetRewinder {
             if let Some(leader) = image.partition(coordinator).and_then(|state| state.leader) {
                 self.send(leader, RewindMessage::Request { coordinator, logs });
             }
+        }
+        if let Some(logs) = changed_logs {
+            self.store(&logs);
         }
     }
 }
