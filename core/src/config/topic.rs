@@ -45,9 +45,9 @@ pub struct TopicConfig {
     /// `highwater.acks.durable`: whether `acks=all` waits until the in-sync replicas have flushed the records
     /// to disk.
     pub acks_durable: bool,
-    /// Whether the topic's transaction markers must be flushed although its records need not be. No setting
-    /// names this; it follows from the durability of `__transaction_state`.
-    pub has_durable_markers: bool,
+    /// Whether the topic's transactional batches must be flushed although its other records need not be. No
+    /// setting names this; it follows from the durability of `__transaction_state`.
+    pub has_durable_transactions: bool,
     /// `errors.deadletterqueue.group.enable`: whether share groups may use this topic as a dead-letter queue.
     pub is_dead_letter_queue: bool,
     /// `index.interval.bytes`: the number of log bytes between two index entries.
@@ -133,7 +133,7 @@ impl TopicConfig {
             flush_messages: reader.limit("flush.messages"),
             flush_ms: reader.limit("flush.ms"),
             acks_durable: reader.boolean("highwater.acks.durable"),
-            has_durable_markers: false,
+            has_durable_transactions: false,
             is_dead_letter_queue: reader.boolean("errors.deadletterqueue.group.enable"),
             index_interval_bytes: reader.int("index.interval.bytes"),
             compaction_lag_ms_max: reader.limit("max.compaction.lag.ms"),

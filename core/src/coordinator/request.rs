@@ -13,6 +13,8 @@ pub trait CoordinatorRequest: Sized + 'static {
     type Coordinator: Coordinator;
     /// The type of the reply to this request.
     type Reply;
+    /// Whether the request's records must be flushed before the reply, even in a non-durable topic.
+    const IS_DURABLE: bool = false;
 
     /// Converts this request into the coordinator's request enum.
     fn into_request(self) -> <Self::Coordinator as Coordinator>::Request;
@@ -32,6 +34,24 @@ pub trait CoordinatorRequest: Sized + 'static {
     /// Builds the reply that rejects this request with `error`, without involving a running coordinator.
     fn into_error_reply(self, error: ErrorCode) -> Self::Reply {
         Self::from_reply(Self::Coordinator::reject(self.into_request(), error))
+    }
+}
+
+/// The request `Q`, whose records must survive a power loss once it has succeeded.
+#[derive(Debug)]
+pub struct DurableRequest<Q>(pub Q);
+
+impl<Q: CoordinatorRequest> CoordinatorRequest for DurableRequest<Q> {
+    type Coordinator = Q::Coordinator;
+    type Reply = Q::Reply;
+    const IS_DURABLE: bool = true;
+
+    fn into_request(self) -> <Self::Coordinator as Coordinator>::Request {
+        self.0.into_request()
+    }
+
+    fn try_from_reply(reply: <Self::Coordinator as Coordinator>::Reply) -> Option<Self::Reply> {
+        Q::try_from_reply(reply)
     }
 }
 

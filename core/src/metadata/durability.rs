@@ -1,43 +1,49 @@
-//! Makes the topics of transactions and committed offsets durable while any user topic is.
+//! Makes all transactions durable while any user topic is, from metadata level 8.
 //!
 //! A power loss can otherwise erase a coordinator's decision to commit after only some partitions have synced
-//! their markers, or erase the offsets that a committed transaction has consumed.
+//! their markers. The other partitions of that transaction would then hang, and could only be aborted.
 //!
-//! These topics serve all user topics, so an offset can outlive the records of a non-durable one. Offsets
-//! therefore inherit durability only from metadata level 8, at which leaders have such offsets
-//! [lowered](crate::coordinator::group::ResumedLog). The state of queues has no such repair, and never inherits it.
-//! Likewise, the end of a transaction could outlive its markers, so non-durable topics then flush those.
+//! All transactions share the coordinator's topic, so they all become durable: non-durable topics flush their
+//! transactional batches, including the offsets in `__consumer_offsets`. Those offsets can outlive the records of a
+//! non-durable input topic, and are then [lowered](crate::coordinator::group::ResumedLog).
+//!
+//! The topics of offsets and queues must not inherit durability as a whole. A service that only uses non-durable
+//! topics would then keep its position in a power loss that removes its output.
 
 use super::following::MetadataChanges;
 use super::image::MetadataImage;
 use super::records::ConfigResource;
 use crate::config::{ConfigLayers, ConfigMap, TopicConfig, parse_boolean};
-use crate::coordinator::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use crate::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use crate::ids::TopicId;
 
 const DURABLE_ACKS: &str = "highwater.acks.durable";
 
 impl MetadataImage {
-    /// Whether `topic` is durable because it stores the transactions or offsets of a durable topic. A setting on
-    /// `topic` itself takes precedence.
+    /// Whether `topic` is durable because it stores the transactions of a durable topic. A setting on `topic` itself
+    /// takes precedence.
     pub(super) fn has_inherited_durability(&self, topic: TopicId) -> bool {
-        let can_inherit = self.topic_by_id(topic).is_some_and(|topic| {
-            &*topic.name == TRANSACTIONS_TOPIC
-                || (&*topic.name == OFFSETS_TOPIC && self.supports_redundancy())
-        });
-        can_inherit && self.own_durability(topic).is_none() && self.has_durable_user_topic()
+        self.topic_by_id(topic).is_some_and(|topic| &*topic.name == TRANSACTIONS_TOPIC)
+            && self.transaction_durability() == Some(true)
     }
 
-    /// Whether the non-durable `topic` must flush its transaction markers, because the coordinator's record that
-    /// they were written is durable.
-    pub(super) fn needs_durable_markers(&self, topic: TopicId, layers: &ConfigLayers<'_>) -> bool {
+    /// Whether the non-durable `topic` must flush its transactional batches, because the coordinator's log is durable.
+    pub(super) fn has_durable_transactions(&self, topic: TopicId, layers: &ConfigLayers<'_>) -> bool {
         // A topic without its own setting is non-durable only if the brokers' default is.
         let is_default_durable = || {
             self.own_durability(topic).is_some()
                 && TopicConfig::resolve(layers, &ConfigMap::new()).acks_durable
         };
-        self.own_durability_of_transactions()
-            .unwrap_or_else(|| self.has_durable_user_topic() || is_default_durable())
+        self.transaction_durability().unwrap_or_else(is_default_durable)
+    }
+
+    /// Whether the topics' own settings make transactions durable, or `None` if the brokers' default decides.
+    fn transaction_durability(&self) -> Option<bool> {
+        if !self.supports_redundancy() {
+            return Some(false);
+        }
+        let own = self.topic(TRANSACTIONS_TOPIC).and_then(|topic| self.own_durability(topic.id));
+        own.or_else(|| self.has_durable_user_topic().then_some(true))
     }
 
     /// Updates `durable_topics` after a change to the settings of `resource`.
@@ -54,10 +60,6 @@ impl MetadataImage {
         parse_boolean(self.config(&ConfigResource::Topic(topic)).get(DURABLE_ACKS)?)
     }
 
-    fn own_durability_of_transactions(&self) -> Option<bool> {
-        self.own_durability(self.topic(TRANSACTIONS_TOPIC)?.id)
-    }
-
     fn has_durable_user_topic(&self) -> bool {
         self.durable_topics
             .iter()
@@ -69,11 +71,8 @@ impl MetadataChanges {
     /// Adds all topics to the reconfigured topics if the step from `previous` to `image` can have changed the
     /// durability that they inherit.
     pub fn add_inherited_durability(&mut self, previous: &MetadataImage, image: &MetadataImage) {
-        let has_durable_topic = image.has_durable_user_topic();
-        let has_changed = previous.has_durable_user_topic() != has_durable_topic
-            || (has_durable_topic && previous.supports_redundancy() != image.supports_redundancy())
-            || previous.own_durability_of_transactions() != image.own_durability_of_transactions();
-        if has_changed {
+        // The upgrade of a cluster without durable topics also passes this test, and changes no replica's settings.
+        if previous.transaction_durability() != image.transaction_durability() {
             self.reconfigured_topics.extend(image.topics().map(|topic| topic.id));
         }
     }
@@ -82,7 +81,7 @@ impl MetadataChanges {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+    use crate::coordinator::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
     use crate::ids::BrokerId;
     use crate::metadata::Record;
     use crate::metadata::features::{FORMAT_FEATURE, FORMAT_REDUNDANCY};
@@ -100,6 +99,10 @@ mod tests {
         }
     }
 
+    fn upgrade() -> Record {
+        Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_REDUNDANCY }
+    }
+
     /// Applies `record`, and asserts which topics are then durable, and that the replicas learn of each change.
     #[track_caller]
     fn assert_durable_after(image: &mut MetadataImage, record: Record, expected: &[TopicId]) {
@@ -113,16 +116,16 @@ mod tests {
             assert_eq!(is_durable(image), expected.contains(&id));
             assert!(is_durable(image) == is_durable(&previous) || changes.reconfigured_topics.contains(&id));
         }
-        let has_durable_markers = |image: &MetadataImage| {
-            image.topic_config(BrokerId(1), &ConfigMap::new(), RIDES).has_durable_markers
+        let has_durable_transactions = |image: &MetadataImage| {
+            image.topic_config(BrokerId(1), &ConfigMap::new(), RIDES).has_durable_transactions
         };
-        assert_eq!(has_durable_markers(image), expected.contains(&TRANSACTIONS));
-        let is_unchanged = has_durable_markers(image) == has_durable_markers(&previous);
+        assert_eq!(has_durable_transactions(image), expected.contains(&TRANSACTIONS));
+        let is_unchanged = has_durable_transactions(image) == has_durable_transactions(&previous);
         assert!(is_unchanged || changes.reconfigured_topics.contains(&RIDES));
     }
 
     #[test]
-    fn transactions_and_from_level_8_offsets_are_durable_while_a_user_topic_is() {
+    fn from_level_8_transactions_but_not_offsets_are_durable_while_a_user_topic_is() {
         let topics = [
             (OFFSETS, OFFSETS_TOPIC),
             (TRANSACTIONS, TRANSACTIONS_TOPIC),
@@ -133,20 +136,20 @@ mod tests {
         let records = topics.map(|(id, name)| Record::Topic { id, name: name.to_owned() });
         let image = &mut MetadataImage::default().replayed(&records);
         assert_durable_after(image, set_durable(SCHEMAS_TOPIC_ID, "true"), &[]);
-        assert_durable_after(image, set_durable(PAYMENTS, "TRUE"), &[TRANSACTIONS]);
+        assert_durable_after(image, set_durable(PAYMENTS, "TRUE"), &[]);
+        assert_durable_after(image, upgrade(), &[TRANSACTIONS]);
         assert_durable_after(&mut image.clone(), set_durable(TRANSACTIONS, "false"), &[]);
-        let upgrade = Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_REDUNDANCY };
-        assert_durable_after(image, upgrade, &[TRANSACTIONS, OFFSETS]);
         assert_durable_after(image, Record::RemoveTopic { id: PAYMENTS }, &[]);
         assert_durable_after(image, set_durable(TRANSACTIONS, "true"), &[TRANSACTIONS]);
     }
 
     #[test]
-    fn a_topic_that_overrides_the_durable_default_still_flushes_its_markers() {
-        let records = [Record::Topic { id: RIDES, name: "rides".to_owned() }, set_durable(RIDES, "false")];
+    fn a_topic_that_overrides_the_durable_default_still_flushes_its_transactions() {
+        let records =
+            [Record::Topic { id: RIDES, name: "rides".to_owned() }, set_durable(RIDES, "false"), upgrade()];
         let image = MetadataImage::default().replayed(&records);
         let durable_default = ConfigMap::from_iter([(DURABLE_ACKS.to_owned(), "true".to_owned())]);
-        assert!(image.topic_config(BrokerId(1), &durable_default, RIDES).has_durable_markers);
-        assert!(!image.topic_config(BrokerId(1), &ConfigMap::new(), RIDES).has_durable_markers);
+        assert!(image.topic_config(BrokerId(1), &durable_default, RIDES).has_durable_transactions);
+        assert!(!image.topic_config(BrokerId(1), &ConfigMap::new(), RIDES).has_durable_transactions);
     }
 }

@@ -324,7 +324,8 @@ impl MetadataImage {
         let layers = self.layers(broker, &static_config);
         let mut config = TopicConfig::resolve(&layers, settings);
         config.acks_durable = config.acks_durable || self.has_inherited_durability(topic);
-        config.has_durable_markers = !config.acks_durable && self.needs_durable_markers(topic, &layers);
+        config.has_durable_transactions =
+            !config.acks_durable && self.has_durable_transactions(topic, &layers);
         match self.mirrors.role_of(topic) {
             Some(role) => config.with_mirror_role(role),
             None => config,

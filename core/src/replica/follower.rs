@@ -385,7 +385,7 @@ impl Replica {
         self.set_end(offset);
         // The empty log is durable as soon as it exists.
         (self.log.flushed, self.log.flush_requested) = (offset, offset);
-        self.prune_unflushed_markers();
+        self.prune_unflushed_batches();
         // Move the high watermark too, or it would be outside the log (KAFKA-9491).
         self.high_watermark = offset;
         self.unreplicated_transactions.commit(offset);
@@ -397,7 +397,7 @@ impl Replica {
         self.log.next = end;
         self.unreplicated_transactions.truncate_end(end);
         self.log.flushed = self.log.flushed.min(end);
-        self.prune_unflushed_markers();
+        self.prune_unflushed_batches();
         // A flush that was in flight during the truncation does not count. Request it again for the remaining
         // records once the truncation completes, or they would never be reported as flushed.
         self.log.flush_requested = self.log.flushed;

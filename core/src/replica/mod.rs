@@ -158,8 +158,8 @@ struct ReplicaLogOffsets {
     /// The append time of the oldest record that no flush request covers yet, from which `flush.ms` counts.
     /// `None` if there is no such record.
     unflushed_since: Option<Instant>,
-    /// The transaction markers that must be flushed before the replica confirms them.
-    unflushed_markers: Option<durable_end::UnflushedMarkers>,
+    /// The batches of a non-durable topic that must be flushed before the replica confirms them.
+    unflushed_batches: Option<durable_end::UnflushedBatches>,
     /// Whether a requested truncation or reset is still in progress, so that the log on disk does not match the
     /// replica's in-memory offsets yet.
     is_truncating: bool,
@@ -216,7 +216,7 @@ impl Replica {
                 flushed,
                 flush_requested: flushed,
                 unflushed_since: None,
-                unflushed_markers: None,
+                unflushed_batches: None,
                 is_truncating: false,
             },
             high_watermark: high_watermark.clamp(log_start, log_end),
@@ -445,7 +445,7 @@ impl Replica {
         assert!(through <= self.log.end, "the flushed offset does not exceed the log end");
         self.log.flushed = self.log.flushed.max(through);
         self.log.flush_requested = self.log.flush_requested.max(through);
-        self.prune_unflushed_markers();
+        self.prune_unflushed_batches();
         if self.log.flushed >= self.log.next {
             self.log.unflushed_since = None;
         }

@@ -12,8 +12,8 @@ pub struct ReplicaSettings {
     /// `highwater.acks.durable`: the high watermark counts only flushed records, so a power loss cannot remove
     /// records that were acknowledged with `acks=all` or read by a consumer.
     pub acks_durable: bool,
-    /// Whether the high watermark passes a transaction marker only after a flush, even without `acks_durable`.
-    pub has_durable_markers: bool,
+    /// Whether the high watermark passes a transactional batch only after a flush, even without `acks_durable`.
+    pub has_durable_transactions: bool,
     /// `flush.messages`: the number of unflushed records that triggers a flush.
     pub flush_messages: i64,
     /// `flush.ms`: the maximum time before an appended record is flushed. `None` represents Kafka's "never".
@@ -51,7 +51,7 @@ impl Default for ReplicaSettings {
         Self {
             min_isr: 1,
             acks_durable: false,
-            has_durable_markers: false,
+            has_durable_transactions: false,
             flush_messages: i64::MAX,
             flush_interval: None,
             timestamp_type: TimestampType::CreateTime,

@@ -124,7 +124,7 @@ impl Replica {
     /// Updates the producer state with a newly appended batch, and schedules the periodic check for expired
     /// producers.
     pub(super) fn update_producer_state(&mut self, now: Now, batch: &StampedBatch) {
-        self.track_unflushed_marker(&batch.header);
+        self.track_durable_batch(&batch.header);
         if let Some(ended) = self.producers.observe(&batch.header, batch.content) {
             self.unreplicated_transactions.push(ended);
         }

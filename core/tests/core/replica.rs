@@ -68,7 +68,7 @@ impl<'a> ScriptCommand<'a> {
         ReplicaSettings {
             min_isr: self.number_or("min_isr", 1) as usize,
             acks_durable: self.has_arg("durable"),
-            has_durable_markers: self.has_arg("durable_markers"),
+            has_durable_transactions: self.has_arg("durable_transactions"),
             flush_messages: self.number_or("flush_messages", i64::MAX),
             flush_interval: self.number("flush_ms").map(|ms| Duration::from_millis(ms as u64)),
             timestamp_type: if self.has_arg("append_time") {
@@ -101,6 +101,9 @@ impl<'a> ScriptCommand<'a> {
             return TransactionMarker::Abort.batch(producer, number, Timestamp(now_ms as i64));
         }
         let mut builder = BatchBuilder::new(Codec::None);
+        if self.has_arg("durable") {
+            builder = builder.durable();
+        }
         if let Some(pid) = self.number("pid") {
             let epoch = ProducerEpoch(self.number_or("pepoch", 0) as i16);
             builder = builder.idempotent(ProducerId(pid), epoch, Sequence(self.number_or("seq", 0) as i32));

@@ -333,9 +333,18 @@ impl BrokerAccess {
         self.node.membership().has_lease()
     }
 
-    /// Whether a group coordinator has yet to lower the offsets of records that this node has lost.
-    pub(super) fn is_offset_rewind_pending(&self, coordinator: TopicPartition) -> bool {
-        self.node.replicas().offset_rewinder().is_pending(coordinator)
+    /// Whether a group coordinator has yet to lower the offsets of records that this node has lost in a requested
+    /// topic.
+    pub(super) fn is_offset_rewind_pending(
+        &self,
+        coordinator: TopicPartition,
+        is_requested: impl Fn(TopicId) -> bool,
+    ) -> bool {
+        self.node.replicas().offset_rewinder().is_pending(coordinator, is_requested)
+    }
+
+    pub(super) fn is_durable_topic(&self, topic: TopicId) -> bool {
+        self.node.is_durable_topic(topic)
     }
 
     pub(super) fn data_dir(&self) -> &DataDir {

@@ -64,7 +64,7 @@ pub(crate) fn log_config(topic: &TopicConfig, broker: &BrokerConfig, partition: 
     let compact = topic.cleanup_policy.compact;
     let lag_ms_max = topic.compaction_lag_ms_max.unwrap_or(i64::MAX);
     let segment_ms = if compact { topic.segment_ms.min(lag_ms_max) } else { topic.segment_ms };
-    let uses_journal = (topic.acks_durable || topic.has_durable_markers)
+    let uses_journal = (topic.acks_durable || topic.has_durable_transactions)
         && broker.maintenance.journal_bytes as usize >= highwater_core::journal::BLOCK_BYTES;
     LogConfig {
         segment_bytes: segment_bytes(topic),
@@ -85,7 +85,7 @@ pub(crate) fn log_config(topic: &TopicConfig, broker: &BrokerConfig, partition: 
         step_bytes: broker.maintenance.log_step_bytes as usize,
         journal_append_bytes_max: uses_journal
             .then_some(broker.maintenance.journal_append_bytes_max as usize),
-        is_journal_for_transactions_only: topic.has_durable_markers,
+        is_journal_for_durable_batches_only: topic.has_durable_transactions,
     }
 }
 
@@ -119,7 +119,7 @@ pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::
     replica::ReplicaSettings {
         min_isr: planted!(MinIsrAsSet, 1, usize::try_from(topic.insync_replicas_min).unwrap_or(1)),
         acks_durable: topic.acks_durable,
-        has_durable_markers: topic.has_durable_markers,
+        has_durable_transactions: topic.has_durable_transactions,
         flush_messages: topic.flush_messages.unwrap_or(i64::MAX),
         flush_interval: topic.flush_ms.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis),
         timestamp_type: topic.timestamp_type,

@@ -115,9 +115,12 @@ impl LocalReplicas {
     fn prepare_to_open<'a>(&self, image: &'a MetadataImage) -> Result<Vec<UnopenedReplica<'a>>, LogError> {
         self.remove_unassigned_logs(image)?;
         let replicas = self.unopened_replicas(image);
-        let non_durable =
-            replicas.iter().filter(|replica| !replica.config.acks_durable && !replica.topic.is_internal());
-        self.offset_rewinder.start(image, self.data_dir.last_run(), non_durable.map(|replica| replica.id));
+        let was_journal_discarded = self.data_dir.journal().was_discarded();
+        let is_exposed = |replica: &&UnopenedReplica<'_>| {
+            !replica.topic.is_internal() && (was_journal_discarded || !replica.config.acks_durable)
+        };
+        let exposed = replicas.iter().filter(is_exposed).map(|replica| replica.id);
+        self.offset_rewinder.start(image, self.data_dir.last_run(), exposed);
         Ok(replicas)
     }
 

@@ -10,6 +10,7 @@ use crate::api::authorization::BrokerAccess;
 use crate::api::authorization::Operation::{Delete, Describe, Read};
 use crate::partition::Partition;
 use crate::requests::response_collector::collect;
+use highwater_core::coordinator::DurableRequest;
 use highwater_core::coordinator::group::can_serve_offsets;
 use highwater_core::coordinator::group::requests::{
     OffsetCommit, OffsetDelete, OffsetFetch, StableOffsetFetch,
@@ -45,13 +46,16 @@ pub(in crate::api) fn offset_commit(call: RequestCall<'_>, mut request: OffsetCo
         return call.responder.send(&OffsetCommitResponse { topics: rejected, ..Default::default() });
     }
     let group_id = request.group_id.clone();
-    let coordinator_request = OffsetCommit(call.responder.version(), request);
-    query_coordinator(
-        call.coordinator(Read, &OFFSETS, &group_id),
-        coordinator_request,
-        call.responder,
-        |response| with_rejected(response, rejected),
-    );
+    let is_durable =
+        request.topics.iter().any(|topic| call.broker.is_durable_topic(TopicId(topic.topic_id.0)));
+    let commit = OffsetCommit(call.responder.version(), request);
+    let coordinator = call.coordinator(Read, &OFFSETS, &group_id);
+    let add_rejected = |response| with_rejected(response, rejected);
+    if is_durable {
+        query_coordinator(coordinator, DurableRequest(commit), call.responder, add_rejected);
+    } else {
+        query_coordinator(coordinator, commit, call.responder, add_rejected);
+    }
 }
 
 /// Fills in the missing name or id of each topic in an offset commit. Removes the partitions that are
@@ -179,7 +183,7 @@ pub(in crate::api) fn offset_fetch(call: RequestCall<'_>, request: OffsetFetchRe
         let rejected = resolve_fetch_topics(call.broker, &image, &mut group, version);
         let is_all_topics = group.topics.is_none();
         let (image, broker) = (image.clone(), call.broker.clone());
-        match leased_coordinator_partition(call.broker, &group.group_id) {
+        match leased_coordinator_partition(call.broker, &group) {
             Err(error_code) => {
                 let group_id = group.group_id;
                 part.complete(vec![OffsetFetchResponseGroup { group_id, error_code, ..Default::default() }]);
@@ -209,10 +213,18 @@ pub(in crate::api) fn offset_fetch(call: RequestCall<'_>, request: OffsetFetchRe
 /// Returns the local partition that hosts the group's coordinator, for reading committed offsets. Fails if the
 /// client may not describe the group or no local replica is online. Also fails if this broker's lease from the
 /// controller is not valid, because another broker may have become the coordinator and accepted newer commits.
-fn leased_coordinator_partition(broker: &BrokerAccess, group_id: &str) -> Result<Arc<Partition>, ErrorCode> {
-    let partition = broker.coordinator(Describe, &OFFSETS, group_id)?.local_partition()?;
+fn leased_coordinator_partition(
+    broker: &BrokerAccess,
+    group: &OffsetFetchRequestGroup,
+) -> Result<Arc<Partition>, ErrorCode> {
+    let partition = broker.coordinator(Describe, &OFFSETS, &group.group_id)?.local_partition()?;
+    let is_requested = |id: TopicId| {
+        group.topics.as_ref().is_none_or(|topics| topics.iter().any(|topic| topic.topic_id.0 == id.0))
+    };
+    if broker.is_offset_rewind_pending(partition.id(), is_requested) {
+        return Err(ErrorCode::CoordinatorLoadInProgress);
+    }
     match can_serve_offsets(broker.has_lease()) {
-        true if broker.is_offset_rewind_pending(partition.id()) => Err(ErrorCode::CoordinatorLoadInProgress),
         true => Ok(partition),
         // After NOT_COORDINATOR, librdkafka consumes nothing until its next rebalance. A controller election
         // must not cause that.

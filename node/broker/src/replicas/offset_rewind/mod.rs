@@ -12,7 +12,7 @@ use file::{RewindFile, UnreportedLogs};
 use highwater_core::coordinator::group::ResumedLog;
 use highwater_core::coordinator::group::requests::RewindOffsets;
 use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
-use highwater_core::ids::{BrokerId, TopicPartition};
+use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::Mutex;
@@ -100,28 +100,33 @@ impl OffsetRewinder {
     }
 
     /// Resumes the reports of an earlier process. If the node may have lost writes since, also starts to track its
-    /// `non_durable` replicas. Does nothing unless committed offsets are durable.
+    /// `exposed` replicas, which can lack acknowledged records. Does nothing unless committed offsets can be durable.
     pub(super) fn start(
         &self,
         image: &MetadataImage,
         last_run: &LastRun,
-        non_durable: impl Iterator<Item = TopicPartition>,
+        exposed: impl Iterator<Item = TopicPartition>,
     ) {
         let Some(topic) = image.topic(OFFSETS_TOPIC) else { return };
-        if !image.supports_redundancy() || !self.view.topic_config(image, topic.id).acks_durable {
+        let config = self.view.topic_config(image, topic.id);
+        let can_be_durable = config.acks_durable || config.has_durable_transactions;
+        if !image.supports_redundancy() || !can_be_durable {
             return;
         }
         let stored = self.file.read().inspect_err(|error| {
             tracing::warn!(%error, "cannot read the unreported losses of records; checking the offsets of all logs");
         });
         let may_have_lost_writes = last_run.broker_epoch.is_none() || stored.is_err();
-        let mut logs = stored.unwrap_or_default();
-        let mut unresumed: SortedSet<_> = non_durable.collect();
-        if !may_have_lost_writes {
-            if logs == UnreportedLogs::default() {
-                return;
-            }
-            unresumed = logs.unresumed.drain(..).filter(|id| unresumed.contains(id)).collect();
+        let logs = stored.unwrap_or_default();
+        if !may_have_lost_writes && logs == UnreportedLogs::default() {
+            return;
+        }
+        let is_assigned = |id: &TopicPartition| {
+            image.partition(*id).is_some_and(|state| state.replicas.contains(&self.view.id()))
+        };
+        let mut unresumed: SortedSet<_> = logs.unresumed.into_iter().filter(is_assigned).collect();
+        if may_have_lost_writes {
+            unresumed.extend(exposed);
         }
         let coordinators = topic
             .partitions
@@ -166,11 +171,18 @@ impl OffsetRewinder {
         }
     }
 
-    /// Whether `coordinator` may still have offsets beyond the end of a log that this node leads or is opening.
-    pub(crate) fn is_pending(&self, coordinator: TopicPartition) -> bool {
+    /// Whether `coordinator` may still have offsets beyond the end of a log that this node leads or is opening, in a
+    /// topic that `is_requested` accepts.
+    pub(crate) fn is_pending(
+        &self,
+        coordinator: TopicPartition,
+        is_requested: impl Fn(TopicId) -> bool,
+    ) -> bool {
         let is_opening = self.view.partition_table().opening().is_active();
         let state = self.state.lock();
-        state.confirmed.get(&coordinator).is_some_and(|count| is_opening || *count < state.resumed.len())
+        let Some(&confirmed) = state.confirmed.get(&coordinator) else { return false };
+        (is_opening && state.unresumed.iter().any(|partition| is_requested(partition.topic_id)))
+            || state.resumed[confirmed..].iter().any(|log| is_requested(log.partition.topic_id))
     }
 
     fn send(&self, to: BrokerId, message: RewindMessage) {

@@ -44,9 +44,9 @@ pub struct LogConfig {
     pub step_bytes: usize,
     /// `highwater.journal.append.bytes.max`, or `None` if the log does not use the journal.
     pub journal_append_bytes_max: Option<usize>,
-    /// Whether only transaction markers wait for a flush. The log then copies no other producer's batches for the
-    /// journal.
-    pub is_journal_for_transactions_only: bool,
+    /// Whether only transactional batches and those marked as durable wait for a flush. The log then copies no
+    /// other batches for the journal.
+    pub is_journal_for_durable_batches_only: bool,
 }
 
 impl Default for LogConfig {
@@ -70,7 +70,7 @@ impl Default for LogConfig {
             spare_bytes: 0,
             step_bytes: 1 << 20,
             journal_append_bytes_max: None,
-            is_journal_for_transactions_only: false,
+            is_journal_for_durable_batches_only: false,
         }
     }
 }

@@ -26,6 +26,7 @@ use highwater_core::sync::Mutex;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -107,6 +108,7 @@ pub struct Journal {
     /// The state that is known to be in the state file. A writer of that file acquires this lock before `phase`,
     /// and holds it during the write, so that older content never replaces newer content.
     stored_state: Mutex<Option<JournalState>>,
+    was_discarded: AtomicBool,
     writer_notifier: WorkerNotifier,
     checkpoint_notifier: WorkerNotifier,
 }
@@ -118,9 +120,15 @@ impl Journal {
             recovery_points,
             phase: Mutex::new(JournalPhase::Unused),
             stored_state: Mutex::default(),
+            was_discarded: AtomicBool::new(false),
             writer_notifier: WorkerNotifier::new(),
             checkpoint_notifier: WorkerNotifier::new(),
         })
+    }
+
+    /// Whether this start has discarded the journal after a power loss, so that durable logs may lack records.
+    pub(crate) fn was_discarded(&self) -> bool {
+        self.was_discarded.load(Relaxed)
     }
 
     /// Returns the notifier that wakes the worker which writes the journal.

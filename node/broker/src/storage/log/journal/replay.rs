@@ -108,6 +108,7 @@ impl DataDir {
         let files = &self.journal().files;
         let Some(scan) = files.scan()? else {
             if files.was_state_removed_by_hand() && !self.last_run().is_page_cache_intact {
+                self.journal().was_discarded.store(true, super::Relaxed);
                 tracing::warn!(
                     "discarding a journal without the file {STATE_FILE}. If that file was removed after a power \
                      loss, this node may lack the newest durable records"
