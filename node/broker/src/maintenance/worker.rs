@@ -29,6 +29,9 @@ const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// must wait for the run.
 const DIR_REMOVALS_MAX: usize = 500;
 
+/// The interval at which the worker checks whether a starting single node has opened all logs.
+const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The parts of a node that background maintenance operates on.
 #[derive(Debug)]
 pub struct MaintenanceContext {
@@ -84,6 +87,10 @@ impl MaintenanceWorker {
 
 impl BackgroundWorker for MaintenanceWorker {
     fn run_once(&self) -> Option<Duration> {
+        // A round would miss the unopened logs, and the next one can be hours later.
+        if self.context.view.partition_table().opening().is_active() {
+            return Some(OPENING_POLL_INTERVAL);
+        }
         let mut state = self.state.lock();
         Some(state.run_due_tasks(&self.context))
     }
