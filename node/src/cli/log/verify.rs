@@ -8,13 +8,15 @@ use super::walk::{Next, SegmentReader};
 use clap::Args;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{
-    IndexFile, IndexFileMatch, LOG_EXTENSION, LogContext, METADATA_FILE, RecoveryPoint, RecoveryPoints,
-    ReplayError, SegmentLoss, decode_partition_metadata, parse_file_name, parse_swap_name, verify_journal,
+    IndexFile, IndexFileMatch, JOURNAL_STATE_FILE, LOG_EXTENSION, LogContext, METADATA_FILE, RecoveryPoint,
+    RecoveryPoints, ReplayError, SegmentLoss, decode_partition_metadata, parse_file_name, parse_swap_name,
+    verify_journal,
 };
 use highwater_command_support::Output;
 use highwater_command_support::output::{align_right, bytes, count, progress, table, text};
 use highwater_core::batch::{BatchHeader, records};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use highwater_core::metadata::METADATA_TOPIC;
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
 use indicatif::ProgressBar;
@@ -91,8 +93,14 @@ pub(super) fn run(args: &VerifyArgs, output: Output) -> Result<(), CliError> {
         )));
     }
     let target = Target::find(&args.path)?;
-    let mut verify =
-        Verify { args, is_live, points: SortedMap::new(), was_clean: false, bar: ProgressBar::hidden() };
+    let mut verify = Verify {
+        args,
+        is_live,
+        points: SortedMap::new(),
+        was_clean: false,
+        can_repair_young_logs: false,
+        bar: ProgressBar::hidden(),
+    };
     let verdict = verify.run(target, data_dir.as_deref())?;
     output.print(&verdict, |verdict| human(&args.path, verdict))?;
     match verdict.verdict {
@@ -106,6 +114,9 @@ struct Verify<'a> {
     is_live: bool,
     points: SortedMap<TopicPartition, RecoveryPoint>,
     was_clean: bool,
+    /// Whether the data directory has intact recovery points and a journal. A log without a recovery point is then
+    /// too young for a checkpoint, and the next start repairs its tail.
+    can_repair_young_logs: bool,
     bar: ProgressBar,
 }
 
@@ -127,6 +138,7 @@ impl Verify<'_> {
                 Ok((points, was_clean)) => (self.points, self.was_clean) = (points, was_clean),
                 Err(error) => damaged_points = Some(error.to_string()),
             }
+            self.can_repair_young_logs = damaged_points.is_none() && dir.join(JOURNAL_STATE_FILE).exists();
         }
         let is_whole_dir = matches!(target, Target::DataDir(_));
         let logs = match target {
@@ -194,6 +206,9 @@ impl Verify<'_> {
         let id = topic_id.map(|topic_id| TopicPartition { topic_id, partition });
         let point = id.and_then(|id| self.points.get(&id));
         let mut progress = Progress { id, next: None, epoch: LeaderEpoch::NONE, point: point.copied() };
+        if self.can_repair_young_logs && id.is_some() && log.topic != METADATA_TOPIC {
+            progress.point.get_or_insert_default();
+        }
         if let (Some(first), Some(point)) = (log.segments.first(), point)
             && first.base > point.log_start
             && !self.is_live

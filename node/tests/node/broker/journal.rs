@@ -136,6 +136,14 @@ async fn verify_reports_the_journal_and_its_damage() {
         assert!(output.status.code() == Some(code) && text.contains(expected), "{text}");
     };
     assert_verdict(0, "of records that the logs may lack");
+    // The file's length can reach the disk before its bytes. No checkpoint has covered this log yet.
+    fs::File::options()
+        .write(true)
+        .open(node.path(SEGMENT))
+        .unwrap()
+        .set_len(node.synced_bytes + 100)
+        .unwrap();
+    assert_verdict(0, "of records that the logs may lack");
     node.damage_block(JOURNALED_RECORDS - 1);
     assert_verdict(1, "the file journal is damaged");
 }

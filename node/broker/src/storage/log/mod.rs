@@ -88,7 +88,10 @@ pub use file::{FileRegion, OpenFiles, SegmentFile};
 pub use flush::{FlushJob, FlushScope, FlushTicket, LogStartTicket, SyncTarget};
 pub use gaps::SegmentLoss;
 pub(crate) use header_reader::BatchHeaderReader;
-pub use journal::{Journal, JournalCheckpointer, JournalConfig, JournaledLog, ReplayError, verify_journal};
+pub use journal::{
+    JOURNAL_STATE_FILE, Journal, JournalCheckpointer, JournalConfig, JournaledLog, ReplayError,
+    verify_journal,
+};
 pub(crate) use markers::CleanerTransactionState;
 // This export is for the command line, which is not part of a simulated node.
 pub use index::{IndexFile, IndexFileMatch};

@@ -12,7 +12,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub(super) const RING_FILE: &str = "journal";
-pub(super) const STATE_FILE: &str = "journal-state";
+/// The name of the file that exists exactly while a data directory has a journal.
+pub const STATE_FILE: &str = "journal-state";
 /// The file in which [`replace_file`] keeps the previous state.
 const PREVIOUS_STATE_FILE: &str = "journal-state.new";
 

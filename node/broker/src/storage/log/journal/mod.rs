@@ -13,6 +13,7 @@ mod files;
 mod replay;
 
 pub use checkpoint::{JournalCheckpointer, JournalConfig};
+pub use files::STATE_FILE as JOURNAL_STATE_FILE;
 pub use replay::{ReplayError, verify_journal};
 
 use super::{FlushTicket, LogContext, LogError, RecoveryPoints, SegmentFile};
