@@ -73,19 +73,22 @@ fn a_restarted_leader_still_notifies_a_coordinator_that_was_offline() {
 #[test]
 fn only_the_offset_commits_of_durable_topics_are_durable() {
     let cluster = Cluster::start_with(3, SETTINGS);
-    let has_durable_commit = || {
+    let count_durable_batches = || {
         let segment =
             |node, index| cluster.dir.path().join(format!("{node}/__consumer_offsets-{index}/{:020}.log", 0));
         let segments =
             (1..=3).flat_map(|node| (0..3).filter_map(move |index| fs::read(segment(node, index)).ok()));
-        let mut batches = segments.flat_map(|bytes| highwater_core::batch::complete_batches(bytes.into()));
-        batches.any(|(header, _)| header.attributes.is_durable())
+        let batches = segments.flat_map(|bytes| highwater_core::batch::complete_batches(bytes.into()));
+        batches.filter(|(header, _)| header.attributes.is_durable()).count()
     };
     cluster.run(&["topic", "create", "payments", "--config=highwater.acks.durable=true"], "");
     cluster.run(&["topic", "create", "rides"], "");
     for (topic, is_durable) in [("rides", false), ("payments", true)] {
         cluster.produce(topic, 0..2);
         cluster.run(&["consume", topic, "--from=earliest", "--group", topic], "");
-        assert_eq!(has_durable_commit(), is_durable, "{topic}");
+        assert_eq!(count_durable_batches() > 0, is_durable, "{topic}");
     }
+    let commits = count_durable_batches();
+    cluster.run(&["group", "delete", "payments"], "");
+    assert!(count_durable_batches() > commits, "the deletion of the offsets is durable too");
 }

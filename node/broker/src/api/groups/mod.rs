@@ -26,6 +26,7 @@ use crate::partition::Partition;
 use crate::requests::response_collector::collect;
 use highwater_core::config::AssignedGroupConfig;
 use highwater_core::coordinator::CoordinatorRequest;
+use highwater_core::coordinator::DurableRequest;
 use highwater_core::coordinator::group::requests::{
     DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, ListGroups, SyncGroup,
 };
@@ -408,7 +409,13 @@ fn delete_groups(
     });
     for (partition, groups) in routed {
         let part = collector.clone();
-        partition.request_coordinator(DeleteGroups(groups), move |response| part.complete(response.results));
+        let on_reply = move |response: DeleteGroupsResponse| part.complete(response.results);
+        // The groups may have offsets of any topic. Transactions are durable while some topic is.
+        if partition.config().has_durable_transactions {
+            partition.request_coordinator(DurableRequest(DeleteGroups(groups)), on_reply);
+        } else {
+            partition.request_coordinator(DeleteGroups(groups), on_reply);
+        }
     }
 }
 

@@ -21,10 +21,10 @@ use highwater_core::security::Resource;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse, OffsetCommitResponsePartition,
-    OffsetCommitResponseTopic, OffsetDeleteRequest, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
-    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+    OffsetCommitResponseTopic, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
+    OffsetDeleteResponseTopic, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+    OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
+    OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ErrorCode, Uuid};
@@ -352,19 +352,22 @@ pub(in crate::api) fn offset_delete(call: RequestCall<'_>, mut request: OffsetDe
     }
     request.topics.retain(|topic| !topic.partitions.is_empty());
     let group_id = request.group_id.clone();
-    let coordinator_request = OffsetDelete(request);
-    query_named_group(
-        call.coordinator(Delete, &OFFSETS, &group_id),
-        coordinator_request,
-        call.responder,
-        move |mut response| {
-            if response.error_code == ErrorCode::None {
-                let key = |topic: &OffsetDeleteResponseTopic| topic.name.clone();
-                merge(&mut response.topics, rejected, key, |topic, extra| {
-                    topic.partitions.extend(extra.partitions);
-                });
-            }
-            response
-        },
-    );
+    let is_durable =
+        |name: &str| image.topic(name).is_some_and(|topic| call.broker.is_durable_topic(topic.id));
+    let has_durable_topic = request.topics.iter().any(|topic| is_durable(&topic.name));
+    let coordinator = call.coordinator(Delete, &OFFSETS, &group_id);
+    let add_rejected = move |mut response: OffsetDeleteResponse| {
+        if response.error_code == ErrorCode::None {
+            let key = |topic: &OffsetDeleteResponseTopic| topic.name.clone();
+            merge(&mut response.topics, rejected, key, |topic, extra| {
+                topic.partitions.extend(extra.partitions);
+            });
+        }
+        response
+    };
+    if has_durable_topic {
+        query_named_group(coordinator, DurableRequest(OffsetDelete(request)), call.responder, add_rejected);
+    } else {
+        query_named_group(coordinator, OffsetDelete(request), call.responder, add_rejected);
+    }
 }
