@@ -13,8 +13,11 @@ pub trait CoordinatorRequest: Sized + 'static {
     type Coordinator: Coordinator;
     /// The type of the reply to this request.
     type Reply;
+
     /// Whether the request's records must be flushed before the reply, even in a non-durable topic.
-    const IS_DURABLE: bool = false;
+    fn is_durable(&self) -> bool {
+        false
+    }
 
     /// Converts this request into the coordinator's request enum.
     fn into_request(self) -> <Self::Coordinator as Coordinator>::Request;
@@ -37,17 +40,25 @@ pub trait CoordinatorRequest: Sized + 'static {
     }
 }
 
-/// The request `Q`, whose records must survive a power loss once it has succeeded.
+/// A request whose durability depends on the topics that it concerns.
 #[derive(Debug)]
-pub struct DurableRequest<Q>(pub Q);
+pub struct WithDurability<Q> {
+    /// The request to the coordinator.
+    pub request: Q,
+    /// Whether the request's records must survive a power loss once it has succeeded.
+    pub is_durable: bool,
+}
 
-impl<Q: CoordinatorRequest> CoordinatorRequest for DurableRequest<Q> {
+impl<Q: CoordinatorRequest> CoordinatorRequest for WithDurability<Q> {
     type Coordinator = Q::Coordinator;
     type Reply = Q::Reply;
-    const IS_DURABLE: bool = true;
+
+    fn is_durable(&self) -> bool {
+        self.is_durable
+    }
 
     fn into_request(self) -> <Self::Coordinator as Coordinator>::Request {
-        self.0.into_request()
+        self.request.into_request()
     }
 
     fn try_from_reply(reply: <Self::Coordinator as Coordinator>::Reply) -> Option<Self::Reply> {

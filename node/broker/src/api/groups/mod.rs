@@ -26,7 +26,7 @@ use crate::partition::Partition;
 use crate::requests::response_collector::collect;
 use highwater_core::config::AssignedGroupConfig;
 use highwater_core::coordinator::CoordinatorRequest;
-use highwater_core::coordinator::DurableRequest;
+use highwater_core::coordinator::WithDurability;
 use highwater_core::coordinator::group::requests::{
     DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, ListGroups, SyncGroup,
 };
@@ -411,11 +411,8 @@ fn delete_groups(
         let part = collector.clone();
         let on_reply = move |response: DeleteGroupsResponse| part.complete(response.results);
         // The groups may have offsets of any topic. Transactions are durable while some topic is.
-        if partition.config().has_durable_transactions {
-            partition.request_coordinator(DurableRequest(DeleteGroups(groups)), on_reply);
-        } else {
-            partition.request_coordinator(DeleteGroups(groups), on_reply);
-        }
+        let is_durable = partition.config().has_durable_transactions;
+        partition.request_coordinator(WithDurability { request: DeleteGroups(groups), is_durable }, on_reply);
     }
 }
 

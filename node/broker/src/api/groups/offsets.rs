@@ -10,7 +10,7 @@ use crate::api::authorization::BrokerAccess;
 use crate::api::authorization::Operation::{Delete, Describe, Read};
 use crate::partition::Partition;
 use crate::requests::response_collector::collect;
-use highwater_core::coordinator::DurableRequest;
+use highwater_core::coordinator::WithDurability;
 use highwater_core::coordinator::group::can_serve_offsets;
 use highwater_core::coordinator::group::requests::{
     OffsetCommit, OffsetDelete, OffsetFetch, StableOffsetFetch,
@@ -48,14 +48,9 @@ pub(in crate::api) fn offset_commit(call: RequestCall<'_>, mut request: OffsetCo
     let group_id = request.group_id.clone();
     let is_durable =
         request.topics.iter().any(|topic| call.broker.is_durable_topic(TopicId(topic.topic_id.0)));
-    let commit = OffsetCommit(call.responder.version(), request);
+    let commit = WithDurability { request: OffsetCommit(call.responder.version(), request), is_durable };
     let coordinator = call.coordinator(Read, &OFFSETS, &group_id);
-    let add_rejected = |response| with_rejected(response, rejected);
-    if is_durable {
-        query_coordinator(coordinator, DurableRequest(commit), call.responder, add_rejected);
-    } else {
-        query_coordinator(coordinator, commit, call.responder, add_rejected);
-    }
+    query_coordinator(coordinator, commit, call.responder, |response| with_rejected(response, rejected));
 }
 
 /// Fills in the missing name or id of each topic in an offset commit. Removes the partitions that are
@@ -365,9 +360,6 @@ pub(in crate::api) fn offset_delete(call: RequestCall<'_>, mut request: OffsetDe
         }
         response
     };
-    if has_durable_topic {
-        query_named_group(coordinator, DurableRequest(OffsetDelete(request)), call.responder, add_rejected);
-    } else {
-        query_named_group(coordinator, OffsetDelete(request), call.responder, add_rejected);
-    }
+    let deletion = WithDurability { request: OffsetDelete(request), is_durable: has_durable_topic };
+    query_named_group(coordinator, deletion, call.responder, add_rejected);
 }
