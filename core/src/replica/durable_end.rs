@@ -7,7 +7,7 @@
 //! - The batches and markers of transactions, while the transaction coordinator's log is durable. That coordinator
 //!   would otherwise commit a transaction whose records a power loss has removed, and never repeat a lost marker.
 
-use super::{Replica, ReplicaLogOffsets};
+use super::{Replica, ReplicaLogOffsets, ReplicaSettings};
 use crate::batch::BatchHeader;
 use crate::ids::Offset;
 use crate::planted;
@@ -27,14 +27,40 @@ impl UnflushedBatches {
     }
 }
 
+/// The end offsets of the last batches that can be durable. A recovery collects both kinds, because it does not know
+/// the topic's settings.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DurableBatchEnds {
+    marked: Offset,
+    transactional: Offset,
+}
+
+impl DurableBatchEnds {
+    pub(super) fn observe(&mut self, header: &BatchHeader) {
+        if header.attributes.is_durable() {
+            self.marked = header.next_offset();
+        }
+        if header.attributes.is_transactional() {
+            self.transactional = header.next_offset();
+        }
+    }
+
+    /// Returns the offsets from `flushed` to the end of the last durable batch, if that batch is not flushed.
+    pub(super) fn unflushed(self, flushed: Offset, settings: &ReplicaSettings) -> Option<UnflushedBatches> {
+        let end =
+            if settings.has_durable_transactions { self.marked.max(self.transactional) } else { self.marked };
+        (flushed < end).then_some(UnflushedBatches { first: flushed, end })
+    }
+}
+
 impl Replica {
     /// Notes a batch that this replica is about to append.
     pub(super) fn track_durable_batch(&mut self, header: &BatchHeader) {
-        let is_durable_transaction =
-            self.settings.has_durable_transactions && header.attributes.is_transactional();
-        if is_durable_transaction || header.attributes.is_durable() {
-            let first = self.log.unflushed_batches.map_or(header.base_offset, |batches| batches.first);
-            self.log.unflushed_batches = Some(UnflushedBatches { first, end: header.next_offset() });
+        let mut ends = DurableBatchEnds::default();
+        ends.observe(header);
+        if let Some(batch) = ends.unflushed(header.base_offset, &self.settings) {
+            let first = self.log.unflushed_batches.map_or(batch.first, |batches| batches.first);
+            self.log.unflushed_batches = Some(UnflushedBatches { first, ..batch });
         }
     }
 

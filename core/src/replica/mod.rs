@@ -46,6 +46,7 @@ mod transactions;
 mod writes;
 
 pub use damage::{LostOffsets, LostRange};
+pub use durable_end::DurableBatchEnds;
 pub use epochs::{EpochEnd, EpochStart, LeaderEpochIndex};
 pub use exchange::{
     Acks, FollowerFetch, IsrAccepted, IsrMember, IsrRejection, LeaderAssignment, LeaderFetchOutcome,
@@ -201,8 +202,8 @@ impl Replica {
         settings: ReplicaSettings,
         recovered: RecoveredLog,
     ) -> Self {
-        let RecoveredLog { log_start, log_end, flushed, high_watermark, epochs, producers, tail_timestamp } =
-            recovered;
+        let RecoveredLog { log_start, log_end, flushed, high_watermark, epochs, producers, .. } = recovered;
+        let unflushed_batches = recovered.durable_batches.unflushed(flushed, &settings);
         let replica = Self {
             partition,
             broker,
@@ -216,7 +217,7 @@ impl Replica {
                 flushed,
                 flush_requested: flushed,
                 unflushed_since: None,
-                unflushed_batches: None,
+                unflushed_batches,
                 is_truncating: false,
             },
             high_watermark: high_watermark.clamp(log_start, log_end),
@@ -226,7 +227,7 @@ impl Replica {
             unreplicated_transactions: UnreplicatedTransactions::default(),
             watches: PartitionWatches::default(),
             lost: LostOffsets::default(),
-            recovered_tail_timestamp: tail_timestamp,
+            recovered_tail_timestamp: recovered.tail_timestamp,
             unclean_epoch: None,
             writes_blocked_until: Instant::ZERO,
             tier: ReplicaTierState::default(),

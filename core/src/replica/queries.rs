@@ -260,11 +260,12 @@ impl Replica {
         self.limit_to_intact_records(params.offset, params.isolation, bounds)
     }
 
-    /// Whether this is the new leader of a durable partition, and its own flush keeps the high watermark below
-    /// records that an earlier leader may have acknowledged.
+    /// Whether this is a new leader whose own flush keeps the high watermark below records that an earlier leader may
+    /// have acknowledged.
     fn is_flushing_earlier_epochs(&self) -> bool {
         let ReplicaRole::Leader(leader) = &self.role else { return false };
-        self.settings.acks_durable && self.log.flushed.max(self.high_watermark) < leader.epoch_start
+        let needs_flush = self.settings.acks_durable || self.log.unflushed_batches.is_some();
+        needs_flush && self.confirmed_end().max(self.high_watermark) < leader.epoch_start
     }
 
     /// Resolves a ListOffsets query for a timestamp or for a special value such as earliest or latest. Fails if

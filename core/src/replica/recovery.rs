@@ -1,5 +1,6 @@
 //! Rebuilds a replica's log end offset, epoch index and producer state from the batch headers in its log.
 
+use super::durable_end::DurableBatchEnds;
 use super::epochs::LeaderEpochIndex;
 use super::producers::Producers;
 use crate::batch::{BatchContent, BatchHeader};
@@ -34,6 +35,8 @@ pub struct RecoveredLog {
     pub producers: Producers,
     /// The timestamp of the last batch of a compacted log. `None` for an empty log or another cleanup policy.
     pub tail_timestamp: Option<Timestamp>,
+    /// The durable batches that the recovery read. A killed process may have left them in the page cache.
+    pub durable_batches: DurableBatchEnds,
 }
 
 /// Rebuilds a replica's state from the batches of its log, which the caller passes in order.
@@ -47,6 +50,7 @@ pub struct ReplicaRecovery {
     epochs: LeaderEpochIndex,
     producers: Producers,
     producers_end: Offset,
+    durable_batches: DurableBatchEnds,
 }
 
 impl ReplicaRecovery {
@@ -66,7 +70,8 @@ impl ReplicaRecovery {
         producers: (Producers, Offset),
     ) -> Self {
         let (producers, producers_end) = producers;
-        Self { log_start, log_end: checkpoint_end.max(log_start), epochs, producers, producers_end }
+        let log_end = checkpoint_end.max(log_start);
+        Self { log_start, log_end, epochs, producers, producers_end, ..Self::default() }
     }
 
     /// Applies the next batch of the log. Fails if its offsets or leader epoch are inconsistent with the
@@ -93,6 +98,7 @@ impl ReplicaRecovery {
             self.producers.observe(batch, content);
             self.producers_end = batch.next_offset();
         }
+        self.durable_batches.observe(batch);
         Ok(())
     }
 
@@ -126,7 +132,7 @@ impl ReplicaRecovery {
     /// Completes the recovery and returns the state from which a replica starts. `flushed` is the offset up to
     /// which the log is known to be durable, and `high_watermark` is the checkpointed value.
     pub fn finish(self, flushed: Offset, high_watermark: Offset) -> RecoveredLog {
-        let Self { log_start, log_end, mut epochs, mut producers, .. } = self;
+        let Self { log_start, log_end, mut epochs, mut producers, durable_batches, .. } = self;
         producers.aborted_mut().truncate_start(log_start);
         epochs.truncate_start(log_start);
         RecoveredLog {
@@ -137,6 +143,7 @@ impl ReplicaRecovery {
             epochs,
             producers,
             tail_timestamp: None,
+            durable_batches,
         }
     }
 }

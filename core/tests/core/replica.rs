@@ -122,6 +122,9 @@ impl ScriptRunner {
             let n = end - command.number_or("start", 0);
             let mut header = *{
                 let mut builder = BatchBuilder::new(Codec::None);
+                if command.has_arg("ends_with_durable_batch") {
+                    builder = builder.durable();
+                }
                 (0..n).for_each(|_| builder.push(Timestamp(0), None, None, &[]));
                 builder.build()
             }
