@@ -12,6 +12,7 @@
 //! [compares the logs](super::comparison) if no available replica is known to be complete.
 
 use super::changes::BrokerAvailability;
+use super::comparison::LogComparison;
 use crate::ids::{BrokerId, PartitionEpoch, TopicPartition};
 use crate::metadata::records::PartitionState;
 use crate::{guard, planted};
@@ -328,8 +329,10 @@ impl<'a> PartitionChange<'a> {
                     after.elr.clear();
                 }
                 if !after.isr.contains(&leader) {
+                    let incomplete = self.compare_logs(after).map(|logs| logs.unverified_behind(leader));
+                    let incomplete = incomplete.unwrap_or_default();
                     after.isr = vec![leader];
-                    after.elr.retain(|broker| *broker != leader);
+                    after.elr.retain(|broker| *broker != leader && !incomplete.contains(broker));
                 }
                 after.leader = Some(leader);
                 after.last_leader = None;
@@ -373,14 +376,17 @@ impl<'a> PartitionChange<'a> {
         if !has_eligible && !guard!(ElectionClean, is_unclean_allowed) {
             return None;
         }
-        if let Some((brokers, partition)) = self.reported_logs
-            && let Some(comparison) = brokers.compare_logs(partition, after)
-        {
+        if let Some(comparison) = self.compare_logs(after) {
             return comparison.choose(self.election, is_unclean_allowed);
         }
         let electable = if has_eligible { &after.elr } else { &after.replicas };
         let mut in_order = after.last_leader.iter().chain(&after.replicas).copied();
         in_order.find(|broker| electable.contains(broker) && (self.candidates.is_active)(*broker))
+    }
+
+    fn compare_logs<'s>(&'s self, state: &'s PartitionState) -> Option<LogComparison<'s>> {
+        let (brokers, partition) = self.reported_logs?;
+        brokers.compare_logs(partition, state)
     }
 
     fn has_active_eligible(&self, state: &PartitionState) -> bool {

@@ -267,6 +267,27 @@ fn a_killed_replica_yields_only_to_a_log_that_has_all_its_committed_records() {
     }
 }
 
+/// Seed 1070042 of the direct driver found the replica that stayed eligible.
+#[test]
+fn a_killed_replica_stays_eligible_only_if_it_has_all_records_of_the_winner() {
+    for (end, after_election, next_leader) in [(10, "1 1 -", None), (20, "1 1 2", Some(2))] {
+        let mut cluster = ClusterHarness::new(2, &[("min.insync.replicas", "2")]);
+        cluster.harness.create_one(assigned("t", &[(0, &[1, 2])]));
+        cluster.fence(&[2]);
+        cluster.fence(&[1]);
+        cluster.register_after_kill(1);
+        cluster.register_after_kill(2);
+        cluster.return_with(1, log(&[(0, 0)], 20));
+        cluster.return_with(2, log(&[(0, 0)], end));
+        assert_eq!(cluster.partition_summary(), after_election);
+
+        cluster.fence(&[1]);
+        cluster.report_log(2, log(&[(0, 0)], end));
+        cluster.finish_waiting(2);
+        assert_eq!(cluster.leader(), next_leader);
+    }
+}
+
 #[test]
 fn a_killed_replica_leads_alone_after_the_wait_or_at_an_operators_request() {
     let ways: [fn(&mut ClusterHarness); 2] =
