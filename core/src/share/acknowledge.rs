@@ -107,7 +107,9 @@ impl SharePartition {
             Ok(ranges) => ranges,
             Err(error) => return out.push(SharePartitionEffect::Acknowledged { token, result: Err(error) }),
         };
-        let mut can_reply_now = true;
+        let needs_stored_start = acknowledgements.iter().any(|ack| self.has_unstored_deletion(ack));
+        self.is_start_dirty |= needs_stored_start;
+        let mut can_reply_now = !needs_stored_start;
         for AcknowledgedRange { first, last, kind, reason } in ranges {
             for (first, run) in self.runs.within(first, last).collect::<Vec<_>>() {
                 can_reply_now &= kind == AcknowledgementKind::Renew;
@@ -120,6 +122,13 @@ impl SharePartition {
             return out.push(SharePartitionEffect::Acknowledged { token, result: Ok(()) });
         }
         self.pending_acks.push_back((self.next_revision(), now.mono + self.settings.store_timeout, token));
+    }
+
+    /// Whether `acknowledgement` includes a record that retention has deleted, but that the persisted start offset
+    /// has not passed. The next leader may still have that record, and would deliver it again.
+    fn has_unstored_deletion(&self, acknowledgement: &Acknowledgement) -> bool {
+        let first_unstored = acknowledgement.first.max(self.stored_start);
+        first_unstored <= acknowledgement.last && first_unstored < self.runs.start()
     }
 
     fn acknowledge_run(

@@ -199,6 +199,8 @@ pub struct SharePartition {
     pub(super) runs: RecordRuns,
     /// The latest revision of the state that the share coordinator has persisted.
     pub(super) stored_revision: StateRevision,
+    /// The start offset in that revision. It is below the start of `runs` after retention has deleted records.
+    pub(super) stored_start: Offset,
     /// The state write in flight. Retries resend it unchanged, because a write that was reported as failed may
     /// have succeeded.
     pub(super) in_flight_write: Option<ShareStateWrite>,
@@ -209,8 +211,8 @@ pub struct SharePartition {
     /// The indexes of the state windows that the share coordinator has, assuming that the write in flight
     /// succeeds. A state window is a range of `WINDOW_OFFSETS` offsets that is persisted as a unit.
     pub(super) stored_windows: SortedSet<i64>,
-    /// Whether the start offset needs a state write: the share partition is new, or the log start offset has
-    /// overtaken it since the last write started.
+    /// Whether the start offset needs a state write: the share partition is new, the log start offset has
+    /// overtaken it since the last write started, or an acknowledgement of deleted records waits for it.
     pub(super) is_start_dirty: bool,
     /// Acknowledgements whose reply waits for a state write: the required revision, the deadline and the
     /// request's token.
@@ -232,6 +234,7 @@ impl SharePartition {
             settings,
             runs: state.runs(),
             stored_revision: state.revision,
+            stored_start: state.start,
             in_flight_write: None,
             store_retry_at: None,
             dirty_windows: SortedSet::new(),

@@ -198,6 +198,7 @@ impl SharePartition {
     ) {
         let Some(write) = self.in_flight_write.take_if(|write| write.revision == revision) else { return };
         self.stored_revision = revision;
+        self.stored_start = write.start;
         self.store_retry_at = None;
         for window in &write.windows {
             let first = Offset(window.index * WINDOW_OFFSETS).max(self.runs.start());

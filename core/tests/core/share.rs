@@ -706,3 +706,20 @@ fn a_gap_in_the_log_does_not_skip_earlier_records() {
     harness.input(SharePartitionInput::Missing(Offset(10), Offset(19)));
     assert_eq!(harness.acquire(A), [(0, 9, 1), (20, 29, 1)]);
 }
+
+/// Seed 1070574 of the direct driver: the next leader's retention had not deleted the accepted record yet.
+#[test]
+fn an_acknowledgement_of_deleted_records_waits_for_the_stored_start_offset() {
+    let mut harness = SharePartitionHarness::new(ShareSettings::default());
+    harness.log_end = 20;
+    assert_eq!(harness.acquire(A), [(0, 9, 1), (10, 19, 1)]);
+    harness.input(SharePartitionInput::LogStart(Offset(10)));
+
+    let early = harness.acknowledge(A, 0, 4, &[AcknowledgementKind::Accept]);
+    assert_eq!(harness.ack_result(early), None);
+    harness.complete_writes();
+    assert_eq!((harness.ack_result(early), harness.stored.start), (Some(Ok(())), Offset(10)));
+
+    let late = harness.acknowledge(A, 5, 9, &[AcknowledgementKind::Accept]);
+    assert_eq!(harness.ack_result(late), Some(Ok(())));
+}
