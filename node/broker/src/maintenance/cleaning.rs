@@ -4,13 +4,13 @@
 //! Between two slices the maintenance worker does its other work, and a stopping node waits for at most one
 //! slice.
 
-use crate::maintenance::paced_writeback::PacedWriteback;
 use crate::maintenance::worker::MaintenanceContext;
 use crate::partition::Partition;
 use crate::runtime::cell::CellPoisoned;
 use crate::storage::log::{
     CleanerTransactionState, CleaningPass, CleaningRules, CleaningStep, KEY_BYTES, LogError,
 };
+use crate::storage::paced_writeback::PacedWriteback;
 use highwater_core::config::BrokerConfig;
 use highwater_core::guard;
 use highwater_core::replica::{Replica, ReplicaRole};

@@ -4,7 +4,6 @@ pub(crate) mod cleaning;
 mod clock_jumps;
 pub(crate) mod disk_monitor;
 pub(crate) mod journal;
-mod paced_writeback;
 mod recovery_points;
 pub(crate) mod scrubbing;
 pub mod stall_watchdog;

@@ -9,11 +9,11 @@
 //! bytes are written back to the device before the flusher (the worker that syncs logs) receives the sync
 //! request, because one large sync would fill the device's queue, and delay the syncs that producers wait for.
 
-use crate::maintenance::paced_writeback::{PacedWriteback, QUEUE_INTERVAL};
 use crate::maintenance::worker::MaintenanceContext;
 use crate::partition::{LogGrowth, Partition};
 use crate::storage::disk::WritebackWorker;
 use crate::storage::log::FileRegion;
+use crate::storage::paced_writeback::{PacedWriteback, QUEUE_INTERVAL};
 use highwater_core::ids::Offset;
 use highwater_core::time::Instant;
 use std::collections::VecDeque;

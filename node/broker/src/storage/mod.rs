@@ -7,4 +7,5 @@ pub mod integrity;
 pub mod log;
 pub mod meta_store;
 pub mod metered;
+pub(crate) mod paced_writeback;
 pub mod region;

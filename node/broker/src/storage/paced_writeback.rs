@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How often the device's queue is polled while regions await writeback.
-pub(super) const QUEUE_INTERVAL: Duration = Duration::from_millis(2);
+pub(crate) const QUEUE_INTERVAL: Duration = Duration::from_millis(2);
 /// The longest time that a part waits for space in the device's queue, which producers or other processes may
 /// keep full.
 const QUEUE_WAIT_MAX: Duration = Duration::from_millis(20);
@@ -18,24 +18,24 @@ const PARTS_MAX: usize = 16;
 
 /// File regions whose writeback has yet to start.
 #[derive(Debug, Default)]
-pub(super) struct PacedWriteback {
+pub(crate) struct PacedWriteback {
     regions: VecDeque<FileRegion>,
     /// The time at which the next part is submitted even if the queue is full.
     overdue_at: Option<Instant>,
 }
 
 impl PacedWriteback {
-    pub(super) fn extend(&mut self, regions: impl IntoIterator<Item = FileRegion>) {
+    pub(crate) fn extend(&mut self, regions: impl IntoIterator<Item = FileRegion>) {
         self.regions.extend(regions);
     }
 
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.regions.is_empty()
     }
 
     /// Submits parts until the device's queue is full. Unless the writeback is then complete, the caller repeats
     /// the call after [`QUEUE_INTERVAL`].
-    pub(super) fn submit(&mut self, writeback: &WritebackWorker, now: Instant) {
+    pub(crate) fn submit(&mut self, writeback: &WritebackWorker, now: Instant) {
         for _ in 0..PARTS_MAX {
             let Some(region) = self.regions.front_mut() else { return };
             let queue = writeback.device_queue();
