@@ -157,7 +157,7 @@ impl Node {
             timers: Arc::new(Timers::new(clock.clone())),
             control_timers: Arc::new(Timers::new(clock.steady())),
             peers,
-            flusher: Arc::new(Flusher::new(disk, data_dir.recovery_points().clone())),
+            flusher: Arc::new(Flusher::new(disk, &data_dir, clock.steady())),
             jobs: Arc::new(JobQueue::new()),
             pattern_pool: TimeSlicedPool::new(&clock.steady(), 1, TimeSliceLimits::PATTERNS),
             read_pool: TimeSlicedPool::new(&clock.steady(), CLIENT_READ_WORKERS, TimeSliceLimits::READS),

@@ -56,7 +56,7 @@ use crate::runtime::traffic::{TopicTraffic, TrafficByTopic};
 use crate::storage::disk::{OpId, SpareSpace};
 use crate::storage::flusher::{FlushableLog, Flusher};
 use crate::storage::integrity::IntegrityStats;
-use crate::storage::log::{FlushJob, FlushTicket, JournaledLog, Log, LogAccess, LogStartTicket};
+use crate::storage::log::{FileRegion, FlushJob, FlushTicket, JournaledLog, Log, LogAccess, LogStartTicket};
 use highwater_core::batch::ValidBatch;
 use highwater_core::batch::complete_batches;
 use highwater_core::cell::PartitionCell;
@@ -699,6 +699,10 @@ impl JournaledLog for Partition {
 }
 
 impl FlushableLog for Partition {
+    fn awaited_region(&self) -> Option<FileRegion> {
+        self.cell.lock().ok()?.storage.awaited_region()
+    }
+
     fn flush_job(&self) -> Option<FlushJob> {
         let mut state = self.cell.lock().ok()?;
         state.storage.start_flush()

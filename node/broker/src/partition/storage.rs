@@ -3,7 +3,9 @@
 //! worker.
 
 use crate::storage::disk::{OpId, Submitted};
-use crate::storage::log::{AppendInfo, FlushJob, FlushScope, JournaledLog, Log, LogError, LogStartTicket};
+use crate::storage::log::{
+    AppendInfo, FileRegion, FlushJob, FlushScope, JournaledLog, Log, LogError, LogStartTicket,
+};
 use highwater_core::batch::StampedBatch;
 use highwater_core::cell::{self, LogResult};
 use highwater_core::ids::Offset;
@@ -33,6 +35,8 @@ pub(super) struct PartitionStorage {
     pending_append: Option<OpId>,
     /// The replica waits for the log to become durable, in the journal or in its segments.
     is_durability_requested: bool,
+    /// The replica waits for the next sync of the segments, because the journal did not take its appends.
+    is_sync_awaited: bool,
     /// A flush of the entire log was requested and has not been passed to the flusher yet.
     is_flush_requested: bool,
     /// A flush of only the sealed segments was requested and has not been passed to the flusher yet. After that
@@ -80,6 +84,7 @@ impl PartitionStorage {
             lost: LostOffsets::default(),
             pending_append: None,
             is_durability_requested: false,
+            is_sync_awaited: false,
             is_flush_requested: false,
             is_sealed_flush_requested: false,
             is_sealed_flush_deferred: false,
@@ -104,8 +109,14 @@ impl PartitionStorage {
     /// Passes the replica's flush request, if there is one, to the journal or else to the flusher.
     pub(super) fn route_durability_request(&mut self, owner: &Weak<impl JournaledLog + 'static>) {
         if std::mem::take(&mut self.is_durability_requested) && !self.log.flush_to_journal(owner.clone()) {
+            self.is_sync_awaited = true;
             self.request_segment_sync();
         }
+    }
+
+    /// Returns the last unsynced region of the log, if the replica waits for the next sync.
+    pub(super) fn awaited_region(&self) -> Option<FileRegion> {
+        if self.is_sync_awaited { self.log.unflushed_regions().pop() } else { None }
     }
 
     /// Consumes a pending flush request. Returns whether the caller must now add the partition to the flusher's
@@ -181,6 +192,7 @@ impl PartitionStorage {
             return None;
         }
         let job = self.log.flush_job(scope);
+        self.is_sync_awaited = false;
         self.is_flush_in_flight = job.is_some();
         job
     }

@@ -5,15 +5,17 @@
 //! the owner. Appends continue during the sync, and all of them share the next sync.
 //!
 //! The flusher runs on [`FLUSHER_THREADS`] threads, and syncs one log on each. Small durable appends bypass it
-//! through the [`Journal`](crate::storage::log::Journal).
+//! through the [`Journal`](crate::storage::log::Journal). Large ones first pass through [`BulkFlushes`].
 //!
 //! A slow disk may complete a sync or an append asynchronously ([`Submitted::Pending`]). The flusher polls the
 //! disk while any operation is pending, and delivers the results to the logs' owners. Operations on real files
 //! are never pending.
 
 use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
-use crate::storage::disk::{Completion, Disk, OpId, Submitted};
-use crate::storage::log::{FlushJob, FlushTicket, LogStartTicket, RecoveryPoints};
+use crate::runtime::clock::Clock;
+use crate::storage::bulk_flushes::{BulkFlush, BulkFlushes};
+use crate::storage::disk::{Completion, Disk, OpId, Submitted, WritebackWorker};
+use crate::storage::log::{DataDir, FileRegion, FlushJob, FlushTicket, LogStartTicket, RecoveryPoints};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard, RwLock};
 use std::collections::VecDeque;
@@ -26,7 +28,7 @@ use std::time::Duration;
 /// long one does not delay the others.
 pub(crate) const FLUSHER_THREADS: usize = 16;
 
-/// The interval at which the flusher polls the disk for completions while an operation is pending.
+/// The interval at which the flusher polls the disk while an operation or a bulk flush is pending.
 const COMPLETION_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The delay before the flusher retries after it failed to persist log start offsets.
@@ -35,6 +37,12 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The flusher's interface to the owner of a log, such as a partition: provides the work to sync, and receives
 /// the results.
 pub trait FlushableLog: Send + Sync {
+    /// Returns the unsynced part of the active segment, if the replica has requested the next sync. Maintenance
+    /// paces the writeback of its own requests.
+    fn awaited_region(&self) -> Option<FileRegion> {
+        None
+    }
+
     /// Returns the syncs that the log needs, or `None` if it needs none. A log that returns a job must
     /// not enqueue itself again before [`FlushableLog::on_flushed`], so that it occupies only one thread.
     fn flush_job(&self) -> Option<FlushJob>;
@@ -67,7 +75,10 @@ pub trait FlushableLog: Send + Sync {
 pub struct Flusher {
     disk: Arc<dyn Disk>,
     recovery_points: Arc<RecoveryPoints>,
+    writeback: Arc<WritebackWorker>,
+    clock: Clock,
     sync_queue: Mutex<FlushQueue<FlushTask>>,
+    bulk_flushes: Mutex<BulkFlushes>,
     /// The logs whose start offset has advanced and must be persisted to survive a crash.
     log_start_queue: Mutex<FlushQueue<Arc<dyn FlushableLog>>>,
     pending_ops: Mutex<PendingDiskOps>,
@@ -91,6 +102,8 @@ impl<T> Default for FlushQueue<T> {
 }
 
 enum FlushTask {
+    /// Becomes a [`BulkFlush`] or a sync, depending on the log's unsynced bytes.
+    Flush(Arc<dyn FlushableLog>),
     Sync(Arc<dyn FlushableLog>),
     /// See [`Flusher::defer_report`].
     Report(Box<dyn FnOnce() + Send>),
@@ -125,11 +138,14 @@ impl<T> std::fmt::Debug for FlushQueue<T> {
 
 impl Flusher {
     /// Creates a flusher with empty queues. The caller must start its [`BackgroundWorker`] with [`Flusher::notifier`].
-    pub fn new(disk: Arc<dyn Disk>, recovery_points: Arc<RecoveryPoints>) -> Self {
+    pub fn new(disk: Arc<dyn Disk>, data_dir: &DataDir, clock: Clock) -> Self {
         Self {
             disk,
-            recovery_points,
+            recovery_points: data_dir.recovery_points().clone(),
+            writeback: data_dir.context().writeback.clone(),
+            clock,
             sync_queue: Mutex::default(),
+            bulk_flushes: Mutex::default(),
             log_start_queue: Mutex::default(),
             pending_ops: Mutex::default(),
             submission_lock: RwLock::new(()),
@@ -148,7 +164,7 @@ impl Flusher {
     pub fn request_flush(&self, log: Arc<dyn FlushableLog>) {
         let mut sync_queue = self.sync_queue.lock();
         let was_empty = sync_queue.0.is_empty();
-        sync_queue.0.push_back(FlushTask::Sync(log));
+        sync_queue.0.push_back(FlushTask::Flush(log));
         drop(sync_queue);
         if was_empty {
             self.notifier.notify();
@@ -252,12 +268,39 @@ impl Flusher {
 
     /// Dequeues the next task, and wakes another thread if more are waiting.
     fn next_task(&self) -> Option<FlushTask> {
+        let written = self
+            .bulk_flushes
+            .try_lock()
+            .and_then(|mut flushes| flushes.poll(&self.writeback, self.clock.mono()));
+        let has_bulk_flushes = self.has_bulk_flushes();
         let mut sync_queue = self.sync_queue.lock();
-        let task = sync_queue.0.pop_front();
-        if !sync_queue.0.is_empty() {
+        let task = written.map(FlushTask::Sync).or_else(|| sync_queue.0.pop_front());
+        // This thread cannot poll the bulk flushes while it runs the task.
+        if !sync_queue.0.is_empty() || (task.is_some() && has_bulk_flushes) {
             self.notifier.notify();
         }
         task
+    }
+
+    /// Whether the caller must see to it that the bulk flushes are polled. A thread that holds their lock takes on
+    /// that duty, because it calls this function afterwards.
+    fn has_bulk_flushes(&self) -> bool {
+        self.bulk_flushes.try_lock().is_some_and(|flushes| !flushes.is_empty())
+    }
+
+    fn run_task(&self, task: FlushTask) {
+        match task {
+            FlushTask::Flush(log) => match BulkFlush::start(&log, self.clock.mono()) {
+                Some(flush) => self.bulk_flushes.lock().push(flush),
+                None => self.run_task(FlushTask::Sync(log)),
+            },
+            FlushTask::Sync(log) => {
+                if let Some(job) = log.flush_job() {
+                    self.sync(log, job, 0);
+                }
+            }
+            FlushTask::Report(report) => report(),
+        }
     }
 
     /// Writes the recovery points if sealed segments or log start offsets require it. Returns the delay after
@@ -282,18 +325,12 @@ impl BackgroundWorker for Flusher {
     fn run_once(&self) -> Option<Duration> {
         self.deliver_completions();
         while let Some(task) = self.next_task() {
-            match task {
-                FlushTask::Sync(log) => {
-                    if let Some(job) = log.flush_job() {
-                        self.sync(log, job, 0);
-                    }
-                }
-                FlushTask::Report(report) => report(),
-            }
+            self.run_task(task);
             // Under a steady load the queue is never empty, and DeleteRecords waits for this write.
             self.write_recovery_points();
         }
         let retry_delay = self.write_recovery_points();
-        if self.has_no_pending_ops() { retry_delay } else { Some(COMPLETION_POLL_INTERVAL) }
+        let is_idle = self.has_no_pending_ops() && !self.has_bulk_flushes();
+        if is_idle { retry_delay } else { Some(COMPLETION_POLL_INTERVAL) }
     }
 }

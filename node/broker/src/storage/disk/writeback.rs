@@ -125,6 +125,12 @@ impl WritebackWorker {
         Self::with_gauges(Box::new(move || disk.dirty_memory()), Box::new(move || device.as_ref()?.stats()))
     }
 
+    /// Creates a worker whose host always reports `memory`.
+    #[cfg(test)]
+    pub(crate) fn with_dirty_memory(memory: DirtyMemory) -> Arc<Self> {
+        Self::with_gauges(Box::new(move || Some(memory)), Box::new(|| None))
+    }
+
     fn with_gauges(gauge: Box<DirtyMemoryGauge>, device_gauge: Box<DeviceGauge>) -> Arc<Self> {
         Arc::new(Self {
             gauge,
