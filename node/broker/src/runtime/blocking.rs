@@ -16,7 +16,7 @@ pub(crate) fn run_blocking<R>(operation: impl FnOnce() -> R) -> R {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::runtime::cell::CellLock;
     use real_tokio::runtime::{Builder, Runtime};
@@ -27,7 +27,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(60);
 
     /// Has the only worker of a new runtime call `wait`, and asserts that a second task runs during that call.
-    fn assert_other_task_runs_during(wait: impl FnOnce() + Send + 'static) -> Runtime {
+    pub(crate) fn assert_other_task_runs_during(wait: impl FnOnce() + Send + 'static) -> Runtime {
         let runtime = Builder::new_multi_thread().worker_threads(1).build().unwrap();
         let (sender, receiver) = mpsc::channel();
         runtime.spawn(async move {

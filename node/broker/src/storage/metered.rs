@@ -1,5 +1,5 @@
 //! A [`Disk`] wrapper that measures the latency of writes and syncs, and logs a warning when they are slow. It
-//! does not change any result.
+//! does not change any result. After a slow write, it also keeps further writes from stalling the runtime.
 //!
 //! The wrapper measures how long a call blocks its thread. An operation therefore counts only after it returns,
 //! and an operation that the simulated disk leaves pending counts as taking no time.
@@ -10,6 +10,7 @@
 use super::disk::{
     BlockDevice, Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, OpenMode, Space, Submitted,
 };
+use crate::runtime::blocking::run_blocking;
 use crate::runtime::clock::Clock;
 use crate::runtime::latency::LatencyHistogram;
 use highwater_core::sync::Mutex;
@@ -18,11 +19,15 @@ use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// The period over which slow operations are summed. Writes and syncs each produce at most one warning in this
 /// period.
 const WINDOW: Duration = Duration::from_secs(60);
+
+/// How long after a slow operation the next ones are expected to block too. It spans two of ext4's periodic commits.
+const CONGESTION_PERIOD: Duration = Duration::from_secs(12);
 
 /// The thresholds above which slow writes or slow syncs cause a warning. The alert `HighwaterSlowDisk` uses the
 /// same `slow_min`.
@@ -95,6 +100,8 @@ struct OperationMeter {
     /// The totals of the slow operations in the current time window, or `None` before the first one. Only a
     /// slow operation acquires this lock.
     window: Mutex<Option<SlowOperationWindow>>,
+    /// The end of the latest `CONGESTION_PERIOD`, in nanoseconds of the monotonic clock.
+    congested_until_nanos: AtomicU64,
 }
 
 /// Totals of the slow disk operations in one time window. The first slow operation opens the window.
@@ -112,12 +119,17 @@ struct SlowOperationWindow {
 
 impl OperationMeter {
     fn new(clock: &Clock, thresholds: SlowDiskThresholds) -> Self {
-        Self { latency: LatencyHistogram::new(clock), thresholds, window: Mutex::default() }
+        Self {
+            latency: LatencyHistogram::new(clock),
+            thresholds,
+            window: Mutex::default(),
+            congested_until_nanos: AtomicU64::new(0),
+        }
     }
 
     fn measure<T>(&self, operation: impl FnOnce() -> T) -> T {
         let started_at = self.latency.now();
-        let outcome = operation();
+        let outcome = self.run(started_at, operation);
         let elapsed = self.latency.record_since(started_at);
         if elapsed >= self.thresholds.slow_min {
             self.record_slow(elapsed);
@@ -125,10 +137,18 @@ impl OperationMeter {
         outcome
     }
 
+    /// Runs `operation`. The kernel cannot report whether a buffered write will block, and passing this thread's
+    /// tasks on costs more than a small write, so only a recent slow operation justifies that.
+    fn run<T>(&self, now: Instant, operation: impl FnOnce() -> T) -> T {
+        let is_congested = now.as_nanos() < self.congested_until_nanos.load(Relaxed);
+        if is_congested { run_blocking(operation) } else { operation() }
+    }
+
     #[cold]
     fn record_slow(&self, elapsed: Duration) {
         let mut window = self.window.lock();
         let now = self.latency.now();
+        self.congested_until_nanos.store((now + CONGESTION_PERIOD).as_nanos(), Relaxed);
         let count = self.latency.count();
         window.take_if(|window| now.since(window.opened_at) >= WINDOW);
         let window = window.get_or_insert(SlowOperationWindow {
@@ -294,7 +314,8 @@ impl DiskFile for MeteredFile {
     }
 
     fn preallocate(&self, from: u64, len: u64) -> io::Result<()> {
-        self.file.preallocate(from, len)
+        let writes = &self.meter.writes;
+        writes.run(writes.latency.now(), || self.file.preallocate(from, len))
     }
 
     fn owns(&self, bytes: u64) -> io::Result<bool> {
@@ -307,5 +328,23 @@ impl DiskFile for MeteredFile {
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         self.file.descriptor()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::blocking::tests::assert_other_task_runs_during;
+
+    #[test]
+    fn a_write_after_a_slow_write_does_not_stall_other_tasks() {
+        let (release, released) = std::sync::mpsc::channel();
+        let _runtime = assert_other_task_runs_during(move || {
+            let writes = OperationMeter::new(&Clock::start(), WRITES);
+            writes.measure(|| ());
+            writes.record_slow(WRITES.slow_min);
+            writes.measure(|| released.recv()).unwrap();
+        });
+        release.send(()).unwrap();
     }
 }
