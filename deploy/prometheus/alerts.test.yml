@@ -683,6 +683,20 @@ tests:
               runbook_url: docs/health.md#an-election-was-unclean
       - { eval_time: 100m, alertname: HighwaterUncleanElection, exp_alerts: [] }
 
+  - name: OfflineLogs
+    interval: 1m
+    input_series:
+      - { series: 'highwater_node_findings{job="highwater",instance="n1",kind="offline_logs"}', values: 0x30 1x60 }
+    alert_rule_test:
+      - { eval_time: 31m, alertname: HighwaterOfflineLogs, exp_alerts: [] }
+      - eval_time: 32m
+        alertname: HighwaterOfflineLogs
+        exp_alerts:
+          - exp_labels: { severity: critical, job: highwater, instance: n1, kind: offline_logs }
+            exp_annotations:
+              summary: A disk error or damage has taken logs of n1 offline.
+              runbook_url: docs/health.md#logs-are-offline
+
   - name: HistoryRefused
     interval: 1m
     input_series:

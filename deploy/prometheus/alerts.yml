@@ -149,6 +149,15 @@ groups:
           summary: "{{ $labels.instance }} has detected that a node id is used twice."
           runbook_url: docs/health.md#two-processes-use-one-node-id
 
+      - alert: HighwaterOfflineLogs
+        expr: highwater_node_findings{kind="offline_logs"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A disk error or damage has taken logs of {{ $labels.instance }} offline."
+          runbook_url: docs/health.md#logs-are-offline
+
       - alert: HighwaterSetAsideLogs
         expr: highwater_node_findings{kind="set_aside_logs"} > 0
         for: 5m

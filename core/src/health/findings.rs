@@ -22,13 +22,15 @@ pub enum FindingKind {
     UnverifiedIssuer,
     /// The node has started on an older copy of its data directory, and partitions wait for their other replicas.
     RolledBack,
+    /// Some of the node's logs could not be opened, or have failed since.
+    OfflineLogs,
     /// A command cannot reach the node at its advertised client address.
     ClientAddressUnreachable,
 }
 
 impl FindingKind {
     /// The kinds that nodes detect. They cannot test a client address, which may belong to another network.
-    pub const DETECTED_BY_NODES: [Self; 8] = [
+    pub const DETECTED_BY_NODES: [Self; 9] = [
         Self::ClockSkew,
         Self::PeerAddressUnreachable,
         Self::DuplicateNode,
@@ -37,6 +39,7 @@ impl FindingKind {
         Self::LostRecords,
         Self::UnverifiedIssuer,
         Self::RolledBack,
+        Self::OfflineLogs,
     ];
 
     /// Returns the stable name that JSON and metric labels use.
@@ -50,6 +53,7 @@ impl FindingKind {
             Self::LostRecords => "lost_records",
             Self::UnverifiedIssuer => "unverified_issuer",
             Self::RolledBack => "rolled_back",
+            Self::OfflineLogs => "offline_logs",
             Self::ClientAddressUnreachable => "client_address_unreachable",
         }
     }

@@ -205,15 +205,19 @@ impl PartitionTable {
         self.read().partitions.values().filter_map(PartitionEntry::online).collect()
     }
 
-    /// Returns the number of online partitions and the number of offline or corrupt partitions.
+    /// Returns the number of online partitions and the number of offline, corrupt or failed partitions.
     pub fn counts(&self) -> (usize, usize) {
         let maps = self.read();
-        let offline = maps.partitions.values().filter(|e| !matches!(e, PartitionEntry::Online(_))).count();
+        let offline = maps.partitions.values().filter(|entry| !entry.is_serving()).count();
         (maps.partitions.len() - offline, offline)
     }
 }
 
 impl PartitionEntry {
+    fn is_serving(&self) -> bool {
+        matches!(self, Self::Online(partition) if !partition.has_failed())
+    }
+
     fn online(&self) -> Option<Arc<Partition>> {
         match self {
             Self::Online(partition) => Some(partition.clone()),

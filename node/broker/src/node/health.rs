@@ -21,6 +21,7 @@ impl Node {
         findings.extend(self.history_finding());
         findings.extend(self.missing_history_finding());
         findings.extend(self.stray_logs_finding());
+        findings.extend(self.offline_logs_finding());
         findings.extend(self.lost_records_finding());
         findings.extend(self.rollback_finding());
         findings.extend(self.truncated_records_finding());
@@ -40,6 +41,17 @@ impl Node {
                 .map(|expiry| expiry - now.wall.0 / 1000),
             backup_lag_seconds: backup_stale_since.map(|since| self.clock().mono().since(since).as_secs()),
         }
+    }
+
+    /// The metadata do not always show these logs, because the only broker of a cluster reports no failures.
+    fn offline_logs_finding(&self) -> Option<NodeFinding> {
+        let (_, offline) = self.partition_table().counts();
+        (offline > 0).then(|| {
+            let problem = format!("a disk error or damage has taken {offline} of its replicas offline");
+            let remedy = "The node's log names the cause. If the disk is full, free space. After a failed write or \
+                          sync, repair the disk and restart the node.";
+            NodeFinding::new(self.id(), FindingKind::OfflineLogs, problem, remedy)
+        })
     }
 
     fn lost_records_finding(&self) -> Option<NodeFinding> {

@@ -177,6 +177,8 @@ pub struct Partition {
     /// Set once a panic under the partition's lock has been reported, so that it is reported only once.
     /// `remove` also sets it, to suppress the report.
     is_panic_reported: AtomicBool,
+    /// Set once the log has failed. Probes read it without the cell's lock, which a stalled disk may hold.
+    has_failed: AtomicBool,
     /// The topic's traffic counters, shared with its other replicas on this node.
     traffic: Arc<TopicTraffic>,
 }
@@ -278,13 +280,23 @@ impl Partition {
         reply.transpose()
     }
 
+    /// Whether an I/O error, damage or a panic has taken this replica offline.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    fn report_failure(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
+        self.shell.replication.log_failed(self.id);
+    }
+
     /// Reports that an operation has panicked under the partition's lock, which leaves the partition offline.
     /// The first call logs the error and reports the log as failed to the controller.
     fn report_panic(&self) {
         if !self.is_panic_reported.swap(true, Ordering::Relaxed) {
             let (topic, partition) = (&self.topic, self.id.partition.0);
             tracing::error!(%topic, partition, error = %CellPoisoned, "the partition is offline");
-            self.shell.replication.log_failed(self.id);
+            self.report_failure();
         }
     }
 
@@ -297,7 +309,7 @@ impl Partition {
             self.shell.replication.log_damaged(&me, &self.damage_reason());
         }
         if deliveries.has_failed {
-            self.shell.replication.log_failed(self.id);
+            self.report_failure();
         }
         if let Some(change) = deliveries.follow_change {
             self.shell.replication.following_changed(self.id, change);

@@ -273,6 +273,7 @@ impl PartitionOpener<'_> {
             config: RwLock::new(self.config),
             cell: CellLock::nonessential(state),
             is_panic_reported: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
         });
         Ok(OpenedPartition { partition, report, replayed_bytes })
     }

@@ -53,7 +53,7 @@ async fn a_failed_write_takes_the_partition_offline_without_losing_acknowledged_
     let data = root.path().join("data");
     // Limit files to 2,048 blocks, which is 1 or 2 MiB depending on the shell, and ignore the resulting SIGXFSZ.
     let limited = ["sh", "-c", "trap '' XFSZ; ulimit -f 2048; exec \"$0\" \"$@\""];
-    let broker = Serve::at(&data).wrapped_in(&limited).start();
+    let broker = Serve::at(&data).args(["--admin", "127.0.0.1:0"]).wrapped_in(&limited).start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("words", 1, &[]).await;
     client.create_topic("others", 1, &[]).await;
@@ -64,6 +64,13 @@ async fn a_failed_write_takes_the_partition_offline_without_losing_acknowledged_
     let client = Client::connect(broker.address()).await;
     assert_eq!(client.append("words", 0, &[b"small"]).await, Err(ErrorCode::KafkaStorageError));
     assert_eq!(client.append("others", 0, &[b"another file"]).await, Ok(0));
+    assert_eq!(broker.admin_get("/syncz").0, 503);
+    let (_, metrics) = broker.admin_get("/metrics");
+    for line in
+        [r#"highwater_partitions{state="offline"} 1"#, r#"highwater_node_findings{kind="offline_logs"} 1"#]
+    {
+        assert!(metrics.contains(line), "{line} is not in {metrics}");
+    }
     let (code, log) = broker.stop();
     assert_eq!(code, Some(1), "the shutdown must report the failed log: {log}");
     assert!(log.contains("ERROR") && log.contains("words"), "{log}");
