@@ -102,6 +102,17 @@ impl Replica {
         self.first_unreadable_range(offset, isolation).filter(|range| range.first <= offset)
     }
 
+    /// Whether another replica may have the unreadable record at `offset`. That is the case unless this replica
+    /// leads, and every follower has reported in this leader epoch that its log ends at or before `offset`. A
+    /// follower cannot copy a damaged record, so a wait for such a follower would never end.
+    pub fn may_have_other_copy(&self, offset: Offset) -> bool {
+        let ReplicaRole::Leader(leader) = &self.role else { return true };
+        // A copy of an undecided batch helps only if it includes the damaged range that follows.
+        let offset = self.lost.first_range_from(offset).map_or(offset, |lost| lost.first.max(offset));
+        leader.followers_without_fetch().next().is_some()
+            || leader.follower_ends().any(|(_, end)| end > offset)
+    }
+
     /// If `offset` is unreadable on the disk, but this log is tiered and has uploaded it, returns the offset up to
     /// which a consumer reads from the object store instead.
     pub fn store_fallback_end(&self, offset: Offset, isolation: Isolation) -> Option<Offset> {

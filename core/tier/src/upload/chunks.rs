@@ -4,7 +4,7 @@
 //! of the new records. Otherwise a tombstone may be missing whose key is still in the store. In that case the
 //! job re-uploads the entire log, and changes the pointer once at the end.
 
-use super::damage::{first_lost_range, has_lost_records_in, may_have_other_copy};
+use super::damage::{first_lost_range, has_lost_records_in};
 use super::proposal::{VersionWriter, decode_manifest, manifest_read_task};
 use super::{JobStep, UploaderContext, UploaderError, UploaderJob, UploaderTask};
 use crate::chunk::Chunk;
@@ -181,7 +181,7 @@ impl UploadJob {
             return JobStep::Abandon;
         }
         let from = self.manifest.producer_snapshot.end;
-        let is_only_copy = !may_have_other_copy(context.replica, from);
+        let is_only_copy = !context.replica.may_have_other_copy(from);
         if !is_only_copy && self.chunks_uploaded > 0 && !self.plan.is_full_upload {
             return self.write_manifest(context);
         }

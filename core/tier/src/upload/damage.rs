@@ -7,7 +7,7 @@
 
 use super::first_offset_to_upload;
 use highwater_core::ids::Offset;
-use highwater_core::replica::{Isolation, LostRange, Replica, ReplicaRole};
+use highwater_core::replica::{Isolation, LostRange, Replica};
 use std::ops::Range;
 
 /// Returns the first range at or after `offset` whose records cannot be uploaded.
@@ -20,22 +20,10 @@ pub(super) fn has_lost_records_in(replica: &Replica, offsets: &Range<Offset>) ->
     first_lost_range(replica, offsets.start).is_some_and(|lost| lost.first < offsets.end)
 }
 
-/// Returns whether another replica may have the record at `offset`. That is the case unless this replica leads,
-/// and every follower has reported in this leader epoch that its log ends at or before `offset`. A follower
-/// cannot copy a damaged record, so waiting for such a follower would stop the uploads indefinitely.
-pub(super) fn may_have_other_copy(replica: &Replica, offset: Offset) -> bool {
-    let ReplicaRole::Leader(leader) = replica.role() else { return true };
-    // A copy of an undecided batch helps only if it includes the damaged range that follows.
-    let offset =
-        replica.lost_offsets().first_range_from(offset).map_or(offset, |lost| lost.first.max(offset));
-    leader.followers_without_fetch().next().is_some() || leader.follower_ends().any(|(_, end)| end > offset)
-}
-
 /// Returns whether the next record to upload is damaged, and the upload must wait for another replica's copy.
 pub(super) fn is_upload_blocked_by_damage(replica: &Replica) -> bool {
     let from = first_offset_to_upload(replica);
-    replica.unreadable_range_at(from, Isolation::ReadCommitted).is_some()
-        && may_have_other_copy(replica, from)
+    replica.unreadable_range_at(from, Isolation::ReadCommitted).is_some() && replica.may_have_other_copy(from)
 }
 
 /// Returns whether `offset` is within a damaged range or directly after one. An upload that ended there was cut

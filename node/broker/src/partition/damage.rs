@@ -113,6 +113,11 @@ impl Partition {
         }
     }
 
+    /// Whether a replica that is not in sync may still have the record at `offset`, which is damaged here.
+    pub(crate) fn may_have_other_copy(&self, offset: Offset) -> bool {
+        self.with_replica_and_log(|replica, _| replica.may_have_other_copy(offset)).unwrap_or(true)
+    }
+
     /// If the record at `offset` is lost on disk or undecided, or a read from the object store has just found it
     /// damaged or lost, returns the next readable offset. Otherwise returns `None`.
     pub(crate) fn readable_from(&self, offset: Offset) -> Option<Offset> {

@@ -244,6 +244,10 @@ impl ShareCell {
         let fetched = match self.partition.fetch(params, bytes_max, at_least_one_batch) {
             Ok(fetched) => fetched,
             Err(ErrorCode::OffsetOutOfRange) => return self.handle_out_of_range(offset, empty),
+            Err(ErrorCode::CorruptMessage) if self.partition.may_have_other_copy(offset) => {
+                self.log_blocked_by_damaged_log(offset);
+                return Ok(empty);
+            }
             Err(ErrorCode::CorruptMessage) if self.try_skip_lost(offset) => {
                 return self.peek(records_max, bytes_max, at_least_one_batch);
             }
@@ -309,6 +313,20 @@ impl ShareCell {
                 group, %topic, partition, suppressed,
                 "a share group waits at offset {offset}, whose object in the store is damaged or missing: put the object back, or \
                  reset the group's offset to {next}"
+            );
+        }
+    }
+
+    fn log_blocked_by_damaged_log(&self, offset: Offset) {
+        let (group, topic, partition) =
+            (&self.key.group_id, self.partition.topic(), self.key.partition.partition.0);
+        if let Some(next) = self.partition.readable_from(offset)
+            && let Some(suppressed) = self.shell.should_log(format!("damaged log before {group}"))
+        {
+            tracing::error!(
+                group, %topic, partition, suppressed,
+                "a share group waits at offset {offset}, which is damaged on this disk: start the partition's other \
+                 replicas, or reset the group's offset to {next}"
             );
         }
     }

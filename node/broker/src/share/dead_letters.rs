@@ -381,6 +381,11 @@ fn read(
                 next = log_start;
                 continue;
             }
+            Err(ErrorCode::CorruptMessage) if source.partition.may_have_other_copy(next) => {
+                return Err(read_error(
+                    &"they are damaged on this disk; start the partition's other replicas",
+                ));
+            }
             // Records that are damaged on disk get no dead letter, because there is nothing left to copy.
             Err(code @ ErrorCode::CorruptMessage) => {
                 let readable = source.partition.readable_from(next);

@@ -52,6 +52,26 @@ impl DamagedTopic {
         Self { name, leader }
     }
 
+    /// Runs a member of a share group until it is idle. Returns the records that the group has processed so far.
+    fn process(&self, cluster: &Cluster) -> Vec<u32> {
+        let name = self.name.as_str();
+        let output = cluster.dir.path().join(format!("{name}.txt"));
+        let script = format!("echo $(cat) >> {}", output.display());
+        cluster.run(
+            &["work", name, "--group", name, "--from-beginning", "--idle", "1", "--", "sh", "-c", &script],
+            "",
+        );
+        let processed = std::fs::read_to_string(&output).unwrap_or_default();
+        processed.lines().map(|line| line.parse().unwrap()).collect()
+    }
+
+    fn wait_until_processed(&self, cluster: &Cluster) {
+        Retry::within(TEST_TIMEOUT).until(&format!("{}: the group lacks records", self.name), || {
+            let processed = self.process(cluster);
+            all_records().iter().all(|number| processed.contains(number))
+        });
+    }
+
     /// Waits until the damaged log has been set aside for a new copy.
     fn wait_for_repair(&self, cluster: &Cluster) {
         cluster.wait_logged(self.leader, &format!("then remove the directory topic={} ", self.name));
@@ -78,18 +98,24 @@ fn a_share_group_continues_with_another_replica() {
     let cluster = Cluster::start();
     for damage in ALL_DAMAGE {
         let topic = DamagedTopic::create(&cluster, damage, "3");
-        let output = cluster.dir.path().join(format!("{damage:?}.txt"));
-        let script = format!("echo $(cat) >> {}", output.display());
-        let name = topic.name.as_str();
-        let work =
-            ["work", name, "--group", name, "--from-beginning", "--idle", "1", "--", "sh", "-c", &script];
-        Retry::within(TEST_TIMEOUT).until(&format!("{damage:?}: the group lacks records"), || {
-            cluster.run(&work, "");
-            let processed = std::fs::read_to_string(&output).unwrap_or_default();
-            all_records().iter().all(|number| processed.lines().any(|line| line == number.to_string()))
-        });
+        topic.wait_until_processed(&cluster);
         topic.wait_for_repair(&cluster);
     }
+}
+
+#[test]
+fn a_share_group_waits_for_a_stopped_replica() {
+    let mut cluster = Cluster::start();
+    let topic = DamagedTopic::create(&cluster, Damage::LastRecord, "2");
+    let replicas = cluster.replicas(&topic.name);
+    let follower = replicas.iter().map(|node| *node as usize).find(|node| *node != topic.leader).unwrap();
+    cluster.nodes[follower - 1].take().unwrap().stop();
+    Retry::within(TEST_TIMEOUT).until("the group does not wait at the damage", || {
+        topic.process(&cluster);
+        cluster.log_of(topic.leader).contains("a share group waits at offset 10")
+    });
+    cluster.restart(follower);
+    topic.wait_until_processed(&cluster);
 }
 
 #[test]
