@@ -64,6 +64,12 @@ impl Replica {
         }
     }
 
+    /// Whether changing to `settings` makes an open transaction durable, whose batches no flush has had to cover.
+    pub(super) fn has_newly_durable_transaction(&self, settings: &ReplicaSettings) -> bool {
+        let becomes_durable = settings.has_durable_transactions && !self.settings.has_durable_transactions;
+        becomes_durable && self.producers.first_unstable_offset().is_some()
+    }
+
     /// Forgets the durable batches that a flush has covered or a truncation has removed.
     pub(super) fn prune_unflushed_batches(&mut self) {
         let ReplicaLogOffsets { flushed, next, .. } = self.log;

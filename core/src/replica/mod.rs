@@ -652,8 +652,9 @@ impl Machine for Replica {
                 self.propose_isr(now, out);
             }
             ReplicaInput::Configure(settings) => {
+                let must_flush = settings.acks_durable || self.has_newly_durable_transaction(&settings);
                 self.settings = settings;
-                if self.settings.acks_durable {
+                if must_flush {
                     self.request_flush(out);
                 }
                 if self.is_waiting_to_lead() {

@@ -125,6 +125,10 @@ impl ScriptRunner {
                 if command.has_arg("ends_with_durable_batch") {
                     builder = builder.durable();
                 }
+                if command.has_arg("ends_with_transaction") {
+                    builder =
+                        builder.idempotent(ProducerId(7), ProducerEpoch(0), Sequence(0)).transactional();
+                }
                 (0..n).for_each(|_| builder.push(Timestamp(0), None, None, &[]));
                 builder.build()
             }
