@@ -57,10 +57,14 @@ impl DisasterRun<'_> {
         let is_reported = self.cluster.machines.iter().filter_map(|it| it.node()).any(|witness| {
             witness.peers().statuses().iter().any(|status| status.id == node.id() && status.has_duplicate)
         });
+        // A process on the configured port announces the node's configured address. If the original has left that
+        // address, the other nodes cannot tell which process is the copy. They reject the second, but let it retry.
+        let may_be_original = self.cluster.machines[host].is_at_configured_port()
+            && !self.cluster.machines[original].is_at_configured_port();
         let machine = self.cluster.machine(host);
         // A process with an empty disk knows only the nodes that its settings name, and may reach none of them.
         let mut can_copy_restart = false;
-        if is_reported {
+        if is_reported && !may_be_original {
             machine.crash(CrashKind::Kill);
             machine.start_duplicate_of(&node).await;
             can_copy_restart = machine.start_error().is_none_or(|error| !error.contains("is a copy"));
