@@ -479,6 +479,10 @@ fn human(path: &Path, verdict: &Verdict) -> String {
     let path = path.display();
     out.push_str(&match verdict.verdict {
         "whole" => format!("{path} is whole: {logs}, {size}\n"),
+        "torn" if verdict.journal_bytes.is_some() => format!(
+            "{path} is whole but for tails that were never flushed; the next start restores their journaled records, and \
+             truncates the rest\n"
+        ),
         "torn" => {
             format!("{path} is whole but for tails that were never flushed; the next start cuts them off\n")
         }

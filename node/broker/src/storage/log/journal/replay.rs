@@ -22,7 +22,8 @@ use std::path::Path;
 pub enum ReplayError {
     #[error(
         "{0}, so this node may lack acknowledged records. Check the disk. To start without those records, remove \
-         the file {STATE_FILE}; partitions with other replicas fetch them again"
+         the file {STATE_FILE}; partitions with other replicas fetch them again. In the remaining partitions, \
+         committed transactions may then be incomplete"
     )]
     Damaged(String),
     #[error(
@@ -153,8 +154,8 @@ impl DataDir {
         if !guard!(JournalEntryOfThisTopic, self.has_log_of(name)?) {
             tracing::warn!(
                 log = name.directory,
-                "discarding the journaled records of a log that is gone. They are lost on this node, which is \
-                 expected only if the topic was deleted or the replica was reassigned"
+                "discarding the journaled records of a log that is gone. This is expected if the topic was deleted \
+                 or the replica was reassigned; otherwise this node has lost them"
             );
             return Ok(0);
         }
