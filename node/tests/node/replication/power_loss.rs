@@ -36,6 +36,15 @@ fn lose_consumed_records(cluster: &mut Cluster) -> usize {
     leader
 }
 
+fn count_durable_batches(cluster: &Cluster) -> usize {
+    let segment =
+        |node, index| cluster.dir.path().join(format!("{node}/__consumer_offsets-{index}/{:020}.log", 0));
+    let segments =
+        (1..=3).flat_map(|node| (0..3).filter_map(move |index| fs::read(segment(node, index)).ok()));
+    let batches = segments.flat_map(|bytes| highwater_core::batch::complete_batches(bytes.into()));
+    batches.filter(|(header, _)| header.attributes.is_durable()).count()
+}
+
 fn assert_reads_new_records(cluster: &Cluster, group: &str) {
     let line = format!("group {group} resumes rides:0 at offset 2 instead of 5");
     Retry::within(TEST_TIMEOUT).run(|| ensure(cluster.has_any_node_logged(&line), || line.clone()));
@@ -51,6 +60,11 @@ fn groups_read_the_records_that_reuse_lost_offsets() {
     for group in GROUPS {
         assert_reads_new_records(&cluster, group);
     }
+    assert_eq!(
+        count_durable_batches(&cluster),
+        GROUPS.len(),
+        "the lowered offsets survive another power loss"
+    );
 }
 
 #[test]
@@ -73,22 +87,14 @@ fn a_restarted_leader_still_notifies_a_coordinator_that_was_offline() {
 #[test]
 fn only_the_offset_commits_of_durable_topics_are_durable() {
     let cluster = Cluster::start_with(3, SETTINGS);
-    let count_durable_batches = || {
-        let segment =
-            |node, index| cluster.dir.path().join(format!("{node}/__consumer_offsets-{index}/{:020}.log", 0));
-        let segments =
-            (1..=3).flat_map(|node| (0..3).filter_map(move |index| fs::read(segment(node, index)).ok()));
-        let batches = segments.flat_map(|bytes| highwater_core::batch::complete_batches(bytes.into()));
-        batches.filter(|(header, _)| header.attributes.is_durable()).count()
-    };
     cluster.run(&["topic", "create", "payments", "--config=highwater.acks.durable=true"], "");
     cluster.run(&["topic", "create", "rides"], "");
     for (topic, is_durable) in [("rides", false), ("payments", true)] {
         cluster.produce(topic, 0..2);
         cluster.run(&["consume", topic, "--from=earliest", "--group", topic], "");
-        assert_eq!(count_durable_batches() > 0, is_durable, "{topic}");
+        assert_eq!(count_durable_batches(&cluster) > 0, is_durable, "{topic}");
     }
-    let commits = count_durable_batches();
+    let commits = count_durable_batches(&cluster);
     cluster.run(&["group", "delete", "payments"], "");
-    assert!(count_durable_batches() > commits, "the deletion of the offsets is durable too");
+    assert!(count_durable_batches(&cluster) > commits, "the deletion of the offsets is durable too");
 }

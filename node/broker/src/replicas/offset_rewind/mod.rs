@@ -9,6 +9,7 @@ use crate::runtime::timers::DeadlineHandler;
 use crate::storage::log::{DataDir, LastRun};
 use crate::view::NodeView;
 use file::{RewindFile, UnreportedLogs};
+use highwater_core::coordinator::WithDurability;
 use highwater_core::coordinator::group::ResumedLog;
 use highwater_core::coordinator::group::requests::RewindOffsets;
 use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
@@ -205,14 +206,20 @@ impl OffsetRewinder {
                 let Some(partition) = self.view.partition_table().get(coordinator) else { return };
                 let Some(last) = logs.last().copied() else { return };
                 let me = self.me.clone();
-                partition.request_coordinator(RewindOffsets(logs), move |result| {
+                let on_reply = move |result| {
                     if let (Ok(()), Some(me)) = (result, me.upgrade()) {
                         me.send(from, RewindMessage::Reply { coordinator, last });
                     }
-                });
+                };
+                partition.request_coordinator(durable(RewindOffsets(logs)), on_reply);
             }
         }
     }
+}
+
+/// The leader forgets a loss after the reply, so another power loss must not undo the coordinator's changes.
+const fn durable<Q>(request: Q) -> WithDurability<Q> {
+    WithDurability { request, is_durable: true }
 }
 
 impl DeadlineHandler for OffsetRewinder {
