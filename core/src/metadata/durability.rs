@@ -15,7 +15,8 @@ use super::image::MetadataImage;
 use super::records::ConfigResource;
 use crate::config::{ConfigLayers, ConfigMap, TopicConfig, parse_boolean};
 use crate::coordinator::internal_topics::TRANSACTIONS_TOPIC;
-use crate::ids::TopicId;
+use crate::ids::{BrokerId, TopicId};
+use crate::sorted::SortedSet;
 
 const DURABLE_ACKS: &str = "highwater.acks.durable";
 
@@ -44,6 +45,16 @@ impl MetadataImage {
         }
         let own = self.topic(TRANSACTIONS_TOPIC).and_then(|topic| self.own_durability(topic.id));
         own.or_else(|| self.has_durable_user_topic().then_some(true))
+    }
+
+    /// Returns the topics that are not durable on `broker` with the settings that the brokers have announced. Before
+    /// a restarted broker registers, those are the settings of its previous process.
+    pub fn non_durable_topics(&self, broker: BrokerId) -> SortedSet<TopicId> {
+        if self.broker(broker).is_none() {
+            return SortedSet::new();
+        }
+        let topics = self.topics().map(|topic| topic.id);
+        topics.filter(|topic| !self.topic_config(broker, &ConfigMap::new(), *topic).acks_durable).collect()
     }
 
     /// Updates `durable_topics` after a change to the settings of `resource`.

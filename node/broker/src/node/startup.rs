@@ -18,7 +18,7 @@ use crate::partition::{
 use crate::peers::calls::PeerCalls;
 use crate::registration::healing::HealingService;
 use crate::registration::{BrokerMembership, BrokerRegistrar};
-use crate::replicas::{LocalReplicas, LogOpening};
+use crate::replicas::{LocalReplicas, LogOpening, OffsetRewinder};
 use crate::replication::Replication;
 use crate::requests::fetches::FetchSessionRegistry;
 use crate::requests::scratch_pool::ScratchPool;
@@ -140,6 +140,7 @@ impl Node {
             starting_controller,
             initial_registration,
             peers,
+            previously_non_durable,
             seed,
             ..
         } = resources;
@@ -204,6 +205,8 @@ impl Node {
             let security = NodeSecurity::new(view.clone(), counters.clone());
             let schemas =
                 SchemaRegistryService::new(&shell, &view, &controller, &membership, &security, seed);
+            let offset_rewinder =
+                OffsetRewinder::new(shell.clone(), view.clone(), &data_dir, previously_non_durable);
             let shares = ShareService::new(
                 shell.clone(),
                 view.clone(),
@@ -218,6 +221,7 @@ impl Node {
                 checkpoints.clone(),
                 membership.clone(),
                 replication.clone(),
+                offset_rewinder,
             ));
             let disk_monitor = Arc::new(DiskMonitor {
                 counters: counters.clone(),

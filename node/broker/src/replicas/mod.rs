@@ -26,7 +26,7 @@ use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataChanges, MetadataImage, PartitionState, Record, Topic};
 use highwater_core::sync::Mutex;
 use highwater_protocol::Uuid;
-use offset_rewind::OffsetRewinder;
+pub(crate) use offset_rewind::OffsetRewinder;
 use reopening::ReopenedLogs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,10 +59,11 @@ impl LocalReplicas {
         checkpoints: Checkpoints,
         membership: Arc<BrokerMembership>,
         replication: Arc<Replication>,
+        offset_rewinder: Arc<OffsetRewinder>,
     ) -> Self {
         let is_open = AtomicBool::new(false);
         Self {
-            offset_rewinder: OffsetRewinder::new(shell.clone(), view.clone(), &data_dir),
+            offset_rewinder,
             shell,
             view,
             data_dir,

@@ -117,7 +117,9 @@ impl LocalReplicas {
         let replicas = self.unopened_replicas(image);
         let was_journal_discarded = self.data_dir.journal().was_discarded();
         let is_exposed = |replica: &&UnopenedReplica<'_>| {
-            !replica.topic.is_internal() && (was_journal_discarded || !replica.config.acks_durable)
+            let was_durable =
+                replica.config.acks_durable && !self.offset_rewinder.was_non_durable(replica.topic.id);
+            !replica.topic.is_internal() && (was_journal_discarded || !was_durable)
         };
         let exposed = replicas.iter().filter(is_exposed).map(|replica| replica.id);
         self.offset_rewinder.start(image, self.data_dir.last_run(), exposed);

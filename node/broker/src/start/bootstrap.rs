@@ -15,7 +15,7 @@ use crate::storage::disk::Disk;
 use crate::storage::disk::SpareBytes;
 use crate::storage::log::{DataDir, DataDirConfig, DataDirError, LogContext, read_owner};
 use highwater_core::config::{BrokerConfig, ConfigLayers, ConfigMap};
-use highwater_core::ids::{BrokerEpoch, DirectoryId};
+use highwater_core::ids::{BrokerEpoch, DirectoryId, TopicId};
 use highwater_core::metadata::peer::RegisterBroker;
 use highwater_core::metadata::{
     BrokerRegistrationAttempt, Controller, Endpoint, FeatureRange, HAS_STORE, UNCLEAN_START,
@@ -23,6 +23,7 @@ use highwater_core::metadata::{
 };
 use highwater_core::registration::{self, LifecycleConfig};
 use highwater_core::security::Authorizer;
+use highwater_core::sorted::SortedSet;
 use highwater_core::time::Now;
 use highwater_core::transport::{LocalPeer, PEER_LISTENER, PeerAddress, PeerIdentity};
 use std::sync::Arc;
@@ -42,6 +43,8 @@ pub(crate) struct StartupResources {
     pub(crate) peers: Arc<Peers>,
     /// Whether this node knows no voter of the quorum, so that it must discover the controllers.
     pub(crate) has_no_known_controller: bool,
+    /// The topics that the previous process did not sync, as far as the local metadata show.
+    pub(crate) previously_non_durable: SortedSet<TopicId>,
     pub(crate) seed: u64,
 }
 
@@ -95,6 +98,7 @@ impl StartupResources {
             clock.peer_clocks().await_peers();
             former_address = former_peer_address(&config, &data_dir, &starting_controller);
         }
+        let previously_non_durable = starting_controller.image().non_durable_topics(config.node_id);
         let initial_registration = prepare_registration(&config, &data_dir, &mut starting_controller, now)?;
         let peers = open_peers(
             &config,
@@ -118,6 +122,7 @@ impl StartupResources {
             initial_registration,
             peers,
             has_no_known_controller,
+            previously_non_durable,
             seed,
         })
     }

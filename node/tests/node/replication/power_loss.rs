@@ -68,6 +68,16 @@ fn groups_read_the_records_that_reuse_lost_offsets() {
 }
 
 #[test]
+fn offsets_are_lowered_if_the_restart_enables_durability() {
+    let mut cluster = Cluster::start_with(1, SETTINGS);
+    let leader = lose_consumed_records(&mut cluster);
+    cluster.settings = &["highwater.acks.durable=true", "group.initial.rebalance.delay.ms=0"];
+    cluster.restart(leader);
+    cluster.produce("rides", 10..14);
+    assert_reads_new_records(&cluster, GROUPS[0]);
+}
+
+#[test]
 fn a_restarted_leader_still_notifies_a_coordinator_that_was_offline() {
     let mut cluster = Cluster::start_with(3, SETTINGS);
     let leader = lose_consumed_records(&mut cluster);

@@ -88,16 +88,33 @@ pub(crate) struct OffsetRewinder {
     shell: Arc<PartitionShell>,
     view: Arc<NodeView>,
     file: RewindFile,
+    previously_non_durable: SortedSet<TopicId>,
     state: Mutex<RewindState>,
 }
 
 impl OffsetRewinder {
-    pub(super) fn new(shell: Arc<PartitionShell>, view: Arc<NodeView>, data_dir: &DataDir) -> Arc<Self> {
+    pub(crate) fn new(
+        shell: Arc<PartitionShell>,
+        view: Arc<NodeView>,
+        data_dir: &DataDir,
+        previously_non_durable: SortedSet<TopicId>,
+    ) -> Arc<Self> {
         let file = RewindFile::new(data_dir.context().disk.clone(), data_dir.path());
-        let rewinder =
-            Arc::new_cyclic(|me| Self { me: me.clone(), shell, view, file, state: Mutex::default() });
+        let rewinder = Arc::new_cyclic(|me| Self {
+            me: me.clone(),
+            shell,
+            view,
+            file,
+            previously_non_durable,
+            state: Mutex::default(),
+        });
         rewinder.shell.peers.register_handler(FrameKind::OffsetRewind, rewinder.me.clone());
         rewinder
+    }
+
+    /// Whether the previous process did not sync `topic`. An operator may enable durability because of a power loss.
+    pub(super) fn was_non_durable(&self, topic: TopicId) -> bool {
+        self.previously_non_durable.contains(&topic)
     }
 
     /// Resumes the reports of an earlier process. If the node may have lost writes since, also starts to track its
