@@ -1,6 +1,7 @@
 //! Tests the share coordinator: which partition leader may write a share partition's state, and which state the
 //! next leader loads.
 
+use highwater_core::coordinator::group::ResumedLog;
 use highwater_core::coordinator::share_state::{
     OwnerEpoch, PersistedShareState, ShareKey, ShareStateCoordinator, ShareStateReply, ShareStateRequest,
 };
@@ -13,7 +14,7 @@ use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, Token, TopicId, T
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::share::{ShareStateWrite, StateRevision, StateWindow, StoredRecordState, StoredRun};
 use highwater_core::sorted::SortedMap;
-use highwater_core::time::Now;
+use highwater_core::time::{Now, Timestamp};
 
 /// The share coordinator of one state partition under test, with an in-memory log that commits every append
 /// immediately.
@@ -273,4 +274,22 @@ fn a_group_stored_by_the_first_release_counts_as_a_consumer_of_its_topics() {
         (persisted.owner_epoch, persisted.state().map(|state| state.start)),
         (OwnerEpoch(2), Some(Offset(100)))
     );
+}
+
+#[test]
+fn a_rewind_truncates_only_the_state_of_earlier_leaders() {
+    for (resumed_epoch, start, windows) in [(5, 0, 0), (4, 1, 1)] {
+        let mut harness = ShareStateHarness::new();
+        let owner = harness.claim(4).unwrap().owner_epoch;
+        harness.write(owner, 1, &[0], &[]).unwrap();
+        let log = ResumedLog {
+            partition: key("g").partition,
+            end: Offset::ZERO,
+            resumed_at: Timestamp(0),
+            leader_epoch: LeaderEpoch(resumed_epoch),
+        };
+        assert_eq!(harness.send_request(ShareStateRequest::Rewind(vec![log])), ShareStateReply::Done(Ok(())));
+        let state = harness.claim(5).unwrap().state().unwrap();
+        assert_eq!((state.start, state.windows.len()), (Offset(start), windows));
+    }
 }

@@ -12,6 +12,7 @@ pub mod peer;
 mod records;
 pub mod requests;
 mod restore;
+mod rewind;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use highwater_protocol::ErrorCode;
 use serde::{Deserialize, Serialize};
 
+use super::group::ResumedLog;
 use super::{Coordinator, CoordinatorLogEntry, CoordinatorPlan, CoordinatorRecord, ReplayError};
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, Token, TopicId, TopicPartition};
 use crate::metadata::MetadataImage;
@@ -221,11 +223,15 @@ pub enum ShareStateRequest {
     /// the group's own. [`ShareStateRequest::resolve`] creates it, and it is never sent between brokers.
     #[serde(skip)]
     ResetResolved(ShareKey, Offset),
+    /// Discards all groups' state of the records that these logs have lost in a power loss. Brokers send the logs in
+    /// a frame of their own.
+    #[serde(skip)]
+    Rewind(Vec<ResumedLog>),
 }
 
 impl ShareStateRequest {
     /// Returns the group that the request concerns, which determines the partition of `__share_group_state`
-    /// that handles it. Returns `None` for `TopicsDeleted`, which concerns all groups, and for an empty `Read`.
+    /// that handles it. Returns `None` for a request that concerns all groups, and for an empty `Read`.
     pub fn group_id(&self) -> Option<&str> {
         match self {
             Self::Claim { key, .. }
@@ -238,7 +244,7 @@ impl ShareStateRequest {
             Self::Delete { group_id, .. }
             | Self::ReadGroup(group_id)
             | Self::ReadGroupResolved(group_id, _) => Some(group_id),
-            Self::TopicsDeleted(_) => None,
+            Self::TopicsDeleted(_) | Self::Rewind(_) => None,
         }
     }
 
@@ -488,6 +494,7 @@ impl Coordinator for ShareStateCoordinator {
                 };
                 Self::clear_states(durable.iter().filter(|(key, _)| should_delete(key)), plan);
             }
+            ShareStateRequest::Rewind(logs) => Self::rewind(durable, &logs, plan),
             ShareStateRequest::TopicsDeleted(topics) => {
                 // Topic ids are never reused, so not even the owner epochs need to be retained.
                 for (key, state) in durable.iter().filter(|(key, _)| topics.contains(&key.partition.topic_id))
@@ -528,6 +535,7 @@ impl Coordinator for ShareStateCoordinator {
             | ShareStateRequest::ResetResolved(..)
             | ShareStateRequest::Follow { .. }
             | ShareStateRequest::Delete { .. }
+            | ShareStateRequest::Rewind(_)
             | ShareStateRequest::TopicsDeleted(_) => ShareStateReply::Done(Err(error)),
         }
     }

@@ -7,6 +7,7 @@ use highwater_protocol::ErrorCode;
 
 use super::{PersistedShareState, ShareKey, ShareStateCoordinator, ShareStateReply, ShareStateRequest};
 use crate::coordinator::CoordinatorRequest;
+use crate::coordinator::group::ResumedLog;
 use crate::ids::{Offset, TopicId};
 
 /// A request to read the progress of the named share group in all its partitions.
@@ -75,5 +76,22 @@ impl CoordinatorRequest for FollowShareState {
 
     fn try_from_reply(reply: ShareStateReply) -> Option<Self::Reply> {
         ResetShareState::try_from_reply(reply)
+    }
+}
+
+/// A request to discard the state of the records that these logs have lost in a power loss.
+#[derive(Debug)]
+pub struct RewindShareState(pub Vec<ResumedLog>);
+
+impl CoordinatorRequest for RewindShareState {
+    type Coordinator = ShareStateCoordinator;
+    type Reply = Result<(), ErrorCode>;
+
+    fn into_request(self) -> ShareStateRequest {
+        ShareStateRequest::Rewind(self.0)
+    }
+
+    fn try_from_reply(reply: ShareStateReply) -> Option<Self::Reply> {
+        if let ShareStateReply::Done(result) = reply { Some(result) } else { None }
     }
 }

@@ -230,6 +230,7 @@ pub(crate) fn parse_request(command: &str, args: &ScriptArgs<'_>, uuid: u8) -> O
             },
             end: Offset(args.number("end", 0)),
             resumed_at: Timestamp(args.number("at", 0)),
+            leader_epoch: Default::default(),
         }]),
         "share" => share_text::parse_heartbeat(args),
         "describe-share" => GroupRequest::ShareGroupDescribe(ShareGroupDescribeRequest {

@@ -212,6 +212,7 @@ impl Node {
                 view.clone(),
                 auto_topic_creator.clone(),
                 counters.clone(),
+                offset_rewinder.clone(),
                 seed,
             );
             let replicas = Arc::new(LocalReplicas::new(

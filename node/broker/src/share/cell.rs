@@ -134,6 +134,13 @@ impl ShareCell {
     /// Depending on the reply, the share partition starts to serve fetches, closes because a newer leader
     /// exists, or retries later.
     pub(super) fn claim(&self) {
+        if self
+            .shares
+            .upgrade()
+            .is_some_and(|shares| shares.offset_rewinder.is_share_state_pending(&self.key))
+        {
+            return self.retry_claim();
+        }
         let Ok(request) = self.cell.lock().map(|state| state.claim_request()) else { return };
         let me = self.weak_self.clone();
         self.state_client.request_state(request, move |reply| {

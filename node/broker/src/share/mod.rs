@@ -19,6 +19,7 @@ pub(crate) use state_client::ShareStateClient;
 
 use crate::forward::creation::AutoTopicCreator;
 use crate::partition::PartitionShell;
+use crate::replicas::OffsetRewinder;
 use crate::runtime::counters::NodeCounters;
 use crate::view::NodeView;
 use highwater_core::config::ShareGroupConfig;
@@ -42,6 +43,7 @@ pub struct ShareService {
     topic_creator: Arc<AutoTopicCreator>,
     counters: Arc<NodeCounters>,
     state_client: Arc<ShareStateClient>,
+    offset_rewinder: Arc<OffsetRewinder>,
     inner: Mutex<SessionsAndCells>,
 }
 
@@ -67,11 +69,12 @@ impl std::fmt::Debug for ShareService {
 
 impl ShareService {
     /// Creates the share group service of this broker, without share sessions or share partitions.
-    pub fn new(
+    pub(crate) fn new(
         shell: Arc<PartitionShell>,
         view: Arc<NodeView>,
         topic_creator: Arc<AutoTopicCreator>,
         counters: Arc<NodeCounters>,
+        offset_rewinder: Arc<OffsetRewinder>,
         seed: u64,
     ) -> Arc<Self> {
         Arc::new_cyclic(|weak_self: &Weak<Self>| Self {
@@ -81,6 +84,7 @@ impl ShareService {
             view,
             topic_creator,
             counters,
+            offset_rewinder,
             inner: Mutex::default(),
         })
     }

@@ -52,26 +52,6 @@ impl DamagedTopic {
         Self { name, leader }
     }
 
-    /// Runs a member of a share group until it is idle. Returns the records that the group has processed so far.
-    fn process(&self, cluster: &Cluster) -> Vec<u32> {
-        let name = self.name.as_str();
-        let output = cluster.dir.path().join(format!("{name}.txt"));
-        let script = format!("echo $(cat) >> {}", output.display());
-        cluster.run(
-            &["work", name, "--group", name, "--from-beginning", "--idle", "1", "--", "sh", "-c", &script],
-            "",
-        );
-        let processed = std::fs::read_to_string(&output).unwrap_or_default();
-        processed.lines().map(|line| line.parse().unwrap()).collect()
-    }
-
-    fn wait_until_processed(&self, cluster: &Cluster) {
-        Retry::within(TEST_TIMEOUT).until(&format!("{}: the group lacks records", self.name), || {
-            let processed = self.process(cluster);
-            all_records().iter().all(|number| processed.contains(number))
-        });
-    }
-
     /// Waits until the damaged log has been set aside for a new copy.
     fn wait_for_repair(&self, cluster: &Cluster) {
         cluster.wait_logged(self.leader, &format!("then remove the directory topic={} ", self.name));
@@ -98,7 +78,7 @@ fn a_share_group_continues_with_another_replica() {
     let cluster = Cluster::start();
     for damage in ALL_DAMAGE {
         let topic = DamagedTopic::create(&cluster, damage, "3");
-        topic.wait_until_processed(&cluster);
+        cluster.wait_until_processed(&topic.name, 0..BATCHES * BATCH_RECORDS);
         topic.wait_for_repair(&cluster);
     }
 }
@@ -111,11 +91,11 @@ fn a_share_group_waits_for_a_stopped_replica() {
     let follower = replicas.iter().map(|node| *node as usize).find(|node| *node != topic.leader).unwrap();
     cluster.nodes[follower - 1].take().unwrap().stop();
     Retry::within(TEST_TIMEOUT).until("the group does not wait at the damage", || {
-        topic.process(&cluster);
+        cluster.process_queue(&topic.name);
         cluster.log_of(topic.leader).contains("a share group waits at offset 10")
     });
     cluster.restart(follower);
-    topic.wait_until_processed(&cluster);
+    cluster.wait_until_processed(&topic.name, 0..BATCHES * BATCH_RECORDS);
 }
 
 #[test]

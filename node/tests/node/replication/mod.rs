@@ -81,6 +81,25 @@ impl Cluster {
         self.nodes[node - 1] = Some(self.serve(node).start());
     }
 
+    /// Runs a member of a share group until it is idle. Returns the records that the group has processed so far.
+    fn process_queue(&self, topic: &str) -> Vec<u32> {
+        let output = self.dir.path().join(format!("{topic}.txt"));
+        let script = format!("echo $(cat) >> {}", output.display());
+        self.run(
+            &["work", topic, "--group", topic, "--from-beginning", "--idle", "1", "--", "sh", "-c", &script],
+            "",
+        );
+        let processed = std::fs::read_to_string(&output).unwrap_or_default();
+        processed.lines().map(|line| line.parse().unwrap()).collect()
+    }
+
+    fn wait_until_processed(&self, topic: &str, numbers: std::ops::Range<u32>) {
+        Retry::within(TEST_TIMEOUT).until(&format!("the queue of {topic} lacks records"), || {
+            let processed = self.process_queue(topic);
+            numbers.clone().all(|number| processed.contains(&number))
+        });
+    }
+
     fn log_of(&self, node: usize) -> String {
         self.nodes[node - 1].as_ref().expect("the node is running").log()
     }

@@ -13,8 +13,14 @@ const SETTINGS: &[&str] = &[
     "group.initial.rebalance.delay.ms=0",
 ];
 
-/// Lets the groups read five records, and cuts the power of their only replica, which keeps two. Returns that node.
-fn lose_consumed_records(cluster: &mut Cluster) -> usize {
+fn read_with_groups(cluster: &Cluster) {
+    for group in GROUPS {
+        cluster.run(&["consume", "rides", "--from=earliest", "--group", group], "");
+    }
+}
+
+/// Lets `consume` read five records, and cuts the power of their only replica, which keeps two. Returns that node.
+fn lose_consumed_records(cluster: &mut Cluster, consume: impl Fn(&Cluster)) -> usize {
     cluster.run(&["topic", "create", "payments", "--config=highwater.acks.durable=true"], "");
     cluster
         .run(&["topic", "create", "rides", "--replication-factor=1", "--config=min.insync.replicas=1"], "");
@@ -25,9 +31,7 @@ fn lose_consumed_records(cluster: &mut Cluster) -> usize {
         fs::File::options().write(true).open(data_dir.join("rides-0/00000000000000000000.log")).unwrap();
     let surviving_bytes = segment.metadata().unwrap().len();
     cluster.produce("rides", 2..5);
-    for group in GROUPS {
-        cluster.run(&["consume", "rides", "--from=earliest", "--group", group], "");
-    }
+    consume(cluster);
 
     cluster.kill(leader);
     segment.set_len(surviving_bytes).unwrap();
@@ -54,7 +58,7 @@ fn assert_reads_new_records(cluster: &Cluster, group: &str) {
 #[test]
 fn groups_read_the_records_that_reuse_lost_offsets() {
     let mut cluster = Cluster::start_with(3, SETTINGS);
-    let leader = lose_consumed_records(&mut cluster);
+    let leader = lose_consumed_records(&mut cluster, read_with_groups);
     cluster.restart(leader);
     cluster.produce("rides", 10..14);
     for group in GROUPS {
@@ -70,7 +74,7 @@ fn groups_read_the_records_that_reuse_lost_offsets() {
 #[test]
 fn offsets_are_lowered_if_the_restart_enables_durability() {
     let mut cluster = Cluster::start_with(1, SETTINGS);
-    let leader = lose_consumed_records(&mut cluster);
+    let leader = lose_consumed_records(&mut cluster, read_with_groups);
     cluster.settings = &["highwater.acks.durable=true", "group.initial.rebalance.delay.ms=0"];
     cluster.restart(leader);
     cluster.produce("rides", 10..14);
@@ -78,9 +82,18 @@ fn offsets_are_lowered_if_the_restart_enables_durability() {
 }
 
 #[test]
+fn a_queue_delivers_the_records_that_reuse_lost_offsets() {
+    let mut cluster = Cluster::start_with(3, SETTINGS);
+    let leader = lose_consumed_records(&mut cluster, |cluster| cluster.wait_until_processed("rides", 0..5));
+    cluster.restart(leader);
+    cluster.produce("rides", 10..14);
+    cluster.wait_until_processed("rides", 10..14);
+}
+
+#[test]
 fn a_restarted_leader_still_notifies_a_coordinator_that_was_offline() {
     let mut cluster = Cluster::start_with(3, SETTINGS);
-    let leader = lose_consumed_records(&mut cluster);
+    let leader = lose_consumed_records(&mut cluster, read_with_groups);
     let coordinator = leader % 3 + 1;
     cluster.kill(coordinator);
     cluster.restart(leader);

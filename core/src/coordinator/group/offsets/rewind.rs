@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::{GroupEvent, GroupPlanner, GroupReply, records};
 use super::copied::COPIED_EPOCH;
-use crate::ids::{Offset, Token, TopicId, TopicPartition};
+use crate::ids::{LeaderEpoch, Offset, Token, TopicId, TopicPartition};
 use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 
@@ -20,17 +20,26 @@ pub struct ResumedLog {
     pub end: Offset,
     /// The time at which the replica became the leader. Later commits refer to the new records.
     pub resumed_at: Timestamp,
+    /// The epoch in which the replica became the leader. A queue's state from this epoch refers to the new records.
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl ResumedLog {
+    /// Groups the logs of a request. After repeated power losses, it can name a partition more than once.
+    pub(crate) fn by_partition(logs: &[Self]) -> SortedMap<TopicPartition, Vec<&Self>> {
+        let mut resumptions: SortedMap<_, Vec<_>> = SortedMap::new();
+        for log in logs {
+            resumptions.entry(log.partition).or_default().push(log);
+        }
+        resumptions
+    }
 }
 
 impl GroupPlanner<'_> {
     /// Lowers each offset that was already beyond the end of its log when that log resumed. A repeated or late
     /// request changes no later commit.
     pub(in super::super) fn rewind_offsets(&mut self, token: Token, logs: &[ResumedLog]) {
-        // After repeated power losses, a request can name a log more than once.
-        let mut resumptions: SortedMap<_, Vec<_>> = SortedMap::new();
-        for log in logs {
-            resumptions.entry(log.partition).or_default().push(log);
-        }
+        let resumptions = ResumedLog::by_partition(logs);
         let lowered_to = |partition, commit: &OffsetCommitValue| {
             let logs =
                 resumptions.get(&TopicPartition { topic_id: TopicId(commit.topic_id.0), partition })?;

@@ -15,7 +15,7 @@ const FILE_NAME: &str = "offset-rewinds";
 /// Enough for several million partitions.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// The logs about which some group coordinator may still have to be notified.
+/// The logs about which some coordinator may still have to be notified.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct UnreportedLogs {
     pub(super) unresumed: Vec<TopicPartition>,

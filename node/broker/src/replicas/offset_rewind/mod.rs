@@ -1,5 +1,5 @@
-//! Reports to the group coordinators where non-durable logs resume after a power loss, so that they lower the
-//! durable offsets which refer to lost records ([`ResumedLog`]).
+//! Reports to the group and share coordinators where non-durable logs resume after a power loss, so that they
+//! lower the durable offsets which refer to lost records ([`ResumedLog`]).
 
 mod file;
 
@@ -12,7 +12,9 @@ use file::{RewindFile, UnreportedLogs};
 use highwater_core::coordinator::WithDurability;
 use highwater_core::coordinator::group::ResumedLog;
 use highwater_core::coordinator::group::requests::RewindOffsets;
-use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
+use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE, SHARE_STATE_TOPIC};
+use highwater_core::coordinator::share_state::ShareKey;
+use highwater_core::coordinator::share_state::requests::RewindShareState;
 use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState};
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -27,7 +29,7 @@ const VERSION: u8 = 0;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const LOGS_PER_REQUEST_MAX: usize = 1000;
 
-/// `coordinator` is a partition of `__consumer_offsets`.
+/// `coordinator` is a partition of `__consumer_offsets` or `__share_group_state`.
 #[derive(Debug, Serialize, Deserialize)]
 enum RewindMessage {
     Request {
@@ -125,10 +127,8 @@ impl OffsetRewinder {
         last_run: &LastRun,
         exposed: impl Iterator<Item = TopicPartition>,
     ) {
-        let Some(topic) = image.topic(OFFSETS_TOPIC) else { return };
-        let config = self.view.topic_config(image, topic.id);
-        let can_be_durable = config.acks_durable || config.has_durable_transactions;
-        if !image.supports_redundancy() || !can_be_durable {
+        let coordinators = self.durable_coordinators(image);
+        if !image.supports_redundancy() || coordinators.is_empty() {
             return;
         }
         let stored = self.file.read().inspect_err(|error| {
@@ -146,15 +146,25 @@ impl OffsetRewinder {
         if may_have_lost_writes {
             unresumed.extend(exposed);
         }
-        let coordinators = topic
-            .partitions
-            .iter()
-            .map(|(index, _)| TopicPartition { topic_id: topic.id, partition: *index });
-        let confirmed = coordinators.map(|coordinator| (coordinator, 0)).collect();
+        let confirmed = coordinators.into_iter().map(|coordinator| (coordinator, 0)).collect();
         let state = RewindState { unresumed, resumed: logs.resumed, confirmed, ..RewindState::default() };
         self.store(&state.unreported_logs());
         *self.state.lock() = state;
         self.arm_timer();
+    }
+
+    /// Returns the partitions of the coordinators' topics that may be synced.
+    fn durable_coordinators(&self, image: &MetadataImage) -> Vec<TopicPartition> {
+        let mut coordinators = Vec::new();
+        for topic in [OFFSETS_TOPIC, SHARE_STATE_TOPIC].into_iter().filter_map(|name| image.topic(name)) {
+            let config = self.view.topic_config(image, topic.id);
+            if config.acks_durable || config.has_durable_transactions {
+                let indexes = topic.partitions.iter().map(|(index, _)| *index);
+                coordinators
+                    .extend(indexes.map(|partition| TopicPartition { topic_id: topic.id, partition }));
+            }
+        }
+        coordinators
     }
 
     /// Must run before `partition` assumes the role that `assigned` gives it, so that a new leader has appended
@@ -171,7 +181,9 @@ impl OffsetRewinder {
         let resumed_at = self.shell.clock.now().wall;
         let mut state = self.state.lock();
         state.unresumed.remove(&partition.id());
-        state.resumed.extend(is_leader.then_some(ResumedLog { partition: partition.id(), end, resumed_at }));
+        let log =
+            ResumedLog { partition: partition.id(), end, resumed_at, leader_epoch: assigned.leader_epoch };
+        state.resumed.extend(is_leader.then_some(log));
         state.is_file_stale = true;
         drop(state);
         self.arm_timer();
@@ -203,6 +215,14 @@ impl OffsetRewinder {
             || state.resumed[confirmed..].iter().any(|log| is_requested(log.partition.topic_id))
     }
 
+    /// Whether the stored state of `key` may still refer to lost records, so that this node must not claim it yet.
+    pub(crate) fn is_share_state_pending(&self, key: &ShareKey) -> bool {
+        let coordinator = SHARE_STATE.leader_for_key(&self.view.image(), &key.group_id);
+        coordinator.is_some_and(|(coordinator, _)| {
+            self.is_pending(coordinator, |topic| topic == key.partition.topic_id)
+        })
+    }
+
     fn send(&self, to: BrokerId, message: RewindMessage) {
         if to == self.view.id() {
             return self.handle(to, message);
@@ -228,7 +248,11 @@ impl OffsetRewinder {
                         me.send(from, RewindMessage::Reply { coordinator, last });
                     }
                 };
-                partition.request_coordinator(durable(RewindOffsets(logs)), on_reply);
+                if &**partition.topic() == SHARE_STATE_TOPIC {
+                    partition.request_coordinator(durable(RewindShareState(logs)), on_reply);
+                } else {
+                    partition.request_coordinator(durable(RewindOffsets(logs)), on_reply);
+                }
             }
         }
     }
