@@ -51,6 +51,8 @@ pub struct LogProvenance {
     changed: SortedMap<TopicPartition, PartitionState>,
     /// The partitions that have had an unclean election since the broker was last in their ISR.
     uncleanly_elected: SortedSet<TopicPartition>,
+    /// For each partition in `changed`, the last leader epoch with the broker in its ISR, or else the first known one.
+    complete_epochs: SortedMap<TopicPartition, LeaderEpoch>,
 }
 
 impl LogProvenance {
@@ -62,6 +64,7 @@ impl LogProvenance {
             snapshot,
             changed: SortedMap::new(),
             uncleanly_elected: SortedSet::new(),
+            complete_epochs: SortedMap::new(),
         }
     }
 
@@ -85,12 +88,23 @@ impl LogProvenance {
     fn observe_change(&mut self, partition: TopicPartition, state: &PartitionState) {
         let before = self.changed.get(&partition).or_else(|| self.snapshot.partition(partition));
         let is_unclean = before.is_some_and(|before| state.replaces_complete_replicas(before));
+        let complete_epoch =
+            self.complete_epochs.entry(partition).or_insert(before.unwrap_or(state).leader_epoch);
         if state.isr.contains(&self.broker) && !self.is_on_other_directory {
+            *complete_epoch = state.leader_epoch;
             self.uncleanly_elected.remove(&partition);
         } else if is_unclean {
             self.uncleanly_elected.insert(partition);
         }
         self.changed.insert(partition, state.clone());
+    }
+
+    /// Whether an unclean election may have discarded records that only this broker's log has. The changes that a
+    /// broker derives from a snapshot can hide that election, but from level 8 `image` has its epoch.
+    fn has_missed_unclean_election(&self, image: &MetadataImage, partition: TopicPartition) -> bool {
+        let epochs = image.unclean_epoch(partition).zip(self.complete_epochs.get(&partition));
+        self.uncleanly_elected.contains(&partition)
+            || epochs.is_some_and(|(unclean, complete)| unclean > *complete)
     }
 
     fn was_assigned(&self, partition: TopicPartition) -> bool {
@@ -115,7 +129,7 @@ pub fn last_copy_epoch(
 ) -> Option<LeaderEpoch> {
     let state = image.partition(partition)?;
     let was_overruled =
-        provenance.is_some_and(|provenance| provenance.uncleanly_elected.contains(&partition));
+        provenance.is_some_and(|provenance| provenance.has_missed_unclean_election(image, partition));
     let is_redundant = guard!(FormerReplicaRedundant, state.leader.is_some() && !was_overruled);
     (!is_redundant).then_some(state.leader_epoch)
 }
@@ -134,7 +148,7 @@ pub enum StrayVerdict {
 impl StrayVerdict {
     pub fn new(image: &MetadataImage, provenance: Option<&LogProvenance>, partition: TopicPartition) -> Self {
         let was_overruled =
-            provenance.is_some_and(|provenance| provenance.uncleanly_elected.contains(&partition));
+            provenance.is_some_and(|provenance| provenance.has_missed_unclean_election(image, partition));
         if was_overruled || !can_delete_unassigned_log(provenance, partition) {
             Self::Permanent
         } else if last_copy_epoch(image, provenance, partition).is_some() {

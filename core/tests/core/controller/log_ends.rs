@@ -3,8 +3,9 @@
 use super::cluster::{ClusterHarness, PreviousShutdown, TOPIC_ID};
 use super::*;
 use highwater_core::health::{Cause, Consequence, QuorumHealth, assess};
-use highwater_core::ids::TopicPartition;
+use highwater_core::ids::{DirectoryId, TopicPartition};
 use highwater_core::metadata::peer::{BrokerRejection, BrokerRequest, BrokerRequestBody, LogEndReport};
+use highwater_core::metadata::strays::{LogProvenance, StrayVerdict};
 use highwater_core::metadata::{DiskFault, ElectionEvidence, ReportedLog, UNCLEAN_START, preview_elections};
 use highwater_core::registration::incarnation;
 use highwater_core::replica::{EpochStart, LogSummary};
@@ -96,6 +97,27 @@ fn clean_elections_do_not_count_as_unclean_when_a_snapshot_merges_them() {
     }
     assert_eq!(after.unclean_epoch(PARTITION), None);
     assert_eq!(before.replayed(&after.changes_since(before)).unclean_epoch(PARTITION), None);
+}
+
+#[test]
+fn a_former_replica_keeps_its_log_if_a_snapshot_hides_an_unclean_election() {
+    for (has_lost_disk, verdict) in [(true, StrayVerdict::Permanent), (false, StrayVerdict::Redundant)] {
+        let mut cluster = ClusterHarness::new(2, &[]);
+        cluster.harness.create_one(assigned("t", &[(0, &[1, 2])]));
+        let before = MetadataImage::clone(cluster.harness.image());
+        cluster.fence(&[1]);
+        assert_eq!(cluster.reassign(Some(&[2])), ErrorCode::None);
+        if has_lost_disk {
+            cluster.register(2, 2, PreviousShutdown::Wiped, false).unwrap();
+            cluster.return_with(2, log(&[], 0));
+            assert_eq!(cluster.elect(UNCLEAN), ErrorCode::None);
+        }
+        let image = cluster.harness.image();
+        let directory = DirectoryId(before.broker(BrokerId(1)).unwrap().directory_id);
+        let mut provenance = LogProvenance::new(BrokerId(1), directory, before.clone());
+        provenance.observe(&image.changes_since(&before));
+        assert_eq!(StrayVerdict::new(image, Some(&provenance), PARTITION), verdict);
+    }
 }
 
 #[test]
