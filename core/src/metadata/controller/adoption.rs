@@ -57,7 +57,8 @@ impl Controller {
             Some(topic) if *topic.name == request.name => topic.partition_count(),
             Some(topic) => {
                 return invalid(format!(
-                    "The topic with this id exists as '{}'. Adopt under that name, or delete it first.",
+                    "The topic with this id exists as '{}'. Adopting under that name adds only missing \
+                     partitions. Save the records of the other logs with `highwater log dump --records`.",
                     topic.name
                 ));
             }

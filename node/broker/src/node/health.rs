@@ -59,7 +59,8 @@ impl Node {
         (count > 0).then(|| {
             let problem = format!("records in {count} of its partitions are damaged, and no replica can copy past them");
             let remedy = "Start any stopped replica. Otherwise save the readable records with `highwater consume TOPIC \
-                          --skip-lost`, and then use `highwater topic trim`. The node's log names the offsets.";
+                          --skip-lost`, and those on replicas that are out of sync with `highwater log dump --records`. \
+                          Then use `highwater topic trim`, which deletes them on all replicas. The node's log names the offsets.";
             NodeFinding::new(self.id(), FindingKind::LostRecords, problem, remedy)
         })
     }

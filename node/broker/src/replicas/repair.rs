@@ -60,7 +60,8 @@ impl LocalReplicas {
                 leader = leader.map(|leader| leader.0),
                 set_aside = %dir.display(),
                 "a corrupt log is set aside and its replica is fetched again; check the disk, wait until the replica is \
-                 in sync again, then remove the directory"
+                 in sync again, and after an unclean election save its records with `highwater log dump --records`; \
+                 then remove the directory"
             ),
             Err(error) => {
                 tracing::error!(

@@ -33,7 +33,7 @@ const VOTE_HANDOVER_MAX: Duration = Duration::from_secs(30);
 /// Flags of `highwater cluster drain`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
-  highwater cluster drain 2 && ssh node2 systemctl restart highwater \
+  highwater cluster under-replicated --wait 600 && highwater cluster drain 2 && ssh node2 systemctl restart highwater \
   && highwater cluster undrain 2 && highwater cluster under-replicated --wait 600
 
 Wait until all replicas are in sync before you restart the next node. Otherwise, partitions may stop accepting \
