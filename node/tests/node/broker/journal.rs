@@ -103,6 +103,24 @@ async fn damage_after_a_power_loss_stops_the_start_until_the_operator_accepts_th
 }
 
 #[tokio::test]
+async fn a_removed_log_does_not_reuse_the_offsets_of_its_journaled_records() {
+    let node = KilledNode::new().await;
+    // This start stores the log's recovery point.
+    let broker = node.serve().start();
+    let client = Client::connect(broker.address()).await;
+    client.append("rides", 0, &[b"synced"]).await.unwrap();
+    broker.wait_for_log("created the journal");
+    let last = client.append("rides", 0, &[b"journaled"]).await.unwrap();
+    broker.kill();
+    node.lose_power();
+    fs::remove_dir_all(node.path("rides-0")).unwrap();
+
+    let broker = node.serve().start();
+    let client = Client::connect(broker.address()).await;
+    assert_eq!(client.append("rides", 0, &[b"new"]).await, Ok(last + 1));
+}
+
+#[tokio::test]
 async fn damage_after_a_kill_loses_no_record() {
     let node = KilledNode::new().await;
     node.damage_block(2);

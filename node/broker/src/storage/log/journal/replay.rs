@@ -123,18 +123,32 @@ impl DataDir {
             self.context().workers.map(&segments, |(name, writes)| self.replay_segment(name, writes));
         let replayed = replayed.into_iter().collect::<Result<Vec<_>, _>>()?;
         let mut bytes = 0;
+        let mut has_missing_log = false;
         for ((name, writes), count) in segments.iter().zip(replayed) {
             bytes += writes[..count].iter().map(|write| write.bytes.len()).sum::<usize>();
+            // Recovery reports the records of a missing log as lost, so that no new record reuses their offsets.
+            let is_missing = count == 0 && self.is_known_log_missing(name);
+            let durable = if is_missing { &writes[..] } else { &writes[..count] };
             // A damaged journal can leave holes, at which recovery must truncate once the operator allows it.
-            if let (Ok(()), Some(last)) = (&integrity, writes[..count].last()) {
+            if let (Ok(()), Some(last)) = (&integrity, durable.last()) {
                 self.raise_recovery_point(name, last);
             }
+            has_missing_log |= is_missing;
         }
-        if bytes > 0 {
+        if bytes > 0 || has_missing_log {
             self.journal().store_recovery_points();
         }
         tracing::info!(segments = segments.len(), bytes, "replayed the journal");
         integrity
+    }
+
+    /// Whether the log of `name` has a recovery point but no directory, as after an operator has moved it away.
+    fn is_known_log_missing(&self, name: &SegmentName) -> bool {
+        self.recovery_points().point(name.partition).is_some()
+            && self
+                .disk()
+                .list(&self.path().join(&name.directory))
+                .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
     /// Records that a log is synced up to the end of `write`. A log stages an entry only after durable bytes.
