@@ -554,11 +554,13 @@ fn remove_unidentified_files(disk: &dyn Disk, dir: &Path, entries: &[DirEntry]) 
     if unidentified.is_empty() {
         return Ok(());
     }
-    tracing::warn!(
-        dir = %dir.display(),
-        files = unidentified.len(),
-        "removing leftover files without a topic id; their data was never flushed"
-    );
+    if unidentified.iter().any(|entry| entry.len > 0) {
+        tracing::warn!(
+            dir = %dir.display(),
+            files = unidentified.len(),
+            "removing leftover files without a topic id; their data was never flushed"
+        );
+    }
     for entry in unidentified {
         let path = dir.join(&entry.name);
         disk.remove(&path).map_err(LogError::io("remove", &path))?;
